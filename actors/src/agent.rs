@@ -8,8 +8,8 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{ModelName, StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::step::StepRecord;
@@ -54,7 +54,7 @@ pub struct AgentKey {
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentReport {
     pub from: AgentKey,
-    pub news: AgentEvent,
+    pub event: AgentEvent,
 }
 
 /// A request to reserve budget for a step.
@@ -74,23 +74,23 @@ pub enum AgentEvent {
     Reserve(Reservation),
     /// Like [`Self::Reserve`], for a step that only reads the job's documents in this process. Such a step is free and
     /// has no side effects, so it may be granted before its reservation is durable. Calls of the model endpoint also
-    /// use this, because [`Self::Asks`] makes their reservation durable before they are sent.
+    /// use this, because [`Self::SendingRequest`] makes their reservation durable before they are sent.
     ReserveRead(Reservation),
     /// Like [`Self::Reserve`], for a model call that runs concurrently with others of its task. If the full amount is
     /// not available immediately, the request is rejected with no other effect.
-    ReserveBeside(Reservation),
+    ReserveConcurrent(Reservation),
     /// The step's model request is about to be sent. The agent waits until this is journaled.
-    Asks(StepId),
-    /// The tenant's budget has lowered the maximum cost of the step's request. Sent before [`Self::Asks`].
-    Lowered(StepId, Amount),
+    SendingRequest(StepId),
+    /// The tenant's budget has lowered the maximum cost of the step's request. Sent before [`Self::SendingRequest`].
+    ReservationLowered(StepId, Amount),
     /// Claims the named piece of work in this step. The agent waits for the decision.
-    Claims(StepId, String),
+    Claim(StepId, String),
     /// The agent is ready to make this tool call, and waits for an order.
-    Calls(Arc<CallIntent>),
+    CallRequested(Arc<CallIntent>),
     /// The agent has sent or probed its write as ordered, and waits for the next order.
-    Called(WriteOutcome),
+    WriteAttempted(WriteOutcome),
     /// A warning about the work or verdict that the agent reports next.
-    Warned(TaskWarning),
+    Warning(TaskWarning),
     /// The agent has stopped in response to [`CallOrder::Stop`].
     Stopped,
     /// The agent has completed a step.
@@ -98,7 +98,7 @@ pub enum AgentEvent {
         /// The step and its cost.
         step: Box<StepRecord>,
         /// The blobs that the record references.
-        bodies: Vec<Blob>,
+        blobs: Vec<Blob>,
         /// The step's changes to the task's copy of the workspace. They are journaled in the same frame as the step, so
         /// a resumed agent sees the files that it expects.
         edit: Option<Box<Blob>>,
@@ -117,7 +117,7 @@ pub enum AgentEvent {
     Reviewed { review: Review },
     /// The agent has accepted a proposed change to another task's artifact, has merged it with the newest version, and
     /// is done.
-    Merged(Box<Merged>),
+    Merged(Box<MergedProposal>),
     /// The agent has reviewed work after rebasing the task's copy of the workspace onto the newest state, and is done.
     Rebased {
         copy: MergedCopy,
@@ -139,12 +139,12 @@ pub enum AgentEvent {
     /// The agent has failed.
     Failed { failure: AgentFailure },
     /// The agent is blocked, and the whole job must pause until the blocker is resolved.
-    Held(Box<Obstacle>),
+    Blocked(Box<Blocker>),
 }
 
 /// An accepted proposal, merged with the newest version of its artifact.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Merged {
+pub struct MergedProposal {
     /// The accepting verdict.
     pub review: Review,
     /// The next version of the artifact.
@@ -168,13 +168,13 @@ impl AgentEvent {
         match self {
             Self::Reserve(_)
             | Self::ReserveRead(_)
-            | Self::ReserveBeside(_)
-            | Self::Asks(_)
-            | Self::Lowered(..)
-            | Self::Claims(..)
-            | Self::Calls(_)
-            | Self::Called(_)
-            | Self::Warned(_)
+            | Self::ReserveConcurrent(_)
+            | Self::SendingRequest(_)
+            | Self::ReservationLowered(..)
+            | Self::Claim(..)
+            | Self::CallRequested(_)
+            | Self::WriteAttempted(_)
+            | Self::Warning(_)
             | Self::StepTaken { .. } => false,
             Self::Posted { .. }
             | Self::Reviewed { .. }
@@ -186,7 +186,7 @@ impl AgentEvent {
             | Self::InputsChanged { .. }
             | Self::FallsBack { .. }
             | Self::Failed { .. }
-            | Self::Held(_) => true,
+            | Self::Blocked(_) => true,
         }
     }
 }
@@ -202,7 +202,7 @@ pub enum AgentCommand {
     /// The step's reservation was rejected.
     Refused(StepId, Dimension),
     /// The journal durably records that the step's model request is being sent, so the agent may send it.
-    MayAsk(StepId),
+    MaySend(StepId),
     /// Whether the agent won the step's claim. The claim's holder is durably recorded.
     Claimed(StepId, bool),
     /// An order for the agent's current tool call.

@@ -16,9 +16,9 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 mod objects;
-pub mod written_calls;
+pub mod text_calls;
 
-pub use objects::{Objects, objects};
+pub use objects::{CandidateObjects, objects};
 
 /// Maximum size of an answer.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
@@ -36,15 +36,15 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     for value in &mut found.values {
         contract.drop_nulls(value);
     }
-    let fits = |value: &Value| contract.fits(value);
+    let fits = |value: &Value| contract.is_valid(value);
     match found.values.iter().rposition(fits) {
         Some(position) => {
             let value = found.values.into_iter().nth(position).unwrap_or_default();
-            Ok(contract.work_in(value))
+            Ok(contract.strip_lessons(value))
         }
         // After a syntax error, the remaining objects are fragments of the broken one, so their violations would be
         // misleading.
-        None => match (found.flaw, found.values.last()) {
+        None => match (found.error, found.values.last()) {
             (None, Some(last)) => Err(contract.violations(last)),
             (flawed, _) => Err(vec![violation(
                 ReasonCode::ContractViolation,
@@ -68,7 +68,7 @@ pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violatio
         .take(listed)
         .filter_map(|mut value| {
             contract.drop_nulls(&mut value);
-            contract.fits(&value).then_some(value)
+            contract.is_valid(&value).then_some(value)
         });
     let last = answers.next()?;
     let detail = "the answer is a list of JSON objects: give exactly one object";
@@ -91,13 +91,13 @@ pub fn lessons(text: &str) -> Vec<Proposal> {
     let lessons = given
         .into_iter()
         .flatten()
-        .filter_map(|lesson| proposal_of(&LessonAnswer::deserialize(lesson).ok()?));
+        .filter_map(|lesson| lesson_proposal(&LessonAnswer::deserialize(lesson).ok()?));
     lessons.take(PROPOSALS_PER_RUN_MAX).collect()
 }
 
 /// Converts a lesson to a proposal. Returns `None` if its text is too long or has no letters, like the `...` in the
 /// prompt's example.
-pub fn proposal_of(lesson: &LessonAnswer) -> Option<Proposal> {
+pub fn lesson_proposal(lesson: &LessonAnswer) -> Option<Proposal> {
     let text = lesson.text.split_whitespace().collect::<Vec<_>>().join(" ");
     let fits = text.contains(char::is_alphabetic) && text.len() <= SIGNAL_TEXT_BYTES_MAX;
     fits.then(|| Proposal {

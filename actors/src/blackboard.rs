@@ -3,7 +3,7 @@
 //! - Parent: `Lead`, which restarts it from the journal.
 //! - Talks to: no other actor.
 //! - Survives a restart: everything in the journal. A version that was not yet reported to the lead is posted again.
-//! - Invariants: see [`board::Board`]. A version is visible only after the lead has journaled it.
+//! - Invariants: see [`board::BlackboardState`]. A version is visible only after the lead has journaled it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anthill_contracts::id::ArtifactId;
 use anthill_contracts::job::artifact::ArtifactVersion;
-use anthill_otp::mailbox::{Mail, MailError, Mailbox, MailboxBounds, RestartableMailbox};
-use board::{Board, PostError};
+use anthill_otp::mailbox::{Envelope, Mailbox, MailboxBounds, MailboxError, RestartableMailbox};
+use board::{BlackboardState, PostError};
 use ractor::concurrency::oneshot;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort};
 
@@ -25,13 +25,13 @@ pub mod edits;
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Delay before retrying a call while the blackboard is restarting.
-const RESTART_LOOK: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Maximum number of crashes that one request may cause. Crashes before the request is dequeued do not count.
-const DEATHS_MAX: u32 = 3;
+const CRASHES_MAX: u32 = 3;
 
 /// Mailbox capacity, which covers one request per agent plus the versions that the lead has journaled meanwhile.
-const WAITING_MAX: usize = 65_536;
+const MAILBOX_CAPACITY: usize = 65_536;
 
 /// A handle to a job's blackboard. It remains valid when the actor restarts.
 #[derive(Clone, Default)]
@@ -44,10 +44,10 @@ pub struct BlackboardHandle {
 pub enum BlackboardError {
     /// The blackboard rejected the version.
     #[error(transparent)]
-    Refused(#[from] PostError),
+    Rejected(#[from] PostError),
     /// The blackboard did not reply.
     #[error("the blackboard is unavailable: {0}")]
-    Mail(#[from] MailError),
+    Unavailable(#[from] MailboxError),
 }
 
 impl BlackboardHandle {
@@ -65,7 +65,7 @@ impl BlackboardHandle {
         let (actor, _) = Actor::spawn_linked(None, Blackboard, versions, lead).await?;
         let cell = actor.get_cell();
         let bounds = MailboxBounds {
-            data: WAITING_MAX,
+            data: MAILBOX_CAPACITY,
             control: 4,
         };
         self.current.bind(Mailbox::new(actor, bounds));
@@ -74,13 +74,13 @@ impl BlackboardHandle {
 
     /// Notifies the blackboard that `version` is journaled. A closed mailbox is not an error, because the next
     /// blackboard is restored from the journal.
-    pub fn record(&self, version: Arc<ArtifactVersion>) -> Result<(), MailError> {
+    pub fn record(&self, version: Arc<ArtifactVersion>) -> Result<(), MailboxError> {
         match self
             .current
             .get()?
             .try_send(BlackboardMessage::Record { version })
         {
-            Err(MailError::Closed) => Ok(()),
+            Err(MailboxError::Closed) => Ok(()),
             told => told,
         }
     }
@@ -91,7 +91,7 @@ impl BlackboardHandle {
             version: Arc::clone(&version),
             reply,
         };
-        Ok(self.ask(post).await??)
+        Ok(self.request(post).await??)
     }
 
     /// Returns the journaled versions of an artifact, oldest first.
@@ -100,22 +100,22 @@ impl BlackboardHandle {
         artifact_id: ArtifactId,
     ) -> Result<Vec<Arc<ArtifactVersion>>, BlackboardError> {
         let history = |reply| BlackboardMessage::History { artifact_id, reply };
-        Ok(self.ask(history).await?)
+        Ok(self.request(history).await?)
     }
 
     /// Sends a request, and retries it if the blackboard crashes before replying. All requests are idempotent.
-    async fn ask<R: Send + 'static>(
+    async fn request<R: Send + 'static>(
         &self,
-        build: impl Fn(Reply<R>) -> BlackboardMessage,
-    ) -> Result<R, MailError> {
+        build: impl Fn(TrackedReplyPort<R>) -> BlackboardMessage,
+    ) -> Result<R, MailboxError> {
         let answered = async {
             let mut deaths = 0;
             loop {
                 let (tx, rx) = oneshot();
                 let is_taken = Arc::<AtomicBool>::default();
-                let reply = Reply {
+                let reply = TrackedReplyPort {
                     port: tx.into(),
-                    is_taken: Arc::clone(&is_taken),
+                    is_started: Arc::clone(&is_taken),
                 };
                 let sent = self
                     .current
@@ -125,31 +125,31 @@ impl BlackboardHandle {
                     Ok(()) => match rx.await {
                         Ok(answer) => return Ok(answer),
                         Err(_) if !is_taken.load(Ordering::SeqCst) => {}
-                        Err(_) if deaths + 1 == DEATHS_MAX => return Err(MailError::Closed),
+                        Err(_) if deaths + 1 == CRASHES_MAX => return Err(MailboxError::Closed),
                         Err(_) => deaths += 1,
                     },
-                    Err(MailError::Closed) => {}
+                    Err(MailboxError::Closed) => {}
                     Err(error) => return Err(error),
                 }
-                tokio::time::sleep(RESTART_LOOK).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
         tokio::time::timeout(CALL_TIME_MAX, answered)
             .await
-            .unwrap_or(Err(MailError::TimedOut))
+            .unwrap_or(Err(MailboxError::TimedOut))
     }
 }
 
 /// A reply port that records whether the blackboard has started to handle the request.
-struct Reply<R> {
+struct TrackedReplyPort<R> {
     port: RpcReplyPort<R>,
-    is_taken: Arc<AtomicBool>,
+    is_started: Arc<AtomicBool>,
 }
 
-impl<R> Reply<R> {
+impl<R> TrackedReplyPort<R> {
     /// Marks the request as started, so that a crash from now on is attributed to it, and returns the port.
-    fn take(self) -> RpcReplyPort<R> {
-        self.is_taken.store(true, Ordering::SeqCst);
+    fn start(self) -> RpcReplyPort<R> {
+        self.is_started.store(true, Ordering::SeqCst);
         self.port
     }
 }
@@ -157,47 +157,47 @@ impl<R> Reply<R> {
 enum BlackboardMessage {
     Post {
         version: Arc<ArtifactVersion>,
-        reply: Reply<Result<Arc<ArtifactVersion>, PostError>>,
+        reply: TrackedReplyPort<Result<Arc<ArtifactVersion>, PostError>>,
     },
     /// Reports that a version is journaled.
     Record { version: Arc<ArtifactVersion> },
     /// Requests the versions of an artifact.
     History {
         artifact_id: ArtifactId,
-        reply: Reply<Vec<Arc<ArtifactVersion>>>,
+        reply: TrackedReplyPort<Vec<Arc<ArtifactVersion>>>,
     },
 }
 
 struct Blackboard;
 
 impl Actor for Blackboard {
-    type Msg = Mail<BlackboardMessage>;
-    type State = Board;
+    type Msg = Envelope<BlackboardMessage>;
+    type State = BlackboardState;
     type Arguments = Vec<Arc<ArtifactVersion>>;
 
     async fn pre_start(
         &self,
         _: ActorRef<Self::Msg>,
         versions: Vec<Arc<ArtifactVersion>>,
-    ) -> Result<Board, ActorProcessingErr> {
-        Board::restore(versions).map_err(Into::into)
+    ) -> Result<BlackboardState, ActorProcessingErr> {
+        BlackboardState::restore(versions).map_err(Into::into)
     }
 
     async fn handle(
         &self,
         _: ActorRef<Self::Msg>,
         mail: Self::Msg,
-        board: &mut Board,
+        board: &mut BlackboardState,
     ) -> Result<(), ActorProcessingErr> {
         for (message, _permit) in mail.open() {
             match message {
                 // The caller may be gone. Its replacement posts again under the same key, or reads again.
                 BlackboardMessage::Post { version, reply } => {
-                    let port = reply.take();
+                    let port = reply.start();
                     drop(port.send(board.post(&version)));
                 }
                 BlackboardMessage::History { artifact_id, reply } => {
-                    let port = reply.take();
+                    let port = reply.start();
                     drop(port.send(board.history(artifact_id).to_vec()));
                 }
                 // A version that does not extend its chain means that this state is incomplete, so fail and restart

@@ -35,7 +35,7 @@ pub fn spec() -> ToolSpec {
 }
 
 /// Returns the name that `call` claims, or an error output for the agent if the arguments are invalid.
-pub(crate) fn name_of(call: &ToolCall) -> Result<String, ToolOutput> {
+pub(crate) fn claimed_name(call: &ToolCall) -> Result<String, ToolOutput> {
     let name = call.args.get("name").and_then(|name| name.as_str());
     let name = name.filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
     name.map(str::to_owned).ok_or_else(|| {

@@ -26,7 +26,7 @@ pub struct CallIntent {
     /// The question that the tool has just returned for this call, which must be shown to a person.
     pub question: Option<String>,
     /// The declaration, if the agent's program runs the call itself.
-    pub own_step: Option<DeclaredStep>,
+    pub declared_step: Option<DeclaredStep>,
     /// For a delegation, the delegations that directly follow it in the same response and may start together with it.
     pub following: Vec<(ToolCallId, ToolCall)>,
     /// The blob that the lead ordered the agent to load.
@@ -89,7 +89,7 @@ pub enum CallOrder {
 
 impl CallOrder {
     /// Creates an order to record `output` unchanged.
-    pub fn of(output: ToolOutput) -> Self {
+    pub fn from_output(output: ToolOutput) -> Self {
         Self::Return {
             output: Box::new(output),
             stored: None,

@@ -6,11 +6,11 @@
 //!
 //! Invariants:
 //!
-//! - Concurrent calls never exceed [`TurnLimits`](crate::gate::turns::TurnLimits), and waiting tenants are served
+//! - Concurrent calls never exceed [`ConcurrencyLimits`](crate::gate::slots::ConcurrencyLimits), and waiting tenants are served
 //!   fairly.
 //! - Every accepted call gets a reply.
 //! - A tool that panics or hangs fails only that call.
-//! - A call never reaches the toolbox if a guard blocks it or if its result is in the [`kept`].
+//! - A call never reaches the toolbox if a guard blocks it or if its result is in the [`result_cache`].
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,33 +20,35 @@ use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::guards::{CallObserver, Guards, Ruling};
+use anthill_contracts::ports::guards::{CallObserver, GuardDecision, Guards};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, Toolbox, WriteOutcome, WriteStep};
-use anthill_otp::mailbox::{Mail, MailError, MailPermit, Mailbox, MailboxBounds, RestartableMailbox};
+use anthill_otp::mailbox::{
+    Envelope, Mailbox, MailboxBounds, MailboxError, MailboxPermit, RestartableMailbox,
+};
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 
-use self::kept::KeptResults;
-use crate::gate::turns::{Places, Turn, Turns};
+use self::result_cache::ToolResultCache;
+use crate::gate::slots::{SlotPermit, SlotPool, SlotScheduler};
 use crate::metrics;
 
-mod kept;
+mod result_cache;
 
 /// Extra time that the executor allows beyond a bundle tool's timeout. The toolbox enforces that timeout itself, with a
 /// more informative message.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT_GRACE: Duration = Duration::from_secs(5);
 
 /// Interval at which the executor checks whether an agent is still waiting for a bundle tool.
-const LOOK: Duration = Duration::from_secs(1);
+const ABANDON_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The executor's startup arguments.
 #[derive(Clone)]
 pub struct ExecutorArguments {
     pub toolbox: Arc<dyn Toolbox>,
     /// The scheduler that limits concurrent calls.
-    pub turns: Arc<Turns>,
+    pub slots: Arc<SlotScheduler>,
     /// Timeout for a call of one of the node's tools. A bundle tool sets its timeout in its definition.
     pub call_time_max: Duration,
     /// The guards to consult before each call, if any.
@@ -55,10 +57,10 @@ pub struct ExecutorArguments {
 
 impl ExecutorArguments {
     /// Creates arguments with limits that suit local file tools.
-    pub fn new(toolbox: Arc<dyn Toolbox>, turns: Arc<Turns>) -> Self {
+    pub fn new(toolbox: Arc<dyn Toolbox>, slots: Arc<SlotScheduler>) -> Self {
         Self {
             toolbox,
-            turns,
+            slots,
             call_time_max: Duration::from_secs(30),
             guards: None,
         }
@@ -108,10 +110,10 @@ impl ExecutorHandle {
         Ok((cell, joined))
     }
 
-    async fn ask(&self, context: ToolContext, call: ToolCall) -> Result<ToolOutput, MailError> {
+    async fn request(&self, context: ToolContext, call: ToolCall) -> Result<ToolOutput, MailboxError> {
         let mailbox = self.current.get()?;
         // Waiting is not a tool failure. Every earlier call has a timeout, so this one eventually runs.
-        let asked = mailbox.call_in_turn(|reply| ExecutorMessage::Run {
+        let asked = mailbox.call_queued(|reply| ExecutorMessage::Run {
             context,
             call,
             span: Span::current(),
@@ -123,16 +125,16 @@ impl ExecutorHandle {
     /// Runs a call. Any failure is returned as an output with `ok: false`.
     pub async fn run(&self, context: ToolContext, call: ToolCall) -> ToolOutput {
         let tool = call.tool.clone();
-        let asked = self.ask(context, call).await;
+        let asked = self.request(context, call).await;
         asked.unwrap_or_else(|_| ToolOutput::unknown(format!("the tool `{tool}` crashed")))
     }
 
     /// Waits for a slot in the pool for bundle tools. Returns `None` if the executor has not started.
-    pub async fn write_turn(&self, context: &ToolContext) -> Option<Turn> {
-        let places = &self.arguments.get()?.turns.own_tools;
+    pub async fn acquire_write_slot(&self, context: &ToolContext) -> Option<SlotPermit> {
+        let places = &self.arguments.get()?.slots.bundle_tools;
         Some(
             places
-                .turn_of(context.setting.tenant.clone(), context.job_id)
+                .acquire_for_job(context.setting.tenant.clone(), context.job_id)
                 .await,
         )
     }
@@ -143,7 +145,7 @@ impl ExecutorHandle {
             return WriteOutcome::Blocked(AgentFailure::defect("the executor has not started"));
         };
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
-        let clock = arguments.turns.clock();
+        let clock = arguments.slots.clock();
         let began = clock.mono();
         let outcome = arguments.toolbox.write(context, call, step).await;
         let word = match &outcome {
@@ -173,12 +175,12 @@ struct Executor;
 
 struct ExecutorState {
     arguments: ExecutorArguments,
-    kept: KeptResults,
+    cache: ToolResultCache,
     running: JoinSet<()>,
 }
 
 impl Actor for Executor {
-    type Msg = Mail<ExecutorMessage>;
+    type Msg = Envelope<ExecutorMessage>;
     type State = ExecutorState;
     type Arguments = ExecutorArguments;
 
@@ -188,10 +190,10 @@ impl Actor for Executor {
         arguments: ExecutorArguments,
     ) -> Result<ExecutorState, ActorProcessingErr> {
         for tool in arguments.toolbox.specs() {
-            metrics::tool_known(&labels::TOOLS.of(&tool.name));
+            metrics::init_tool(&labels::TOOLS.of(&tool.name));
         }
         Ok(ExecutorState {
-            kept: KeptResults::new(),
+            cache: ToolResultCache::new(),
             arguments,
             running: JoinSet::new(),
         })
@@ -225,7 +227,7 @@ impl ExecutorState {
         &self,
         context: ToolContext,
         mut call: ToolCall,
-        answer_to: (RpcReplyPort<ToolOutput>, MailPermit),
+        answer_to: (RpcReplyPort<ToolOutput>, MailboxPermit),
     ) -> impl Future<Output = ()> + Send + use<> {
         let own = context.own.tools.get(&call.tool);
         let seconds = own.map(|tool| Duration::from_secs(u64::from(tool.seconds_max())));
@@ -236,10 +238,10 @@ impl ExecutorState {
         let seconds = seconds.or_else(|| Some(copy?.time_max()));
         // A hallucinated tool name cannot use up a label, because the agent rejects such a call first.
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
-        let turns = &self.arguments.turns;
+        let turns = &self.arguments.slots;
         let clock = Arc::clone(turns.clock());
         let (places, time_max) = match seconds {
-            Some(seconds) => (&turns.own_tools, seconds + PATIENCE),
+            Some(seconds) => (&turns.bundle_tools, seconds + TIMEOUT_GRACE),
             None => (&turns.tools, self.arguments.call_time_max),
         };
         let toolbox = Arc::clone(&self.arguments.toolbox);
@@ -247,59 +249,59 @@ impl ExecutorState {
         // In a workspace, a failed call may succeed after any edit.
         let is_guarded = own.is_some() || context.workspace.is_none();
         let guards = self.arguments.guards.clone().filter(|_| is_guarded);
-        let kept = self.kept.clone();
+        let kept = self.cache.clone();
         async move {
             let (reply, _permit) = answer_to;
             let judged = guards.map(|desk| desk.judge(&context, &call));
-            let (ruling, watch) = judged.unwrap_or((Ruling::Run, None));
-            if matches!(ruling, Ruling::Blocked { .. }) {
+            let (ruling, watch) = judged.unwrap_or((GuardDecision::Run, None));
+            if matches!(ruling, GuardDecision::Blocked { .. }) {
                 metrics::refused_action(&context.setting.tenant, "guard");
             }
-            let key = kept::key(&context, &mut call);
+            let key = result_cache::key(&context, &mut call);
             let running = async move {
                 // A call that waits for the result of an identical call does not occupy a slot.
                 let tenant = context.setting.tenant.clone();
                 let job_id = context.job_id;
-                let running = watched(watch, run_in_time(&*toolbox, time_max, context, call));
-                let running = in_turn(&places, tenant, job_id, counted(&*clock, label, running));
+                let running = with_observer(watch, run_with_timeout(&*toolbox, time_max, context, call));
+                let running = with_slot(&places, tenant, job_id, with_metrics(&*clock, label, running));
                 match key {
                     // Boxed, because this large future would otherwise inflate that of every uncached call.
-                    Some(key) => Box::pin(kept.or_run(key, running)).await,
+                    Some(key) => Box::pin(kept.get_or_run(key, running)).await,
                     None => running.await,
                 }
             };
             tokio::select! {
-                output = run_as_ruled(ruling, running) => {
+                output = apply_ruling(ruling, running) => {
                     // The worker may have stopped, in which case the output is not needed.
                     let _ = reply.send(output);
                 }
                 // A bundle tool may run for a long time, so cancel its call if the agent has stopped.
-                () = abandoned(&reply), if seconds.is_some() => {}
+                () = wait_until_abandoned(&reply), if seconds.is_some() => {}
             }
         }
     }
 }
 
 /// Completes once the caller has stopped waiting for the reply.
-async fn abandoned<T>(reply: &RpcReplyPort<T>) {
+async fn wait_until_abandoned<T>(reply: &RpcReplyPort<T>) {
     while !reply.is_closed() {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(ABANDON_POLL_INTERVAL).await;
     }
 }
 
 /// Acquires a slot for the tenant's job and holds it while `running` runs.
-async fn in_turn<T>(
-    places: &Arc<Places>,
+async fn with_slot<T>(
+    places: &Arc<SlotPool>,
     tenant: TenantId,
     job_id: JobId,
     running: impl Future<Output = T>,
 ) -> T {
-    let _turn = places.turn_of(tenant, job_id).await;
+    let _turn = places.acquire_for_job(tenant, job_id).await;
     running.await
 }
 
 /// Runs a call. A timeout yields an unknown outcome.
-async fn run_in_time(
+async fn run_with_timeout(
     toolbox: &dyn Toolbox,
     time_max: Duration,
     context: ToolContext,
@@ -311,7 +313,11 @@ async fn run_in_time(
 }
 
 /// Runs a call and records its outcome and duration in the metrics.
-async fn counted(clock: &dyn Clock, tool: Arc<str>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
+async fn with_metrics(
+    clock: &dyn Clock,
+    tool: Arc<str>,
+    running: impl Future<Output = ToolOutput>,
+) -> ToolOutput {
     let began = clock.mono();
     let output = running.await;
     let outcome = match &output {
@@ -324,7 +330,7 @@ async fn counted(clock: &dyn Clock, tool: Arc<str>, running: impl Future<Output 
 }
 
 /// Runs a call and passes its output to the guards' observer. A cancelled call is not reported.
-async fn watched(watch: Option<CallObserver>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
+async fn with_observer(watch: Option<CallObserver>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     let output = running.await;
     if let Some(watch) = watch {
         watch(&output);
@@ -333,17 +339,17 @@ async fn watched(watch: Option<CallObserver>, running: impl Future<Output = Tool
 }
 
 /// Runs or blocks a call according to the guards' ruling.
-async fn run_as_ruled(ruling: Ruling, running: impl Future<Output = ToolOutput>) -> ToolOutput {
+async fn apply_ruling(ruling: GuardDecision, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     match ruling {
-        Ruling::Run => running.await,
-        Ruling::Blocked { output } => *output,
-        Ruling::RunWarned { line } => {
+        GuardDecision::Run => running.await,
+        GuardDecision::Blocked { output } => *output,
+        GuardDecision::RunWarned { line } => {
             let mut output = running.await;
             output.text.push('\n');
             output.text.push_str(&line);
             output
         }
-        Ruling::Probe(probe) => {
+        GuardDecision::Probe(probe) => {
             let output = running.await;
             probe(&output);
             output

@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Answer, Call, Line, Question, Reply, Word, is_within};
+use anthill_contracts::job::protocol::{
+    AskReply, AskRequest, ProgramMessage, ProtocolLine, RuntimeMessage, ToolCallRequest, is_within,
+};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::PendingReply;
@@ -25,7 +27,7 @@ use crate::agent::AgentEvent;
 mod listener;
 
 pub use listener::Listener;
-pub(crate) use listener::{NOT_UTF8, filtered};
+pub(crate) use listener::{NOT_UTF8, run_filter};
 
 /// Maximum number of queued requests. The `done` that the others are waiting for, and one `fail`, are always accepted.
 const QUEUED_MAX: usize = 64;
@@ -34,28 +36,28 @@ const QUEUED_MAX: usize = 64;
 const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Time for which a postponed request waits for other requests.
-const POSTPONEMENT: Duration = Duration::from_secs(1);
+const POSTPONE_TIME: Duration = Duration::from_secs(1);
 
 /// Receives the response to a request: an optional line, or the reason why the task has stopped.
-pub type Slot = Arc<SetOnce<Result<Option<Arc<Line>>, UserError>>>;
+pub type ResponseSlot = Arc<SetOnce<Result<Option<Arc<ProtocolLine>>, UserError>>>;
 
 /// The stage at which a worker was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
+pub enum WorkerLoss {
     /// Before the worker received its task.
     Unstarted,
     /// After the worker received its task.
-    AtWork,
+    Started,
 }
 
 /// The request queue of one run of a task.
-pub struct Inbox {
-    state: Mutex<State>,
+pub struct TaskInbox {
+    state: Mutex<TaskInboxState>,
     arrived: Notify,
     /// Notifies the agent that a model call is queued while others are detached.
     on_ask: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Receives the task's description.
-    begin: Slot,
+    description: ResponseSlot,
     /// Maximum time for which the worker may be silent. `None` for a program.
     lease_time: Option<Duration>,
     /// Whether an in-process agent serves this inbox.
@@ -64,12 +66,12 @@ pub struct Inbox {
 }
 
 #[derive(Default)]
-struct State {
-    queue: VecDeque<Request>,
+struct TaskInboxState {
+    queue: VecDeque<InboxRequest>,
     /// The request that the agent is handling.
-    current: Option<Request>,
+    current: Option<InboxRequest>,
     /// The response slots of the detached model calls.
-    detached: Vec<Slot>,
+    detached: Vec<ResponseSlot>,
     /// The IDs of the open exclusive steps, each nested in the previous one.
     exclusive: Vec<String>,
     /// The IDs of the open reads inside those steps.
@@ -79,35 +81,35 @@ struct State {
     /// The time of the worker's last message or heartbeat.
     seen_at: Duration,
     has_started: bool,
-    loss: Option<Loss>,
-    end: Option<UserError>,
+    loss: Option<WorkerLoss>,
+    close_reason: Option<UserError>,
     /// Whether the task is expected to continue under another lease.
     is_suspended: bool,
 }
 
-struct Request {
+struct InboxRequest {
     line: Vec<u8>,
     /// The conversation of a model endpoint call. It is separate from `line` because it is too long to encode and parse
     /// again.
     items: Vec<String>,
-    kind: Kind,
+    kind: InboxRequestKind,
     /// The path of the steps that enclose the request.
     path: String,
     deltas: Option<DeltaSink>,
-    slot: Slot,
+    slot: ResponseSlot,
     /// If postponed, the number of answered requests at that time, and the deadline for another one to be answered.
     postponed: Option<(u64, Duration)>,
 }
 
 /// A model call that the agent answers later.
-pub(crate) struct Detached {
-    slot: Slot,
+pub(crate) struct DetachedModelCall {
+    slot: ResponseSlot,
     /// The sink for the streamed response.
     pub(crate) deltas: Option<DeltaSink>,
 }
 
 #[derive(PartialEq, Eq)]
-enum Kind {
+enum InboxRequestKind {
     Ask,
     Done(String),
     Progress,
@@ -115,29 +117,29 @@ enum Kind {
     Other,
 }
 
-impl State {
+impl TaskInboxState {
     /// Whether the innermost open exclusive step, if any, allows this request to be handled.
-    fn admits(&self, kind: &Kind, path: &str) -> bool {
+    fn admits(&self, kind: &InboxRequestKind, path: &str) -> bool {
         match (kind, self.exclusive.last()) {
-            (Kind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
-            (Kind::Ask | Kind::Other, Some(open)) => is_within(path, open),
+            (InboxRequestKind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
+            (InboxRequestKind::Ask | InboxRequestKind::Other, Some(open)) => is_within(path, open),
             _ => true,
         }
     }
 
     /// Returns the index of the first ready request if it is a model call. Progress messages are skipped.
     fn next_ask(&self) -> Option<usize> {
-        let is_ready = |request: &Request| {
-            request.kind != Kind::Progress
+        let is_ready = |request: &InboxRequest| {
+            request.kind != InboxRequestKind::Progress
                 && self.admits(&request.kind, &request.path)
                 && self.ready_at(request).is_zero()
         };
         let place = self.queue.iter().position(is_ready)?;
-        (self.queue[place].kind == Kind::Ask).then_some(place)
+        (self.queue[place].kind == InboxRequestKind::Ask).then_some(place)
     }
 
     /// Returns the time at which a request becomes ready.
-    fn ready_at(&self, request: &Request) -> Duration {
+    fn ready_at(&self, request: &InboxRequest) -> Duration {
         let postponed = request
             .postponed
             .filter(|(answered, _)| *answered == self.answered);
@@ -150,27 +152,27 @@ pub fn lease_ended(why: &str) -> UserError {
     UserError::new(&codes::LEASE_ENDED, format!("the lease has ended: {why}"))
 }
 
-impl Inbox {
+impl TaskInbox {
     fn new(lease_time: Option<Duration>, clock: Arc<dyn Clock>) -> Self {
-        let begin = Slot::default();
-        let state = State {
-            current: Some(Request {
+        let description = ResponseSlot::default();
+        let state = TaskInboxState {
+            current: Some(InboxRequest {
                 line: Vec::new(),
                 items: Vec::new(),
-                kind: Kind::Other,
+                kind: InboxRequestKind::Other,
                 path: String::new(),
                 deltas: None,
-                slot: Arc::clone(&begin),
+                slot: Arc::clone(&description),
                 postponed: None,
             }),
             seen_at: clock.mono(),
-            ..State::default()
+            ..TaskInboxState::default()
         };
         Self {
             state: Mutex::new(state),
             arrived: Notify::new(),
             on_ask: OnceLock::new(),
-            begin,
+            description,
             lease_time,
             is_local: false,
             clock,
@@ -178,20 +180,20 @@ impl Inbox {
     }
 
     /// Returns the slot that receives the task's description.
-    pub fn begin(&self) -> Slot {
-        Arc::clone(&self.begin)
+    pub fn description(&self) -> ResponseSlot {
+        Arc::clone(&self.description)
     }
 
     /// Records that the worker has received its task.
-    pub fn start(&self) {
+    pub fn mark_started(&self) {
         self.lock().has_started = true;
     }
 
     /// Ends the lease immediately if the worker has not received its task.
     pub fn withdraw(&self) {
         let mut state = self.lock();
-        if !state.has_started && state.end.is_none() {
-            state.loss = Some(Loss::Unstarted);
+        if !state.has_started && state.close_reason.is_none() {
+            state.loss = Some(WorkerLoss::Unstarted);
             self.close_locked(&mut state, lease_ended("the task was not delivered"));
         }
     }
@@ -200,12 +202,12 @@ impl Inbox {
     pub fn renew(&self) -> Result<(), UserError> {
         let mut state = self.lock_unexpired();
         state.seen_at = self.clock.mono();
-        state.end.clone().map_or(Ok(()), Err)
+        state.close_reason.clone().map_or(Ok(()), Err)
     }
 
     /// Whether the inbox has stopped accepting requests.
     pub fn is_closed(&self) -> bool {
-        self.lock_unexpired().end.is_some()
+        self.lock_unexpired().close_reason.is_some()
     }
 
     /// Whether the inbox has closed but its task is expected to continue under another lease.
@@ -215,16 +217,16 @@ impl Inbox {
     }
 
     /// Queues a request.
-    pub fn push(&self, word: &Word, deltas: Option<DeltaSink>) -> Result<Slot, UserError> {
+    pub fn push(&self, word: &ProgramMessage, deltas: Option<DeltaSink>) -> Result<ResponseSlot, UserError> {
         self.push_with(word, Vec::new(), deltas)
     }
 
     fn push_with(
         &self,
-        word: &Word,
+        word: &ProgramMessage,
         items: Vec<String>,
         deltas: Option<DeltaSink>,
-    ) -> Result<Slot, UserError> {
+    ) -> Result<ResponseSlot, UserError> {
         let line = serde_json::to_vec(word).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         self.push_line(line, items, Some(word), deltas)
     }
@@ -233,22 +235,23 @@ impl Inbox {
         &self,
         line: Vec<u8>,
         items: Vec<String>,
-        word: Option<&Word>,
+        word: Option<&ProgramMessage>,
         deltas: Option<DeltaSink>,
-    ) -> Result<Slot, UserError> {
+    ) -> Result<ResponseSlot, UserError> {
         let kind = match word {
-            Some(Word::Done(outcome)) => Kind::Done(outcome.id.clone()),
-            Some(Word::Ask(_)) => Kind::Ask,
-            Some(Word::Progress(_)) => Kind::Progress,
-            Some(Word::Fail(_)) => Kind::Fail,
-            _ => Kind::Other,
+            Some(ProgramMessage::Done(outcome)) => InboxRequestKind::Done(outcome.id.clone()),
+            Some(ProgramMessage::Ask(_)) => InboxRequestKind::Ask,
+            Some(ProgramMessage::Progress(_)) => InboxRequestKind::Progress,
+            Some(ProgramMessage::Fail(_)) => InboxRequestKind::Fail,
+            _ => InboxRequestKind::Other,
         };
         let mut state = self.lock_unexpired();
-        if let Some(end) = &state.end {
+        if let Some(end) = &state.close_reason {
             return Err(end.clone());
         }
-        let path = word.map(Word::path).unwrap_or_default().to_owned();
-        let unblocks = !state.exclusive.is_empty() && kind != Kind::Progress && state.admits(&kind, &path);
+        let path = word.map(ProgramMessage::path).unwrap_or_default().to_owned();
+        let unblocks =
+            !state.exclusive.is_empty() && kind != InboxRequestKind::Progress && state.admits(&kind, &path);
         let bytes: usize = state
             .queue
             .iter()
@@ -256,14 +259,17 @@ impl Inbox {
             .sum();
         let is_full = state.queue.len() >= QUEUED_MAX + usize::from(unblocks)
             || bytes > QUEUED_BYTES_MAX * (1 + usize::from(unblocks));
-        let is_first_fail =
-            kind == Kind::Fail && state.queue.iter().all(|request| request.kind != Kind::Fail);
+        let is_first_fail = kind == InboxRequestKind::Fail
+            && state
+                .queue
+                .iter()
+                .all(|request| request.kind != InboxRequestKind::Fail);
         if is_full && !is_first_fail {
             let message = "the task has too many messages in flight; this one was not accepted";
             return Err(UserError::new(&codes::SERVER_BUSY, message));
         }
-        let slot = Slot::default();
-        state.queue.push_back(Request {
+        let slot = ResponseSlot::default();
+        state.queue.push_back(InboxRequest {
             line,
             items,
             kind,
@@ -278,14 +284,14 @@ impl Inbox {
     }
 
     /// Queues a call of the task's model.
-    pub fn ask(&self, mut question: Question, deltas: DeltaSink) -> PendingReply {
+    pub fn ask(&self, mut question: AskRequest, deltas: DeltaSink) -> PendingReply {
         let items = question.raw.as_mut().map(|raw| std::mem::take(&mut raw.items));
         let slot = self.push_with(
-            &Word::Ask(Box::new(question)),
+            &ProgramMessage::Ask(Box::new(question)),
             items.unwrap_or_default(),
             Some(deltas),
         );
-        Box::pin(async move { reply_in(slot?.wait().await.clone()?.as_deref()) })
+        Box::pin(async move { extract_reply(slot?.wait().await.clone()?.as_deref()) })
     }
 
     /// Sets the callback that notifies the agent when [`Self::next_ask`] has a model call for it.
@@ -294,7 +300,7 @@ impl Inbox {
         let _ = self.on_ask.set(tell);
     }
 
-    fn announce_ask(&self, state: &State) {
+    fn announce_ask(&self, state: &TaskInboxState) {
         if let Some(tell) = self.on_ask.get()
             && !state.detached.is_empty()
             && state.next_ask().is_some()
@@ -304,15 +310,14 @@ impl Inbox {
     }
 
     /// Returns the queued calls of a tool that may run now.
-    pub(crate) fn calls_of(&self, tool: &str) -> Vec<Call> {
+    pub(crate) fn calls_of(&self, tool: &str) -> Vec<ToolCallRequest> {
         let state = self.lock();
-        let admitted = state
-            .queue
-            .iter()
-            .filter(|request| request.kind == Kind::Other && state.admits(&request.kind, &request.path));
+        let admitted = state.queue.iter().filter(|request| {
+            request.kind == InboxRequestKind::Other && state.admits(&request.kind, &request.path)
+        });
         admitted
             .filter_map(|request| match serde_json::from_slice(&request.line) {
-                Ok(Word::Tool(call)) if call.name == tool => Some(call),
+                Ok(ProgramMessage::Tool(call)) if call.name == tool => Some(call),
                 _ => None,
             })
             .collect()
@@ -325,23 +330,23 @@ impl Inbox {
 
     /// Returns the current request's conversation if it came through the model endpoint, which has already validated
     /// its format.
-    pub(crate) fn items_of_endpoint(&self) -> Option<Vec<String>> {
+    pub(crate) fn endpoint_items(&self) -> Option<Vec<String>> {
         let state = self.lock();
         let request = state.current.as_ref().filter(|request| request.deltas.is_some());
         request.map(|request| request.items.clone())
     }
 
     /// Detaches the current request, so that later ones can be handled before it is answered.
-    pub(crate) fn detach(&self) -> Option<Detached> {
+    pub(crate) fn detach(&self) -> Option<DetachedModelCall> {
         let mut state = self.lock();
-        let Request { slot, deltas, .. } = state.current.take()?;
+        let InboxRequest { slot, deltas, .. } = state.current.take()?;
         state.detached.push(Arc::clone(&slot));
         self.announce_ask(&state);
-        Some(Detached { slot, deltas })
+        Some(DetachedModelCall { slot, deltas })
     }
 
     /// Responds to a detached request.
-    pub(crate) fn answer_detached(&self, request: &Detached, line: Line) {
+    pub(crate) fn answer_detached(&self, request: &DetachedModelCall, line: ProtocolLine) {
         let mut state = self.lock();
         state.detached.retain(|slot| !Arc::ptr_eq(slot, &request.slot));
         state.answered += 1;
@@ -358,7 +363,7 @@ impl Inbox {
     }
 
     /// Returns the stage at which the worker was lost, if it was.
-    pub(crate) fn loss(&self) -> Option<Loss> {
+    pub(crate) fn loss(&self) -> Option<WorkerLoss> {
         self.lock().loss
     }
 
@@ -367,11 +372,11 @@ impl Inbox {
     pub(crate) fn postpone(&self) -> bool {
         let mut state = self.lock();
         let answered = state.answered;
-        let is_due = |request: &mut Request| request.postponed.is_none_or(|(then, _)| then < answered);
+        let is_due = |request: &mut InboxRequest| request.postponed.is_none_or(|(then, _)| then < answered);
         let Some(mut request) = state.current.take_if(is_due) else {
             return false;
         };
-        request.postponed = Some((answered, self.clock.mono() + POSTPONEMENT));
+        request.postponed = Some((answered, self.clock.mono() + POSTPONE_TIME));
         state.queue.push_back(request);
         true
     }
@@ -379,9 +384,9 @@ impl Inbox {
     /// Closes the inbox with a reason derived from the agent's final report.
     pub(crate) fn close_after(&self, news: &AgentEvent) {
         let mut state = self.lock();
-        state.is_suspended |= state.end.is_none()
+        state.is_suspended |= state.close_reason.is_none()
             && match news {
-                AgentEvent::Held(_) | AgentEvent::Stopped => true,
+                AgentEvent::Blocked(_) | AgentEvent::Stopped => true,
                 AgentEvent::Failed { failure } => match failure.reason {
                     ReasonCode::Diverged => false,
                     // Stopping the handler would put its open write in doubt.
@@ -392,10 +397,10 @@ impl Inbox {
                 _ => false,
             };
         let reason = match news {
-            AgentEvent::Held(obstacle) if matches!(**obstacle, Obstacle::Budget(_)) => {
+            AgentEvent::Blocked(obstacle) if matches!(**obstacle, Blocker::Budget(_)) => {
                 UserError::new(&codes::BUDGET_SPENT, obstacle)
             }
-            AgentEvent::Held(obstacle) => lease_ended(&obstacle.to_string()),
+            AgentEvent::Blocked(obstacle) => lease_ended(&obstacle.to_string()),
             AgentEvent::Failed { failure } => match failure.reason {
                 ReasonCode::BudgetExhausted(Dimension::Steps) => UserError::new(
                     &codes::BUDGET_SPENT,
@@ -417,9 +422,12 @@ impl Inbox {
     }
 
     /// Closes the inbox and completes every open request. If it is already closed, the first reason is retained.
-    fn close_locked(&self, state: &mut State, reason: UserError) {
-        let reason = state.end.get_or_insert(reason).clone();
-        if let Some(request) = state.current.take_if(|request| request.kind == Kind::Fail) {
+    fn close_locked(&self, state: &mut TaskInboxState, reason: UserError) {
+        let reason = state.close_reason.get_or_insert(reason).clone();
+        if let Some(request) = state
+            .current
+            .take_if(|request| request.kind == InboxRequestKind::Fail)
+        {
             let _ = request.slot.set(Ok(None));
         }
         let requests = state.current.take().into_iter().chain(state.queue.drain(..));
@@ -434,17 +442,17 @@ impl Inbox {
     }
 
     /// Responds to the current request.
-    pub(crate) fn answer(&self, line: Option<Line>) {
+    pub(crate) fn answer(&self, line: Option<ProtocolLine>) {
         let mut state = self.lock();
         let current = state.current.take();
         state.answered += u64::from(current.is_some() && line.is_some());
         self.announce_ask(&state);
         let Some(request) = current else { return };
-        if let Kind::Done(id) = &request.kind {
+        if let InboxRequestKind::Done(id) = &request.kind {
             state.exclusive.pop_if(|open| open == id);
             state.inner_reads.retain(|open| open != id);
         }
-        if let Some(Line::Answer(Answer::Run { id, exclusive, .. })) = &line {
+        if let Some(ProtocolLine::Answer(RuntimeMessage::Run { id, exclusive, .. })) = &line {
             if *exclusive {
                 state.exclusive.push(id.clone());
             } else if !state.exclusive.is_empty() {
@@ -460,7 +468,7 @@ impl Inbox {
             let wait = {
                 let mut state = self.lock_unexpired();
                 let now = self.clock.mono();
-                if state.end.is_some() {
+                if state.close_reason.is_some() {
                     return None;
                 }
                 let admitted = state
@@ -470,7 +478,13 @@ impl Inbox {
                     .filter(|(_, request)| state.admits(&request.kind, &request.path));
                 // Handle other requests before model calls, so that the model calls they lead to can run concurrently.
                 let first = admitted
-                    .map(|(place, request)| (state.ready_at(request), request.kind == Kind::Ask, place))
+                    .map(|(place, request)| {
+                        (
+                            state.ready_at(request),
+                            request.kind == InboxRequestKind::Ask,
+                            place,
+                        )
+                    })
                     .min()
                     .map(|(at, _, place)| (at, place));
                 if let Some(request) = first
@@ -489,14 +503,15 @@ impl Inbox {
     }
 
     /// Locks the state, first ending the lease if it has expired.
-    fn lock_unexpired(&self) -> MutexGuard<'_, State> {
+    fn lock_unexpired(&self) -> MutexGuard<'_, TaskInboxState> {
         let mut state = self.lock();
-        let is_up = |time: &Duration| state.end.is_none() && self.clock.mono() >= state.seen_at + *time;
+        let is_up =
+            |time: &Duration| state.close_reason.is_none() && self.clock.mono() >= state.seen_at + *time;
         if let Some(time) = self.lease_time.filter(is_up) {
             state.loss = Some(if state.has_started {
-                Loss::AtWork
+                WorkerLoss::Started
             } else {
-                Loss::Unstarted
+                WorkerLoss::Unstarted
             });
             let why = format!("no message or heartbeat arrived for {} s", time.as_secs());
             self.close_locked(&mut state, lease_ended(&why));
@@ -504,16 +519,16 @@ impl Inbox {
         state
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, TaskInboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Extracts the model's reply from the response to an `ask`.
-pub fn reply_in(answer: Option<&Line>) -> Result<Reply, UserError> {
+pub fn extract_reply(answer: Option<&ProtocolLine>) -> Result<AskReply, UserError> {
     match answer {
-        Some(Line::Answer(Answer::Reply(reply))) => Ok(Reply::clone(reply)),
-        Some(Line::Answer(Answer::Rejected(flaws))) => {
+        Some(ProtocolLine::Answer(RuntimeMessage::Reply(reply))) => Ok(AskReply::clone(reply)),
+        Some(ProtocolLine::Answer(RuntimeMessage::Rejected(flaws))) => {
             let detail = flaws.first().map_or("", |flaw| &flaw.detail);
             Err(UserError::new(&codes::REQUEST_INVALID, detail))
         }

@@ -135,7 +135,7 @@ impl TryFrom<f64> for Seconds {
 
 impl LeadCall {
     /// Parses and validates a call. An error is a message for the agent.
-    pub fn read(call: &ToolCall) -> Result<Self, String> {
+    pub fn parse(call: &ToolCall) -> Result<Self, String> {
         let args = if call.args.is_null() {
             &json!({})
         } else {
@@ -156,29 +156,29 @@ impl LeadCall {
 
 /// Returns the specifications of these tools and of `claim`.
 pub fn specs() -> Vec<ToolSpec> {
-    let name = of("string", "Its name, which all agents of this job share.");
-    let wait = of("number", "Maximum seconds to wait. Default: 60.");
-    let hold = of(
+    let name = property("string", "Its name, which all agents of this job share.");
+    let wait = property("number", "Maximum seconds to wait. Default: 60.");
+    let hold = property(
         "number",
         "Time after which it expires unless you call again. Default: 300.",
     );
     let delegate = json!({
-        "task": of("string", "What to do and what to report. The other agent does not see your conversation."),
-        "role": of("string", "The role of the other agent, if you have a choice."),
-        "wait_seconds": of("number", "Deadline after which the subtask is cancelled. Unless you were given one, omit it or use 3600."),
+        "task": property("string", "What to do and what to report. The other agent does not see your conversation."),
+        "role": property("string", "The role of the other agent, if you have a choice."),
+        "wait_seconds": property("number", "Deadline after which the subtask is cancelled. Unless you were given one, omit it or use 3600."),
     });
     let expand = json!({
-        "subtask": of("string", "The name of a subtask. Default: your own earlier steps."),
-        "step": of("integer", "The first step to show. Default: 1."),
-        "find": of("string", "Show only steps that contain this text."),
+        "subtask": property("string", "The name of a subtask. Default: your own earlier steps."),
+        "step": property("integer", "The first step to show. Default: 1."),
+        "find": property("string", "Show only steps that contain this text."),
     });
-    let lock = json!({ "name": name, "release": of("boolean", "Release it instead."), "wait_seconds": wait, "hold_seconds": hold });
-    let barrier = json!({ "name": name, "parties": of("integer", "Number of agents, including you."), "wait_seconds": wait });
-    let vote = json!({ "name": name, "choice": of("string", "Your ballot."), "voters": of("integer", "Number of voters, including you."), "wait_seconds": wait });
+    let lock = json!({ "name": name, "release": property("boolean", "Release it instead."), "wait_seconds": wait, "hold_seconds": hold });
+    let barrier = json!({ "name": name, "parties": property("integer", "Number of agents, including you."), "wait_seconds": wait });
+    let vote = json!({ "name": name, "choice": property("string", "Your ballot."), "voters": property("integer", "Number of voters, including you."), "wait_seconds": wait });
     let subscribe = json!({
-        "node": of("string", "The plan node whose output you follow."),
-        "item": of("string", "For a map: the item."),
-        "after": of("integer", "The last version that you have seen. Default: 0."),
+        "node": property("string", "The plan node whose output you follow."),
+        "item": property("string", "For a map: the item."),
+        "after": property("integer", "The last version that you have seen. Default: 0."),
         "wait_seconds": wait,
     });
     let mut specs = vec![
@@ -230,27 +230,27 @@ pub fn specs() -> Vec<ToolSpec> {
     specs
 }
 
-fn of(kind: &str, description: &str) -> Value {
+fn property(kind: &str, description: &str) -> Value {
     json!({ "type": kind, "description": description })
 }
 
 fn artifact_specs(name: &Value, wait: &Value) -> [ToolSpec; 3] {
     let read = json!({
         "name": name,
-        "after": of("integer", "Wait for a version after this one. Default: do not wait."),
-        "offset": of("integer", "The first byte to return. Default: 0."),
+        "after": property("integer", "Wait for a version after this one. Default: do not wait."),
+        "offset": property("integer", "The first byte to return. Default: 0."),
         "wait_seconds": wait,
     });
     let append = json!({
         "name": name,
-        "text": of("string", "The entry. For a JSON artifact: one JSON value."),
-        "list": of("string", "For a JSON artifact with several lists: the field to add to."),
+        "text": property("string", "The entry. For a JSON artifact: one JSON value."),
+        "list": property("string", "For a JSON artifact with several lists: the field to add to."),
     });
     let edit = json!({
         "name": name,
-        "version": of("integer", "The version that you have read; 0 for a new artifact."),
-        "old": of("string", "A passage that occurs once; empty for a new artifact."),
-        "new": of("string", "Its replacement."),
+        "version": property("integer", "The version that you have read; 0 for a new artifact."),
+        "old": property("string", "A passage that occurs once; empty for a new artifact."),
+        "new": property("string", "Its replacement."),
     });
     [
         spec(

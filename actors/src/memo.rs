@@ -6,17 +6,17 @@
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInput, RoleSpec, Run};
+use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec};
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::wait::{DELEGATE, EXPAND, LEAD_TOOLS};
 use anthill_contracts::ports::native::Natives;
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::{Value, json};
 
-use crate::plain::composer_of;
+use crate::default_composer::composer_of;
 
 /// Incremented when the same inputs produce different work for a reason that the key does not cover.
 const MEMO_VERSION: u32 = 2;
@@ -25,7 +25,7 @@ const MEMO_VERSION: u32 = 2;
 #[derive(Debug, Clone, Copy)]
 pub enum MemoInput<'a> {
     /// One item of a list.
-    Item(&'a Item),
+    Item(&'a MapItem),
     /// The outputs of other tasks, or documents that the task finds by itself.
     Whole {
         /// The digests of the outputs that the task builds on, in task order.
@@ -50,12 +50,12 @@ pub fn memo_key(
     if let (Some(table), MemoInput::Item(row)) = (spec.table(), input) {
         let key = table.layout.key.map(|_| (&spec.name, &row.label));
         return Some(Digest::of(
-            json!([table.context?, models(spec, &role.spec), key, row.value])
+            json!([table.context?, candidate_models(spec, &role.spec), key, row.value])
                 .to_string()
                 .as_bytes(),
         ));
     }
-    if role.spec.run != Run::Model || spec.conversation.is_some() {
+    if role.spec.run != RoleRunner::Model || spec.conversation.is_some() {
         return None;
     }
     if !role.spec.tools.is_empty() && matches!(input, MemoInput::Item(_)) {
@@ -72,8 +72,8 @@ pub fn memo_key(
         // The work depends on other tasks, and reusing it would skip its claims and coordination.
         return None;
     }
-    let own_tools = own_tools(roles, role)?;
-    let opinion = opinion(spec, node, roles, role);
+    let own_tools = bundle_tool_addresses(roles, role)?;
+    let opinion = reviewer_key(spec, node, roles, role);
     let wishes = composer_of(natives, &role.spec).map(|composer| composer.wishes(spec));
     let mut parts = json!({
         "version": MEMO_VERSION,
@@ -81,7 +81,7 @@ pub fn memo_key(
         "role": role.digest,
         "instructions": node.instructions,
         "question": spec.goal,
-        "model": models(spec, &role.spec),
+        "model": candidate_models(spec, &role.spec),
         "review": node.review,
         "opinion": opinion,
         "wishes": wishes,
@@ -117,11 +117,11 @@ pub fn memo_key(
 ///
 /// Returns `None` if rows coordinate with each other, or if an unversioned worker's code may have changed and the table
 /// has no key that requests one run per row.
-pub fn context_of_rows(
+pub fn row_context(
     spec: &JobSpec,
     node: &PlanNode,
     roles: &Roles,
-    documents: &Listing,
+    documents: &DocumentListing,
 ) -> Option<Digest> {
     let has_key = spec.rows.as_ref()?.key.is_some();
     let mut members = Vec::new();
@@ -131,11 +131,11 @@ pub fn context_of_rows(
             tool == CLAIM_TOOL || LEAD_TOOLS.contains(&tool) && ![DELEGATE, EXPAND].contains(&tool)
         };
         if role.spec.tools.iter().any(|tool| coordinates(tool))
-            || matches!(&role.spec.run, Run::Worker(worker) if worker.version.is_none() && !has_key)
+            || matches!(&role.spec.run, RoleRunner::Worker(worker) if worker.version.is_none() && !has_key)
         {
             return None;
         }
-        members.push(json!([name, role.digest, opinion(spec, node, roles, role)]));
+        members.push(json!([name, role.digest, reviewer_key(spec, node, roles, role)]));
     }
     let bundle = roles.bundle();
     let parts = json!([
@@ -153,7 +153,7 @@ pub fn context_of_rows(
 
 /// Returns the addresses of the bundle tools that a role may call, or `None` if any is impure and so reads data that
 /// the key does not cover.
-fn own_tools(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
+fn bundle_tool_addresses(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
     let own = roles.own_tools();
     let may_call = |name: &String| {
         role.spec
@@ -170,7 +170,7 @@ fn own_tools(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
 }
 
 /// Returns the reviewing model and the critic role's digest, if a model reviews the work.
-fn opinion(spec: &JobSpec, node: &PlanNode, roles: &Roles, role: &ReadyRole) -> Option<Value> {
+fn reviewer_key(spec: &JobSpec, node: &PlanNode, roles: &Roles, role: &ReadyRole) -> Option<Value> {
     let critic = role.spec.critic().filter(|_| node.review && spec.review.opinion);
     let critic = roles.get(critic?)?;
     let model = spec.review.model.as_ref().unwrap_or(&spec.model);
@@ -183,15 +183,15 @@ fn known_answers<'a>(spec: &'a JobSpec, input: MemoInput<'a>) -> Option<Vec<&'a 
         return None;
     };
     let path = item.document.as_ref()?.path.as_str();
-    let known: Vec<&String> = spec.known_of(Some(path)).collect();
+    let known: Vec<&String> = spec.expected_quotes(Some(path)).collect();
     (!known.is_empty()).then_some(known)
 }
 
 /// Returns the models that may produce the work. In a routed job, work from any of its models is as good as what a new
 /// run would produce.
-fn models(spec: &JobSpec, role: &RoleSpec) -> Value {
+fn candidate_models(spec: &JobSpec, role: &RoleSpec) -> Value {
     match spec.models_of(Some(role)) {
-        [] => json!(spec.usual_model(Some(role))),
+        [] => json!(spec.default_model(Some(role))),
         // Any of them may produce the final result, even if the job learns nothing about them.
         models => json!(models),
     }

@@ -18,7 +18,7 @@ pub(crate) const VERSIONS_BEHIND_MAX: usize = 100;
 
 /// The result of merging a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Merge {
+pub(crate) enum MergeOutcome {
     /// The artifact with the change applied.
     Merged(Vec<u8>),
     /// Another change conflicts with this one, at the location described.
@@ -29,7 +29,7 @@ pub(crate) enum Merge {
 
 /// The three versions of an artifact that a merge needs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bodies<'a> {
+pub(crate) struct MergeInputs<'a> {
     /// The version that the proposal is based on.
     pub(crate) base: &'a [u8],
     pub(crate) newest: &'a [u8],
@@ -42,24 +42,24 @@ pub(crate) fn merge(
     history: &[Arc<ArtifactVersion>],
     base: Digest,
     contract: &str,
-    bodies: Bodies<'_>,
-) -> Merge {
+    bodies: MergeInputs<'_>,
+) -> MergeOutcome {
     match versions_behind(history, base) {
-        None => return Merge::Stale("its owner has since rewritten the artifact".to_owned()),
+        None => return MergeOutcome::Stale("its owner has since rewritten the artifact".to_owned()),
         Some(behind) if behind > VERSIONS_BEHIND_MAX => {
-            return Merge::Stale(format!(
+            return MergeOutcome::Stale(format!(
                 "it is {behind} versions behind; at most {VERSIONS_BEHIND_MAX} are allowed"
             ));
         }
         Some(_) => {}
     }
-    let Bodies {
+    let MergeInputs {
         base,
         newest,
         proposed,
     } = bodies;
     if base == newest {
-        return Merge::Merged(proposed.to_vec());
+        return MergeOutcome::Merged(proposed.to_vec());
     }
     let values = [base, newest, proposed].map(serde_json::from_slice::<Value>);
     let texts = match &values {
@@ -75,7 +75,7 @@ pub(crate) fn merge(
             let is_list = |at: &[&Value; 3]| (at[1].is_array() || at[1].is_string()) && at[1] != at[2];
             let fields = changed_by_both([&base, &newest, &proposed]);
             if fields.iter().any(is_tally) && fields.iter().any(is_list) {
-                return Merge::Conflict(
+                return MergeOutcome::Conflict(
                     "to a list or text, and to a number that may count its entries".to_owned(),
                 );
             }
@@ -87,8 +87,8 @@ pub(crate) fn merge(
         }
     };
     match (merged, total) {
-        (Ok(_), Some(line)) => Merge::Conflict(format!("in `{line:.80}`, which may be a total")),
-        (merged, _) => merged.map_or_else(Merge::Conflict, Merge::Merged),
+        (Ok(_), Some(line)) => MergeOutcome::Conflict(format!("in `{line:.80}`, which may be a total")),
+        (merged, _) => merged.map_or_else(MergeOutcome::Conflict, MergeOutcome::Merged),
     }
 }
 

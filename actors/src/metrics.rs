@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::labels;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
@@ -53,9 +53,9 @@ pub const CUT_OFF_CALLS_TOTAL: &str = "anthill_actors_cut_off_calls_total";
 /// Registers the metrics' descriptions and initializes their series to zero.
 pub fn describe() {
     describe_calls();
-    describe_turns();
+    describe_gate();
     describe_work();
-    begin_at_zero();
+    init_series();
 }
 
 fn describe_calls() {
@@ -83,7 +83,7 @@ fn describe_calls() {
     );
 }
 
-fn describe_turns() {
+fn describe_gate() {
     describe_gauge!(
         AWAITED_TURNS,
         "Queued agents and calls, by `of` (agent, call, or worker for tasks that wait for one). Moves when demand exceeds the concurrency limits."
@@ -125,18 +125,18 @@ fn describe_work() {
 }
 
 /// Single-label counters, each with its label and the label's values.
-const KNOWN: [(&str, &str, &[&str]); 2] = [
+const LABELED_COUNTERS: [(&str, &str, &[&str]); 2] = [
     (TOOL_CACHE_LOOKUPS_TOTAL, "outcome", &["hit", "miss"]),
     (REVIEWS_TOTAL, "verdict", &["accepted", "rejected"]),
 ];
 
 /// Creates the series up front. A counter that first appears with its first event shows no increase, so its alert would
 /// not fire.
-fn begin_at_zero() {
+fn init_series() {
     for name in [ARTIFACT_VERSIONS_TOTAL, CUT_OFF_CALLS_TOTAL] {
         counter!(name).increment(0);
     }
-    for (name, label, values) in KNOWN {
+    for (name, label, values) in LABELED_COUNTERS {
         for value in values {
             counter!(name, label => *value).increment(0);
         }
@@ -147,21 +147,21 @@ fn begin_at_zero() {
         }
     }
     for of in ["agent", "call"] {
-        turns_awaited(of, 0.0);
+        adjust_queue_length(of, 0.0);
         drop(histogram!(TURN_WAIT_SECONDS, "of" => of));
     }
     holds(0);
 }
 
 /// Initializes a tenant's counters to zero.
-pub fn tenant_known(tenant: &Arc<str>) {
+pub fn init_tenant(tenant: &Arc<str>) {
     for by in ["allow_list", "guard", "quota"] {
         counter!(REFUSED_ACTIONS_TOTAL, "tenant" => Arc::clone(tenant), "by" => by).increment(0);
     }
 }
 
 /// Initializes the series of a tool label to zero.
-pub fn tool_known(tool: &Arc<str>) {
+pub fn init_tool(tool: &Arc<str>) {
     for outcome in ["ok", "failed", "unknown"] {
         counter!(TOOL_CALLS_TOTAL, "tool" => Arc::clone(tool), "outcome" => outcome).increment(0);
     }
@@ -189,7 +189,7 @@ pub(crate) fn agent(kind: &'static str, outcome: &'static str) {
 }
 
 /// Adjusts the queue length gauge. `of` is `agent`, `call` or `worker`.
-pub(crate) fn turns_awaited(of: &'static str, change: f64) {
+pub(crate) fn adjust_queue_length(of: &'static str, change: f64) {
     gauge!(AWAITED_TURNS, "of" => of).increment(change);
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn longest_wait(of: &'static str, wait: Duration) {
     gauge!(LONGEST_WAIT_SECONDS, "of" => of).set(wait);
 }
 
-pub(crate) fn turn_came(of: &'static str, after: Duration) {
+pub(crate) fn slot_wait(of: &'static str, after: Duration) {
     histogram!(TURN_WAIT_SECONDS, "of" => of).record(after.as_secs_f64());
 }
 
@@ -214,10 +214,10 @@ pub(crate) fn holds(count: usize) {
 }
 
 /// `of` is `all` or `tenant`.
-pub(crate) fn degraded(of: &'static str, level: Level) {
+pub(crate) fn degraded(of: &'static str, level: DegradationLevel) {
     gauge!(DEGRADED_LEVELS, "of" => of).set(u8::from(level));
 }
 
-pub(crate) fn cut_off() {
+pub(crate) fn call_killed() {
     counter!(CUT_OFF_CALLS_TOTAL).increment(1);
 }

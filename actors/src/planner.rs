@@ -9,14 +9,14 @@
 
 use std::sync::Arc;
 
-use anthill_bundle::roles::{Roles, works};
-use anthill_contracts::job::budget::{Dimension, Limits, Millis, Usd};
+use anthill_bundle::roles::{Roles, is_worker_role};
+use anthill_contracts::job::budget::{BudgetLimits, Dimension, Millis, Usd};
 use anthill_contracts::job::bundle::RoleInput;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::knowledge::signal::{Polarity, Receipt, SignalBody};
 use anthill_contracts::ports::model::PLAN_SHAPE_SCHEMA;
-use anthill_contracts::ports::native::Material;
+use anthill_contracts::ports::native::PromptMaterial;
 use serde_json::{Map, Value, json};
 
 use crate::answer::parse_answer;
@@ -29,11 +29,11 @@ mod spec;
 mod subplans;
 mod validate;
 
-pub use estimate::Costing;
+pub use estimate::CostEstimator;
 pub use rows::with_rows_plan;
-pub use spec::{asking, is_advised, is_for_workers, validate_spec, with_defaults};
-pub use subplans::{another_round, collapse, expand, free_name};
-pub use validate::{PlanFlaw, validate};
+pub use spec::{is_advised, is_worker_bundle, roles_using_models, validate_spec, with_defaults};
+pub use subplans::{collapse, expand, expand_next_round, unique_name};
+pub use validate::{PlanViolation, validate};
 
 /// Maximum number of plans that a model may propose, including the first.
 pub const PROPOSALS_MAX: u32 = 3;
@@ -45,7 +45,7 @@ const PLAN_BYTES_MAX: usize = 256 * 1024;
 /// the plan that the spec refers to is missing.
 ///
 /// If the spec leaves the choice open, this uses the plan learned for similar jobs, or else the bundle's default.
-pub fn plan_of(
+pub fn predefined_plan(
     spec: &JobSpec,
     roles: &Roles,
     documents: usize,
@@ -56,7 +56,7 @@ pub fn plan_of(
         Shape::Plan => return spec.plan.clone().map(|plan| (plan, "spec".to_owned())),
         Shape::Model => return None,
         Shape::Named(name) => name,
-        Shape::Auto => learned.unwrap_or_else(|| bundle.usual_plan(documents)),
+        Shape::Auto => learned.unwrap_or_else(|| bundle.default_plan(documents)),
     };
     let plan = bundle.plans.get(name)?.clone();
     Some((plan, format!("template:{name}")))
@@ -81,7 +81,7 @@ pub fn learned_plan<'a>(receipt: &Receipt, roles: &'a Roles) -> Option<&'a str> 
 
 /// Returns the node whose output is the job's result: the only one that no other node depends on.
 pub fn result_node(plan: &Plan) -> Option<&PlanNode> {
-    let mut ends = graph::ends(plan).into_iter();
+    let mut ends = graph::final_nodes(plan).into_iter();
     let end = ends.next();
     end.filter(|_| ends.next().is_none())
 }
@@ -92,9 +92,9 @@ pub struct PlanContext<'a> {
     /// The number of documents that the job may read.
     pub documents: usize,
     /// The reasons why earlier proposals were rejected.
-    pub refused: &'a [String],
+    pub rejections: &'a [String],
     /// The failures of the plan being revised.
-    pub failed: &'a [String],
+    pub failures: &'a [String],
     /// The plan being revised, if any.
     pub plan: Option<&'a Plan>,
 }
@@ -103,7 +103,7 @@ pub struct PlanContext<'a> {
 pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -> WorkOrder {
     let bundle = roles.bundle();
     let documents = ground.documents;
-    let usual = bundle.plans.get(bundle.usual_plan(documents));
+    let usual = bundle.plans.get(bundle.default_plan(documents));
     let example = ground.plan.or(usual).map(|plan| json!(without_questions(plan)));
     let example = example.unwrap_or_default();
     let on_one_line = |reasons: &[String]| {
@@ -112,19 +112,19 @@ pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -
     };
     let words = json!({
         "documents": documents,
-        "limits": limits_in_words(&spec.budget),
-        "refused": on_one_line(ground.refused),
-        "failed": on_one_line(ground.failed),
+        "limits": format_limits(&spec.budget),
+        "refused": on_one_line(ground.rejections),
+        "failed": on_one_line(ground.failures),
         "example": example_text(example.clone()),
-        "roles": roles_in_words(roles),
-        "tools": tools_in_words(roles),
-        "verified": names(roles, |role| role.verified),
+        "roles": describe_roles(roles),
+        "tools": describe_tools(roles),
+        "verified": role_names(roles, |role| role.verified),
     });
     let data = json!({ "kind": "plan", "example": example });
-    let material = Material {
+    let material = PromptMaterial {
         words: fields(words),
         data: fields(data),
-        ..Material::default()
+        ..PromptMaterial::default()
     };
     WorkOrder::new(spec, roles, roles.planner(), material)
 }
@@ -156,7 +156,7 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
     let plan = parse_answer(reply_text, contract).map_err(|flaws| {
         flaws
             .into_iter()
-            .map(|flaw| roles.worded(flaw.detail))
+            .map(|flaw| roles.versioned_text(flaw.detail))
             .collect::<Vec<String>>()
     })?;
     let mut plan: Plan = serde_json::from_value(plan).map_err(|error| vec![error.to_string()])?;
@@ -174,7 +174,7 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
 }
 
 /// Returns the kinds of plan node that a role with this input can work on.
-pub fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
+pub fn node_kinds_for(input: RoleInput) -> &'static [NodeKind] {
     match input {
         RoleInput::None | RoleInput::Inputs => &[NodeKind::Agent],
         RoleInput::Item => &[NodeKind::Map],
@@ -184,10 +184,14 @@ pub fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
 
 /// Describes, for the planner's prompt, the roles that a plan may use. Critics are omitted, because only checks refer
 /// to them.
-fn roles_in_words(roles: &Roles) -> Vec<Value> {
-    let listed = roles.bundle().roles.iter().filter(|(_, role)| works(role));
+fn describe_roles(roles: &Roles) -> Vec<Value> {
+    let listed = roles
+        .bundle()
+        .roles
+        .iter()
+        .filter(|(_, role)| is_worker_role(role));
     let told = listed.map(|(name, role)| {
-        let kinds = kinds_of(role.input)
+        let kinds = node_kinds_for(role.input)
             .iter()
             .map(|kind| format!("`{}`", kind.as_str()));
         let kinds = kinds.collect::<Vec<_>>().join(" or ");
@@ -198,7 +202,7 @@ fn roles_in_words(roles: &Roles) -> Vec<Value> {
 
 /// Describes, for the planner's prompt, the tools that a plan may call. Empty if the bundle has no tools, because its
 /// plan schema then has no calls.
-fn tools_in_words(roles: &Roles) -> Vec<Value> {
+fn describe_tools(roles: &Roles) -> Vec<Value> {
     let has_calls = !roles.bundle().tools.is_empty();
     let told = roles
         .callable()
@@ -211,12 +215,12 @@ fn tools_in_words(roles: &Roles) -> Vec<Value> {
 }
 
 /// Returns the names of the roles that a plan may use and that satisfy `fits`, joined with "and".
-fn names(roles: &Roles, fits: impl Fn(&anthill_contracts::job::bundle::RoleSpec) -> bool) -> String {
+fn role_names(roles: &Roles, fits: impl Fn(&anthill_contracts::job::bundle::RoleSpec) -> bool) -> String {
     let fitting = roles
         .bundle()
         .roles
         .iter()
-        .filter(|(_, role)| works(role) && fits(role));
+        .filter(|(_, role)| is_worker_role(role) && fits(role));
     let names = fitting.map(|(name, _)| format!("`{name}`"));
     names.collect::<Vec<_>>().join(" and ")
 }
@@ -237,14 +241,14 @@ fn pruned(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let fields = fields.into_iter().map(|(key, field)| (key, pruned(field)));
-            Value::Object(fields.filter(|(_, field)| !says_nothing(field)).collect())
+            Value::Object(fields.filter(|(_, field)| !is_omittable(field)).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(pruned).collect()),
         scalar => scalar,
     }
 }
 
-fn says_nothing(value: &Value) -> bool {
+fn is_omittable(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Array(items) => items.is_empty(),
@@ -254,7 +258,7 @@ fn says_nothing(value: &Value) -> bool {
 }
 
 /// Formats limits as in `tokens_in 100000, usd $0.50`. Returns an empty string if nothing is limited.
-pub fn limits_in_words(limits: &Limits) -> String {
+pub fn format_limits(limits: &BudgetLimits) -> String {
     let known = Dimension::ALL.into_iter().filter_map(|dimension| {
         let limit = limits.get(dimension)?;
         let amount = match dimension {

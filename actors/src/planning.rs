@@ -15,7 +15,9 @@ use futures::future::BoxFuture;
 
 use crate::agent::AgentEvent;
 use crate::planner::{PlanContext, parse_plan, plan_order};
-use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Past, Prepared, replay};
+use crate::step_agent::{
+    AgentAnswer, AgentHistory, AgentPorts, Behavior, ComposeResult, PreparedWork, replay,
+};
 
 /// A planner's assignment, derived from the journal.
 #[derive(Debug, Clone)]
@@ -24,34 +26,34 @@ pub struct PlannerTask {
     /// The number of documents that the job may read.
     pub documents: usize,
     /// The reasons why all earlier proposals were rejected.
-    pub refused: Vec<String>,
+    pub rejections: Vec<String>,
     /// The failures of the plan being revised, if any.
-    pub failed: Vec<String>,
+    pub failures: Vec<String>,
     /// The plan being revised.
     pub plan: Option<Plan>,
     /// The signals that the planner is shown.
     pub receipt: Option<Receipt>,
     /// The steps already recorded for this proposal.
-    pub past: Past,
+    pub past: AgentHistory,
 }
 
 impl Behavior for PlannerTask {
-    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {
+    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>> {
         Box::pin(async move {
             let ground = PlanContext {
                 documents: self.documents,
-                refused: &self.refused,
-                failed: &self.failed,
+                rejections: &self.rejections,
+                failures: &self.failures,
                 plan: self.plan.as_ref(),
             };
             let order = plan_order(&self.spec, &ports.roles, ground);
-            let prompts = order.shown(self.receipt.as_ref()).prompts()?;
+            let prompts = order.with_signals(self.receipt.as_ref()).prompts()?;
             let replay = replay(self, ports, &self.past, prompts).await?;
-            Ok(Prepared::Ask { replay })
+            Ok(PreparedWork::CallModel { replay })
         })
     }
 
-    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
+    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async move {
             let author = self.spec.model.to_string();
             Ok(AgentEvent::Planned {

@@ -19,30 +19,30 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::arguments_blob;
-use anthill_contracts::job::protocol::{Answer, is_within};
+use anthill_contracts::job::protocol::{RuntimeMessage, is_within};
 use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use serde::{Deserialize, Serialize};
 
 use crate::stall::StallDetector;
-use crate::step_loop::Action;
+use crate::step_loop::StepAction;
 
 /// The prefix of [`ToolCall::call`] for a step that the program runs itself. The step's key follows.
-pub const OWN_STEP: &str = "step:";
+pub const PROGRAM_STEP_PREFIX: &str = "step:";
 
 /// The prefix of [`ToolCall::call`] for a tool call with a key. Without a key, the field is empty.
-pub const KEYED_CALL: &str = "key:";
+pub const KEYED_CALL_PREFIX: &str = "key:";
 
 /// A recorded request with its answer.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answered {
+pub struct ReplayEntry {
     /// The step's sequence number.
     pub seq: u32,
     /// The digest of the whole request.
     pub request: Digest,
     /// The digest of the stored request blob, which may be a delta on an earlier one.
     pub body: Digest,
-    pub answer: Answer,
+    pub answer: RuntimeMessage,
     /// The call, or `None` for a model request.
     pub call: Option<RecordedCall>,
 }
@@ -71,11 +71,11 @@ pub type Writes = BTreeMap<ToolCallId, (String, Digest)>;
 
 /// The steps that earlier runs of a program recorded in this round.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Record {
+pub struct ReplayLog {
     /// The sequence number of the round's first step, if any.
     pub first_seq: Option<u32>,
     /// The recorded answers, in request order.
-    pub answers: Vec<Answered>,
+    pub answers: Vec<ReplayEntry>,
     /// The requests with unknown outcomes, which run again instead of being replayed.
     pub repeats: Vec<Digest>,
     /// The writes that took effect or were approved. The last one may have no step yet.
@@ -88,7 +88,7 @@ pub struct Record {
 
 /// A program's request.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Wanted {
+pub enum ProgramRequest {
     /// A model call.
     Model(Arc<ModelRequest>),
     /// A tool call, or a step that the program runs itself.
@@ -101,11 +101,11 @@ pub enum Wanted {
 
 /// The decision on how to serve a program's request.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Reaction {
+pub enum ReplayDecision {
     /// The request is journaled, with this answer.
-    Tell(Answer),
+    Replay(RuntimeMessage),
     /// The request is new and runs live.
-    Take(Action),
+    RunLive(StepAction),
     /// The request differs from the one that the journal predicts.
     Mismatch(Mismatch),
 }
@@ -126,7 +126,7 @@ pub struct ProgramLoop {
     first_seq: u32,
     next_seq: u32,
     /// The entries not yet replayed, by sequence number. `by_request` indexes them by digest.
-    past: BTreeMap<u32, Answered>,
+    unreplayed: BTreeMap<u32, ReplayEntry>,
     by_request: BTreeMap<Digest, VecDeque<u32>>,
     repeats: Vec<Digest>,
     /// The recorded writes that the program has not requested again yet.
@@ -134,21 +134,21 @@ pub struct ProgramLoop {
     open_calls: BTreeSet<ToolCallId>,
     paths: BTreeMap<u32, String>,
     /// The calls requested in this run.
-    asked: BTreeSet<ToolCallId>,
+    requested: BTreeSet<ToolCallId>,
     /// The sequence number after the latest replayed step.
     replayed_to: u32,
     has_mismatched: bool,
     /// The steps in flight. Only model calls, and requests inside a step, run concurrently with another step.
-    steps: BTreeMap<StepId, Action>,
+    steps: BTreeMap<StepId, StepAction>,
     /// The sequence number of this run's first step, and the number of steps that it has started concurrently with
     /// others.
-    beside: (u32, u32),
+    concurrent: (u32, u32),
     stalls: StallDetector,
 }
 
 impl ProgramLoop {
     /// Creates the state machine for a task whose next step has the sequence number `next_seq`.
-    pub fn new(task_id: TaskId, next_seq: u32, record: Record) -> Self {
+    pub fn new(task_id: TaskId, next_seq: u32, record: ReplayLog) -> Self {
         let mut by_request = BTreeMap::<_, VecDeque<_>>::new();
         for known in &record.answers {
             by_request.entry(known.request).or_default().push_back(known.seq);
@@ -157,7 +157,7 @@ impl ProgramLoop {
             task_id,
             first_seq: record.first_seq.unwrap_or(next_seq),
             next_seq,
-            past: record
+            unreplayed: record
                 .answers
                 .into_iter()
                 .map(|known| (known.seq, known))
@@ -167,38 +167,40 @@ impl ProgramLoop {
             writes: record.writes,
             open_calls: record.open_calls,
             paths: record.paths,
-            asked: BTreeSet::new(),
+            requested: BTreeSet::new(),
             replayed_to: 0,
             has_mismatched: false,
             steps: BTreeMap::new(),
-            beside: (next_seq, 0),
+            concurrent: (next_seq, 0),
             stalls: StallDetector::default(),
         }
     }
 
     /// Matches a request, whose digest is `request`, against the journal.
-    pub fn want(&mut self, wanted: &Wanted, request: Digest) -> Reaction {
+    pub fn match_request(&mut self, wanted: &ProgramRequest, request: Digest) -> ReplayDecision {
         if let Some(answer) = self.replay(request) {
-            return Reaction::Tell(answer);
+            return ReplayDecision::Replay(answer);
         }
         let action = match wanted {
-            Wanted::Model(request) => Action::Ask(Arc::clone(request)),
-            Wanted::Tool { call, .. } => Action::Run(Arc::clone(call), self.call_id(call, request)),
+            ProgramRequest::Model(request) => StepAction::CallModel(Arc::clone(request)),
+            ProgramRequest::Tool { call, .. } => {
+                StepAction::CallTool(Arc::clone(call), self.call_id(call, request))
+            }
         };
-        let is_known = matches!(&action, Action::Run(_, id) if self.writes.contains_key(id) || self.open_calls.contains(id));
+        let is_known = matches!(&action, StepAction::CallTool(_, id) if self.writes.contains_key(id) || self.open_calls.contains(id));
         if !is_known && let Some(mismatch) = self.mismatch(wanted) {
             self.has_mismatched |= mismatch.write.is_none();
-            return Reaction::Mismatch(mismatch);
+            return ReplayDecision::Mismatch(mismatch);
         }
-        if let Action::Run(_, id) = &action {
-            self.note(*id);
+        if let StepAction::CallTool(_, id) = &action {
+            self.mark_requested(*id);
         }
-        Reaction::Take(action)
+        ReplayDecision::RunLive(action)
     }
 
     /// Consumes the next recorded answer to a request.
-    fn replay(&mut self, request: Digest) -> Option<Answer> {
-        let known = self.take(self.next_recorded(request)?)?;
+    fn replay(&mut self, request: Digest) -> Option<RuntimeMessage> {
+        let known = self.mark_replayed(self.next_recorded(request)?)?;
         if let Some(call) = &known.call {
             self.skip_within(call.id);
         }
@@ -210,32 +212,32 @@ impl ProgramLoop {
     }
 
     /// Marks a step as replayed and returns it.
-    pub fn take(&mut self, seq: u32) -> Option<Answered> {
-        let known = self.past.remove(&seq)?;
+    pub fn mark_replayed(&mut self, seq: u32) -> Option<ReplayEntry> {
+        let known = self.unreplayed.remove(&seq)?;
         self.by_request
             .get_mut(&known.request)?
             .retain(|other| *other != seq);
         self.replayed_to = self.replayed_to.max(seq + 1);
         if let Some(call) = &known.call {
-            self.note(call.id);
+            self.mark_requested(call.id);
         }
         Some(known)
     }
 
     fn skip_within(&mut self, id: ToolCallId) {
         for seq in self.steps_within(id) {
-            self.take(seq);
+            self.mark_replayed(seq);
         }
     }
 
     fn steps_within(&self, id: ToolCallId) -> Vec<u32> {
         let id = id.to_string();
-        let is_inner = |known: &&Answered| {
+        let is_inner = |known: &&ReplayEntry| {
             let path = known.call.as_ref().map(|call| &call.label);
             path.or_else(|| self.paths.get(&known.seq))
                 .is_some_and(|path| is_within(path, &id))
         };
-        self.past
+        self.unreplayed
             .values()
             .filter(is_inner)
             .map(|known| known.seq)
@@ -244,7 +246,7 @@ impl ProgramLoop {
 
     /// Marks as replayed the calls with these digests, all steps inside them, and the first `replies` model replies
     /// outside them, and returns their answers. If any of them is not recorded, changes nothing and returns `None`.
-    pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<Answer>> {
+    pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<RuntimeMessage>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
         for request in calls {
@@ -259,20 +261,23 @@ impl ProgramLoop {
         }
         let ids = seen
             .iter()
-            .filter_map(|seq| Some(self.past.get(seq)?.call.as_ref()?.id));
+            .filter_map(|seq| Some(self.unreplayed.get(seq)?.call.as_ref()?.id));
         let inner: BTreeSet<u32> = ids.flat_map(|id| self.steps_within(id)).collect();
         let mut of_models = self
-            .past
+            .unreplayed
             .values()
             .filter(|known| known.call.is_none() && !inner.contains(&known.seq));
         let mut left = replies;
         while left > 0 {
             let known = of_models.next()?;
-            let is_refusal = matches!(&known.answer, Answer::Reply(reply) if reply.raw.as_ref().is_some_and(|raw| raw.refusal.is_some()));
+            let is_refusal = matches!(&known.answer, RuntimeMessage::Reply(reply) if reply.raw.as_ref().is_some_and(|raw| raw.refusal.is_some()));
             left -= usize::from(!is_refusal);
             seen.push(known.seq);
         }
-        let taken = seen.into_iter().chain(inner).filter_map(|seq| self.take(seq));
+        let taken = seen
+            .into_iter()
+            .chain(inner)
+            .filter_map(|seq| self.mark_replayed(seq));
         Some(taken.map(|known| known.answer).collect())
     }
 
@@ -283,10 +288,10 @@ impl ProgramLoop {
             return ToolCallId::derive(self.next_id(), &call.tool, &canonical_json(&call.args));
         }
         let round = StepId::derive(self.task_id, self.first_seq);
-        let mut ids = (0..=self.asked.len())
+        let mut ids = (0..=self.requested.len())
             .map(|nth| ToolCallId::derive(round, &call.tool, &format!("{request} {nth}")));
         let id = ids
-            .find(|id| !self.asked.contains(id))
+            .find(|id| !self.requested.contains(id))
             .expect("there are more candidates than calls");
         if !self.has_mismatched || self.writes.contains_key(&id) {
             return id;
@@ -295,7 +300,7 @@ impl ProgramLoop {
         // resolved.
         let write = (call.tool.clone(), arguments_blob(&call.args).digest());
         let has_step = |id| {
-            self.past
+            self.unreplayed
                 .values()
                 .any(|known| known.call.as_ref().is_some_and(|call| call.id == id))
         };
@@ -307,27 +312,27 @@ impl ProgramLoop {
         equal.find(|id| !has_step(*id)).unwrap_or(id)
     }
 
-    fn note(&mut self, id: ToolCallId) {
+    fn mark_requested(&mut self, id: ToolCallId) {
         self.writes.remove(&id);
-        self.asked.insert(id);
+        self.requested.insert(id);
     }
 
     /// Returns how an unrecorded request diverges from the journal. Of the harmless mismatches, only the first is
     /// reported.
-    fn mismatch(&self, wanted: &Wanted) -> Option<Mismatch> {
+    fn mismatch(&self, wanted: &ProgramRequest) -> Option<Mismatch> {
         let (call, writes) = match wanted {
-            Wanted::Model(_) => (None, false),
-            Wanted::Tool { call, writes } => (Some(call), *writes),
+            ProgramRequest::Model(_) => (None, false),
+            ProgramRequest::Tool { call, writes } => (Some(call), *writes),
         };
         let label = call.map_or("", |call| &call.call);
-        let has_key = !["", OWN_STEP].contains(&label);
-        let is_alike = |known: &&Answered| match (&known.call, call) {
+        let has_key = !["", PROGRAM_STEP_PREFIX].contains(&label);
+        let is_alike = |known: &&ReplayEntry| match (&known.call, call) {
             (Some(known), Some(call)) => known.tool == call.tool && known.label == call.call,
             (known, call) => known.is_none() && call.is_none(),
         };
-        let later = || self.past.range(self.replayed_to..).map(|(_, known)| known);
+        let later = || self.unreplayed.range(self.replayed_to..).map(|(_, known)| known);
         let expected = if has_key {
-            self.past.values().find(is_alike)
+            self.unreplayed.values().find(is_alike)
         } else {
             later().find(is_alike).or_else(|| later().next())
         };
@@ -337,7 +342,7 @@ impl ProgramLoop {
             None
         } else {
             // An unlabelled write is compared by the lead with any recorded write that has no step yet.
-            let mut calls = self.past.values().filter_map(|known| known.call.as_ref());
+            let mut calls = self.unreplayed.values().filter_map(|known| known.call.as_ref());
             calls.find_map(|call| self.writes.get(&call.id))
         };
         (write.is_some() || expected.is_some() && !self.has_mismatched).then(|| Mismatch {
@@ -349,14 +354,21 @@ impl ProgramLoop {
     /// Returns the sequence numbers and blob digests of the unreplayed model calls before the first unreplayed write.
     /// The program may have made them in parallel, so it could repeat any of them next.
     pub fn calls_before_write(&self) -> Vec<(u32, Digest)> {
-        let is_write = |known: &&Answered| {
+        let is_write = |known: &&ReplayEntry| {
             known
                 .call
                 .as_ref()
                 .is_some_and(|call| self.writes.contains_key(&call.id))
         };
-        let end = self.past.values().find(is_write).map_or(0, |write| write.seq);
-        let calls = self.past.range(..end).filter(|(_, known)| known.call.is_none());
+        let end = self
+            .unreplayed
+            .values()
+            .find(is_write)
+            .map_or(0, |write| write.seq);
+        let calls = self
+            .unreplayed
+            .range(..end)
+            .filter(|(_, known)| known.call.is_none());
         calls.map(|(seq, known)| (*seq, known.body)).collect()
     }
 
@@ -367,45 +379,45 @@ impl ProgramLoop {
 
     /// Returns the recorded requests that have not been replayed.
     pub fn recorded_requests(&self) -> BTreeSet<Digest> {
-        self.past.values().map(|known| known.request).collect()
+        self.unreplayed.values().map(|known| known.request).collect()
     }
 
     /// Whether any recorded request has not been replayed.
-    pub fn has_past(&self) -> bool {
-        !self.past.is_empty()
+    pub fn has_unreplayed(&self) -> bool {
+        !self.unreplayed.is_empty()
     }
 
     /// Returns the blob digest of the recorded request that would be replayed for `request`.
     pub fn recorded_body(&self, request: Digest) -> Option<Digest> {
-        Some(self.past.get(&self.next_recorded(request)?)?.body)
+        Some(self.unreplayed.get(&self.next_recorded(request)?)?.body)
     }
 
     /// Starts a step and returns its ID. The sequence number is assigned when it ends.
-    pub fn begin(&mut self, action: Action) -> StepId {
+    pub fn start_step(&mut self, action: StepAction) -> StepId {
         let step_id = if self.steps.is_empty() {
             self.next_id()
         } else {
-            self.beside.1 += 1;
-            StepId::beside(self.task_id, self.beside.0, self.beside.1)
+            self.concurrent.1 += 1;
+            StepId::beside(self.task_id, self.concurrent.0, self.concurrent.1)
         };
         self.steps.insert(step_id, action);
         step_id
     }
 
     /// Discards a step that will not run.
-    pub fn withdraw(&mut self, step_id: StepId) {
+    pub fn cancel_step(&mut self, step_id: StepId) {
         self.steps.remove(&step_id);
     }
 
     /// Returns the action to run for a granted reservation, or `None` if the step is not in flight.
-    pub fn granted(&self, step_id: StepId) -> Option<Action> {
+    pub fn on_granted(&self, step_id: StepId) -> Option<StepAction> {
         self.steps.get(&step_id).cloned()
     }
 
     /// Ends a step and returns its sequence number and action, or `None` if it is not in flight.
-    pub fn ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
+    pub fn finish_step(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
         let action = self.steps.remove(&step_id)?;
-        if let Action::Run(_, id) = &action {
+        if let StepAction::CallTool(_, id) = &action {
             self.skip_within(*id);
         }
         let seq = self.next_seq;
@@ -422,8 +434,8 @@ impl ProgramLoop {
 
     /// Records that the work with this digest was rejected. If the program has stalled, returns a description of the
     /// repetition.
-    pub fn refused(&mut self, work: Digest, reasons: &str) -> Option<String> {
-        self.stalls.refused(&work.to_string(), reasons)
+    pub fn record_rejection(&mut self, work: Digest, reasons: &str) -> Option<String> {
+        self.stalls.record_rejection(&work.to_string(), reasons)
     }
 
     /// Returns the sequence number of the next step to end.

@@ -16,21 +16,21 @@ use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ModelName, SignalId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::conversation::TurnContext;
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
-use anthill_contracts::job::shape::Part as NodePart;
+use anthill_contracts::job::shape::NodePurpose as NodePart;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, SelectionReason};
 use anthill_contracts::ports::model::{ModelRequest, ModelSettings, Models, ToolChoice};
-use anthill_contracts::ports::native::Material;
+use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_text::line::shortened;
 use serde_json::{Map, Value, json};
 
-use crate::step_loop::{Asks, Turn};
+use crate::step_loop::{ConversationTurn, RequestBuilder};
 
 mod assemble;
 mod body;
@@ -49,7 +49,7 @@ pub(crate) use body::leading_header;
 pub use class::{bundle_class, model_family};
 pub use fence::wrap as fenced;
 pub use pages::prompt_tokens_max;
-pub use signals::{lines_of, ways_of};
+pub use signals::{chosen_strategies, signal_lines};
 pub(crate) use turns::starts_new_conversation;
 
 /// A unit of work for a model: the data that all of an agent's requests share.
@@ -66,15 +66,15 @@ pub struct WorkOrder {
     pub instructions: Option<String>,
     pub model: ModelName,
     /// The input to work on.
-    pub material: Material,
+    pub material: PromptMaterial,
     /// The tools that may be called.
     pub tools: Vec<ToolSpec>,
     /// The signals that the agent is shown.
     pub signals: Vec<Exposure>,
     /// A previous model's answers and the reasons for their rejection, if this model is shown them.
-    pub earlier: Vec<Turn>,
+    pub earlier_turns: Vec<ConversationTurn>,
     /// Whether the agent may submit lessons.
-    pub takes_lessons: bool,
+    pub accepts_lessons: bool,
     /// Maximum number of tokens in a prompt.
     pub context_tokens_max: u32,
     /// The largest prompt that fits the model's context window, if known.
@@ -84,7 +84,7 @@ pub struct WorkOrder {
     /// Reasoning effort, temperature and tool choice.
     pub settings: ModelSettings,
     /// Whether this is one of a map's tasks, whose prompts share a prefix.
-    pub is_of_map: bool,
+    pub is_map_task: bool,
     /// Whether free text precedes the answer, in which case no schema can be enforced.
     pub thinks_aloud: bool,
     /// The conversation in which the job is a turn, if any.
@@ -93,32 +93,32 @@ pub struct WorkOrder {
 
 /// The breakdown of a prompt into parts, for display and accounting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Manifest {
+pub struct PromptManifest {
     /// The parts, in prompt order.
-    pub parts: Vec<Part>,
+    pub parts: Vec<PromptPart>,
 }
 
 /// One part of a prompt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct PromptPart {
     /// The part's name, such as `system`, `matter` or `tool:search`.
     pub name: String,
     /// Estimated tokens.
     pub tokens: u64,
     /// The number of pieces omitted to stay within the token limit.
-    pub left_out: usize,
+    pub omitted: usize,
     /// The signals in prompt order, if this is the `signals` part.
-    pub signals: Vec<Learned>,
+    pub signals: Vec<PromptSignal>,
 }
 
 /// A signal included in a prompt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Learned {
+pub struct PromptSignal {
     pub signal: SignalId,
-    pub chosen: SelectionReason,
+    pub selection_reason: SelectionReason,
 }
 
-impl Manifest {
+impl PromptManifest {
     /// Returns the estimated tokens of the whole prompt.
     pub fn tokens(&self) -> u64 {
         self.parts.iter().map(|part| part.tokens).sum()
@@ -127,7 +127,7 @@ impl Manifest {
 
 impl WorkOrder {
     /// Creates the order for a role of a job.
-    pub fn new(spec: &JobSpec, roles: &Arc<Roles>, role: &Arc<ReadyRole>, material: Material) -> Self {
+    pub fn new(spec: &JobSpec, roles: &Arc<Roles>, role: &Arc<ReadyRole>, material: PromptMaterial) -> Self {
         Self {
             roles: Arc::clone(roles),
             role: Arc::clone(role),
@@ -138,13 +138,13 @@ impl WorkOrder {
             material,
             tools: Vec::new(),
             signals: Vec::new(),
-            earlier: Vec::new(),
-            takes_lessons: false,
+            earlier_turns: Vec::new(),
+            accepts_lessons: false,
             context_tokens_max: spec.work.context_tokens_max,
             window_tokens: None,
             answer_tokens_max: spec.work.answer_tokens_max,
             settings: role.spec.settings.or(spec.work.settings()),
-            is_of_map: false,
+            is_map_task: false,
             thinks_aloud: false,
             conversation: spec.conversation.clone(),
         }
@@ -162,10 +162,14 @@ impl WorkOrder {
         let may_teach = spec.may_teach() && (self.roles.is_v1() || !spec.is_personal());
         Self {
             instructions: node.instructions.clone(),
-            is_of_map: node.kind == NodeKind::Map,
+            is_map_task: node.kind == NodeKind::Map,
             thinks_aloud: node.part.as_deref() == Some(&NodePart::Collapsed),
-            tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
-            takes_lessons: spec.knowledge.used
+            tools: self
+                .role
+                .tools(tools)
+                .map(|tool| self.offered_spec(tool))
+                .collect(),
+            accepts_lessons: spec.knowledge.used
                 && may_teach
                 && writes_words
                 && is_scored
@@ -176,12 +180,12 @@ impl WorkOrder {
 
     /// Returns a tool's specification as the model sees it. Tools with side effects ask for a reason, which approvers
     /// need and models often omit.
-    fn offered(&self, tool: &ToolSpec) -> ToolSpec {
+    fn offered_spec(&self, tool: &ToolSpec) -> ToolSpec {
         let mut offered = tool.clone();
         if !tool.only_reads() && self.roles.own_tools().tools.contains_key(&tool.name) {
-            offered.description += &self
-                .roles
-                .worded(" This tool has side effects: when you call it, give your reason in one sentence.");
+            offered.description += &self.roles.versioned_text(
+                " This tool has side effects: when you call it, give your reason in one sentence.",
+            );
         }
         let delegates = self.roles.bundle().delegates_of(&self.role.name);
         if tool.name == DELEGATE && (delegates.len() > 1 || !self.roles.is_v1()) {
@@ -203,7 +207,7 @@ impl WorkOrder {
 
     /// Adds instructions that list the writes that earlier attempts have already made.
     #[must_use]
-    pub fn having_done(self, effects: &[EarlierEffect]) -> Self {
+    pub fn with_earlier_effects(self, effects: &[EarlierEffect]) -> Self {
         const EFFECTS_MAX: usize = 50;
         const CHARS_MAX: usize = 500;
         if effects.is_empty() {
@@ -229,15 +233,19 @@ impl WorkOrder {
 
     /// Adds instructions that explain why earlier work on the task was rejected.
     #[must_use]
-    pub fn called_wrong(self, objections: &[Violation]) -> Self {
+    pub fn with_objections(self, objections: &[Violation]) -> Self {
         let said = objections.iter().map(|flaw| match flaw.reason {
             ReasonCode::Stalled => {
                 let note = self
                     .roles
-                    .worded("An earlier attempt got stuck: {}. Try a different approach.");
+                    .versioned_text("An earlier attempt got stuck: {}. Try a different approach.");
                 note.replace("{}", &flaw.detail)
             }
-            _ => self.roles.worded("An earlier answer to this task was rejected: ") + &flaw.detail,
+            _ => {
+                self.roles
+                    .versioned_text("An earlier answer to this task was rejected: ")
+                    + &flaw.detail
+            }
         });
         let lines: Vec<String> = self.instructions.into_iter().chain(said).collect();
         Self {
@@ -248,11 +256,11 @@ impl WorkOrder {
 
     /// Adds instructions to rewrite `target`, the artifact that the answer replaces.
     #[must_use]
-    pub fn changing(self, target: Option<&Blob>) -> Self {
+    pub fn with_target(self, target: Option<&Blob>) -> Self {
         let told = target.map(|target| {
             let text = fence::wrap(String::from_utf8_lossy(target.bytes()).trim());
             self.roles
-                .worded("Your answer replaces the text below. Return all of it, with your change:\n")
+                .versioned_text("Your answer replaces the text below. Return all of it, with your change:\n")
                 + &text
         });
         let lines: Vec<String> = self.instructions.into_iter().chain(told).collect();
@@ -264,8 +272,11 @@ impl WorkOrder {
 
     /// Shows these turns of the model from which this one takes over.
     #[must_use]
-    pub fn after(self, earlier: Vec<Turn>) -> Self {
-        Self { earlier, ..self }
+    pub fn with_earlier_turns(self, earlier_turns: Vec<ConversationTurn>) -> Self {
+        Self {
+            earlier_turns,
+            ..self
+        }
     }
 
     /// Adapts the order for a critic that reviews a plan node's output.
@@ -273,7 +284,7 @@ impl WorkOrder {
     pub fn for_critic(self, spec: &JobSpec, node: &PlanNode) -> Self {
         Self {
             instructions: node.instructions.clone(),
-            is_of_map: node.kind == NodeKind::Map,
+            is_map_task: node.kind == NodeKind::Map,
             model: spec.review.model.clone().unwrap_or_else(|| spec.model.clone()),
             ..self
         }
@@ -281,7 +292,7 @@ impl WorkOrder {
 
     /// Shows the signals that `receipt` selected.
     #[must_use]
-    pub fn shown(self, receipt: Option<&Receipt>) -> Self {
+    pub fn with_signals(self, receipt: Option<&Receipt>) -> Self {
         let exposures = receipt.into_iter().flat_map(|receipt| &receipt.exposures);
         Self {
             signals: exposures.filter(|exposure| exposure.kept).cloned().collect(),
@@ -289,10 +300,10 @@ impl WorkOrder {
         }
     }
 
-    /// Like [`Self::shown`], but shows only `avoid` signals.
+    /// Like [`Self::with_signals`], but shows only `avoid` signals.
     #[must_use]
-    pub fn warned(self, receipt: Option<&Receipt>) -> Self {
-        let mut warned = self.shown(receipt);
+    pub fn with_avoid_signals(self, receipt: Option<&Receipt>) -> Self {
+        let mut warned = self.with_signals(receipt);
         warned
             .signals
             .retain(|exposure| exposure.polarity == Polarity::Avoid);
@@ -311,14 +322,14 @@ impl WorkOrder {
     /// Reduces the prompt size and the tools according to a degradation level. Only workers are degraded, because a
     /// verdict on part of the work would be worthless.
     #[must_use]
-    pub fn degraded(mut self, level: Level) -> Self {
-        if level >= Level::ShortPrompts {
+    pub fn degraded(mut self, level: DegradationLevel) -> Self {
+        if level >= DegradationLevel::ShortPrompts {
             self.context_tokens_max /= 2;
             self.window_tokens = self
                 .window_tokens
                 .map(|window| window.min(self.context_tokens_max));
         }
-        if level >= Level::OwnSources {
+        if level >= DegradationLevel::OwnSources {
             let brought = &self.roles.own_tools().tools;
             let stays = |tool: &ToolSpec| {
                 let own = brought.get(&tool.name);
@@ -339,16 +350,16 @@ impl WorkOrder {
 
     /// Whether the first request asks for lessons. Otherwise they are requested only after a rejection, so that
     /// accepted work spends no tokens on them.
-    fn asks_for_lessons_at_once(&self) -> bool {
+    fn requests_lessons_upfront(&self) -> bool {
         let role = &self.role.spec;
         let mut templates = role.user.iter().chain([&role.system]);
-        self.takes_lessons && (self.roles.is_v1() || templates.any(|template| template.contains("lessons")))
+        self.accepts_lessons && (self.roles.is_v1() || templates.any(|template| template.contains("lessons")))
     }
 
     /// Returns the answer's contract, including the `lessons` field if lessons are requested.
     fn contract(&self, is_revising: bool) -> Option<&Contract> {
         self.role
-            .contract(self.asks_for_lessons_at_once() || self.takes_lessons && is_revising)
+            .contract(self.requests_lessons_upfront() || self.accepts_lessons && is_revising)
     }
 
     /// Creates the request builder for this order. Fails if the role's templates cannot be rendered.
@@ -357,12 +368,12 @@ impl WorkOrder {
     }
 }
 
-impl Asks for Prompts {
-    fn question(&self, turns: &[Turn]) -> ModelRequest {
+impl RequestBuilder for Prompts {
+    fn build_request(&self, turns: &[ConversationTurn]) -> ModelRequest {
         self.assemble(turns).0
     }
 
-    fn continuation(&self, turns: &[Turn]) -> Option<ModelRequest> {
+    fn try_build_request(&self, turns: &[ConversationTurn]) -> Option<ModelRequest> {
         let (request, manifest) = self.assemble(turns);
         if self.needs_summary(turns) && !self.needs_new_conversation(turns, manifest.tokens()) {
             return Some(compaction::summary_request(request));
@@ -370,14 +381,23 @@ impl Asks for Prompts {
         (!self.needs_new_conversation(turns, manifest.tokens())).then_some(request)
     }
 
-    fn lower_limit(&self, turns: &[Turn]) -> Option<u64> {
+    fn lower_limit(&self, turns: &[ConversationTurn]) -> Option<u64> {
         let tokens = self.assemble(turns).1.tokens();
         let limit = tokens * 2 / 3;
-        let (_, shorter) = self.assemble(&[turns, &[Turn::TooLong(limit), Turn::NewConversation]].concat());
+        let (_, shorter) = self.assemble(
+            &[
+                turns,
+                &[
+                    ConversationTurn::TooLong(limit),
+                    ConversationTurn::NewConversation,
+                ],
+            ]
+            .concat(),
+        );
         (shorter.tokens() <= tokens - tokens / 10).then_some(limit)
     }
 
-    fn only_reads(&self, tool: &str) -> bool {
+    fn is_read_only(&self, tool: &str) -> bool {
         let mut offered = self.tools().iter();
         offered.any(|known| known.name == tool && known.effect == EffectClass::Read)
     }

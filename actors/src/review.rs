@@ -15,10 +15,10 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::ArtifactId;
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Violation};
-use anthill_contracts::job::bundle::{CheckSpec, Run};
+use anthill_contracts::job::bundle::{CheckSpec, RoleRunner};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::DocumentSlice;
-use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
+use anthill_contracts::job::plan::{MapItem, NodeKind, PlanNode};
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::{BeginTask, CheckInput};
 use anthill_contracts::job::spec::JobSpec;
@@ -26,18 +26,20 @@ use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::model::OpinionAnswer;
-use anthill_contracts::ports::native::{NativeError, Verdict, WorkView};
+use anthill_contracts::ports::native::{CheckVerdict, NativeError, WorkView};
 use anthill_contracts::ports::workspace::Workspace;
 use futures::future::BoxFuture;
-use proposal::Proposal;
+use proposal::ProposalMerge;
 
-use crate::agent::{AgentEvent, Merged};
-use crate::plain::composer_of;
+use crate::agent::{AgentEvent, MergedProposal};
+use crate::default_composer::composer_of;
 use crate::prompts::{WorkOrder, v1};
-use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Past, Prepared, replay};
-use crate::step_loop::Asks as _;
-use crate::worker::program::{begin_task, input};
-use crate::worker::{Covered, TaskInputs, missing, on_sources, view};
+use crate::step_agent::{
+    AgentAnswer, AgentHistory, AgentPorts, Behavior, ComposeResult, PreparedWork, replay,
+};
+use crate::step_loop::RequestBuilder as _;
+use crate::worker::program::{input_json, task_description};
+use crate::worker::{StoredCoverage, TaskInputs, load_task_view, missing_component, with_sources_blocking};
 use crate::workspace::Merge;
 use crate::{answer, metrics};
 
@@ -62,13 +64,13 @@ pub struct CriticTask {
     pub spec: Arc<JobSpec>,
     /// The plan node whose work is reviewed.
     pub node: Arc<PlanNode>,
-    pub subject: Subject,
+    pub subject: ReviewSubject,
     /// The round of work and review, starting at 0.
     pub round: u32,
     /// The work's inputs: an item, or the outputs of other tasks.
-    pub made_of: (Option<Arc<Item>>, Vec<Digest>),
+    pub inputs: (Option<Arc<MapItem>>, Vec<Digest>),
     /// The documents that the job's tasks have covered, used if the work is not about a single document.
-    pub covered: Covered,
+    pub covered: StoredCoverage,
     /// The task's copy of the job's workspace, if any.
     pub copy: TaskCopy,
     /// Whether a model reviews the work once the checks have passed.
@@ -76,20 +78,20 @@ pub struct CriticTask {
     /// The signals that the critic is shown.
     pub receipt: Option<Receipt>,
     /// The outcome of the step in which an SDK worker scored this work.
-    pub own_check: Option<Digest>,
+    pub worker_check: Option<Digest>,
     /// The reasons why the task's work was rejected before, under any model.
     pub earlier_reasons: Vec<ReasonCode>,
     /// The steps already recorded in this round.
-    pub past: Past,
+    pub past: AgentHistory,
 }
 
 /// The [`Behavior`] of a critic.
 pub struct CriticBehavior {
     task: CriticTask,
     /// The critic's role and the checks' score. Set by [`Behavior::prepare`].
-    asked: OnceLock<(Arc<ReadyRole>, Option<u32>)>,
+    role_and_score: OnceLock<(Arc<ReadyRole>, Option<u32>)>,
     /// The result of merging a proposal. Set by [`Behavior::prepare`].
-    proposal: OnceLock<Proposal>,
+    proposal: OnceLock<ProposalMerge>,
     /// The result of merging the task's copy of the workspace. Set by [`Behavior::prepare`].
     merge: OnceLock<Merge>,
     /// Set if the work has no quotation to verify.
@@ -98,42 +100,42 @@ pub struct CriticBehavior {
 
 /// The work under review.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub struct ReviewSubject {
     pub artifact_id: ArtifactId,
     /// The role that produced the work.
     pub role: String,
-    pub work: Work,
+    pub work: WorkSource,
     /// The document that the work is about, if it is about a single one.
     pub document: Option<DocumentSlice>,
 }
 
 /// The source of the work under review.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkSource {
     /// The blackboard version with this number.
     Posted(u32),
     /// Work reused from an earlier job: the digest of its content and the name of its contract.
     Reused(Digest, String),
 }
 
-impl Subject {
+impl ReviewSubject {
     /// Returns the version number, or 0 for work reused from an earlier job.
     pub const fn version(&self) -> u32 {
         match self.work {
-            Work::Posted(number) => number,
-            Work::Reused(..) => 0,
+            WorkSource::Posted(number) => number,
+            WorkSource::Reused(..) => 0,
         }
     }
 }
 
 impl Behavior for CriticBehavior {
-    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {
+    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>> {
         Box::pin(async move {
             let author = ports.role(&self.task.subject.role)?;
-            let work = match self.find(ports).await? {
+            let work = match self.load_work(ports).await? {
                 Ok(work) => work,
                 Err(flaw) => {
-                    return Ok(Prepared::Done(self.reviewed(Verdict {
+                    return Ok(PreparedWork::Done(self.verdict_event(CheckVerdict {
                         violations: vec![flaw],
                         score_milli: None,
                     })));
@@ -142,14 +144,14 @@ impl Behavior for CriticBehavior {
             let node = &self.task.node;
             if self.merge.get().is_some() && !node.review && node.kind != NodeKind::Check {
                 // The critic was started only for the merge.
-                return Ok(Prepared::Done(self.reviewed(Verdict::default())));
+                return Ok(PreparedWork::Done(self.verdict_event(CheckVerdict::default())));
             }
             let body = work.body.clone();
-            let verdict = match self.check(ports, &author, work).await {
+            let verdict = match self.run_checks(ports, &author, work).await {
                 Ok(verdict) => verdict,
                 Err(NativeError::Failure(failure)) => return Err(failure),
                 Err(NativeError::Changed(paths)) => {
-                    return Ok(Prepared::Done(AgentEvent::InputsChanged { paths }));
+                    return Ok(PreparedWork::Done(AgentEvent::InputsChanged { paths }));
                 }
             };
             let Some(critic) = author
@@ -157,30 +159,31 @@ impl Behavior for CriticBehavior {
                 .critic()
                 .filter(|_| verdict.accepted() && self.task.wants_opinion)
             else {
-                return Ok(Prepared::Done(self.reviewed(verdict)));
+                return Ok(PreparedWork::Done(self.verdict_event(verdict)));
             };
             let composer = composer_of(&ports.natives, &author.spec);
-            let composer = composer.ok_or_else(|| missing(&author, author.spec.compose.as_deref()))?;
+            let composer =
+                composer.ok_or_else(|| missing_component(&author, author.spec.compose.as_deref()))?;
             let Some(material) = composer.for_critic(body.bytes()) else {
-                return Ok(Prepared::Done(self.reviewed(verdict)));
+                return Ok(PreparedWork::Done(self.verdict_event(verdict)));
             };
             let role = ports.role(critic)?;
             let spec = &self.task.spec;
             let order = WorkOrder::new(spec, &ports.roles, &role, material)
                 .for_critic(spec, &self.task.node)
-                .warned(self.task.receipt.as_ref())
+                .with_avoid_signals(self.task.receipt.as_ref())
                 .within_window(&*ports.models);
             // A critic prepares only once, and a second value would be identical.
-            let _ = self.asked.set((role, verdict.score_milli));
+            let _ = self.role_and_score.set((role, verdict.score_milli));
             let prompts = order.prompts()?;
             // If another version was merged first, the review of the earlier merge does not apply to this one.
             let past = if self.proposal.get().is_some() || self.merge.get().is_some() {
-                self.task.past.since(&prompts.question(&[]))?
+                self.task.past.since_request(&prompts.build_request(&[]))?
             } else {
                 self.task.past.clone()
             };
             let replay = replay(self, ports, &past, prompts).await?;
-            Ok(Prepared::Ask { replay })
+            Ok(PreparedWork::CallModel { replay })
         })
     }
 
@@ -192,19 +195,19 @@ impl Behavior for CriticBehavior {
         self.warning.get().copied()
     }
 
-    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
+    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async move {
-            let asked = self.asked.get();
+            let asked = self.role_and_score.get();
             let contract = asked.and_then(|(role, _)| role.contract(false));
             let Some((contract, (_, score_milli))) = contract.zip(asked) else {
                 let failure = AgentFailure::defect("the critic's role has no contract for its verdict");
                 return Ok(AgentEvent::Failed { failure });
             };
             let opinion = answer::parse_answer(&answer.text, contract)
-                .map_err(|found| v1::worded(&ports.roles, found))?;
+                .map_err(|found| v1::reword_violations(&ports.roles, found))?;
             let opinion: OpinionAnswer = serde_json::from_value(opinion)
                 .map_err(|error| vec![violation(ReasonCode::ContractViolation, error.to_string())])?;
-            Ok(self.reviewed(Verdict {
+            Ok(self.verdict_event(CheckVerdict {
                 violations: objections(&opinion),
                 score_milli: *score_milli,
             }))
@@ -216,7 +219,7 @@ impl CriticBehavior {
     pub const fn new(task: CriticTask) -> Self {
         Self {
             task,
-            asked: OnceLock::new(),
+            role_and_score: OnceLock::new(),
             proposal: OnceLock::new(),
             merge: OnceLock::new(),
             warning: OnceLock::new(),
@@ -224,7 +227,7 @@ impl CriticBehavior {
     }
 
     /// Loads the work to review. For a proposal, returns the merged result, or the violation that prevents the merge.
-    async fn find(&self, ports: &AgentPorts) -> Result<Result<WorkView, Violation>, AgentFailure> {
+    async fn load_work(&self, ports: &AgentPorts) -> Result<Result<WorkView, Violation>, AgentFailure> {
         if let Some(workspace) = &ports.workspace {
             let merge = workspace.merge(&self.task.copy).await?;
             if let Some(conflict) = &self.merge.get_or_init(|| merge).conflict {
@@ -233,11 +236,11 @@ impl CriticBehavior {
         }
         let subject = &self.task.subject;
         let (body, contract) = match &subject.work {
-            Work::Reused(body, contract) => (blob(ports, *body).await?, contract.clone()),
-            Work::Posted(number) => {
-                let version = posted(ports, subject.artifact_id, *number).await?;
+            WorkSource::Reused(body, contract) => (load_blob(ports, *body).await?, contract.clone()),
+            WorkSource::Posted(number) => {
+                let version = fetch_version(ports, subject.artifact_id, *number).await?;
                 let body = match &version.change {
-                    None => blob(ports, version.body).await?,
+                    None => load_blob(ports, version.body).await?,
                     Some(change) => {
                         let proposal = proposal::merge(ports, &version, change).await?;
                         // A critic prepares only once, and a second value would be identical.
@@ -266,16 +269,16 @@ impl CriticBehavior {
 
     /// Runs the deterministic checks: first the contract, then each check of the author's role until one rejects the
     /// work. The score comes from the first check that reports one.
-    async fn check(
+    async fn run_checks(
         &self,
         ports: &AgentPorts,
         author: &Arc<ReadyRole>,
         work: WorkView,
-    ) -> Result<Verdict, NativeError> {
+    ) -> Result<CheckVerdict, NativeError> {
         let looking = Arc::clone(author);
         let read = work.body.clone();
-        let violations = on_sources(ports, move |_| looking.violations(read.bytes())).await?;
-        let mut verdict = Verdict {
+        let violations = with_sources_blocking(ports, move |_| looking.violations(read.bytes())).await?;
+        let mut verdict = CheckVerdict {
             violations,
             score_milli: None,
         };
@@ -287,12 +290,13 @@ impl CriticBehavior {
             let found = match check {
                 CheckSpec::Native(name) => {
                     let check = ports.natives.check_named(name).cloned();
-                    let check = check.ok_or_else(|| missing(author, Some(name)))?;
+                    let check = check.ok_or_else(|| missing_component(author, Some(name)))?;
                     let work = work.clone();
                     let body = work.body.clone();
-                    let found = on_sources(ports, move |sources| check.check(&work, sources)).await??;
-                    if name == QUOTES && found == Verdict::default() && !ports.roles.is_v1() {
-                        self.without_quotations(author, &body)
+                    let found =
+                        with_sources_blocking(ports, move |sources| check.check(&work, sources)).await??;
+                    if name == QUOTES && found == CheckVerdict::default() && !ports.roles.is_v1() {
+                        self.judge_unquoted(author, &body)
                     } else {
                         found
                     }
@@ -305,26 +309,26 @@ impl CriticBehavior {
                 }
                 CheckSpec::Opinion(_) => continue,
             };
-            verdict = Verdict {
+            verdict = CheckVerdict {
                 score_milli: verdict.score_milli.or(found.score_milli),
                 ..found
             };
         }
-        if let (Some(outcome), Run::Worker(_), None) =
-            (self.task.own_check, &author.spec.run, verdict.score_milli)
+        if let (Some(outcome), RoleRunner::Worker(_), None) =
+            (self.task.worker_check, &author.spec.run, verdict.score_milli)
         {
-            verdict.score_milli = Some(program::score_of_worker(&blob(ports, outcome).await?)?);
+            verdict.score_milli = Some(program::worker_score(&load_blob(ports, outcome).await?)?);
         }
         if verdict.accepted() && has_passed {
             // Passing a program's pass/fail check counts as a full score.
             verdict.score_milli.get_or_insert(SCORE_FULL);
         }
-        verdict.violations = v1::worded(&ports.roles, verdict.violations);
+        verdict.violations = v1::reword_violations(&ports.roles, verdict.violations);
         Ok(verdict)
     }
 
     /// Judges work in which the `quotes` check found nothing to verify.
-    fn without_quotations(&self, author: &ReadyRole, body: &Blob) -> Verdict {
+    fn judge_unquoted(&self, author: &ReadyRole, body: &Blob) -> CheckVerdict {
         let mut earlier = self.task.earlier_reasons.iter();
         if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)
             && let Some(verdict) = checks::reject_dropped_evidence(body.bytes(), author.contract(false))
@@ -335,7 +339,7 @@ impl CriticBehavior {
         if self.task.node.kind != NodeKind::Check {
             let _ = self.warning.set(TaskWarning::NoQuotation);
         }
-        Verdict::default()
+        CheckVerdict::default()
     }
 
     /// Builds a check program's input: the work and the inputs that it was made from.
@@ -346,25 +350,25 @@ impl CriticBehavior {
         work: &WorkView,
     ) -> Result<CheckInput, NativeError> {
         let CriticTask {
-            spec, node, made_of, ..
+            spec, node, inputs, ..
         } = &self.task;
         let ground = TaskInputs {
-            item: made_of.0.clone(),
-            inputs: &made_of.1,
-            covered: &self.task.covered,
+            item: inputs.0.clone(),
+            inputs: &inputs.1,
+            coverage: &self.task.covered,
             target: self.proposal.get().map(|proposal| proposal.merged_with),
         };
-        let view = view(ports, spec, node, &author.spec.input, ground).await?;
+        let view = load_task_view(ports, spec, node, &author.spec.input, ground).await?;
         let composer = composer_of(&ports.natives, &author.spec);
-        let composer = composer.ok_or_else(|| missing(author, author.spec.compose.as_deref()))?;
-        let begun = on_sources(ports, move |sources| composer.begin(&view, sources)).await??;
+        let composer = composer.ok_or_else(|| missing_component(author, author.spec.compose.as_deref()))?;
+        let begun = with_sources_blocking(ports, move |sources| composer.begin(&view, sources)).await??;
         Ok(CheckInput {
             task: BeginTask {
                 id: self.task.past.task_id.to_string(),
                 round: self.task.round,
-                ..begin_task(spec, node, author)
+                ..task_description(spec, node, author)
             },
-            input: input(&begun.material()),
+            input: input_json(&begun.material()),
             work: Some(work.body.bytes())
                 .filter(|_| author.makes_data())
                 .and_then(|body| serde_json::from_slice(body).ok())
@@ -372,7 +376,7 @@ impl CriticBehavior {
         })
     }
 
-    fn reviewed(&self, verdict: Verdict) -> AgentEvent {
+    fn verdict_event(&self, verdict: CheckVerdict) -> AgentEvent {
         metrics::review(if verdict.accepted() {
             "accepted"
         } else {
@@ -390,7 +394,7 @@ impl CriticBehavior {
         let merged = proposal.and_then(|proposal| proposal.outcome.as_ref().ok());
         let verdict = match merged.filter(|_| review.accepted()) {
             None => AgentEvent::Reviewed { review },
-            Some((version, body)) => AgentEvent::Merged(Box::new(Merged {
+            Some((version, body)) => AgentEvent::Merged(Box::new(MergedProposal {
                 review,
                 version: Arc::clone(version),
                 body: body.clone(),
@@ -407,7 +411,7 @@ impl CriticBehavior {
 }
 
 /// Fetches a version from the blackboard by artifact and number.
-async fn posted(
+async fn fetch_version(
     ports: &AgentPorts,
     artifact_id: ArtifactId,
     number: u32,
@@ -420,7 +424,7 @@ async fn posted(
     })
 }
 
-async fn blob(ports: &AgentPorts, digest: Digest) -> Result<Blob, AgentFailure> {
+async fn load_blob(ports: &AgentPorts, digest: Digest) -> Result<Blob, AgentFailure> {
     let body = ports.store.blob(digest).await;
     body.map_err(|error| AgentFailure::defect(error.to_string()))
 }

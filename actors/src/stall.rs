@@ -21,13 +21,13 @@ use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use anthill_text::line::shortened;
 
 /// The number of times that a call may return the same result before it counts as fruitless.
-pub const LOOKS_MAX: u32 = 2;
+pub const SAME_RESULTS_MAX: u32 = 2;
 
 /// The highest fruitless count that does not end the attempt.
 pub const FRUITLESS_MAX: usize = 1;
 
 /// The number of times that one answer may be rejected for the same reasons.
-pub const REFUSALS_MAX: u32 = 2;
+pub const REJECTIONS_MAX: u32 = 2;
 
 /// Maximum length of a call, or of rejection reasons, quoted in a message.
 const SHOWN_CHARS_MAX: usize = 160;
@@ -35,16 +35,16 @@ const SHOWN_CHARS_MAX: usize = 160;
 /// Tracks an agent's calls and rejected answers to detect a stall.
 #[derive(Debug, Clone, Default)]
 pub struct StallDetector {
-    calls: BTreeMap<Digest, Outcome>,
+    calls: BTreeMap<Digest, LastCallResult>,
     /// Descriptions of the calls that currently count as fruitless.
     fruitless: Vec<String>,
     /// The number of rejections of each combination of answer and reasons.
-    refused: BTreeMap<Digest, u32>,
+    rejections: BTreeMap<Digest, u32>,
 }
 
 /// The latest result of a call.
 #[derive(Debug, Clone, Copy)]
-struct Outcome {
+struct LastCallResult {
     result: Digest,
     /// The number of consecutive calls with this result.
     times: u32,
@@ -52,42 +52,42 @@ struct Outcome {
 
 impl StallDetector {
     /// Records a tool call's result. If the agent has stalled, returns a description of the repetition.
-    pub fn called(&mut self, call: &ToolCall, result: &str) -> Option<String> {
+    pub fn record_call(&mut self, call: &ToolCall, result: &str) -> Option<String> {
         let args = canonical_json(&call.args);
         let key = Digest::of_parts([call.tool.as_bytes(), args.as_bytes()]);
         let result = Digest::of(result.as_bytes());
         let Some(known) = self.calls.get_mut(&key) else {
-            self.calls.insert(key, Outcome { result, times: 1 });
+            self.calls.insert(key, LastCallResult { result, times: 1 });
             self.fruitless.pop();
             return None;
         };
         if known.result != result {
-            *known = Outcome { result, times: 1 };
+            *known = LastCallResult { result, times: 1 };
             self.fruitless.clear();
             return None;
         }
         known.times += 1;
         let times = known.times;
-        if times <= LOOKS_MAX {
+        if times <= SAME_RESULTS_MAX {
             return None;
         }
         let shown = shortened(&format!("{} {args}", call.tool), SHOWN_CHARS_MAX);
         self.fruitless.push(format!("`{shown}`"));
-        (self.fruitless.len() > FRUITLESS_MAX).then(|| self.circle(times))
+        (self.fruitless.len() > FRUITLESS_MAX).then(|| self.describe_loop(times))
     }
 
     /// Records that an answer was rejected. If the agent has stalled, returns a description of the repetition.
-    pub fn refused(&mut self, answer: &str, reasons: &str) -> Option<String> {
+    pub fn record_rejection(&mut self, answer: &str, reasons: &str) -> Option<String> {
         let key = Digest::of_parts([answer.trim().as_bytes(), reasons.as_bytes()]);
-        let times = self.refused.entry(key).or_default();
+        let times = self.rejections.entry(key).or_default();
         *times += 1;
         let reasons = shortened(reasons, SHOWN_CHARS_MAX);
-        (*times > REFUSALS_MAX).then(|| {
+        (*times > REJECTIONS_MAX).then(|| {
             format!("it gave the same answer {times} times, and it was rejected each time: {reasons}")
         })
     }
 
-    fn circle(&self, times: u32) -> String {
+    fn describe_loop(&self, times: u32) -> String {
         let mut calls = self.fruitless.clone();
         calls.sort();
         calls.dedup();

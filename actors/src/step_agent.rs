@@ -18,7 +18,7 @@ use std::time::Duration;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::{JobId, StepId, TaskId};
 use anthill_contracts::job::artifact::Violation;
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::Begin;
 use anthill_contracts::job::spec::JobSpec;
@@ -32,9 +32,9 @@ use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::program::{Process, Programs};
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::store::Store;
-use anthill_contracts::ports::tool::{Setting, ToolCall, ToolOutput, ToolSpec};
+use anthill_contracts::ports::tool::{TaskProperties, ToolCall, ToolOutput, ToolSpec};
 use anthill_contracts::ports::workspace::Workspace;
-use anthill_otp::mailbox::{MailError, Mailbox, MailboxBounds};
+use anthill_otp::mailbox::{Mailbox, MailboxBounds, MailboxError};
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, SpawnErr};
 use serde_json::Value;
@@ -44,41 +44,41 @@ use state::AgentMessage;
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::blackboard::BlackboardHandle;
 use crate::executor::ExecutorHandle;
-use crate::gate::{Gate, Origin};
-use crate::inbox::Inbox;
-use crate::program_loop::Record;
+use crate::gate::{CallOrigin, Gate};
+use crate::inbox::TaskInbox;
+use crate::program_loop::ReplayLog;
 use crate::prompts::Prompts;
-use crate::step_loop::Replay;
+use crate::step_loop::StepReplay;
 use crate::workspace::JobWorkspace;
 
-mod asking;
 mod cache;
-mod calling;
-mod conversations;
 mod delegations;
-mod history;
+mod endpoint_calls;
+mod live_reply;
 mod mismatch;
+mod model_attempt;
+mod model_calls;
 mod open_calls;
-mod own_steps;
 mod paging;
 pub mod plain_call;
 mod program;
+mod program_steps;
 mod question;
-mod raw_calls;
 mod recording;
-mod replying;
-mod sending;
+mod references;
 mod shell;
 mod state;
+mod stored_requests;
+mod timestamp_match;
+mod tool_calls;
 mod transcript;
-mod volatile;
 
-pub use crate::step_loop::{Answer, POST_ARTIFACT};
+pub use crate::step_loop::{AgentAnswer, POST_ARTIFACT};
 pub use recording::Recording;
-pub use transcript::{Past, replay};
+pub use transcript::{AgentHistory, replay};
 
 /// The suffix of the failure detail when a job pauses because an SDK worker timed out.
-pub const MORE_TIME: &str = ": resume the job to double the `seconds_max` of its workers";
+pub const TIMEOUT_PAUSE_SUFFIX: &str = ": resume the job to double the `seconds_max` of its workers";
 
 /// The services that all of a job's agents use.
 #[derive(Clone)]
@@ -125,14 +125,14 @@ impl AgentPorts {
 }
 
 /// Delivers an agent's reports to its lead. Fails if the lead has stopped.
-pub type ReportSink = Arc<dyn Fn(AgentReport) -> Result<(), MailError> + Send + Sync>;
+pub type ReportSink = Arc<dyn Fn(AgentReport) -> Result<(), MailboxError> + Send + Sync>;
 
 /// The arguments for starting an agent.
 pub struct AgentArguments {
     pub key: AgentKey,
     pub job_id: JobId,
     pub spec: Arc<JobSpec>,
-    pub craft: Arc<dyn Behavior>,
+    pub behavior: Arc<dyn Behavior>,
     /// The sequence number of the task's next step.
     pub next_seq: u32,
     /// The round of work and review, starting at 0.
@@ -146,9 +146,9 @@ pub struct AgentArguments {
     /// Part of the answer cache key. Distinguishes agents that have the same prompt but must not share cached answers.
     pub sample: u64,
     /// The task's context, for the guards on its tool calls.
-    pub setting: Arc<Setting>,
+    pub setting: Arc<TaskProperties>,
     /// The agent's identity at the gate.
-    pub origin: Arc<Origin>,
+    pub origin: Arc<CallOrigin>,
     pub ports: AgentPorts,
     pub report: ReportSink,
     /// The task's span, which is the parent of the spans of the agent's calls.
@@ -164,8 +164,8 @@ pub trait Behavior: Send + Sync {
     fn wait_for_worker<'a>(
         &'a self,
         _ports: &'a AgentPorts,
-        _origin: &'a Origin,
-    ) -> Option<BoxFuture<'a, Result<(), Box<Obstacle>>>> {
+        _origin: &'a CallOrigin,
+    ) -> Option<BoxFuture<'a, Result<(), Box<Blocker>>>> {
         None
     }
 
@@ -175,21 +175,21 @@ pub trait Behavior: Send + Sync {
     }
 
     /// Loads the inputs for the first request, or finishes without a model call.
-    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>>;
+    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>>;
 
     /// Converts a model's answer into the agent's final report, or returns its violations.
     ///
     /// Must be deterministic and free of side effects, because a resumed agent calls it again for earlier answers.
-    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed>;
+    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult>;
 
     /// Converts a program's output into the agent's final report, or returns its violations. `by` holds the ID of the
     /// program's next step and its proposed lessons. Must be free of side effects.
-    fn take_work<'a>(
+    fn compose_work<'a>(
         &'a self,
         ports: &'a AgentPorts,
         work: Value,
         by: (StepId, Vec<Proposal>),
-    ) -> BoxFuture<'a, Composed> {
+    ) -> BoxFuture<'a, ComposeResult> {
         let _ = (ports, work, by);
         Box::pin(async {
             let failure = AgentFailure::defect("this agent does not accept output from a program");
@@ -225,32 +225,32 @@ pub trait Behavior: Send + Sync {
 }
 
 /// The agent's final report, or the violations of its answer.
-pub type Composed = Result<AgentEvent, Vec<Violation>>;
+pub type ComposeResult = Result<AgentEvent, Vec<Violation>>;
 
 /// The result of [`Behavior::prepare`].
-pub enum Prepared {
+pub enum PreparedWork {
     /// No model call is needed. This is the agent's final report.
     Done(AgentEvent),
     /// Call a model, continuing after the journaled steps.
-    Ask {
+    CallModel {
         /// The replayed steps and the builder for further requests.
-        replay: Box<Replay<Prompts>>,
+        replay: Box<StepReplay<Prompts>>,
     },
     /// Let this program do the work.
-    Run(Box<StartedProgram>),
+    RunProgram(Box<StartedProgram>),
 }
 
 /// A program that has just started.
 pub struct StartedProgram {
     pub process: Box<dyn Process>,
     /// The program's request queue, if it can make concurrent requests.
-    pub inbox: Option<Arc<Inbox>>,
+    pub inbox: Option<Arc<TaskInbox>>,
     /// The first message, for a program that uses the JSON protocol.
     pub begin: Begin,
     /// The input for a plain text filter, which replaces `begin`.
     pub text: Option<String>,
     /// The steps of earlier runs, to replay if the program repeats them.
-    pub past: Record,
+    pub past: ReplayLog,
     /// Maximum time without output, if limited.
     pub silence_max: Option<Duration>,
 }
@@ -286,12 +286,12 @@ impl AgentHandle {
     }
 
     /// Stops the agent if it is still waiting to start. An agent that has started continues under its lead's control.
-    pub fn stop_waiting(&self) -> Result<(), MailError> {
+    pub fn stop_waiting(&self) -> Result<(), MailboxError> {
         self.mailbox.try_send(AgentMessage::StopWaiting)
     }
 
     /// Sends a command from the lead to the agent.
-    pub fn tell(&self, order: AgentCommand) -> Result<(), MailError> {
-        self.mailbox.try_send(AgentMessage::Ordered { order })
+    pub fn send(&self, order: AgentCommand) -> Result<(), MailboxError> {
+        self.mailbox.try_send(AgentMessage::Command { order })
     }
 }

@@ -6,7 +6,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
 
 pub(crate) fn spec() -> JobSpec {
     let json = serde_json::json!({
@@ -38,9 +38,9 @@ pub(crate) fn node(position: usize) -> Arc<PlanNode> {
 /// Inputs of which every document has these passages.
 pub(crate) struct Pages(pub(crate) Vec<Passage>);
 
-impl Sources for Pages {
-    fn list(&self) -> Result<Listing, SourceError> {
-        Ok(Listing::default())
+impl InputSources for Pages {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        Ok(DocumentListing::default())
     }
 
     fn read(&self, _: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {

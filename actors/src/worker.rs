@@ -13,23 +13,25 @@ use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Change, Trust, Violation};
-use anthill_contracts::job::bundle::{RoleInput, Run};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, ProposedChange, Violation};
+use anthill_contracts::job::blocker::Blocker;
+use anthill_contracts::job::bundle::{RoleInput, RoleRunner};
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::document::Skipped;
-use anthill_contracts::job::level::Level;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::degradation::DegradationLevel;
+use anthill_contracts::job::document::SkippedFile;
+use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::protocol::EarlierEffect;
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{Proposal, Receipt};
-use anthill_contracts::ports::native::{AnswerError, Answered, Composition, Material, NativeError, TaskView};
-use anthill_contracts::ports::program::Speech;
-use anthill_contracts::ports::sources::{Listing, Sources};
+use anthill_contracts::ports::native::{
+    AnswerError, Composition, NativeError, PromptMaterial, TaskView, ValidatedAnswer,
+};
+use anthill_contracts::ports::program::ProgramIoFormat;
+use anthill_contracts::ports::sources::{DocumentListing, InputSources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec};
 use anthill_contracts::ports::workspace::Workspace;
 use anthill_contracts::trace::TraceParent;
@@ -37,22 +39,24 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::agent::AgentEvent;
-use crate::answer::{self, written_calls};
-use crate::gate::Origin;
+use crate::answer::{self, text_calls};
+use crate::default_composer::composer_of;
+use crate::gate::CallOrigin;
 use crate::inbox::Listener;
-use crate::plain::composer_of;
 use crate::program_loop::Writes;
 use crate::prompts::{WorkOrder, v1};
-use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, POST_ARTIFACT, Past, Prepared, replay};
-use crate::step_loop::Ending;
+use crate::step_agent::{
+    AgentAnswer, AgentHistory, AgentPorts, Behavior, ComposeResult, POST_ARTIFACT, PreparedWork, replay,
+};
+use crate::step_loop::ReplyEnding;
 
-pub use peers::{Peers, Statement, standing_of};
-pub use refused::RefusedWork;
+pub use peers::{PeerContext, Statement, describe_verification};
+pub use rejected_work::RejectedWork;
 
 mod call;
 mod peers;
 pub(crate) mod program;
-mod refused;
+mod rejected_work;
 pub mod relay;
 mod repairs;
 
@@ -67,10 +71,10 @@ const WORK_BYTES_MAX: usize = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 
 /// The model name recorded for output of a program.
-const A_PROGRAM: &str = "program";
+const PROGRAM_AUTHOR: &str = "program";
 
 /// The model name recorded for a person's correction. A correction is not reviewed, so it yields no evidence.
-pub const A_PERSON: &str = "person";
+pub const PERSON_AUTHOR: &str = "person";
 
 /// A worker's assignment, derived from the journal.
 #[derive(Debug, Clone)]
@@ -80,43 +84,43 @@ pub struct WorkerTask {
     pub node: Arc<PlanNode>,
     pub task_id: TaskId,
     /// The degradation level at which the task runs.
-    pub level: Level,
+    pub degradation: DegradationLevel,
     /// The task's item, if its node maps over a list.
-    pub item: Option<Arc<Item>>,
+    pub item: Option<Arc<MapItem>>,
     /// The outputs of the tasks that this one depends on.
     pub inputs: Vec<Digest>,
     /// The outputs from which the node takes arguments, by the name of the node that produced them.
-    pub made: BTreeMap<String, Made>,
+    pub node_outputs: BTreeMap<String, NodeOutput>,
     /// The coverage of the job's documents so far.
-    pub covered: Covered,
-    pub past: Past,
+    pub coverage: StoredCoverage,
+    pub history: AgentHistory,
     /// People's objections to earlier work on the task, and the reasons why earlier attempts stalled.
     pub objections: Vec<Violation>,
     /// Writes that earlier attempts have made, oldest first.
-    pub effects: Vec<DoneWrite>,
+    pub effects: Vec<CompletedWrite>,
     /// The writes of this round that a restarted program must request again.
     pub writes: Writes,
     /// The calls of this round that are in the effect ledger but have no step yet.
     pub open_calls: BTreeSet<ToolCallId>,
     /// The previous model's rejected work, if the job is configured to show it after an escalation.
-    pub refused: Option<RefusedWork>,
+    pub rejected_work: Option<RejectedWork>,
     /// The knowledge shown to the agent.
     pub receipt: Option<Receipt>,
     /// The change to propose, if the role proposes changes and the target artifact exists.
-    pub change: Option<Change>,
+    pub change: Option<ProposedChange>,
     /// The task's copy of the job's workspace, if the job has one.
-    pub copy: TaskCopy,
+    pub workspace_copy: TaskCopy,
     /// The task's trace span, which is passed to its program.
     pub span: TraceParent,
     /// The statements of the agent's peers, if it is a speaker or a judge.
-    pub peers: Peers,
+    pub peers: PeerContext,
     /// The number of times that the job has paused at an SDK worker's time limit. Each pause doubles the limit.
     pub time_pauses: u32,
 }
 
 /// A write that has taken effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DoneWrite {
+pub struct CompletedWrite {
     pub tool: String,
     /// The digest of the arguments blob.
     pub arguments: Digest,
@@ -128,7 +132,7 @@ pub struct DoneWrite {
 
 /// A reference to the output of a plan node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Made {
+pub struct NodeOutput {
     pub body: Digest,
     /// Whether the output is plain text rather than JSON.
     pub is_text: bool,
@@ -138,7 +142,7 @@ pub struct Made {
 pub struct WorkerBehavior {
     task: WorkerTask,
     /// Set by [`Behavior::prepare`].
-    gathered: OnceLock<Gathered>,
+    inputs: OnceLock<WorkerInputs>,
     /// The task's files, if the job has a workspace. Set by [`Behavior::prepare`].
     workspace: OnceLock<Arc<dyn Workspace>>,
     /// The documents that the agent has at least partly seen through its tools.
@@ -154,39 +158,39 @@ pub struct WorkerBehavior {
 
 /// The coverage of a job's documents by its tasks, with the listing referenced by digest.
 #[derive(Debug, Clone, Default)]
-pub struct Covered {
+pub struct StoredCoverage {
     /// The digest of the listing. If `None`, the inputs are listed again.
     pub listing: Option<Digest>,
     /// Documents whose task failed, and why.
-    pub failed: Vec<Skipped>,
+    pub failed: Vec<SkippedFile>,
     /// Paths of documents that were not reached.
     pub unread: Vec<String>,
     /// Paths of documents that have changed since they were listed.
-    pub set_aside: BTreeSet<String>,
+    pub changed: BTreeSet<String>,
     /// The documents assigned to tasks, each with its hash at that time. If empty, the listing is used unchanged.
     pub digests: BTreeMap<String, Digest>,
 }
 
 /// The state that a worker prepares before its first step.
-struct Gathered {
+struct WorkerInputs {
     role: Arc<ReadyRole>,
-    work: Arc<dyn Composition>,
+    composition: Arc<dyn Composition>,
     /// The latest version of the task's artifact, if any.
-    newest: Option<Arc<ArtifactVersion>>,
+    latest_version: Option<Arc<ArtifactVersion>>,
     /// The tools offered to the model.
     tools: Vec<ToolSpec>,
 }
 
-impl Covered {
+impl StoredCoverage {
     /// Loads the listing and returns the full coverage.
     pub async fn load(&self, ports: &AgentPorts) -> Result<Coverage, AgentFailure> {
-        let mut listing: Listing = if let Some(digest) = self.listing {
-            load(ports, digest).await?
+        let mut listing: DocumentListing = if let Some(digest) = self.listing {
+            load_json(ports, digest).await?
         } else if ports.workspace.is_some() {
             // Agents work on the workspace copy, so the inputs need not be parsed.
-            Listing::default()
+            DocumentListing::default()
         } else {
-            let listing = on_sources(ports, |sources| {
+            let listing = with_sources_blocking(ports, |sources| {
                 sources.list().map_err(|error| AgentFailure::from(&error))
             });
             listing.await??
@@ -203,7 +207,7 @@ impl Covered {
             listing,
             failed: self.failed.clone(),
             unread: self.unread.clone(),
-            set_aside: self.set_aside.clone(),
+            set_aside: self.changed.clone(),
             opened: None,
         })
     }
@@ -213,10 +217,10 @@ impl Behavior for WorkerBehavior {
     fn wait_for_worker<'a>(
         &'a self,
         ports: &'a AgentPorts,
-        origin: &'a Origin,
-    ) -> Option<BoxFuture<'a, Result<(), Box<Obstacle>>>> {
+        origin: &'a CallOrigin,
+    ) -> Option<BoxFuture<'a, Result<(), Box<Blocker>>>> {
         let role = ports.roles.get(self.task.node.role.as_ref()?)?;
-        let Run::Worker(worker) = &role.spec.run else {
+        let RoleRunner::Worker(worker) = &role.spec.run else {
             return None;
         };
         Some(Box::pin(async move {
@@ -236,99 +240,104 @@ impl Behavior for WorkerBehavior {
             .role
             .as_ref()
             .and_then(|name| ports.roles.get(name));
-        !role.is_some_and(|role| matches!(&role.spec.run, Run::Native(name) if name == JOIN))
+        !role.is_some_and(|role| matches!(&role.spec.run, RoleRunner::Native(name) if name == JOIN))
     }
 
-    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {
+    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>> {
         Box::pin(async move {
             let Some(name) = &self.task.node.role else {
-                return Ok(Prepared::Done(AgentEvent::Finished));
+                return Ok(PreparedWork::Done(AgentEvent::Finished));
             };
             let role = ports.role(name)?;
             if role.spec.proposes && self.task.change.is_none() {
-                return Err(without_target(&role));
+                return Err(missing_target(&role));
             }
             if let Some(workspace) = &ports.workspace {
-                let _ = self.workspace.set(workspace.open(&self.task.copy).await?);
+                let _ = self
+                    .workspace
+                    .set(workspace.open(&self.task.workspace_copy).await?);
             }
-            let view = self.view(ports, &role).await?;
+            let view = self.load_view(ports, &role).await?;
             let target = view.target.clone();
             let history = ports.blackboard.history(self.artifact_id(&role)).await;
             let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
-            let newest = history.last().cloned();
-            if let Some(posted) = self.post_correction(ports, &role).filter(|_| newest.is_none()) {
-                return Ok(Prepared::Done(self.deliver(ports, posted).await));
+            let latest_version = history.last().cloned();
+            if let Some(posted) = self
+                .post_correction(ports, &role)
+                .filter(|_| latest_version.is_none())
+            {
+                return Ok(PreparedWork::Done(self.deliver(ports, posted).await));
             }
-            if let Run::Native(name) = &role.spec.run {
-                return self.work_natively(ports, &role, name, view, newest).await;
+            if let RoleRunner::Native(name) = &role.spec.run {
+                return self.run_native(ports, &role, name, view, latest_version).await;
             }
             let composer = composer_of(&ports.natives, &role.spec);
-            let composer = composer.ok_or_else(|| missing(&role, role.spec.compose.as_deref()))?;
+            let composer = composer.ok_or_else(|| missing_component(&role, role.spec.compose.as_deref()))?;
             // An inline item is already in memory, and the default composer reads nothing else.
-            let reads_nothing = role.spec.compose.is_none() && is_written(view.item.as_deref());
+            let reads_nothing = role.spec.compose.is_none() && is_inline_item(view.item.as_deref());
             let begun = if reads_nothing {
                 composer.begin(&view, &*ports.sources)
             } else {
-                on_sources(ports, move |sources| composer.begin(&view, sources)).await?
+                with_sources_blocking(ports, move |sources| composer.begin(&view, sources)).await?
             };
-            let work: Arc<dyn Composition> = match begun {
+            let composition: Arc<dyn Composition> = match begun {
                 Ok(work) => work.into(),
                 Err(NativeError::Failure(failure)) => return Err(failure),
                 Err(NativeError::Changed(paths)) => {
-                    return Ok(Prepared::Done(AgentEvent::InputsChanged { paths }));
+                    return Ok(PreparedWork::Done(AgentEvent::InputsChanged { paths }));
                 }
             };
-            let material = work.material();
+            let material = composition.material();
             let started = self.start_program(ports, &role, &material).await?;
-            let node = self.instructed(ports).await?;
+            let node = self.node_with_instructions(ports).await?;
             // An attempt prepares only once, and a second run would produce the same value.
             let gather = |tools| {
                 let role = Arc::clone(&role);
-                let _ = self.gathered.set(Gathered {
+                let _ = self.inputs.set(WorkerInputs {
                     role,
-                    work,
-                    newest,
+                    composition,
+                    latest_version,
                     tools,
                 });
             };
             if let Some(mut started) = started {
-                if let Prepared::Run(program) = &mut started {
+                if let PreparedWork::RunProgram(program) = &mut started {
                     program.begin.task.instructions.clone_from(&node.instructions);
                 }
                 gather(Vec::new());
                 return Ok(started);
             }
-            let earlier = match &self.task.refused {
+            let earlier = match &self.task.rejected_work {
                 Some(refused) => refused.turns(ports).await?,
                 None => Vec::new(),
             };
             let spec = &self.task.spec;
             let order = WorkOrder::new(spec, &ports.roles, &role, material)
                 .for_worker(spec, &node, &ports.tools)
-                .called_wrong(&self.task.objections)
-                .called_wrong(self.task.past.untold())
-                .having_done(&earlier_effects(ports, &self.task.effects).await?)
-                .changing(target.as_ref())
-                .after(earlier)
-                .shown(self.task.receipt.as_ref())
+                .with_objections(&self.task.objections)
+                .with_objections(self.task.history.prior_violations())
+                .with_earlier_effects(&earlier_effects(ports, &self.task.effects).await?)
+                .with_target(target.as_ref())
+                .with_earlier_turns(earlier)
+                .with_signals(self.task.receipt.as_ref())
                 .within_window(&*ports.models)
-                .degraded(self.task.level);
+                .degraded(self.task.degradation);
             let prompts = order.prompts()?;
             gather(prompts.tools().to_vec());
-            let replay = replay(self, ports, &self.task.past, prompts).await?;
-            Ok(Prepared::Ask { replay })
+            let replay = replay(self, ports, &self.task.history, prompts).await?;
+            Ok(PreparedWork::CallModel { replay })
         })
     }
 
-    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
+    fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async move {
-            let Some(gathered) = self.gathered.get() else {
+            let Some(gathered) = self.inputs.get() else {
                 let failure = AgentFailure::defect("nothing was gathered");
                 return Ok(AgentEvent::Failed { failure });
             };
             if !ports.roles.is_v1()
                 && let Some(violation) =
-                    written_calls::violation(&answer.text, &gathered.tools, gathered.role.contract(false))
+                    text_calls::violation(&answer.text, &gathered.tools, gathered.role.contract(false))
                         .or_else(|| {
                             answer::list_violation(
                                 &answer.text,
@@ -343,12 +352,12 @@ impl Behavior for WorkerBehavior {
             } else {
                 Vec::new()
             };
-            let made = self.body_of(ports, gathered, answer).await;
+            let made = self.compose_answer(ports, gathered, answer).await;
             let model = self.task.spec.model.to_string();
-            event_of(made, &ports.roles, |body| {
-                self.posted(
+            final_event(made, &ports.roles, |body| {
+                self.posted_event(
                     &gathered.role,
-                    gathered.newest.as_deref(),
+                    gathered.latest_version.as_deref(),
                     answer.step_id,
                     body,
                     model,
@@ -358,25 +367,25 @@ impl Behavior for WorkerBehavior {
         })
     }
 
-    fn take_work<'a>(
+    fn compose_work<'a>(
         &'a self,
         ports: &'a AgentPorts,
         work: Value,
         (step_id, lessons): (StepId, Vec<Proposal>),
-    ) -> BoxFuture<'a, Composed> {
+    ) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async move {
-            let Some(gathered) = self.gathered.get() else {
+            let Some(gathered) = self.inputs.get() else {
                 let failure = AgentFailure::defect("nothing was gathered");
                 return Ok(AgentEvent::Failed { failure });
             };
-            let made = self.body_of_work(ports, gathered, work).await;
-            event_of(made, &ports.roles, |body| {
-                self.posted(
+            let made = self.compose_program_output(ports, gathered, work).await;
+            final_event(made, &ports.roles, |body| {
+                self.posted_event(
                     &gathered.role,
-                    gathered.newest.as_deref(),
+                    gathered.latest_version.as_deref(),
                     step_id,
                     body,
-                    A_PROGRAM.to_owned(),
+                    PROGRAM_AUTHOR.to_owned(),
                     lessons,
                 )
             })
@@ -435,7 +444,7 @@ impl WorkerBehavior {
     pub fn new(task: WorkerTask) -> Self {
         Self {
             task,
-            gathered: OnceLock::new(),
+            inputs: OnceLock::new(),
             workspace: OnceLock::new(),
             opened: Mutex::default(),
             repairs: Mutex::default(),
@@ -447,7 +456,7 @@ impl WorkerBehavior {
 
     /// Makes the worker post a person's result instead of producing one, unless it has already started work.
     #[must_use]
-    pub fn corrected(self, correction: Option<Vec<u8>>) -> Self {
+    pub fn with_correction(self, correction: Option<Vec<u8>>) -> Self {
         Self { correction, ..self }
     }
 
@@ -455,11 +464,11 @@ impl WorkerBehavior {
         let body = self
             .correction
             .clone()
-            .filter(|_| self.task.past.steps.is_empty())?;
+            .filter(|_| self.task.history.steps.is_empty())?;
         // No step produces a correction, so use a step number that no task reaches.
         let step_id = StepId::derive(self.task.task_id, u32::MAX);
-        let posted = event_of(Ok(body), &ports.roles, |body| {
-            self.posted(role, None, step_id, body, A_PERSON.to_owned(), Vec::new())
+        let posted = final_event(Ok(body), &ports.roles, |body| {
+            self.posted_event(role, None, step_id, body, PERSON_AUTHOR.to_owned(), Vec::new())
         });
         posted.ok()
     }
@@ -474,27 +483,27 @@ impl WorkerBehavior {
         &self,
         ports: &AgentPorts,
         role: &Arc<ReadyRole>,
-        material: &Material,
-    ) -> Result<Option<Prepared>, AgentFailure> {
+        material: &PromptMaterial,
+    ) -> Result<Option<PreparedWork>, AgentFailure> {
         Ok(Some(match &role.spec.run {
-            Run::Program(program) => program::start(ports, self, role, program, material).await?,
-            Run::Tool(tool) => call::start(ports, self, role, tool, material).await?,
-            Run::Worker(worker) => {
+            RoleRunner::Program(program) => program::start(ports, self, role, program, material).await?,
+            RoleRunner::Tool(tool) => call::start(ports, self, role, tool, material).await?,
+            RoleRunner::Worker(worker) => {
                 program::hand_to_worker(ports, self, role, worker.seconds_max, material).await?
             }
-            Run::Model | Run::Native(_) => return Ok(None),
+            RoleRunner::Model | RoleRunner::Native(_) => return Ok(None),
         }))
     }
 
     /// Returns the task's plan node, with added instructions if the agent is a speaker or a judge.
-    async fn instructed(&self, ports: &AgentPorts) -> Result<Arc<PlanNode>, AgentFailure> {
+    async fn node_with_instructions(&self, ports: &AgentPorts) -> Result<Arc<PlanNode>, AgentFailure> {
         let WorkerTask {
             node, peers, spec, ..
         } = &self.task;
         if node.part.is_none() {
             return Ok(Arc::clone(node));
         }
-        let (node, is_cut) = peers::instruct(ports, node, peers, spec).await?;
+        let (node, is_cut) = peers::add_instructions(ports, node, peers, spec).await?;
         if is_cut {
             let _ = self.warning.set(TaskWarning::InputUnread);
         }
@@ -509,9 +518,9 @@ impl WorkerBehavior {
     }
 
     /// Loads the task's view, including its inputs.
-    async fn view(&self, ports: &AgentPorts, role: &ReadyRole) -> Result<TaskView, AgentFailure> {
+    async fn load_view(&self, ports: &AgentPorts, role: &ReadyRole) -> Result<TaskView, AgentFailure> {
         let task = &self.task;
-        view(
+        load_task_view(
             ports,
             &task.spec,
             &task.node,
@@ -519,7 +528,7 @@ impl WorkerBehavior {
             TaskInputs {
                 item: task.item.clone(),
                 inputs: &task.inputs,
-                covered: &task.covered,
+                coverage: &task.coverage,
                 target: task.change.as_ref().map(|change| change.base),
             },
         )
@@ -527,22 +536,22 @@ impl WorkerBehavior {
     }
 
     /// Runs a native role, which is implemented in Rust and calls no model.
-    async fn work_natively(
+    async fn run_native(
         &self,
         ports: &AgentPorts,
         role: &Arc<ReadyRole>,
         name: &str,
         view: TaskView,
         newest: Option<Arc<ArtifactVersion>>,
-    ) -> Result<Prepared, AgentFailure> {
+    ) -> Result<PreparedWork, AgentFailure> {
         let native = ports.natives.role_named(name).cloned();
-        let native = native.ok_or_else(|| missing(role, Some(name)))?;
-        let made = on_sources(ports, move |sources| native.work(&view, sources)).await?;
+        let native = native.ok_or_else(|| missing_component(role, Some(name)))?;
+        let made = with_sources_blocking(ports, move |sources| native.work(&view, sources)).await?;
         // A native role takes no steps, so the step id is derived from the round.
-        let round = u32::try_from(self.task.past.rejected.len()).unwrap_or(u32::MAX);
+        let round = u32::try_from(self.task.history.rejections.len()).unwrap_or(u32::MAX);
         let step_id = StepId::derive(self.task.task_id, round);
-        let news = event_of(made, &ports.roles, |body| {
-            self.posted(
+        let news = final_event(made, &ports.roles, |body| {
+            self.posted_event(
                 role,
                 newest.as_deref(),
                 step_id,
@@ -552,7 +561,7 @@ impl WorkerBehavior {
             )
         });
         match news {
-            Ok(news) => Ok(Prepared::Done(self.deliver(ports, news).await)),
+            Ok(news) => Ok(PreparedWork::Done(self.deliver(ports, news).await)),
             Err(violations) => {
                 let first = violations.into_iter().next();
                 let (reason, detail) = first.map_or_else(
@@ -568,15 +577,15 @@ impl WorkerBehavior {
         }
     }
 
-    async fn body_of(
+    async fn compose_answer(
         &self,
         ports: &AgentPorts,
-        gathered: &Gathered,
-        answer: &Answer,
+        gathered: &WorkerInputs,
+        answer: &AgentAnswer,
     ) -> Result<Vec<u8>, AnswerError> {
         let takes_lessons = self.task.spec.knowledge.used;
         let text = match self.task.node.part.as_deref() {
-            Some(Part::Collapsed) => peers::conclusion(&answer.text),
+            Some(NodePurpose::Collapsed) => peers::conclusion(&answer.text),
             _ => &answer.text,
         };
         let value = match gathered.role.contract(takes_lessons) {
@@ -591,7 +600,7 @@ impl WorkerBehavior {
                 violations
             })?,
             // Without a contract any text is valid, so only the stop reason reveals an incomplete answer.
-            None if answer.ending != Ending::Whole => {
+            None if answer.ending != ReplyEnding::Complete => {
                 return Err(AnswerError::Violations(vec![Violation {
                     reason: ReasonCode::ContractViolation,
                     detail: "the response is incomplete".to_owned(),
@@ -599,19 +608,21 @@ impl WorkerBehavior {
             }
             None => text.into(),
         };
-        self.composed(ports, gathered, value).await
+        self.compose_value(ports, gathered, value).await
     }
 
     /// Validates and composes a program's output, which is already a JSON value.
-    async fn body_of_work(
+    async fn compose_program_output(
         &self,
         ports: &AgentPorts,
-        gathered: &Gathered,
+        gathered: &WorkerInputs,
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
         // A plain-text program also writes JSON output as text.
         let value = match (&value, &gathered.role.spec.run) {
-            (Value::String(text), Run::Program(program)) if program.speaks == Speech::Text => {
+            (Value::String(text), RoleRunner::Program(program))
+                if program.speaks == ProgramIoFormat::Text =>
+            {
                 let wants_text = gathered.role.contract(false).is_none();
                 let read = serde_json::from_str(text).ok().filter(|_| !wants_text);
                 read.unwrap_or(value)
@@ -621,7 +632,7 @@ impl WorkerBehavior {
         let writes = |tool: &str| ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads());
         let violations = match gathered.role.contract(false) {
             // The write has already taken effect, so accept any result.
-            _ if matches!(&gathered.role.spec.run, Run::Tool(tool) if writes(tool)) => Vec::new(),
+            _ if matches!(&gathered.role.spec.run, RoleRunner::Tool(tool) if writes(tool)) => Vec::new(),
             Some(contract) => contract.violations(&value),
             None if value.is_string() => Vec::new(),
             None => vec![Violation {
@@ -630,36 +641,36 @@ impl WorkerBehavior {
             }],
         };
         if violations.is_empty() {
-            self.composed(ports, gathered, value).await
+            self.compose_value(ports, gathered, value).await
         } else {
             Err(AnswerError::Violations(violations))
         }
     }
 
-    async fn composed(
+    async fn compose_value(
         &self,
         ports: &AgentPorts,
-        gathered: &Gathered,
+        gathered: &WorkerInputs,
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let work = Arc::clone(&gathered.work);
+        let work = Arc::clone(&gathered.composition);
         if gathered.role.spec.compose.is_none() && is_short(&value) {
             let opened = &opened;
-            return work.compose(Answered { value, opened }, &*ports.sources);
+            return work.compose(ValidatedAnswer { value, opened }, &*ports.sources);
         }
-        let composing = move |sources: &dyn Sources| {
+        let composing = move |sources: &dyn InputSources| {
             let opened = &opened;
-            work.compose(Answered { value, opened }, sources)
+            work.compose(ValidatedAnswer { value, opened }, sources)
         };
-        on_sources(ports, composing).await?
+        with_sources_blocking(ports, composing).await?
     }
 
     fn artifact_id(&self, role: &ReadyRole) -> ArtifactId {
         ArtifactId::derive(self.task.task_id, &role.spec.output)
     }
 
-    fn posted(
+    fn posted_event(
         &self,
         role: &ReadyRole,
         newest: Option<&ArtifactVersion>,
@@ -676,7 +687,7 @@ impl WorkerBehavior {
             // The origin of the task's inputs is unknown here.
             || !self.task.inputs.is_empty()
             || self.task.node.part.is_some()
-            || matches!(role.spec.run, Run::Program(_) | Run::Tool(_) | Run::Worker(_));
+            || matches!(role.spec.run, RoleRunner::Program(_) | RoleRunner::Tool(_) | RoleRunner::Worker(_));
         let version = ArtifactVersion {
             artifact_id: self.artifact_id(role),
             name: contract.clone(),
@@ -689,9 +700,9 @@ impl WorkerBehavior {
             contract: contract.clone(),
             model,
             trust: if is_from_outside {
-                Trust::External
+                ContentTrust::External
             } else {
-                Trust::Internal
+                ContentTrust::Internal
             },
             change: self.task.change.clone().map(Box::new),
         };
@@ -709,7 +720,7 @@ fn is_short(answer: &Value) -> bool {
 }
 
 /// Converts a composed output into the agent's final event, or into violations.
-fn event_of(
+fn final_event(
     made: Result<Vec<u8>, AnswerError>,
     roles: &Roles,
     posted: impl FnOnce(Vec<u8>) -> AgentEvent,
@@ -723,29 +734,29 @@ fn event_of(
             ),
         }]),
         Ok(body) => Ok(posted(body)),
-        Err(AnswerError::Violations(violations)) => Err(v1::worded(roles, violations)),
+        Err(AnswerError::Violations(violations)) => Err(v1::reword_violations(roles, violations)),
         Err(AnswerError::Hindered(NativeError::Failure(failure))) => Ok(AgentEvent::Failed { failure }),
         Err(AnswerError::Hindered(NativeError::Changed(paths))) => Ok(AgentEvent::InputsChanged { paths }),
     }
 }
 
 /// Whether the item was given inline by the plan or by another node, rather than being a document.
-fn is_written(item: Option<&Item>) -> bool {
+fn is_inline_item(item: Option<&MapItem>) -> bool {
     item.is_some_and(|item| item.document.is_none())
 }
 
 /// References to the inputs of a task.
 pub struct TaskInputs<'a> {
-    pub item: Option<Arc<Item>>,
+    pub item: Option<Arc<MapItem>>,
     /// Outputs of other tasks.
     pub inputs: &'a [Digest],
-    pub covered: &'a Covered,
+    pub coverage: &'a StoredCoverage,
     /// For a role that proposes changes, the artifact that its output replaces.
     pub target: Option<Digest>,
 }
 
 /// Loads a task's inputs and builds the view that native code receives.
-pub async fn view(
+pub async fn load_task_view(
     ports: &AgentPorts,
     spec: &Arc<JobSpec>,
     node: &Arc<PlanNode>,
@@ -753,10 +764,10 @@ pub async fn view(
     given: TaskInputs<'_>,
 ) -> Result<TaskView, AgentFailure> {
     let wanted = given.inputs.iter().filter(|_| *input == RoleInput::Outputs);
-    let target = read_back(ports, given.target.into_iter()).await?.pop();
-    let outputs = read_back(ports, wanted.copied()).await?;
+    let target = load_outputs(ports, given.target.into_iter()).await?.pop();
+    let outputs = load_outputs(ports, wanted.copied()).await?;
     let coverage = if given.item.is_none() && !spec.inputs.is_empty() {
-        given.covered.load(ports).await?
+        given.coverage.load(ports).await?
     } else {
         Coverage::default()
     };
@@ -771,7 +782,7 @@ pub async fn view(
 }
 
 /// Loads output blobs. Fails if their total size exceeds [`WORK_BYTES_MAX`].
-async fn read_back(
+async fn load_outputs(
     ports: &AgentPorts,
     wanted: impl Iterator<Item = Digest>,
 ) -> Result<Vec<Blob>, AgentFailure> {
@@ -794,21 +805,24 @@ async fn read_back(
 }
 
 /// Loads the arguments and results of earlier writes.
-async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<EarlierEffect>, AgentFailure> {
+async fn earlier_effects(
+    ports: &AgentPorts,
+    done: &[CompletedWrite],
+) -> Result<Vec<EarlierEffect>, AgentFailure> {
     let mut effects = Vec::new();
     for write in done {
         if let Some(output) = write.result.filter(|_| write.is_step) {
             effects.push(EarlierEffect {
                 name: write.tool.clone(),
-                args: load::<ToolCall>(ports, write.arguments).await?.args,
-                result: load::<ToolOutput>(ports, output).await?.text,
+                args: load_json::<ToolCall>(ports, write.arguments).await?.args,
+                result: load_json::<ToolOutput>(ports, output).await?.text,
             });
             continue;
         }
-        let result = read_back(ports, write.result.into_iter()).await?.pop();
+        let result = load_outputs(ports, write.result.into_iter()).await?.pop();
         effects.push(EarlierEffect {
             name: write.tool.clone(),
-            args: load(ports, write.arguments).await?,
+            args: load_json(ports, write.arguments).await?,
             result: result.map_or_else(String::new, |blob| {
                 String::from_utf8_lossy(blob.bytes()).into_owned()
             }),
@@ -818,9 +832,9 @@ async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<E
 }
 
 /// Runs `work` on the blocking pool, because reading sources may wait for the disk.
-pub(crate) async fn on_sources<T: Send + 'static>(
+pub(crate) async fn with_sources_blocking<T: Send + 'static>(
     ports: &AgentPorts,
-    work: impl FnOnce(&dyn Sources) -> T + Send + 'static,
+    work: impl FnOnce(&dyn InputSources) -> T + Send + 'static,
 ) -> Result<T, AgentFailure> {
     let sources = Arc::clone(&ports.sources);
     tokio::task::spawn_blocking(move || work(&*sources))
@@ -829,7 +843,7 @@ pub(crate) async fn on_sources<T: Send + 'static>(
 }
 
 /// Loads a blob and decodes it as JSON.
-pub(crate) async fn load<T: serde::de::DeserializeOwned>(
+pub(crate) async fn load_json<T: serde::de::DeserializeOwned>(
     ports: &AgentPorts,
     digest: Digest,
 ) -> Result<T, AgentFailure> {
@@ -843,7 +857,7 @@ pub(crate) async fn load<T: serde::de::DeserializeOwned>(
 }
 
 /// Returns the failure for a role that proposes changes but has no artifact to change.
-fn without_target(role: &ReadyRole) -> AgentFailure {
+fn missing_target(role: &ReadyRole) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::DependencyFailed,
         detail: format!(
@@ -856,7 +870,7 @@ fn without_target(role: &ReadyRole) -> AgentFailure {
 
 /// Returns the failure for a role that needs a component which this build lacks, because the job was started by a
 /// different build.
-pub(crate) fn missing(role: &ReadyRole, native: Option<&str>) -> AgentFailure {
+pub(crate) fn missing_component(role: &ReadyRole, native: Option<&str>) -> AgentFailure {
     let native = native.unwrap_or_default();
     AgentFailure::defect(format!(
         "the role `{}` requires `{native}`, which this build does not include",

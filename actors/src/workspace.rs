@@ -11,7 +11,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::CHANGES;
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::Toolbox;
-use anthill_contracts::ports::workspace::{Commands, Rebased, Workspace};
+use anthill_contracts::ports::workspace::{RebaseOutcome, Workspace, WorkspaceCommandConfig};
 use tokio::sync::OnceCell;
 
 use crate::agent::MergedCopy;
@@ -24,12 +24,12 @@ const CONFLICTS_MAX: usize = 20;
 pub struct JobWorkspace {
     job_id: JobId,
     packs: Vec<Digest>,
-    commands: Commands,
+    commands: WorkspaceCommandConfig,
     store: Arc<dyn Store>,
     blackboard: BlackboardHandle,
     toolbox: Arc<dyn Toolbox>,
     /// The original files, which all copies share.
-    opened: OnceCell<Arc<dyn Workspace>>,
+    base: OnceCell<Arc<dyn Workspace>>,
 }
 
 /// The result of a merge, for the critic to check.
@@ -44,12 +44,12 @@ impl JobWorkspace {
     pub fn new(
         job_id: JobId,
         packs: Vec<Digest>,
-        commands: Commands,
+        commands: WorkspaceCommandConfig,
         store: Arc<dyn Store>,
         blackboard: BlackboardHandle,
         toolbox: Arc<dyn Toolbox>,
     ) -> Self {
-        let opened = OnceCell::new();
+        let base = OnceCell::new();
         Self {
             job_id,
             packs,
@@ -57,7 +57,7 @@ impl JobWorkspace {
             store,
             blackboard,
             toolbox,
-            opened,
+            base,
         }
     }
 
@@ -69,7 +69,7 @@ impl JobWorkspace {
             let commands = self.commands.clone();
             blocking(move || toolbox.workspace(&packs, commands)).await
         };
-        self.opened.get_or_try_init(opening).await.cloned()
+        self.base.get_or_try_init(opening).await.cloned()
     }
 
     /// Reconstructs a task's copy from its journaled description.
@@ -119,7 +119,7 @@ impl JobWorkspace {
         let own = self.blobs(&copy.edits).await?;
         let onto = u32::try_from(merges.len()).unwrap_or(u32::MAX);
         blocking(move || {
-            let Rebased { changes, conflicts } = origin.rebase(&own, &others)?;
+            let RebaseOutcome { changes, conflicts } = origin.rebase(&own, &others)?;
             others.extend(changes.clone());
             let conflict = match conflicts.len() {
 0 => None,

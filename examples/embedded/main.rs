@@ -9,9 +9,9 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use anthill::contracts::job::call::{CallState, Finding, Resolution};
+use anthill::contracts::job::call::{CallState, EffectFinding, Resolution};
 use anthill::contracts::ports::calls::CallFilter;
-use anthill::{Context, Result, Runtime, StepEffect, Tool, Verdict};
+use anthill::{ApprovalVerdict, Context, Result, Runtime, StepEffect, Tool};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,11 @@ async fn resolve_doubts(runtime: &Runtime) -> Result<()> {
         let bank = tokio::fs::read_to_string(BANK).await.unwrap_or_default();
         let is_paid = bank.contains(&format!("order {}\n", call.arguments["order"]));
         let resolution = Resolution {
-            finding: if is_paid { Finding::Done } else { Finding::Retry },
+            finding: if is_paid {
+                EffectFinding::Done
+            } else {
+                EffectFinding::Retry
+            },
             result: is_paid.then(|| "null".to_owned()),
             because: format!("looked in {BANK}"),
         };
@@ -77,7 +81,7 @@ async fn main() -> Result<()> {
     job.next_approval().await?;
     resolve_doubts(&runtime).await?;
     while let Some(call) = job.next_approval().await? {
-        job.decide(&call, Verdict::Approve, "example").await?;
+        job.decide(&call, ApprovalVerdict::Approve, "example").await?;
     }
     writeln!(std::io::stdout(), "paid {} orders", job.output::<usize>().await?)?;
     Ok(runtime.shutdown().await?)

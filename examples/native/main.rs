@@ -11,13 +11,13 @@ use std::process::ExitCode;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::{Violation, body_of};
-use anthill_contracts::job::listed;
+use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{
-    AnswerError, Answered, Check, Composer, Composition, Material, NativeError, NativeRole, Natives, Piece,
-    TaskView, Verdict, WorkView,
+    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, NativeRole, Natives,
+    PromptMaterial, PromptPiece, TaskView, ValidatedAnswer, WorkView,
 };
-use anthill_contracts::ports::sources::Sources;
+use anthill_contracts::ports::sources::InputSources;
 use serde_json::{Value, json};
 
 fn main() -> ExitCode {
@@ -32,11 +32,11 @@ fn main() -> ExitCode {
 struct Outline;
 
 impl NativeRole for Outline {
-    fn work(&self, task: &TaskView, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
+    fn work(&self, task: &TaskView, sources: &dyn InputSources) -> Result<Vec<u8>, AnswerError> {
         let slice = task
             .document()
             .ok_or_else(|| AgentFailure::defect("it needs a document"))?;
-        let mut headings: Vec<String> = listed::read(sources, slice)?
+        let mut headings: Vec<String> = listed_inputs::read(sources, slice)?
             .into_iter()
             .filter_map(|passage| passage.heading)
             .collect();
@@ -55,36 +55,40 @@ struct Opened {
 }
 
 impl Composer for Opening {
-    fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
+    fn begin(
+        &self,
+        task: &TaskView,
+        sources: &dyn InputSources,
+    ) -> Result<Box<dyn Composition>, NativeError> {
         let slice = task
             .document()
             .ok_or_else(|| AgentFailure::defect("it needs a document"))?;
-        let mut passages = listed::read(sources, slice)?.into_iter();
+        let mut passages = listed_inputs::read(sources, slice)?.into_iter();
         Ok(Box::new(Opened {
             path: slice.path.clone(),
             text: passages.next().map(|passage| passage.text).unwrap_or_default(),
         }))
     }
 
-    fn for_critic(&self, _: &[u8]) -> Option<Material> {
+    fn for_critic(&self, _: &[u8]) -> Option<PromptMaterial> {
         None
     }
 }
 
 impl Composition for Opened {
-    fn material(&self) -> Material {
-        Material {
-            pieces: vec![Piece {
+    fn material(&self) -> PromptMaterial {
+        PromptMaterial {
+            pieces: vec![PromptPiece {
                 text: self.text.clone(),
                 heading: None,
                 data: json!({ "text": self.text }),
             }],
             list: "openings",
-            ..Material::default()
+            ..PromptMaterial::default()
         }
     }
 
-    fn compose(&self, answer: Answered<'_>, _: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
+    fn compose(&self, answer: ValidatedAnswer<'_>, _: &dyn InputSources) -> Result<Vec<u8>, AnswerError> {
         let said = answer.value.as_str().unwrap_or_default().trim();
         Ok(format!("{}: {said}\n", self.path).into_bytes())
     }
@@ -93,8 +97,8 @@ impl Composition for Opened {
 /// A check that rejects work with more words than the job's params allow.
 struct Short;
 
-impl Check for Short {
-    fn check(&self, work: &WorkView, _: &dyn Sources) -> Result<Verdict, NativeError> {
+impl NativeCheck for Short {
+    fn check(&self, work: &WorkView, _: &dyn InputSources) -> Result<CheckVerdict, NativeError> {
         let params = work.spec.all_params();
         let words_max = params
             .get("words_max")
@@ -108,7 +112,7 @@ impl Check for Short {
             reason: ReasonCode::TooLong,
             detail: format!("{words} words; at most {words_max} are allowed"),
         });
-        Ok(Verdict {
+        Ok(CheckVerdict {
             violations: violations.into_iter().collect(),
             score_milli: None,
         })

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
-use anthill_contracts::job::conversation::Steering;
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
+use anthill_contracts::job::conversation::SteeringMessage;
 use anthill_contracts::job::conversation::{PastTurn, Reminder, TurnContext};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
@@ -29,7 +29,7 @@ use filter::FilterState;
 pub use filter::hides_turns;
 
 /// The prefix of a message from a trigger or another agent.
-pub(crate) const FORWARDED: &str = "[From the ";
+pub(crate) const FORWARDED_PREFIX: &str = "[From the ";
 
 const MAILBOX_MAX: usize = 32;
 /// Maximum length of a chain of messages between agents.
@@ -37,7 +37,7 @@ const HOPS_MAX: u32 = 8;
 /// A history with more turns than this is summarized, however short they are.
 const TURNS_MAX: usize = 50;
 /// The number of recent turns that are left out of a summary, unless they are long.
-const TURNS_KEPT: usize = 2;
+const UNSUMMARIZED_TURNS: usize = 2;
 /// A history shorter than this does not lower the context limit when a prompt is too long, because a long result may
 /// have been the cause.
 const CONTEXT_TOKENS_MIN: usize = 2048;
@@ -86,7 +86,7 @@ pub struct ModelFeedback {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Queued {
+struct QueuedMessage {
     seq: u64,
     text: String,
     sender: Sender,
@@ -100,7 +100,7 @@ struct Queued {
 
 /// The turn or summary in progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Turn {
+pub struct ActiveTurn {
     /// The sequence number of the entry that started the turn.
     pub seq: u64,
     /// The sequence number of the message being answered, or `None` for a summary.
@@ -119,7 +119,7 @@ pub struct Turn {
     has_owner_settings: bool,
 }
 
-impl Turn {
+impl ActiveTurn {
     /// Returns the caller that submits the turn's job: the sender, with access to any paths that the owner put in the
     /// settings.
     pub fn submitter(&self) -> Caller {
@@ -135,19 +135,19 @@ impl Turn {
 
 /// The state of a conversation after applying a prefix of its log.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Conversation {
+pub struct ConversationState {
     /// The sequence number of the last entry.
     pub seq: u64,
     /// Set by the first message.
     pub settings: Option<Arc<ConversationSettings>>,
     /// The turn or summary in progress.
-    pub turn: Option<Turn>,
+    pub turn: Option<ActiveTurn>,
     /// Whether the conversation is being deleted.
     pub is_deleted: bool,
     /// The base context for the next turn. Its `now` is the time of the last entry.
     context: TurnContext,
     /// Messages without a reply. The first one stays until its turn ends.
-    mailbox: VecDeque<Queued>,
+    mailbox: VecDeque<QueuedMessage>,
     reminder_senders: BTreeMap<String, Sender>,
     has_tried_summary: bool,
     spent: Amount,
@@ -167,7 +167,7 @@ pub struct Conversation {
     pub last_completed: u64,
 }
 
-impl Conversation {
+impl ConversationState {
     pub fn new(key: String) -> Self {
         Self {
             context: TurnContext {
@@ -206,7 +206,7 @@ impl Conversation {
     /// another sender's rights.
     ///
     /// They stay in the mailbox until the turn ends, so the size limit applies to all of them together.
-    pub fn steering(&self, job_id: JobId) -> Vec<Steering> {
+    pub fn steering_messages(&self, job_id: JobId) -> Vec<SteeringMessage> {
         let Some(turn) = self
             .turn
             .as_ref()
@@ -217,7 +217,7 @@ impl Conversation {
         // A quarter of the context, at four bytes per token.
         let bytes_max = turn.spec.work.context_tokens_max as usize;
         let mut bytes = 0;
-        let joins = |queued: &&Queued| {
+        let joins = |queued: &&QueuedMessage| {
             bytes += queued.text.len();
             bytes <= bytes_max
                 && queued.steers
@@ -227,7 +227,7 @@ impl Conversation {
             .iter()
             .skip(1)
             .take_while(joins)
-            .map(|queued| Steering {
+            .map(|queued| SteeringMessage {
                 seq: queued.seq,
                 text: queued.text.clone(),
             })
@@ -235,7 +235,7 @@ impl Conversation {
     }
 
     /// Checks that the conversation can accept `message` now.
-    pub fn admit(&self, message: &NewMessage, sender: &Sender) -> Result<(), UserError> {
+    pub fn check_message(&self, message: &NewMessage, sender: &Sender) -> Result<(), UserError> {
         let settings = message
             .settings
             .as_ref()
@@ -259,7 +259,7 @@ impl Conversation {
             format!("{MAILBOX_MAX} messages wait for a reply")
         } else if message.if_busy == IfBusy::Reject && !self.mailbox.is_empty() {
             "it is busy".to_owned()
-        } else if let Some(cause) = exhaustion(&self.budget(settings)) {
+        } else if let Some(cause) = exhaustion_reason(&self.budget(settings)) {
             cause
         } else {
             return Ok(());
@@ -272,7 +272,7 @@ impl Conversation {
 
     /// Returns the next entry to append while no turn is in progress. For a `Started` event, the caller attaches the
     /// notes.
-    pub fn next(&self, now: Timestamp) -> Option<(ConversationEvent, Attachment)> {
+    pub fn next_entry(&self, now: Timestamp) -> Option<(ConversationEvent, Attachment)> {
         let settings = self.settings.as_ref()?;
         if let Some((first, end)) = self.mailbox.front().zip(self.shared_end.clone()) {
             return Some((ConversationEvent::Reply { to: first.seq, end }, Attachment::None));
@@ -301,30 +301,30 @@ impl Conversation {
             ));
         }
         let event = match self.mailbox.front() {
-            Some(Queued {
+            Some(QueuedMessage {
                 seq,
                 stop: Some(detail),
                 ..
             }) => ConversationEvent::Reply {
                 to: *seq,
-                end: unstarted(JobStatus::Cancelled, detail.clone()),
+                end: unstarted_turn_end(JobStatus::Cancelled, detail.clone()),
             },
             Some(first) => {
-                let has_model = *settings.job.usual_model(None) != ModelName::default();
-                let is_long = exceeds(&self.context.history, self.context_limit(&settings.job), 4);
+                let has_model = *settings.job.default_model(None) != ModelName::default();
+                let is_long = history_exceeds(&self.context.history, self.context_limit(&settings.job), 4);
                 let needs_summary = has_model && !self.has_tried_summary && is_long;
                 ConversationEvent::Started {
                     to: (!needs_summary).then_some(first.seq),
                 }
             }
-            None if self.due()? <= now => ConversationEvent::Deleted,
+            None if self.next_deadline()? <= now => ConversationEvent::Deleted,
             None => return None,
         };
         Some((event, Attachment::None))
     }
 
     /// Returns when the next reminder is due, or else when the conversation expires.
-    pub fn due(&self) -> Option<Timestamp> {
+    pub fn next_deadline(&self) -> Option<Timestamp> {
         self.context
             .reminders
             .values()
@@ -363,7 +363,7 @@ impl Conversation {
                 self.enqueue(text, from, if_busy, sender, settings);
             }
             (ConversationEvent::Started { to }, Attachment::Notes(notes), _) => {
-                self.turn = self.start(to, notes);
+                self.turn = self.build_turn(to, notes);
             }
             (ConversationEvent::Submitted { job_id }, _, Some(turn)) => turn.job_id = Some(job_id),
             (ConversationEvent::Waiting { .. }, Attachment::Pause(frame), Some(turn)) => {
@@ -379,7 +379,7 @@ impl Conversation {
                 }
             }
             (ConversationEvent::Reply { end, .. } | ConversationEvent::Summary(end), attachment, _) => {
-                self.end(end, attachment);
+                self.end_turn(end, attachment);
             }
             (ConversationEvent::Deleted, _, turn) => {
                 self.is_deleted = true;
@@ -402,8 +402,10 @@ impl Conversation {
         sender.since.get_or_insert(self.context.now);
         let text = match from {
             MessageSource::User => text,
-            MessageSource::Peer(key) => format!("{FORWARDED}agent of the conversation `{key}`] {text}"),
-            MessageSource::Trigger(name) => format!("{FORWARDED}trigger `{name}`] {text}"),
+            MessageSource::Peer(key) => {
+                format!("{FORWARDED_PREFIX}agent of the conversation `{key}`] {text}")
+            }
+            MessageSource::Trigger(name) => format!("{FORWARDED_PREFIX}trigger `{name}`] {text}"),
             MessageSource::Reminder(name) => {
                 self.context.reminders.remove(&name);
                 format!("[Your reminder `{name}` is due] {text}")
@@ -419,7 +421,7 @@ impl Conversation {
             self.settings = settings;
             self.has_remote_settings = Some(!sender.caller.is_owner);
         }
-        self.mailbox.push_back(Queued {
+        self.mailbox.push_back(QueuedMessage {
             seq: self.seq,
             at: self.context.now,
             stop: None,
@@ -430,8 +432,8 @@ impl Conversation {
     }
 
     /// Returns the budget for the next job.
-    fn budget(&self, settings: &ConversationSettings) -> Limits {
-        Limits::from_fn(|dimension| {
+    fn budget(&self, settings: &ConversationSettings) -> BudgetLimits {
+        BudgetLimits::from_fn(|dimension| {
             let left = settings
                 .budget
                 .get(dimension)
@@ -444,7 +446,7 @@ impl Conversation {
         (job.work.context_tokens_max as usize).min(self.context_tokens.unwrap_or(usize::MAX))
     }
 
-    fn start(&self, to: Option<u64>, notes: BTreeMap<String, String>) -> Option<Turn> {
+    fn build_turn(&self, to: Option<u64>, notes: BTreeMap<String, String>) -> Option<ActiveTurn> {
         let settings = self.settings.as_ref()?;
         let message = self.mailbox.front()?;
         let mut context = TurnContext {
@@ -457,15 +459,15 @@ impl Conversation {
         let mut spec = JobSpec::clone(&settings.job);
         self.filter.apply(&mut context, to.is_some());
         if to.is_none() {
-            let older = context.history.len().saturating_sub(TURNS_KEPT);
-            if !exceeds(&context.history[older..], self.context_limit(&spec), 2) {
+            let older = context.history.len().saturating_sub(UNSUMMARIZED_TURNS);
+            if !history_exceeds(&context.history[older..], self.context_limit(&spec), 2) {
                 context.history.truncate(older);
             }
             // With a small context window, a long history is summarized in several passes.
             while context.history.len() > 1
                 && self
                     .context_tokens
-                    .is_some_and(|limit| exceeds(&context.history, limit, 12))
+                    .is_some_and(|limit| history_exceeds(&context.history, limit, 12))
             {
                 context.history.pop();
             }
@@ -480,7 +482,7 @@ impl Conversation {
         spec.conversation = Some(Arc::new(context));
         let mut sender = message.sender.clone();
         sender.caller.is_owner &= self.has_remote_settings != Some(true);
-        Some(Turn {
+        Some(ActiveTurn {
             seq: self.seq,
             to,
             sender,
@@ -509,7 +511,7 @@ impl Conversation {
         }
     }
 
-    fn set_reminders(&mut self, reminders: BTreeMap<String, Reminder>, turn: &Turn) {
+    fn set_reminders(&mut self, reminders: BTreeMap<String, Reminder>, turn: &ActiveTurn) {
         let context = &mut self.context;
         let reminders = filter::restore_reminders(reminders, context);
         self.reminder_senders
@@ -532,7 +534,7 @@ impl Conversation {
         context.reminders = reminders;
     }
 
-    fn end(&mut self, end: TurnEnd, attachment: Attachment) {
+    fn end_turn(&mut self, end: TurnEnd, attachment: Attachment) {
         if let Some(shared) = self.shared_end.take() {
             let answered = self.mailbox.pop_front().map(|first| first.seq);
             self.shared_end = Some(shared).filter(|shared| shared.steered.last().copied() > answered);
@@ -542,7 +544,7 @@ impl Conversation {
         let Some(turn) = self
             .turn
             .take()
-            .or_else(|| self.start(Some(self.mailbox.front()?.seq), BTreeMap::new()))
+            .or_else(|| self.build_turn(Some(self.mailbox.front()?.seq), BTreeMap::new()))
         else {
             return;
         };
@@ -588,7 +590,7 @@ impl Conversation {
                 .take(end.steered.len())
                 .flat_map(|queued| ["\n\n", &queued.text]),
         );
-        let remark = remark_on(&end);
+        let remark = status_note(&end);
         context.history.push(PastTurn {
             message,
             calls: end.calls,
@@ -602,7 +604,7 @@ impl Conversation {
         }
         // Drop the oldest turns. This happens only if there is no model for summaries, or if they keep failing.
         let limit = turn.spec.work.context_tokens_max as usize;
-        while exceeds(&context.history[..context.history.len() - 1], limit, 12) {
+        while history_exceeds(&context.history[..context.history.len() - 1], limit, 12) {
             context.history.remove(0);
             context.omitted += 1;
         }
@@ -610,7 +612,7 @@ impl Conversation {
 }
 
 /// Returns the note that follows a missing or unfinished reply in the history.
-fn remark_on(end: &TurnEnd) -> String {
+fn status_note(end: &TurnEnd) -> String {
     let status = serde_json::json!(end.status);
     match end.status {
         _ if end.text.trim().is_empty() => format!("[No reply: the turn's status is {status}]"),
@@ -662,12 +664,12 @@ fn bytes_of(turns: &[PastTurn]) -> usize {
 
 /// Whether `turns` fill more than `sixteenths`/16 of the context, at four bytes per token, or number more than
 /// `sixteenths`/4 of `TURNS_MAX`.
-fn exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
+fn history_exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
     4 * bytes_of(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
 }
 
 /// Returns the outcome of a turn whose job was never submitted.
-pub const fn unstarted(status: JobStatus, detail: String) -> TurnEnd {
+pub const fn unstarted_turn_end(status: JobStatus, detail: String) -> TurnEnd {
     TurnEnd {
         job_id: None,
         status,
@@ -681,7 +683,7 @@ pub const fn unstarted(status: JobStatus, detail: String) -> TurnEnd {
 }
 
 /// Returns an explanation if any dimension of the remaining budget is used up.
-pub fn exhaustion(left: &Limits) -> Option<String> {
+pub fn exhaustion_reason(left: &BudgetLimits) -> Option<String> {
     let dimension = Dimension::ALL
         .into_iter()
         .find(|dimension| left.get(*dimension) == Some(0))?;

@@ -1,7 +1,7 @@
 //! Forecasts of a job's plan and cost. A running node uses its own models and prices, and a command without a node uses
 //! the configured ones. Forecasting writes nothing.
 
-use anthill_actors::planner::{self, Costing};
+use anthill_actors::planner::{self, CostEstimator};
 use anthill_actors::prompts::prompt_tokens_max;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
@@ -11,24 +11,24 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::ports::model::Models;
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::sources::DocumentListing;
 
-use crate::lead::machine::Listed;
+use crate::lead::machine::InputListing;
 
 /// Returns the items of a listing. Fails if there are too many.
-pub fn listed(listing: &Listing) -> Result<Listed, UserError> {
-    Listed::of(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))
+pub fn input_listing(listing: &DocumentListing) -> Result<InputListing, UserError> {
+    InputListing::from_listing(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))
 }
 
 /// Forecasts a job whose inputs are `listing`. Fails for an unknown model, or a plan that the lead would reject.
-pub fn of(
+pub fn forecast_job(
     spec: &JobSpec,
     roles: &Roles,
-    listing: &Listing,
+    listing: &DocumentListing,
     models: &dyn Models,
 ) -> Result<Forecast, UserError> {
-    let listed = listed(listing)?;
-    let asking = planner::asking(spec, roles);
+    let listed = input_listing(listing)?;
+    let asking = planner::roles_using_models(spec, roles);
     let asked = spec.models(asking.iter().map(|role| &role.spec)).into_iter();
     let mut unpriced = Vec::new();
     for model in asked.chain(&spec.review.model) {
@@ -51,7 +51,7 @@ pub fn of(
         budget: spec.budget,
         choices: Vec::new(),
     };
-    let Some((plan, author)) = planner::plan_of(spec, roles, listed.documents, None) else {
+    let Some((plan, author)) = planner::predefined_plan(spec, roles, listed.documents, None) else {
         return Ok(forecast);
     };
     let refused = planner::validate(&plan, spec, roles, listed.documents);
@@ -63,14 +63,14 @@ pub fn of(
     }
     let plan = planner::expand(&plan, roles.bundle()).0;
     let price = |model: &ModelName| models.provider(model).ok()?.price(model);
-    let costing = Costing {
+    let costing = CostEstimator {
         spec,
         roles,
         listed: &listed.items,
         price: &price,
         window: &|model| prompt_tokens_max(models, model, spec.work.answer_tokens_max),
     };
-    forecast.nodes = costing.nodes(&plan);
+    forecast.nodes = costing.node_costs(&plan);
     let nodes = &forecast.nodes;
     forecast.usual = nodes.iter().fold(Amount::ZERO, |sum, node| sum.plus(node.usual));
     forecast.most = nodes

@@ -2,13 +2,13 @@
 //!
 //! This crate may depend on `actors`, `knowledge` and the libraries below them. It contains no HTTP, SQL or prompts.
 
-pub mod choosing;
 pub mod conversation;
 pub mod forecast;
 pub mod lead;
 pub mod metrics;
 pub mod node;
 pub mod outages;
+pub mod submission_choices;
 pub mod table;
 pub mod tenant;
 #[cfg(test)]

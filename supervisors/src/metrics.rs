@@ -7,7 +7,7 @@ use std::time::Duration;
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::call::{CallState, Decision, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, PolicyDecision};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
 use anthill_contracts::ports::store::{JobStatus, TierOutcome};
@@ -88,7 +88,7 @@ const EFFECT_OUTCOMES: [CallState; 5] = [
 
 /// The state of an unfinished job, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doing {
+pub enum OpenJobState {
     /// The lead or an agent is working.
     Running,
     /// The job is waiting for a job slot, or all its agents are waiting for a slot, budget or a model's rate limit.
@@ -101,7 +101,7 @@ pub enum Doing {
     Asking,
 }
 
-impl Doing {
+impl OpenJobState {
     pub const ALL: [Self; 5] = [
         Self::Running,
         Self::Waiting,
@@ -147,7 +147,7 @@ pub fn describe() {
         "Agents started without knowledge, by `agent`. Moves when the knowledge service does not respond \
          for several seconds."
     );
-    begin_at_zero();
+    init_counters();
 }
 
 fn describe_jobs() {
@@ -277,7 +277,7 @@ fn describe_calls() {
 
 /// Initializes the counters to zero. A counter that first appears with an event shows no increase, so its alert would
 /// not fire.
-fn begin_at_zero() {
+fn init_counters() {
     for name in [
         JOBS_LEFT,
         FAILOVERS,
@@ -297,7 +297,7 @@ fn begin_at_zero() {
     for kind in [AgentKind::Planner, AgentKind::Worker, AgentKind::Critic] {
         counter!(RECALL_TIMEOUTS, "agent" => kind.as_str()).increment(0);
     }
-    for decision in [Decision::Allow, Decision::Ask, Decision::Deny] {
+    for decision in [PolicyDecision::Allow, PolicyDecision::Ask, PolicyDecision::Deny] {
         counter!(POLICY_DECISIONS, "decision" => decision.as_str()).increment(0);
     }
     for class in [
@@ -315,7 +315,7 @@ fn begin_at_zero() {
 }
 
 /// Initializes a tenant's metrics to zero, so that its first events show as an increase.
-pub fn tenant_known(tenant: &Arc<str>) {
+pub fn init_tenant(tenant: &Arc<str>) {
     for status in JobStatus::ALL
         .iter()
         .filter(|status| **status != JobStatus::Running)
@@ -327,11 +327,11 @@ pub fn tenant_known(tenant: &Arc<str>) {
     counter!(UNCLEAN_JOBS, "tenant" => Arc::clone(tenant)).increment(0);
     drop(histogram!(JOB_RUN_SECONDS, "tenant" => Arc::clone(tenant)));
     gauge!(SPENT_DOLLARS, "tenant" => Arc::clone(tenant)).increment(0.0);
-    anthill_actors::metrics::tenant_known(tenant);
+    anthill_actors::metrics::init_tenant(tenant);
 }
 
-/// Like [`tenant_known`], but for a role whose tasks may use up to `tiers` models.
-pub(crate) fn role_known(tenant: &TenantId, name: &str, tiers: usize) {
+/// Like [`init_tenant`], but for a role whose tasks may use up to `tiers` models.
+pub(crate) fn init_role(tenant: &TenantId, name: &str, tiers: usize) {
     let role = labels::ROLES.of_tenant(tenant, name);
     for tier in (1..=tiers).map(|tier| tier.to_string()) {
         for outcome in [TierOutcome::Accepted, TierOutcome::Refused, TierOutcome::Open] {
@@ -342,7 +342,7 @@ pub(crate) fn role_known(tenant: &TenantId, name: &str, tiers: usize) {
     }
 }
 
-pub(crate) fn conclusion_given_up(occasion: &'static str) {
+pub(crate) fn report_dropped(occasion: &'static str) {
     counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(1);
 }
 
@@ -351,7 +351,7 @@ pub fn collection_failed() {
     counter!(COLLECTIONS_FAILED).increment(1);
 }
 
-pub(crate) fn conclusion_caught_up() {
+pub(crate) fn report_replayed() {
     counter!(CONCLUSIONS_CAUGHT_UP).increment(1);
 }
 
@@ -399,7 +399,7 @@ pub(crate) fn unclean_job(tenant: &TenantId) {
     counter!(UNCLEAN_JOBS, "tenant" => labels::TENANTS.of(tenant.as_str())).increment(1);
 }
 
-pub(crate) fn call_decided(decision: Decision) {
+pub(crate) fn call_decided(decision: PolicyDecision) {
     counter!(POLICY_DECISIONS, "decision" => decision.as_str()).increment(1);
 }
 
@@ -415,11 +415,11 @@ pub(crate) fn approval_expired() {
 }
 
 /// Counts an approver's answer.
-pub fn approval_answered(verdict: &Verdict) {
+pub fn approval_answered(verdict: &ApprovalVerdict) {
     let answer = match verdict {
-        Verdict::Approve => "approved",
-        Verdict::Edit(_) => "edited",
-        Verdict::Deny(_) => "denied",
+        ApprovalVerdict::Approve => "approved",
+        ApprovalVerdict::Edit(_) => "edited",
+        ApprovalVerdict::Deny(_) => "denied",
     };
     counter!(APPROVALS, "answer" => answer).increment(1);
 }
@@ -441,12 +441,12 @@ pub fn queue_age(tenant: &Arc<str>, age: Duration) {
 }
 
 /// Sets the number of a tenant's open jobs in one state.
-pub fn open_jobs(tenant: &Arc<str>, doing: Doing, jobs: u64) {
+pub fn open_jobs(tenant: &Arc<str>, doing: OpenJobState, jobs: u64) {
     gauge!(OPEN_JOBS, "tenant" => Arc::clone(tenant), "state" => doing.as_str()).set(jobs as f64);
 }
 
 /// Sets the longest time for which one of a tenant's jobs has made no progress, and the number of stuck jobs.
-pub fn still(tenant: &Arc<str>, time: Duration, stuck: u64) {
+pub fn job_inactivity(tenant: &Arc<str>, time: Duration, stuck: u64) {
     gauge!(STUCK_JOBS, "tenant" => Arc::clone(tenant)).set(stuck as f64);
     gauge!(STILL_SECONDS, "tenant" => Arc::clone(tenant)).set(time);
 }
@@ -457,7 +457,7 @@ pub fn budget_used(tenant: &Arc<str>, period: Period, share: f64) {
 }
 
 /// Counts an open job that the daemon could not resume.
-pub fn job_left() {
+pub fn job_not_resumed() {
     counter!(JOBS_LEFT).increment(1);
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use actor_tree::NodeVitals;
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
-use anthill_actors::gate::{Gate, Outlook};
+use anthill_actors::gate::{Gate, GateStatus};
 use anthill_actors::lead_tools;
 use anthill_actors::planner;
 use anthill_bundle::roles::Roles;
@@ -40,18 +40,18 @@ use anthill_contracts::ports::model::{ModelDelay, Models};
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
-use anthill_contracts::ports::sources::{SourceError, Sources, SourcesRef};
+use anthill_contracts::ports::sources::{InputSources, SourceError, SourcesRef};
 use anthill_contracts::ports::store::{JobRow, Store};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
-use anthill_knowledge::guards::GuardDesk;
-use anthill_knowledge::{Archive, Builtin, KnowledgeArguments, KnowledgeHandle, Params};
+use anthill_knowledge::guards::GuardRegistry;
+use anthill_knowledge::{ArchiveClient, Builtin, KnowledgeArguments, KnowledgeHandle, Params};
 use anthill_otp::child_spec::{ChildSpec, SupervisorSpec};
-use anthill_otp::names::Names;
+use anthill_otp::names::NameRegistry;
 use anthill_otp::strategy::{CommandError, SupervisorEvent};
-use anthill_otp::tree::{ChildStart, StartedChild, SupervisorArguments, SupervisorError, SupervisorHandle};
-use bundles::Bundles;
+use anthill_otp::tree::{StartFn, StartedChild, SupervisorArguments, SupervisorError, SupervisorHandle};
+use bundles::BundleCache;
 use outcome_replay::OutcomeReplay;
-use runs::{NotBegun, Run, Runs};
+use runs::{RegisterRunError, RunHandle, RunRegistry};
 use tracing::info;
 
 use crate::lead::shell::{ControlRequest, LeadArguments, LeadServices, NoSources, NodePorts};
@@ -69,8 +69,8 @@ mod calls;
 mod children;
 mod choices;
 mod draft;
+mod offline_jobs;
 mod outcome_replay;
-mod parked;
 mod prompts;
 mod resuming;
 mod rows;
@@ -82,8 +82,8 @@ mod workspace;
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// The polling interval and poll limit while waiting for a tenant that another job is starting.
-const TENANT_LOOK: Duration = Duration::from_millis(2);
-const TENANT_LOOKS_MAX: u32 = 5_000;
+const TENANT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const TENANT_POLLS_MAX: u32 = 5_000;
 
 /// The time that leads have to journal their pause when the node stops.
 const PAUSE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -105,7 +105,7 @@ pub struct NodeArguments {
     /// The store for learned knowledge.
     pub knowledge: Arc<dyn KnowledgeStore>,
     /// The cluster's fact archive, if there is one.
-    pub archive: Option<Archive>,
+    pub archive: Option<ArchiveClient>,
     /// The built-in signals that the node starts with.
     pub builtins: Arc<[Builtin]>,
     /// The parameters for evaluating and ranking learned signals.
@@ -162,13 +162,13 @@ pub enum JobStart {
 }
 
 /// A job that is running on this node.
-pub struct LedJob {
+pub struct RunningJob {
     pub job_id: JobId,
     pub tenant: TenantId,
     /// Increases whenever the job makes progress.
-    pub signs: u64,
+    pub progress_counter: u64,
     /// Whether all of the job's agents are waiting.
-    pub only_waits: bool,
+    pub is_waiting: bool,
 }
 
 /// A handle to a running node. Clones refer to the same node.
@@ -178,9 +178,9 @@ pub struct Node {
     services: LeadServices,
     supervisor: SupervisorHandle,
     tenants: SupervisorHandle,
-    names: Names,
-    runs: Runs,
-    calls: calls::Calls,
+    names: NameRegistry,
+    runs: RunRegistry,
+    calls: calls::PlainCalls,
     knowledge: KnowledgeHandle,
     vitals: NodeVitals,
     outcome_replay: OutcomeReplay,
@@ -191,9 +191,9 @@ pub struct Node {
 impl Node {
     /// Starts the supervision tree.
     pub async fn start(arguments: NodeArguments) -> Result<Self, UserError> {
-        let names = Names::default();
-        let guards = Arc::new(GuardDesk::new(arguments.guards, Arc::clone(&arguments.clock)));
-        let turns = arguments.gate.turns(Arc::clone(&arguments.clock));
+        let names = NameRegistry::default();
+        let guards = Arc::new(GuardRegistry::new(arguments.guards, Arc::clone(&arguments.clock)));
+        let turns = arguments.gate.slots(Arc::clone(&arguments.clock));
         let executing = ExecutorArguments {
             guards: Some(Arc::clone(&guards) as _),
             ..ExecutorArguments::new(Arc::clone(&arguments.toolbox), turns)
@@ -201,12 +201,12 @@ impl Node {
         let executor = ExecutorHandle::unbound();
         let knowing = KnowledgeArguments {
             guards: Some(guards),
-            ..knowing(&arguments)
+            ..knowledge_arguments(&arguments)
         };
         let knowledge = KnowledgeHandle::unbound(&knowing);
-        let tenants =
-            SupervisorArguments::new(tenant::all(), Arc::clone(&arguments.clock)).named(&names, "tenants");
-        let runs = Runs::default();
+        let tenants = SupervisorArguments::new(tenant::root_spec(), Arc::clone(&arguments.clock))
+            .named(&names, "tenants");
+        let runs = RunRegistry::default();
         let all_runs = runs.clone();
         let vitals = NodeVitals::default();
         let count_restart = vitals.executor.listener("executor");
@@ -220,11 +220,11 @@ impl Node {
         let tree = SupervisorArguments::new(SupervisorSpec::new("node"), Arc::clone(&arguments.clock))
             .child(ChildSpec::worker("executor"), executing)
             .child(ChildSpec::supervisor("knowledge"), knowing)
-            .child(ChildSpec::supervisor("tenants"), ChildStart::supervisor(tenants))
+            .child(ChildSpec::supervisor("tenants"), StartFn::supervisor(tenants))
             .events(move |event| {
                 // Once the tree is gone, no actor is left to end the runs.
                 if let SupervisorEvent::Ended { .. } = event {
-                    all_runs.all_over(&left_behind());
+                    all_runs.remove_all(&node_stopped_end());
                 }
                 count_restart(event);
             });
@@ -237,7 +237,7 @@ impl Node {
         let services = lead_services(&arguments, executor, &knowledge)?;
         info!(node_id = %arguments.node_id, "node started");
         let now = arguments.clock.now();
-        let outcome_replay = OutcomeReplay::begin(Arc::clone(&arguments.store), knowledge.clone(), now);
+        let outcome_replay = OutcomeReplay::start(Arc::clone(&arguments.store), knowledge.clone(), now);
         Ok(Self {
             arguments,
             services,
@@ -245,7 +245,7 @@ impl Node {
             tenants,
             names,
             runs,
-            calls: calls::Calls::default(),
+            calls: calls::PlainCalls::default(),
             knowledge,
             vitals,
             outcome_replay,
@@ -308,13 +308,13 @@ impl Node {
         let bundles = &self.services.ports.bundles;
         let is_fork = provenance.fork.is_some();
         if !is_fork {
-            rows::forget_table(&mut spec);
+            rows::strip_stored_table(&mut spec);
         }
         let is_kept = is_fork && !matches!(spec.bundle, Some(BundleRef::Folder(_)));
         let (spec, bundle) = if is_kept {
-            bundles.of_fork(spec, &*self.arguments.store).await?
+            bundles.load_for_fork(spec, &*self.arguments.store).await?
         } else {
-            bundles.of_new(spec).await?
+            bundles.load_for_new_job(spec).await?
         };
         let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
         let spec = prepare(spec, &bundle.roles)?;
@@ -335,7 +335,7 @@ impl Node {
         } else {
             self.with_fitting_chunks(spec, &roles)
         };
-        let sources = self.open(&spec, Listing::Demanded).await?;
+        let sources = self.open_inputs(&spec, InputCheck::Required).await?;
         let (spec, table) = Box::pin(self.load_table(Some(job_id), spec, &roles)).await?;
         let (spec, copy) = if is_fork {
             (spec, Vec::new())
@@ -361,25 +361,26 @@ impl Node {
         let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
             choice: Box::new(choice),
         });
-        let opening: Vec<JobEvent> = origin.into_iter().chain(choices).chain(version.event()).collect();
-        let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.bodies());
+        let initial_events: Vec<JobEvent> =
+            origin.into_iter().chain(choices).chain(version.event()).collect();
+        let files = spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.blobs());
         let blobs = [files, copy, table].concat();
         if start == JobStart::Later {
-            let events = [vec![JobEvent::JobSubmitted { spec }], opening].concat();
-            Box::pin(parked::submit(&self.arguments, job_id, events, blobs)).await?;
+            let events = [vec![JobEvent::JobSubmitted { spec }], initial_events].concat();
+            Box::pin(offline_jobs::submit(&self.arguments, job_id, events, blobs)).await?;
             return Ok(None);
         }
         let tenant = spec.tenant.clone();
-        let run = self.run(job_id, tenant, |arguments| LeadArguments {
+        let run = self.start_lead(job_id, tenant, |arguments| LeadArguments {
             spec: Some(Arc::clone(&spec)),
             bundle: blobs,
-            opening,
+            initial_events,
             sources: Arc::clone(&sources),
             ..arguments
         });
         let (run, job_progress) = run.await?;
         job_progress.wait_durable(1).await;
-        match job_progress.end_now().and_then(|end| end.problem) {
+        match job_progress.outcome().and_then(|end| end.problem) {
             Some(problem) => Err(problem),
             None => Ok(Some(run)),
         }
@@ -392,16 +393,21 @@ impl Node {
 
     /// Forecasts what a job would do on this node and what it may cost, without running it.
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
-        let (mut spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
-        rows::forget_table(&mut spec);
+        let (mut spec, bundle) = self
+            .services
+            .ports
+            .bundles
+            .load_for_new_job(Arc::new(spec))
+            .await?;
+        rows::strip_stored_table(&mut spec);
         let spec = prepare(spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let spec = self.with_fitting_chunks(spec, &bundle.roles);
-        let sources = self.open(&spec, Listing::Spared).await?;
+        let sources = self.open_inputs(&spec, InputCheck::Skipped).await?;
         let (spec, _) = self.load_table(None, spec, &bundle.roles).await?;
         let models = Arc::clone(&self.arguments.models);
         let working = tokio::task::spawn_blocking(move || {
-            forecast::of(&spec, &bundle.roles, &sources.list()?, &*models)
+            forecast::forecast_job(&spec, &bundle.roles, &sources.list()?, &*models)
         });
         let forecast = working.await.map_err(|error| defect(error.to_string()))??;
         Ok(Forecast { choices, ..forecast })
@@ -409,9 +415,9 @@ impl Node {
 
     /// Cancels a job, whether or not it is running. Returns once the cancellation is durable.
     pub async fn cancel(&self, job_id: JobId) -> Result<JobEnd, UserError> {
-        self.open_row(job_id).await?;
+        self.unfinished_row(job_id).await?;
         if let Some(run) = self.runs.get(job_id) {
-            run.slot.ask(ControlRequest::Cancel);
+            run.slot.send_control(ControlRequest::Cancel);
             let end = run.job_progress.wait_end().await;
             if end.status.is_terminal() {
                 return Ok(end);
@@ -420,7 +426,7 @@ impl Node {
             wait_gone(&run.job_progress).await?;
         }
         let arguments = &self.arguments;
-        Box::pin(parked::cancel(
+        Box::pin(offline_jobs::cancel(
             &*arguments.store,
             &self.knowledge,
             &*arguments.clock,
@@ -433,9 +439,9 @@ impl Node {
 
     /// Quarantines a job that has no lead, by pausing it for a person to inspect. The job's content is not loaded,
     /// because it may be what crashes the process.
-    pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {
+    pub async fn quarantine(&self, job_id: JobId, why: String) -> Result<(), UserError> {
         let arguments = &self.arguments;
-        parked::pause(
+        offline_jobs::pause(
             &*arguments.store,
             &*arguments.clock,
             job_id,
@@ -448,13 +454,13 @@ impl Node {
 
     /// Records that a paused job without a lead is waiting only for a job slot.
     pub async fn requeue(&self, job_id: JobId) -> Result<(), UserError> {
-        self.interrupt(job_id, parked::QUEUED).await
+        self.interrupt(job_id, offline_jobs::QUEUED).await
     }
 
     /// Pauses a job that has no lead, with the reason `Interrupted`.
     pub async fn interrupt(&self, job_id: JobId, detail: &str) -> Result<(), UserError> {
         let arguments = &self.arguments;
-        parked::pause(
+        offline_jobs::pause(
             &*arguments.store,
             &*arguments.clock,
             job_id,
@@ -484,23 +490,23 @@ impl Node {
     /// Whether a job is running on this node.
     pub fn is_leading(&self, job_id: JobId) -> bool {
         let run = self.runs.get(job_id);
-        run.is_some_and(|run| run.job_progress.end_now().is_none())
+        run.is_some_and(|run| run.job_progress.outcome().is_none())
     }
 
     /// Whether a job paused for a hold, an exhausted budget or a full disk quota, and would only pause again if it were
     /// resumed.
     pub fn stops_again(&self, job: &JobRow) -> bool {
-        self.arguments.gate.stops_again(job)
+        self.arguments.gate.would_pause_again(job)
     }
 
     /// Fails if a tenant's jobs have used up its disk quota.
-    pub async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
-        self.arguments.gate.admit(tenant).await
+    pub async fn check_disk_quota(&self, tenant: &TenantId) -> Result<(), UserError> {
+        self.arguments.gate.check_disk_quota(tenant).await
     }
 
     /// Returns a job's status at this node's gate, or `None` if the gate lets all work pass.
-    pub fn outlook(&self, job: &JobRow) -> Option<Outlook> {
-        self.arguments.gate.outlook(job)
+    pub fn gate_status(&self, job: &JobRow) -> Option<GateStatus> {
+        self.arguments.gate.status(job)
     }
 
     /// Returns the reason why requests to a model are being delayed, if they are.
@@ -514,22 +520,22 @@ impl Node {
     }
 
     /// Returns the jobs running on this node.
-    pub fn led(&self) -> Vec<LedJob> {
+    pub fn running_jobs(&self) -> Vec<RunningJob> {
         let running = self.runs.all().into_iter();
-        let running = running.filter(|(_, run)| run.job_progress.end_now().is_none());
-        let led = running.map(|(job_id, run)| LedJob {
+        let running = running.filter(|(_, run)| run.job_progress.outcome().is_none());
+        let led = running.map(|(job_id, run)| RunningJob {
             job_id,
-            signs: run.job_progress.signs(),
+            progress_counter: run.job_progress.progress_counter(),
             tenant: run.tenant,
-            only_waits: self.arguments.gate.only_waits(job_id),
+            is_waiting: self.arguments.gate.only_waits(job_id),
         });
         led.collect()
     }
 
     /// Returns the outcome of a job's last run if it ended for a reason that could not be journaled, such as a full
     /// disk.
-    pub fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
-        self.runs.untold_end(job_id)
+    pub fn unjournaled_end(&self, job_id: JobId) -> Option<JobEnd> {
+        self.runs.unjournaled_end(job_id)
     }
 
     /// Stops starting runs, gives model and tool calls in flight up to `patience` to finish, and then pauses the jobs
@@ -538,14 +544,14 @@ impl Node {
         self.runs.close();
         let running = self.runs.all();
         for (_, run) in &running {
-            run.slot.ask(ControlRequest::Drain);
+            run.slot.send_control(ControlRequest::Drain);
         }
         let ends = running.iter().map(|(_, run)| run.job_progress.wait_end());
         let ended = tokio::time::timeout(patience, futures::future::join_all(ends)).await;
         if ended.is_err() {
             interrupt(&running).await;
         }
-        let end_of = |run: &Run| run.job_progress.end_now().unwrap_or_else(left_behind);
+        let end_of = |run: &RunHandle| run.job_progress.outcome().unwrap_or_else(node_stopped_end);
         running
             .iter()
             .map(|(job_id, run)| (*job_id, end_of(run)))
@@ -561,36 +567,36 @@ impl Node {
     pub async fn stop(&self) {
         self.runs.close();
         interrupt(&self.runs.all()).await;
-        self.outcome_replay.end().await;
+        self.outcome_replay.stop().await;
         self.supervisor.stop("the node is shutting down");
         if self.supervisor.wait(PAUSE_TIME_MAX).await.is_err() {
             self.supervisor.kill();
         }
-        self.runs.all_over(&left_behind());
+        self.runs.remove_all(&node_stopped_end());
         info!(node_id = %self.arguments.node_id, "node stopped");
     }
 
     /// Starts a job's lead under its tenant's supervisor.
-    async fn run(
+    async fn start_lead(
         &self,
         job_id: JobId,
         tenant: TenantId,
         complete: impl FnOnce(LeadArguments) -> LeadArguments,
     ) -> Result<(JobRun, JobProgress), UserError> {
-        let Run {
+        let RunHandle {
             job_progress,
             slot,
             blackboard,
             ..
-        } = self.begin_run(job_id, &tenant).await?;
+        } = self.register_run(job_id, &tenant).await?;
         let watch = JobWatch::new(job_id, Arc::clone(&self.arguments.store), &job_progress, 1);
         let arguments = complete(LeadArguments {
             job_id,
             spec: None,
             bundle: Vec::new(),
-            opening: Vec::new(),
+            initial_events: Vec::new(),
             topup: None,
-            invalid: None,
+            invalidation: None,
             request: None,
             sources: Arc::new(NoSources),
             services: self.services.clone(),
@@ -598,32 +604,35 @@ impl Node {
             slot,
             blackboard,
         });
-        let (spec, start) = tenant::job(&arguments, Arc::clone(&self.arguments.clock));
-        let started = match self.tenant(&tenant).await {
+        let (spec, start) = tenant::job_supervisor(&arguments, Arc::clone(&self.arguments.clock));
+        let started = match self.tenant_supervisor(&tenant).await {
             Ok(tenant) => tenant.start_child(spec, start, COMMAND_TIME_MAX).await,
             Err(error) => Err(error),
         };
         if let Err(error) = started {
-            self.runs.over(job_id, JobEnd::broken(defect(error.to_string())));
-            let told = job_progress.end_now().and_then(|end| end.problem);
+            self.runs
+                .remove(job_id, JobEnd::from_error(defect(error.to_string())));
+            let told = job_progress.outcome().and_then(|end| end.problem);
             return Err(told.unwrap_or_else(|| defect(error.to_string())));
         }
         Ok((JobRun { job_id, watch }, job_progress))
     }
 
     /// Registers a new run. If the job's previous run has ended, waits until it is cleaned up.
-    async fn begin_run(&self, job_id: JobId, tenant: &TenantId) -> Result<Run, UserError> {
+    async fn register_run(&self, job_id: JobId, tenant: &TenantId) -> Result<RunHandle, UserError> {
         loop {
-            match self.runs.begin(job_id, tenant) {
+            match self.runs.register(job_id, tenant) {
                 Ok(run) => return Ok(run),
-                Err(NotBegun::Earlier(earlier)) if earlier.job_progress.end_now().is_some() => {
+                Err(RegisterRunError::AlreadyRunning(earlier))
+                    if earlier.job_progress.outcome().is_some() =>
+                {
                     wait_gone(&earlier.job_progress).await?;
                 }
-                Err(NotBegun::Earlier(_)) => {
+                Err(RegisterRunError::AlreadyRunning(_)) => {
                     let message = format!("{job_id} is already running");
                     return Err(UserError::new(&codes::DATA_IN_USE, message));
                 }
-                Err(NotBegun::Closed) => {
+                Err(RegisterRunError::Closed) => {
                     let message = "the node is shutting down and starts no more jobs";
                     return Err(UserError::new(&codes::SERVER_BUSY, message));
                 }
@@ -632,13 +641,13 @@ impl Node {
     }
 
     /// Returns a tenant's supervisor, starting it on first use.
-    async fn tenant(&self, tenant: &TenantId) -> Result<SupervisorHandle, SupervisorError> {
+    async fn tenant_supervisor(&self, tenant: &TenantId) -> Result<SupervisorHandle, SupervisorError> {
         let name = tenant::name_of(tenant);
         if let Some(handle) = self.names.find(&name) {
             return Ok(handle);
         }
         let runs = self.runs.clone();
-        let arguments = tenant::tenant(
+        let arguments = tenant::supervisor_arguments(
             tenant,
             &self.names,
             Arc::clone(&self.arguments.clock),
@@ -647,24 +656,24 @@ impl Node {
                     return;
                 };
                 if let Ok(job_id) = id.as_str().parse() {
-                    runs.over(job_id, crashed());
+                    runs.remove(job_id, crash_loop_end());
                 }
             },
         );
         let spec = ChildSpec::supervisor(name.clone());
-        let start = ChildStart::supervisor(arguments);
+        let start = StartFn::supervisor(arguments);
         match self.tenants.start_child(spec, start, COMMAND_TIME_MAX).await {
             // Another job of the same tenant may have started it first.
             Ok(()) | Err(SupervisorError::Command(CommandError::AlreadyStarted)) => {}
             Err(error) => return Err(error),
         }
         // The supervisor may still be starting, and its name is registered only once it runs.
-        let found = looked_for(|| self.names.find(&name)).await;
+        let found = poll_for_tenant(|| self.names.find(&name)).await;
         found.ok_or(SupervisorError::Command(CommandError::NotFound))
     }
 
-    /// Opens a job's inputs. With `Listing::Demanded`, also checks that they contain a document.
-    async fn open(&self, spec: &Arc<JobSpec>, listing: Listing) -> Result<SourcesRef, UserError> {
+    /// Opens a job's inputs. With `InputCheck::Required`, also checks that they contain a document.
+    async fn open_inputs(&self, spec: &Arc<JobSpec>, listing: InputCheck) -> Result<SourcesRef, UserError> {
         if spec.inputs.is_empty() {
             return Ok(Arc::new(NoSources));
         }
@@ -672,8 +681,8 @@ impl Node {
         let spec = Arc::clone(spec);
         let opening = tokio::task::spawn_blocking(move || {
             let sources = open(&spec)?;
-            if listing == Listing::Demanded && spec.workspace.is_none() {
-                demand_documents(&spec, &*sources)?;
+            if listing == InputCheck::Required && spec.workspace.is_none() {
+                require_documents(&spec, &*sources)?;
             }
             Ok::<_, SourceError>(sources)
         });
@@ -684,7 +693,7 @@ impl Node {
     /// Fails if any of a job's models is unknown, has no API key, or has no price although the budget has a dollar
     /// limit.
     fn check_models(&self, spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
-        let asking = planner::asking(spec, roles);
+        let asking = planner::roles_using_models(spec, roles);
         // A model may also be needed to write the plan.
         if asking.is_empty() && spec.shape != Shape::Model {
             return Ok(());
@@ -704,13 +713,13 @@ impl Node {
 
 /// Whether opening the inputs checks that they contain a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Listing {
-    Demanded,
-    Spared,
+enum InputCheck {
+    Required,
+    Skipped,
 }
 
 /// Fails if the inputs contain no readable document.
-fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceError> {
+fn require_documents(spec: &JobSpec, sources: &dyn InputSources) -> Result<(), SourceError> {
     let listed = sources.list_until(&|found| !found.documents.is_empty())?;
     if !listed.documents.is_empty() {
         return Ok(());
@@ -742,15 +751,15 @@ fn lead_services(
             knowledge: Arc::new(knowledge.clone()) as Arc<dyn Knowledge>,
             natives: Arc::new(arguments.bundles.natives.clone()),
             programs: Arc::clone(&arguments.bundles.programs),
-            bundles: Bundles::new(&arguments.bundles, Arc::clone(&tools))?,
+            bundles: BundleCache::new(&arguments.bundles, Arc::clone(&tools))?,
             tools,
             toolbox: Arc::clone(&arguments.toolbox),
         },
     })
 }
 
-fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: Vitals) -> ChildStart {
-    ChildStart::new(move |ctx| {
+fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: Vitals) -> StartFn {
+    StartFn::new(move |ctx| {
         let handle = handle.clone();
         let arguments = arguments.clone();
         let vitals = vitals.clone();
@@ -764,7 +773,7 @@ fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: 
 
 /// Builds the knowledge actor's arguments. The number that identifies this node in facts is generated on every start,
 /// but used only on the first.
-fn knowing(arguments: &NodeArguments) -> KnowledgeArguments {
+fn knowledge_arguments(arguments: &NodeArguments) -> KnowledgeArguments {
     let [_, _, _, _, _, _, _, _, number @ ..] = (arguments.random)().to_le_bytes();
     let store = Arc::clone(&arguments.knowledge);
     KnowledgeArguments {
@@ -784,10 +793,10 @@ fn start_knowledge(
     arguments: KnowledgeArguments,
     vitals: &Vitals,
     clock: Arc<dyn Clock>,
-) -> ChildStart {
+) -> StartFn {
     let restarts = vitals.listener("knowledge");
     let vitals = vitals.clone();
-    let start = ChildStart::new(move |ctx| {
+    let start = StartFn::new(move |ctx| {
         let handle = handle.clone();
         let arguments = arguments.clone();
         let vitals = vitals.clone();
@@ -801,32 +810,32 @@ fn start_knowledge(
         .intensity(u32::MAX, Duration::from_mins(1))
         .backoff(Duration::from_millis(50), Duration::from_secs(30));
     let supervisor = SupervisorArguments::new(spec, clock).child(ChildSpec::worker("knowledge"), start);
-    ChildStart::supervisor(supervisor.events(restarts))
+    StartFn::supervisor(supervisor.events(restarts))
 }
 
 /// Asks the leads to pause immediately, and waits up to `PAUSE_TIME_MAX` until that is durable.
-async fn interrupt(running: &[(JobId, Run)]) {
+async fn interrupt(running: &[(JobId, RunHandle)]) {
     for (_, run) in running {
-        run.slot.ask(ControlRequest::Interrupt);
+        run.slot.send_control(ControlRequest::Interrupt);
     }
     let pauses = running.iter().map(|(_, run)| run.job_progress.wait_end());
-    if !end_in_time(futures::future::join_all(pauses)).await {
+    if !wait_for_pauses(futures::future::join_all(pauses)).await {
         tracing::warn!("some jobs did not pause in time; they resume from their last frame");
     }
 }
 
 /// Waits up to `PAUSE_TIME_MAX` for `pauses`, and returns whether they finished.
-async fn end_in_time(pauses: impl Future) -> bool {
+async fn wait_for_pauses(pauses: impl Future) -> bool {
     tokio::time::timeout(PAUSE_TIME_MAX, pauses).await.is_ok()
 }
 
 /// Polls `look` until it finds the tenant, or until the poll limit is reached.
-async fn looked_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
-    for _ in 0..TENANT_LOOKS_MAX {
+async fn poll_for_tenant<T>(look: impl Fn() -> Option<T>) -> Option<T> {
+    for _ in 0..TENANT_POLLS_MAX {
         if let Some(found) = look() {
             return Some(found);
         }
-        tokio::time::sleep(TENANT_LOOK).await;
+        tokio::time::sleep(TENANT_POLL_INTERVAL).await;
     }
     None
 }
@@ -838,8 +847,8 @@ async fn wait_gone(job_progress: &JobProgress) -> Result<(), UserError> {
 }
 
 /// Returns the outcome of a run whose lead crashed too often.
-fn crashed() -> JobEnd {
-    JobEnd::broken(defect(
+fn crash_loop_end() -> JobEnd {
+    JobEnd::from_error(defect(
         "the job's lead crashed repeatedly; the job can be resumed",
     ))
 }
@@ -853,14 +862,38 @@ fn prepare(spec: Arc<JobSpec>, roles: &Roles) -> Result<Arc<JobSpec>, UserError>
 }
 
 /// Returns the outcome of a run whose node stopped before it finished.
-fn left_behind() -> JobEnd {
-    JobEnd::broken(defect(
+fn node_stopped_end() -> JobEnd {
+    JobEnd::from_error(defect(
         "the node stopped before the job finished; the job can be resumed",
     ))
 }
 
 fn defect(message: impl Into<String>) -> UserError {
     UserError::new(&codes::DEFECT, message.into())
+}
+
+// Released names.
+#[doc(hidden)]
+impl Node {
+    pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {
+        self.quarantine(job_id, why).await
+    }
+
+    pub async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
+        self.check_disk_quota(tenant).await
+    }
+
+    pub fn outlook(&self, job: &JobRow) -> Option<GateStatus> {
+        self.gate_status(job)
+    }
+
+    pub fn led(&self) -> Vec<RunningJob> {
+        self.running_jobs()
+    }
+
+    pub fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
+        self.unjournaled_end(job_id)
+    }
 }
 
 #[cfg(test)]

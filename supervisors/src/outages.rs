@@ -12,11 +12,11 @@ const EXTENSION_MIN: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Outages {
     clock: Arc<dyn Clock>,
-    record: Arc<Mutex<Record>>,
+    state: Arc<Mutex<OutageState>>,
 }
 
 #[derive(Default)]
-struct Record {
+struct OutageState {
     /// The total duration of past outages.
     total: Duration,
     /// The start of the current outage, if any.
@@ -27,18 +27,18 @@ impl Outages {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            record: Arc::default(),
+            state: Arc::default(),
         }
     }
 
     /// Starts an outage, unless one is in progress.
     pub fn start(&self) {
-        self.record().since.get_or_insert_with(|| self.clock.mono());
+        self.state().since.get_or_insert_with(|| self.clock.mono());
     }
 
     /// Ends the current outage, if any.
     pub fn end(&self) {
-        let mut record = self.record();
+        let mut record = self.state();
         if let Some(since) = record.since.take() {
             record.total += self.clock.mono().saturating_sub(since);
         }
@@ -46,7 +46,7 @@ impl Outages {
 
     /// Returns the time on a monotonic clock that stops during outages.
     pub(crate) fn uptime(&self) -> Duration {
-        let record = self.record();
+        let record = self.state();
         let now = record.since.unwrap_or_else(|| self.clock.mono());
         now.saturating_sub(record.total)
     }
@@ -65,13 +65,13 @@ impl Outages {
     }
 
     fn downtime(&self) -> Duration {
-        let record = self.record();
+        let record = self.state();
         let current = record.since.map(|since| self.clock.mono().saturating_sub(since));
         record.total + current.unwrap_or_default()
     }
 
-    fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, OutageState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,18 +4,18 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anthill_actors::memo::context_of_rows;
+use anthill_actors::memo::row_context;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{CLAIM_TOOL, EVERY_TOOL, Run};
+use anthill_contracts::job::bundle::{CLAIM_TOOL, EVERY_TOOL, RoleRunner};
 use anthill_contracts::job::plan::ITEMS_MAX;
 use anthill_contracts::job::rows::{OutputField, RowLayout, RowPlacement, RowsSpec, StoredTable};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
-use anthill_contracts::job::table::{Batches, Cell, TableHeader, TableRequest, TableRow, invalid};
+use anthill_contracts::job::table::{Batches, TableCell, TableHeader, TableRequest, TableRow, invalid};
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::policy::Rules;
-use anthill_contracts::ports::sources::{Listing, SourceError, SourcesRef};
+use anthill_contracts::ports::sources::{DocumentListing, SourceError, SourcesRef};
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
@@ -54,12 +54,12 @@ impl TableLoader<'_> {
             None => self.read(spec, rows, role)?,
         };
         let documents = if spec.inputs.is_empty() {
-            Listing::default()
+            DocumentListing::default()
         } else {
             (self.open)(spec)?.list()?
         };
-        table.context = context_of_rows(spec, node, self.roles, &documents);
-        table.placement = match self.obstacle_to_children(role) {
+        table.context = row_context(spec, node, self.roles, &documents);
+        table.placement = match self.child_job_blocker(role) {
             None if table.batches.len() > 1 => RowPlacement::Children,
             Some(why) if table.rows() > ITEMS_MAX as u64 || table.shown_bytes > OWN_BYTES_MAX => {
                 return Err(invalid(format!(
@@ -86,7 +86,7 @@ impl TableLoader<'_> {
         role: &ReadyRole,
     ) -> Result<(StoredTable, Vec<Blob>), UserError> {
         let inputs = vec![InputSpec::whole(rows.path.clone())];
-        let expected = expected(rows, &fields_of(role))?.map(|(_, column)| column.to_owned());
+        let expected = expected_column(rows, &fields_of(role))?.map(|(_, column)| column.to_owned());
         let request = TableRequest {
             columns: role
                 .spec
@@ -152,11 +152,11 @@ impl TableLoader<'_> {
 
     /// Returns why a role's rows cannot run in child jobs, if they cannot. In most such cases the job's own lead would
     /// have to make their calls anyway.
-    fn obstacle_to_children(&self, role: &ReadyRole) -> Option<String> {
+    fn child_job_blocker(&self, role: &ReadyRole) -> Option<String> {
         if self.is_shadow {
             return Some("runs in a shadow".to_owned());
         }
-        if matches!(role.spec.run, Run::Worker(_)) {
+        if matches!(role.spec.run, RoleRunner::Worker(_)) {
             return Some("is run by workers".to_owned());
         }
         let own = &self.roles.bundle().tools;
@@ -179,7 +179,7 @@ impl TableLoader<'_> {
 
 fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowLayout, UserError> {
     let fields = fields_of(role);
-    let expected = expected(rows, &fields)?
+    let expected = expected_column(rows, &fields)?
         .map(|(field, name)| header.column(name).map(|column| (field, column)))
         .transpose()?;
     let is_hidden = |position: &usize| expected.is_some_and(|(_, column)| column == *position);
@@ -220,7 +220,10 @@ fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowL
 }
 
 /// Returns the index of the scored field, and the name of the column with its expected values.
-fn expected<'a>(rows: &'a RowsSpec, fields: &[OutputField]) -> Result<Option<(usize, &'a str)>, UserError> {
+fn expected_column<'a>(
+    rows: &'a RowsSpec,
+    fields: &[OutputField],
+) -> Result<Option<(usize, &'a str)>, UserError> {
     let Some(text) = &rows.expected else {
         return Ok(None);
     };
@@ -252,7 +255,7 @@ fn fields_of(role: &ReadyRole) -> Vec<OutputField> {
             .as_array()
             .into_iter()
             .flatten()
-            .map(|value| Cell::from(value.clone()).text().to_owned())
+            .map(|value| TableCell::from(value.clone()).text().to_owned())
             .collect()
     };
     let properties = schema["properties"].as_object().into_iter().flatten();

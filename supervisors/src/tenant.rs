@@ -15,9 +15,9 @@ use std::time::Duration;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_otp::child_spec::{AutoShutdown, ChildSpec, Restart, Shutdown, StopOrder, SupervisorSpec};
-use anthill_otp::names::Names;
+use anthill_otp::names::NameRegistry;
 use anthill_otp::strategy::SupervisorEvent;
-use anthill_otp::tree::{ChildStart, SupervisorArguments};
+use anthill_otp::tree::{StartFn, SupervisorArguments};
 
 use crate::lead::shell::{LeadActor, LeadArguments};
 
@@ -35,7 +35,7 @@ pub(crate) fn name_of(tenant: &TenantId) -> String {
 }
 
 /// Returns the spec of the supervisor of all tenants.
-pub(crate) fn all() -> SupervisorSpec {
+pub(crate) fn root_spec() -> SupervisorSpec {
     SupervisorSpec::new("tenants")
         .stop_order(StopOrder::Together)
         .children_max(TENANTS_MAX)
@@ -48,9 +48,9 @@ fn spec(tenant: &TenantId) -> SupervisorSpec {
 }
 
 /// Returns the arguments for a tenant's supervisor, which starts without jobs.
-pub(crate) fn tenant(
+pub(crate) fn supervisor_arguments(
     tenant: &TenantId,
-    names: &Names,
+    names: &NameRegistry,
     clock: Arc<dyn Clock>,
     events: impl Fn(SupervisorEvent) + Send + Sync + 'static,
 ) -> SupervisorArguments {
@@ -60,7 +60,7 @@ pub(crate) fn tenant(
 }
 
 /// Returns the child spec and start function for the supervisor of one run of a job.
-pub(crate) fn job(arguments: &LeadArguments, clock: Arc<dyn Clock>) -> (ChildSpec, ChildStart) {
+pub(crate) fn job_supervisor(arguments: &LeadArguments, clock: Arc<dyn Clock>) -> (ChildSpec, StartFn) {
     let id = arguments.job_id.to_string();
     let spec = SupervisorSpec::new(id.clone())
         .auto_shutdown(AutoShutdown::AnySignificant)
@@ -72,13 +72,13 @@ pub(crate) fn job(arguments: &LeadArguments, clock: Arc<dyn Clock>) -> (ChildSpe
         .significant();
     let restarts = arguments.slot.lead_vitals.listener("lead");
     let arguments = arguments.clone();
-    let start = ChildStart::actor(move |_| (LeadActor, arguments.clone()));
+    let start = StartFn::actor(move |_| (LeadActor, arguments.clone()));
     let supervisor = SupervisorArguments::new(spec, clock)
         .child(lead, start)
         .events(restarts);
     (
         ChildSpec::supervisor(id).restart(Restart::Temporary),
-        ChildStart::supervisor(supervisor),
+        StartFn::supervisor(supervisor),
     )
 }
 

@@ -8,26 +8,26 @@ use ractor::{ActorCell, ActorStatus};
 
 /// A supervised actor's current cell and restart history, which outlive its restarts. Clones share the same state.
 #[derive(Clone, Default)]
-pub(crate) struct Vitals(Arc<Mutex<Record>>);
+pub(crate) struct Vitals(Arc<Mutex<VitalsInner>>);
 
 #[derive(Default)]
-struct Record {
+struct VitalsInner {
     cell: Option<ActorCell>,
     restarts: u32,
     last_cause: Option<String>,
     /// The cause of an injected crash. `ractor` itself reports only that the actor was killed.
-    asked: Option<String>,
+    injected_cause: Option<String>,
 }
 
 impl Vitals {
     pub(crate) fn started(&self, cell: ActorCell) {
-        self.record().cell = Some(cell);
+        self.state().cell = Some(cell);
     }
 
     /// Counts a restart, and returns its cause.
-    pub(crate) fn restarting(&self, cause: String) -> String {
-        let mut record = self.record();
-        let cause = record.asked.take().unwrap_or(cause);
+    pub(crate) fn record_restart(&self, cause: String) -> String {
+        let mut record = self.state();
+        let cause = record.injected_cause.take().unwrap_or(cause);
         record.restarts += 1;
         record.last_cause = Some(cause.clone());
         cause
@@ -40,18 +40,18 @@ impl Vitals {
             if let SupervisorEvent::ChildRestarting { id, cause, .. } = event
                 && id.as_str() == child
             {
-                vitals.restarting(cause.to_string());
+                vitals.record_restart(cause.to_string());
             }
         }
     }
 
     /// Kills the actor. Returns `false` if it is not running.
     pub(crate) fn crash(&self, cause: String) -> bool {
-        let mut record = self.record();
+        let mut record = self.state();
         let Some(cell) = record.cell.take_if(|cell| is_alive(cell)) else {
             return false;
         };
-        record.asked = Some(cause);
+        record.injected_cause = Some(cause);
         cell.kill();
         true
     }
@@ -66,7 +66,7 @@ impl Vitals {
         name: &str,
         mailbox: usize,
     ) -> ActorRow {
-        let record = self.record();
+        let record = self.state();
         let mut row = ActorRow::new(depth, kind, name);
         row.id = Some(format!("{owner}:{name}"));
         if !record.cell.as_ref().is_some_and(is_alive) {
@@ -78,7 +78,7 @@ impl Vitals {
         row
     }
 
-    fn record(&self) -> MutexGuard<'_, Record> {
+    fn state(&self) -> MutexGuard<'_, VitalsInner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,7 +18,7 @@ use anthill_contracts::job::run::SharedFrame;
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::store::{Store, StoreError};
 use futures::future::Either;
-use pages::{CommonPages, Pages};
+use pages::{FramePageCache, SharedPageCache};
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Sleep;
@@ -38,7 +38,7 @@ const PACE: Duration = Duration::from_millis(25);
 
 /// The published state of a run.
 #[derive(Debug, Clone, Default)]
-struct Progress {
+struct RunProgress {
     seq: u64,
     end: Option<JobEnd>,
     gone: bool,
@@ -47,13 +47,13 @@ struct Progress {
 /// The publishing side of a run's progress.
 #[derive(Debug, Clone)]
 pub(crate) struct JobProgress {
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<RunProgress>,
     /// Notified after `progress` is updated, but only when the run ends and when it is cleaned up.
     ending: watch::Sender<()>,
     live: broadcast::Sender<(TaskId, ModelDelta)>,
-    pages: CommonPages,
+    pages: SharedPageCache,
     /// Counts progress events, such as durable frames and streamed deltas.
-    signs: Arc<AtomicU64>,
+    progress_counter: Arc<AtomicU64>,
 }
 
 impl Default for JobProgress {
@@ -65,34 +65,34 @@ impl Default for JobProgress {
 impl JobProgress {
     /// Creates the progress channels for a job. The delta queue is allocated up front, so a plain call gets a small
     /// one: its client has a separate stream.
-    pub(crate) fn of(job_id: JobId) -> Self {
+    pub(crate) fn for_job(job_id: JobId) -> Self {
         Self::with_backlog(if job_id.is_call() { CALL_LIVE_MAX } else { LIVE_MAX })
     }
 
     fn with_backlog(pieces: usize) -> Self {
-        let (progress, _) = watch::channel(Progress::default());
+        let (progress, _) = watch::channel(RunProgress::default());
         let (ending, _) = watch::channel(());
         let (live, _) = broadcast::channel(pieces);
         Self {
             progress,
             ending,
             live,
-            pages: CommonPages::default(),
-            signs: Arc::default(),
+            pages: SharedPageCache::default(),
+            progress_counter: Arc::default(),
         }
     }
 }
 
 impl JobProgress {
     /// Publishes that all frames up to `seq` are durable.
-    pub(crate) fn durable(&self, seq: u64) {
-        self.signs.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn mark_durable(&self, seq: u64) {
+        self.progress_counter.fetch_add(1, Ordering::Relaxed);
         self.progress
             .send_modify(|progress| progress.seq = progress.seq.max(seq));
     }
 
     /// Publishes the run's outcome. The first outcome wins.
-    pub(crate) fn ended(&self, end: JobEnd) {
+    pub(crate) fn mark_ended(&self, end: JobEnd) {
         self.progress.send_modify(|progress| {
             progress.end.get_or_insert(end);
         });
@@ -100,25 +100,25 @@ impl JobProgress {
     }
 
     /// Publishes that the run is cleaned up, so that another may start.
-    pub(crate) fn gone(&self) {
+    pub(crate) fn mark_gone(&self) {
         self.progress.send_modify(|progress| progress.gone = true);
         self.ending.send_replace(());
     }
 
     /// Broadcasts a streamed delta to the watchers.
-    pub(crate) fn live(&self, task_id: TaskId, delta: ModelDelta) {
-        self.signs.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn send_delta(&self, task_id: TaskId, delta: ModelDelta) {
+        self.progress_counter.fetch_add(1, Ordering::Relaxed);
         // Usually there is no watcher, so ignore the error.
         let _ = self.live.send((task_id, delta));
     }
 
     /// Returns a counter that increases whenever the run writes a frame or streams a delta.
-    pub(crate) fn signs(&self) -> u64 {
-        self.signs.load(Ordering::Relaxed)
+    pub(crate) fn progress_counter(&self) -> u64 {
+        self.progress_counter.load(Ordering::Relaxed)
     }
 
     /// Returns the run's outcome if it has ended.
-    pub(crate) fn end_now(&self) -> Option<JobEnd> {
+    pub(crate) fn outcome(&self) -> Option<JobEnd> {
         self.progress.borrow().end.clone()
     }
 
@@ -157,7 +157,7 @@ impl JobProgress {
     pub(crate) async fn wait_end(&self) -> JobEnd {
         let mut ending = self.ending.subscribe();
         loop {
-            if let Some(end) = self.end_now() {
+            if let Some(end) = self.outcome() {
                 return end;
             }
             // This cannot fail, because `self` owns the sender.
@@ -170,20 +170,20 @@ impl JobProgress {
 pub struct JobWatch {
     job_id: JobId,
     store: Arc<dyn Store>,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<RunProgress>,
     ending: watch::Receiver<()>,
     live: broadcast::Receiver<(TaskId, ModelDelta)>,
-    common: CommonPages,
+    shared_pages: SharedPageCache,
     /// `None` until the first read, so a watcher that only waits for the end holds no pages in memory.
-    pages: Option<Arc<Pages>>,
+    pages: Option<Arc<FramePageCache>>,
     next_seq: u64,
-    read: VecDeque<Arc<SharedFrame>>,
-    over: bool,
+    buffered: VecDeque<Arc<SharedFrame>>,
+    is_done: bool,
     is_paced: bool,
     /// Completes when a paced watcher may read again.
     pause: Option<Pin<Box<Sleep>>>,
     /// The streamed delta that interrupted the pause.
-    piece: Option<(TaskId, ModelDelta)>,
+    pending_delta: Option<(TaskId, ModelDelta)>,
 }
 
 impl JobWatch {
@@ -199,14 +199,14 @@ impl JobWatch {
             progress: job_progress.progress.subscribe(),
             ending: job_progress.ending.subscribe(),
             live: job_progress.live.subscribe(),
-            common: job_progress.pages.clone(),
+            shared_pages: job_progress.pages.clone(),
             pages: None,
             next_seq: from_seq.max(1),
-            read: VecDeque::new(),
-            over: false,
+            buffered: VecDeque::new(),
+            is_done: false,
             is_paced: false,
             pause: None,
-            piece: None,
+            pending_delta: None,
         }
     }
 
@@ -226,34 +226,36 @@ impl JobWatch {
     /// Returns the next update, or `None` after the run has ended.
     pub async fn next(&mut self) -> Result<Option<JobUpdate>, StoreError> {
         loop {
-            if let Some(frame) = self.read.pop_front() {
+            if let Some(frame) = self.buffered.pop_front() {
                 self.next_seq = frame.seq + 1;
                 return Ok(Some(JobUpdate::Events(frame)));
             }
-            if let Some((task_id, delta)) = self.piece.take() {
+            if let Some((task_id, delta)) = self.pending_delta.take() {
                 return Ok(Some(JobUpdate::Live { task_id, delta }));
             }
-            if self.over {
+            if self.is_done {
                 return Ok(None);
             }
             let progress = self.progress.borrow_and_update().clone();
             if self.next_seq <= progress.seq {
                 self.keep_pace().await;
-                let pages = self.pages.get_or_insert_with(|| self.common.join());
-                pages.turn().await;
-                self.read = pages.read(&*self.store, self.job_id, self.next_seq).await?;
-                if self.read.is_empty() {
+                let pages = self
+                    .pages
+                    .get_or_insert_with(|| self.shared_pages.get_or_create());
+                pages.throttle().await;
+                self.buffered = pages.read(&*self.store, self.job_id, self.next_seq).await?;
+                if self.buffered.is_empty() {
                     // The job ended and was deleted before this watcher caught up.
                     return Err(StoreError::NoJob { job_id: self.job_id });
                 }
                 // A watcher that is still catching up does not pause.
-                if self.is_paced && self.next_seq + self.read.len() as u64 > self.progress.borrow().seq {
+                if self.is_paced && self.next_seq + self.buffered.len() as u64 > self.progress.borrow().seq {
                     self.pause = Some(Box::pin(tokio::time::sleep(PACE)));
                 }
                 continue;
             }
             if let Some(end) = progress.end {
-                self.over = true;
+                self.is_done = true;
                 return Ok(Some(JobUpdate::Ended(end)));
             }
             if let Some((task_id, delta)) = self.wait().await {
@@ -264,22 +266,22 @@ impl JobWatch {
 
     /// Waits for the end of the run, ignoring all updates.
     pub async fn end(&mut self) -> JobEnd {
-        end_of(&self.progress, &mut self.ending).await
+        wait_for_end(&self.progress, &mut self.ending).await
     }
 
     /// Like [`Self::end`], but consumes the watcher, so that no streamed deltas are buffered for it meanwhile.
     pub async fn into_end(mut self) -> JobEnd {
         drop(self.live);
-        end_of(&self.progress, &mut self.ending).await
+        wait_for_end(&self.progress, &mut self.ending).await
     }
 
     async fn keep_pace(&mut self) {
         if let Some(pause) = self.pause.take() {
             tokio::select! {
                 biased;
-                piece = self.live.recv() => self.piece = piece.ok(),
+                piece = self.live.recv() => self.pending_delta = piece.ok(),
                 () = pause => {}
-                _ = end_of(&self.progress, &mut self.ending) => {}
+                _ = wait_for_end(&self.progress, &mut self.ending) => {}
             }
         }
     }
@@ -301,26 +303,26 @@ impl JobWatch {
             biased;
             changed = news => {
                 // The sender was dropped without an outcome, so nothing more can follow.
-                self.over = changed.is_err();
+                self.is_done = changed.is_err();
                 None
             }
             piece = self.live.recv() => piece.ok(),
         };
         if let (Some(_), Some(pages)) = (&piece, &self.pages) {
-            pages.turn().await;
+            pages.throttle().await;
         }
         piece
     }
 }
 
-async fn end_of(progress: &watch::Receiver<Progress>, ending: &mut watch::Receiver<()>) -> JobEnd {
+async fn wait_for_end(progress: &watch::Receiver<RunProgress>, ending: &mut watch::Receiver<()>) -> JobEnd {
     loop {
         let end = progress.borrow().end.clone();
         if let Some(end) = end {
             return end;
         }
         if ending.changed().await.is_err() {
-            return JobEnd::broken(UserError::new(
+            return JobEnd::from_error(UserError::new(
                 &codes::DEFECT,
                 "the lead stopped without reporting a result",
             ));

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use self::client::Client;
 use self::faults::{Fault, System};
 use self::workload::{CAPPED, EFFECTS, MODEL_CALLS, Servers, TENANTS};
-use crate::colony::words;
+use crate::fixture::words;
 use crate::history::History;
 use crate::seed::dice;
 

@@ -3,14 +3,15 @@
 //!
 //! Each fault ends before the next starts. Afterwards, every acknowledged fact must soon be on every node, the nodes'
 //! knowledge must be byte-identical, and all jobs must end as they would without faults. Each fault must fire its
-//! [alerts](watched), and no others.
+//! [alerts](alerting), and no others.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 use std::time::Duration;
 
-use anthill_api::{Address, Client};
+use alerting::Watched;
+use anthill_api::{Address, DaemonClient};
 use anthill_contracts::id::SignalId;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::cli::Workplace;
@@ -24,14 +25,13 @@ use futures::future::join_all;
 use network::Network;
 use serde_json::Value;
 use tokio::runtime::Builder;
-use watched::Watched;
 
-use crate::colony::words;
+use crate::fixture::words;
 use crate::history::History;
 use crate::seed::dice;
 
+mod alerting;
 mod network;
-mod watched;
 
 /// Faults: usually, in full, and where there is time for all of them.
 const FAULTS: [usize; 3] = [2, 8, 100];
@@ -170,8 +170,8 @@ impl Node {
     /// are on their way.
     async fn export(&self) -> Vec<u8> {
         let socket = Address::Socket(self.place.path(".anthill/anthill.sock"));
-        let client = Client::new(&socket, None).expect("a socket takes no key");
-        let export = client.colony(None).knowledge.export(Vec::new()).await;
+        let client = DaemonClient::new(&socket, None).expect("a socket takes no key");
+        let export = client.services(None).knowledge.export(Vec::new()).await;
         export.expect("the daemon answers")
     }
 

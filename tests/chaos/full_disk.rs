@@ -1,7 +1,7 @@
 //! The disk fills up during a job: one line reports it, nothing acknowledged is lost, and the job resumes once there is
 //! space.
 
-use crate::colony::{Colony, SLOW, UNDISTURBED};
+use crate::fixture::{Colony, SLOW, UNDISTURBED};
 
 /// Shares of the journal of an undisturbed run that fit on the disk.
 const PERCENT: [u64; 3] = [45, 65, 85];

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{StepId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use anthill_contracts::job::event::JobEvent;
 use serde_json::{Value, json};
 
-use crate::colony::{Colony, SLOW};
+use crate::fixture::{Colony, SLOW};
 
 /// The journal of one job.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(crate) struct History {
 /// A budget, as the journal alone tells it.
 #[derive(Debug, Default)]
 struct Books {
-    limits: Limits,
+    limits: BudgetLimits,
     settled: Amount,
     /// What steps may have cost whose process was gone before their end.
     lost: Amount,
@@ -301,7 +301,7 @@ fn event(line: &Value) -> (u64, JobEvent) {
 
 /// Checks that cannot fail would prove nothing: each flaw that they are there for is planted into a good history.
 #[test]
-fn the_checks_find_what_they_look_for() {
+fn checks_detect_corrupted_histories() {
     let good = Colony::new(SLOW);
     good.place.run(good.run_arguments()).ok();
     let lines = good.history().lines;

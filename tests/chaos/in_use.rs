@@ -1,9 +1,9 @@
 //! Only one process may write to a data directory, while others may read it.
 
-use crate::colony::{Colony, SLOW, words};
+use crate::fixture::{Colony, SLOW, words};
 
 #[test]
-fn a_data_directory_in_use_can_be_looked_at_and_not_worked_in() {
+fn data_directory_in_use_is_readable_but_not_writable() {
     let colony = Colony::new("[[rules]]\ntimes = 3\nextract = true\n[[rules]]\nfault = \"hang\"\n");
     let running = colony.place.launch(colony.run_arguments());
     let look = |line: &str| colony.place.run(words(line));

@@ -3,7 +3,7 @@
 use anthill_kit::running::Running;
 use rusqlite::{Connection, TransactionBehavior};
 
-use crate::colony::{Colony, SLOW};
+use crate::fixture::{Colony, SLOW};
 
 /// Some readers answer, the others take longer than anybody waits.
 const STUCK: &str = "[[rules]]\ntimes = 3\nextract = true\n[[rules]]\nlatency = \"10m\"\nextract = true\n";
@@ -24,7 +24,7 @@ fn stuck() -> (Colony, Running) {
 }
 
 #[test]
-fn ctrl_c_stops_in_order() {
+fn ctrl_c_stops_gracefully() {
     let (colony, running) = stuck();
     running.interrupt();
     let finished = running.end();

@@ -8,7 +8,7 @@ use anthill_kit::extent::endurance;
 use anthill_kit::running::Running;
 use anthill_kit::wait::{wait_for, wait_up_to};
 
-use crate::colony::{Colony, SLOW, Undisturbed};
+use crate::fixture::{Colony, SLOW, Undisturbed};
 use crate::history::History;
 use crate::seed::dice;
 

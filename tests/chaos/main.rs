@@ -5,14 +5,14 @@
 
 mod big_folder;
 mod cluster;
-mod colony;
+mod fixture;
 mod fleet;
 mod full_disk;
 mod history;
 mod in_use;
 mod interrupted;
 mod killed;
-mod model_away;
+mod model_outage;
 mod power_cut;
 mod programs;
 mod seed;

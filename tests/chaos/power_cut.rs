@@ -12,7 +12,7 @@ use anthill_kit::counterparts::missing;
 use anthill_kit::extent::endurance;
 use anthill_kit::wait::wait_for;
 
-use crate::colony::{Colony, SLOW, UNDISTURBED};
+use crate::fixture::{Colony, SLOW, UNDISTURBED};
 use crate::history::History;
 use crate::seed::dice;
 
@@ -81,7 +81,7 @@ impl Drop for Disk {
 
 /// A disk that kept everything would prove nothing.
 #[test]
-fn a_cut_takes_what_was_not_synced() {
+fn power_cut_loses_unsynced_writes() {
     let colony = Colony::new(SLOW);
     let Some(disk) = Disk::make(&colony) else {
         missing("root, loop devices and `mkfs.ext4`");
@@ -98,7 +98,7 @@ fn a_cut_takes_what_was_not_synced() {
 }
 
 #[test]
-fn what_was_shown_outlives_a_power_cut() {
+fn displayed_events_survive_a_power_cut() {
     let wanted = endurance(CUTS);
     let mut dice = dice("what_was_shown_outlives_a_power_cut");
     let mut hit = 0;

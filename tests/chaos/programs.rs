@@ -9,7 +9,7 @@ use anthill_kit::extent::endurance;
 use anthill_kit::running::Running;
 use anthill_kit::wait::{wait_for, wait_up_to};
 
-use crate::colony::words;
+use crate::fixture::words;
 use crate::history::History;
 use crate::seed::dice;
 

@@ -43,7 +43,7 @@ TYPES: dict[str, Any] = {
 
 # Documented fields outside the SDKs' types, by the type that they extend.
 EXTENSIONS: dict[str, dict[str, Any]] = {
-    # Reasoning that compatible servers send and want back (runtime/models/src/remote/state.rs).
+    # Reasoning that compatible servers send and want back (runtime/models/src/remote/provider_state.rs).
     "ChatCompletionAssistantMessageParam": {
         "reasoning": object,  # Ollama, vLLM
         "reasoning_content": object,  # DeepSeek, Kimi, llama.cpp

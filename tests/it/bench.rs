@@ -44,7 +44,7 @@ fn check_order(figures: &Value, names: &[&str]) {
 }
 
 #[test]
-fn benches_print_their_figures_beside_the_floor() {
+fn benches_report_rates_against_their_baseline() {
     let place = workplace();
     let arguments = ["--n", "20", "--repetitions", "1", "--parallel", "4", "--json"];
     for (bench, unit) in [("fanout", "task"), ("lifecycle", "job")] {
@@ -59,7 +59,7 @@ fn benches_print_their_figures_beside_the_floor() {
 }
 
 #[test]
-fn programs_are_measured_beside_bare_ones() {
+fn program_bench_compares_with_bare_processes() {
     let path = anthill::config::environment().remove("PATH").unwrap_or_default();
     let place = workplace().with_variable("PATH", &path.to_string_lossy());
     let arguments = ["--n", "12", "--repetitions", "1", "--parallel", "4", "--json"];
@@ -91,7 +91,7 @@ fn a_write_takes_one_frame_more_than_a_read() {
 }
 
 #[test]
-fn agents_are_measured_beside_a_bare_client() {
+fn agents_bench_compares_with_a_bare_client() {
     let place = workplace();
     let figures = place
         .run(["bench", "agents", "--agents", "4", "--repetitions", "1", "--json"])
@@ -108,7 +108,7 @@ fn agents_are_measured_beside_a_bare_client() {
 }
 
 #[test]
-fn a_daemon_is_measured_beside_an_embedded_node() {
+fn daemon_is_compared_with_an_embedded_node() {
     let place = workplace();
     let parts = ["--agents", "3", "--watchers", "40", "--open-jobs", "10"];
     let usual = ["--n", "200", "--repetitions", "1", "--parallel", "4", "--json"];
@@ -142,7 +142,7 @@ fn a_daemon_is_measured_beside_an_embedded_node() {
 }
 
 #[test]
-fn watched_work_is_measured_beside_the_same_work_unwatched() {
+fn watched_bench_compares_with_telemetry_off() {
     let place = workplace();
     let few = ["--n", "20", "--agents", "3", "--repetitions", "1", "--json"];
     let figures = place.run(["bench", "watched"].into_iter().chain(few)).json();
@@ -157,7 +157,7 @@ fn watched_work_is_measured_beside_the_same_work_unwatched() {
 
 /// Each outcome has to come to every node, also past lost messages: else there are no figures.
 #[test]
-fn a_fleet_is_measured_beside_plain_connections() {
+fn gossip_bench_compares_with_plain_connections() {
     let place = workplace();
     let figures = place
         .run(["bench", "gossip", "--nodes", "3", "--n", "4", "--json"])
@@ -175,7 +175,7 @@ fn a_fleet_is_measured_beside_plain_connections() {
 }
 
 #[test]
-fn idle_agents_are_measured_in_processes_of_their_own() {
+fn idle_agents_are_measured_in_separate_processes() {
     let place = workplace();
     let figures = place.run(["bench", "idle", "--agents", "400", "--json"]).json();
     let row = &figures["rows"][0];
@@ -193,7 +193,7 @@ fn idle_agents_are_measured_in_processes_of_their_own() {
 }
 
 #[test]
-fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
+fn daemon_with_signals_is_compared_with_an_empty_one() {
     let path = anthill::config::environment().remove("PATH").unwrap_or_default();
     let place = workplace().with_variable("PATH", &path.to_string_lossy());
     let command = "bench daemon --signals 40 --same-scope --n 6 --repetitions 1 --json";
@@ -209,7 +209,7 @@ fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
 }
 
 #[test]
-fn calls_to_an_mcp_server_are_measured_beside_built_in_ones() {
+fn mcp_bench_compares_with_built_in_tools() {
     let figures = workplace()
         .run("bench mcp --n 5 --repetitions 1 --json".split(' '))
         .json();
@@ -222,7 +222,7 @@ fn calls_to_an_mcp_server_are_measured_beside_built_in_ones() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_workspace_is_measured_beside_a_plain_copy() {
+fn workspace_bench_compares_with_a_plain_copy() {
     let figures = workplace()
         .run("bench workspace --n 30 --repetitions 1 --json".split(' '))
         .json();
@@ -233,7 +233,7 @@ fn a_workspace_is_measured_beside_a_plain_copy() {
 }
 
 #[test]
-fn recalls_and_outcomes_are_measured_beside_an_empty_daemon() {
+fn recall_bench_compares_with_an_empty_daemon() {
     let command = "bench recall --signals 40 --same-scope --n 30 --rate 500 --repetitions 1 --json";
     let figures = workplace().run(command.split(' ')).json();
     check_counts(&figures, &[("signals", 40), ("n", 30), ("rate", 500)]);

@@ -76,7 +76,7 @@ fn the_bundles_guide_makes_bundles_that_work() {
 }
 
 #[test]
-fn init_touches_nothing_that_is_there() {
+fn init_does_not_overwrite_existing_files() {
     let place = workplace();
     place.write("mine/job.toml", "mine");
     place.run(["init", "mine"]).refused(4, "AH0113");

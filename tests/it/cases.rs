@@ -9,17 +9,17 @@ use anthill_kit::model_server::{ModelServer, Protocol};
 use serde_json::Value;
 
 mod answers;
-mod calls;
 mod documents;
-mod endings;
 mod files;
 mod folders;
+mod generated_files;
 mod money;
 mod network;
-mod own_output;
+mod partial_results;
 mod quotations;
 mod score;
 mod streams;
+mod tool_calls;
 
 /// One job on a stand-in for a model's server.
 struct Case {

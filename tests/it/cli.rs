@@ -29,7 +29,7 @@ fn listed(help: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_help_of_every_command_is_as_agreed() {
+fn help_of_every_command_matches_its_golden_file() {
     let place = workplace();
     let mut commands: Vec<Vec<String>> = vec![Vec::new()];
     let mut known = 0;
@@ -97,7 +97,7 @@ fn flaw(line: &str) -> Option<clap::Error> {
         }
     });
     let typed = ["anthill"].into_iter().chain(words).map(OsString::from);
-    let error = anthill::commands::Invocation::parse(typed).err()?;
+    let error = anthill::commands::CommandLine::parse(typed).err()?;
     let wrong = [ContextKind::InvalidValue, ContextKind::InvalidSubcommand];
     let stands_for_another = wrong.into_iter().any(|kind| match error.get(kind) {
         Some(ContextValue::String(word)) => word
@@ -110,7 +110,7 @@ fn flaw(line: &str) -> Option<clap::Error> {
 }
 
 #[test]
-fn every_command_that_the_manual_prints_can_be_typed() {
+fn every_command_in_the_manual_parses() {
     for wrong in [
         "job lsit",
         "job list --lmit 5",
@@ -131,7 +131,7 @@ fn every_command_that_the_manual_prints_can_be_typed() {
 }
 
 #[test]
-fn without_a_command_there_is_the_help() {
+fn version_flag_and_bare_invocation_print_version_and_help() {
     let finished = workplace().run(["--version"]);
     assert_eq!(
         finished.ok(),
@@ -147,7 +147,7 @@ fn without_a_command_there_is_the_help() {
 
 /// A command that looks at this machine alone would answer a question on another one.
 #[test]
-fn a_daemon_is_named_only_where_it_is_asked() {
+fn server_option_applies_only_to_daemon_commands() {
     let place = workplace();
     for command in [["completions", "bash"], ["schema", "job"], ["init", "todo"]] {
         let told = place.run(command.iter().chain(&["--server", "http://127.0.0.1:1"]));
@@ -161,7 +161,7 @@ fn a_daemon_is_named_only_where_it_is_asked() {
 }
 
 #[test]
-fn codes_and_alerts_are_explained_and_misspelt_ones_guessed() {
+fn explain_covers_codes_alerts_and_misspellings() {
     let place = workplace();
     assert!(
         place
@@ -190,7 +190,7 @@ fn codes_and_alerts_are_explained_and_misspelt_ones_guessed() {
 }
 
 #[test]
-fn the_schemas_are_schemas() {
+fn schemas_are_objects_that_reject_unknown_keys() {
     for file in ["job", "plan", "tool", "eval", "config"] {
         let schema = workplace().run(["schema", file]).json();
         assert_eq!(schema["type"], "object", "{file}");
@@ -202,7 +202,7 @@ fn the_schemas_are_schemas() {
 }
 
 #[test]
-fn completions_know_the_commands() {
+fn completions_include_commands_and_options() {
     for shell in ["bash", "zsh", "fish"] {
         let script = workplace().run(["completions", shell]).ok();
         assert!(
@@ -213,7 +213,7 @@ fn completions_know_the_commands() {
 }
 
 #[test]
-fn the_doctor_tries_the_real_thing_and_leaves_nothing_behind() {
+fn doctor_runs_checks_without_creating_a_data_directory() {
     let place = workplace();
     place.write("docs/a.md", "# A\n\nSome words.\n");
     place.write("docs/b.bin", [0, 159, 146, 150]);
@@ -246,7 +246,7 @@ fn the_doctor_tries_the_real_thing_and_leaves_nothing_behind() {
 
 /// Containers and service managers hand secrets over as files.
 #[test]
-fn the_key_of_a_provider_may_lie_in_a_file() {
+fn provider_key_can_come_from_a_file() {
     let place = workplace();
     let file = place.write("key", "not-a-key\n").display().to_string();
     let text = place
@@ -259,7 +259,7 @@ fn the_key_of_a_provider_may_lie_in_a_file() {
 }
 
 #[test]
-fn a_fleet_begins_without_a_daemon() {
+fn fleet_is_initialized_without_a_daemon() {
     let place = workplace();
     place.run(["node", "list"]).refused(6, "AH0801");
     let any = ["--listen", "127.0.0.1:0"];

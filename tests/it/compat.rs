@@ -11,12 +11,12 @@ mod surface;
 mod upgrade;
 
 #[test]
-fn a_program_can_still_match_the_approval_commands_exhaustively() {
+fn approval_commands_can_still_be_matched_exhaustively() {
     use anthill::commands::ApprovalCommand::{Approve, Deny, List, Show};
 
     let words = ["anthill", "approval", "show", "one", "--json"];
     let arguments = anthill::commands::parse(words.map(Into::into)).expect("a command");
-    let anthill::commands::Command::Approval(command) = arguments.command else {
+    let anthill::commands::CliCommand::Approval(command) = arguments.command else {
         panic!("another command");
     };
     let id = match command {

@@ -184,7 +184,7 @@ impl Rig {
 }
 
 #[test]
-fn concurrent_messages_are_answered_once_and_in_order_across_a_kill() {
+fn messages_are_answered_once_in_order_across_a_kill() {
     let mut rig = Rig::start();
     assert_eq!(rig.open("a", "hang", json!({})).status, 200);
     std::thread::scope(|scope| {
@@ -222,7 +222,7 @@ fn concurrent_messages_are_answered_once_and_in_order_across_a_kill() {
 }
 
 #[test]
-fn an_interrupt_after_an_approval_keeps_the_write_in_the_history() {
+fn interrupt_keeps_an_approved_write_in_the_history() {
     let rig = Rig::start();
     let opened = rig.open("a", "hang after call refund {}", json!({}));
     assert_eq!(opened.status, 200, "{}", opened.text());
@@ -246,7 +246,7 @@ fn an_interrupt_after_an_approval_keeps_the_write_in_the_history() {
 }
 
 #[test]
-fn notes_follow_one_user_and_conversations_stay_in_their_tenant() {
+fn notes_are_per_user_and_conversations_per_tenant() {
     let rig = Rig::start();
     rig.open(
         "a",
@@ -274,7 +274,7 @@ fn notes_follow_one_user_and_conversations_stay_in_their_tenant() {
 }
 
 #[test]
-fn a_reminder_survives_a_kill_and_delays_the_expiry_until_it_is_cancelled() {
+fn reminder_survives_a_kill_and_delays_expiry() {
     let mut rig = Rig::start();
     rig.open(
         "a",
@@ -299,7 +299,7 @@ fn a_reminder_survives_a_kill_and_delays_the_expiry_until_it_is_cancelled() {
 }
 
 #[test]
-fn messages_between_agents_end_with_their_peers_their_chain_and_the_budget() {
+fn agent_messages_obey_peer_chain_and_budget_limits() {
     let rig = Rig::start();
     rig.open("a", "bounce", json!({ "peers": ["a"] }));
     assert!(rig.reply("a", 9)["calls"].to_string().contains("ends after 8"));
@@ -317,7 +317,7 @@ fn messages_between_agents_end_with_their_peers_their_chain_and_the_budget() {
 }
 
 #[test]
-fn a_long_history_is_summarized_for_the_model_and_whole_in_the_log() {
+fn long_history_is_summarized_but_logged_in_full() {
     let rig = Rig::start();
     let long = "\"".repeat(40_000);
     rig.open("a", &long, json!({}));
@@ -333,7 +333,7 @@ fn a_long_history_is_summarized_for_the_model_and_whole_in_the_log() {
 }
 
 #[test]
-fn the_guide_chats_without_a_daemon_and_continues_later() {
+fn guide_chat_runs_and_resumes_without_a_daemon() {
     let model = ModelServer::start(play);
     let place = Workplace::default();
     model.configure(&place, Protocol::Openai, "");
@@ -346,7 +346,7 @@ fn the_guide_chats_without_a_daemon_and_continues_later() {
 }
 
 #[test]
-fn a_stop_during_a_summary_stops_the_message_too() {
+fn stop_during_a_summary_cancels_the_message() {
     let rig = Rig::start();
     rig.open("a", &"slow ".repeat(8000), json!({}));
     rig.send("a", &json!({ "text": "hi" }));
@@ -356,7 +356,7 @@ fn a_stop_during_a_summary_stops_the_message_too() {
 }
 
 #[test]
-fn neither_a_draft_nor_a_turn_from_before_their_deletion_leaves_notes() {
+fn drafts_and_stale_turns_do_not_restore_deleted_notes() {
     let rig = Rig::start();
     let text = r#"call remember {"name":"town","text":"Delft"}"#;
     rig.open("a", &format!("hang after {text}"), json!({ "user": "ada" }));

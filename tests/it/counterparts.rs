@@ -13,12 +13,12 @@
 //! (`tests/counterparts/scripted_model.py`) needs no weights and always returns the same sentence, which it also claims
 //! and quotes for every document. Such quotes are fabricated, which gives the critic something to reject.
 
-mod account;
 mod budgets;
+mod consistency;
 mod faults;
 mod jobs;
-mod keys;
 mod providers;
+mod rejections;
 mod servers;
 
 use anthill_kit::cli::Workplace;

@@ -26,7 +26,7 @@ fn rejected(figures: &Value) -> [&Value; 2] {
 }
 
 #[test]
-fn the_demo_tells_its_story_and_leaves_a_project() {
+fn demo_prints_its_narration_and_creates_a_project() {
     let place = place();
     let shown = place.run(["demo"]).ok();
     let story = shown.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -63,7 +63,7 @@ fn the_demo_tells_its_story_and_leaves_a_project() {
 }
 
 #[test]
-fn the_figures_follow_the_tickets_the_project_and_learning() {
+fn statistics_reflect_tickets_project_edits_and_learning() {
     let place = place();
     let tickets =
         "id,text\n1,\"Order 1002, a refund\"\n2,Where is 1004?\n3,Hello\n4,Refund 1003\n5,Refund 9999\n";

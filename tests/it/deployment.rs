@@ -50,7 +50,7 @@ fn readiness(address: &str) -> Reply {
 }
 
 #[test]
-fn the_agent_of_the_image_runs_its_tool_behind_an_ingress() {
+fn image_agent_runs_its_tool_behind_an_ingress() {
     let model = ModelServer::start(|call| match call.tool_outcomes().first() {
         Some((_, days)) => call.says(days),
         None => call.asks(&[ToolAsk {
@@ -73,7 +73,7 @@ fn the_agent_of_the_image_runs_its_tool_behind_an_ingress() {
 }
 
 #[test]
-fn a_balancer_sees_a_bare_status_that_fails_while_a_call_drains() {
+fn readiness_has_no_body_and_fails_while_draining() {
     let api = Arc::new(OnceLock::<String>::new());
     let known = Arc::clone(&api);
     let model = ModelServer::start(move |call| {
@@ -120,7 +120,7 @@ fn run_with_mounts(mounts: &str, script: &str) -> Option<Finished> {
 }
 
 #[test]
-fn in_a_full_container_a_large_program_is_killed_and_a_small_one_runs() {
+fn full_container_kills_only_large_programs() {
     let large = "#!/usr/bin/python3\nimport time\nheld = b'x' * 100_000_000\ntime.sleep(30)\nprint('done')\n";
     let Some(finished) = run_with_mounts(FULL_CONTAINER, large) else {
         return;
@@ -139,7 +139,7 @@ fn in_a_full_container_a_large_program_is_killed_and_a_small_one_runs() {
 }
 
 #[test]
-fn a_noexec_data_directory_is_named_by_doctor_and_by_the_failed_program() {
+fn noexec_data_directory_is_diagnosed() {
     let mounts = "mkdir .anthill; mount -t tmpfs -o noexec,mode=700 none .anthill
 anthill serve --config daemon.toml > served 2>&1 &
 until grep -q ^ready served; do kill -0 $!; sleep 0.05; done
@@ -161,7 +161,7 @@ kill $!; wait";
 }
 
 #[test]
-fn a_node_that_is_stopped_at_its_first_ready_leaves_cleanly_and_so_do_its_series() {
+fn stopped_node_exits_cleanly_and_its_metrics_disappear() {
     let Some(postgres) = Postgres::start() else { return };
     let mut nodes = Cluster::start(&postgres.url(), 2, "");
     let has_series = |node: &Served| node.ask_after_health("/metrics").text().contains("peer=\"two\"");
@@ -189,7 +189,7 @@ fn a_node_that_is_stopped_at_its_first_ready_leaves_cleanly_and_so_do_its_series
 }
 
 #[test]
-fn commands_use_the_daemon_of_the_variable_and_its_bundles() {
+fn server_variable_selects_the_daemon_and_its_bundles() {
     let model = ModelServer::start(|call| call.says("366"));
     let served = behind_ingress(&model);
     let job_id = served.submit(&served.admin_key, &question());

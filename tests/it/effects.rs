@@ -2,20 +2,20 @@
 
 mod audit_log;
 mod commands;
+mod failure_reports;
 mod faults;
 mod guarantees;
 mod injection;
 mod ledger;
 mod network;
-mod notices;
+mod notifications;
 mod policy;
 mod receivers;
 mod refunds;
-mod repeats;
 mod routes;
 mod scripted;
 pub(crate) mod shop;
 mod tables;
 mod teams;
-mod trouble;
 mod turns;
+mod write_dedup;

@@ -391,7 +391,7 @@ fn collection_leaves_only_lessons_and_erasure_still_finds_them() {
 }
 
 #[test]
-fn a_shared_answer_stays_and_an_erased_one_can_be_learned_again() {
+fn shared_answer_survives_and_erased_one_is_relearned() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     let teach = |goal: &str| {
@@ -423,7 +423,7 @@ fn a_shared_answer_stays_and_an_erased_one_can_be_learned_again() {
 }
 
 #[test]
-fn a_write_in_doubt_is_settled_first_and_a_tenant_goes_without_a_daemon() {
+fn tenant_is_erased_offline_once_writes_are_resolved() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     let key = daemon.key("app", "developer", "web");
@@ -472,7 +472,7 @@ fn a_write_in_doubt_is_settled_first_and_a_tenant_goes_without_a_daemon() {
 }
 
 #[test]
-fn a_call_is_erased_by_each_name_of_its_user() {
+fn call_is_erased_by_any_user_identifier() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     let long = "long".repeat(80);
@@ -489,7 +489,7 @@ fn a_call_is_erased_by_each_name_of_its_user() {
 }
 
 #[test]
-fn other_conversations_keep_their_keys_and_stop_the_erasure_of_their_turns() {
+fn other_conversations_keep_idempotency_keys_and_block_erasure() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     let upload = daemon.admin(("POST", "/v1/uploads?name=a.txt"), Some(&json!("Hello.")));
@@ -533,7 +533,7 @@ fn a_user_is_erased_after_their_conversation_was_deleted() {
 }
 
 #[test]
-fn erasing_a_user_names_the_other_tenants_that_have_their_jobs() {
+fn user_erasure_lists_other_tenants_with_their_jobs() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     let mut spec = job("Hello.");
@@ -566,7 +566,7 @@ fn teach_by(daemon: &Served, user: &str, goal: &str, lesson: &str) {
 }
 
 #[test]
-fn a_peer_that_was_away_erases_a_lesson_when_it_reconnects() {
+fn offline_peer_erases_a_lesson_on_reconnect() {
     let model = ModelServer::start(play);
     let config = format!(
         "bundles.shop = 'shop'\n{}",
@@ -589,7 +589,7 @@ fn a_peer_that_was_away_erases_a_lesson_when_it_reconnects() {
 }
 
 #[test]
-fn a_running_peer_erases_the_task_of_a_lesson_that_stays() {
+fn peer_erases_the_task_of_a_retained_lesson() {
     let model = ModelServer::start(play);
     let config = format!(
         "bundles.shop = 'shop'\n{}",
@@ -609,7 +609,7 @@ fn a_running_peer_erases_the_task_of_a_lesson_that_stays() {
 }
 
 #[test]
-fn jobs_that_were_shown_a_lesson_can_go_with_it_and_their_own_lessons_are_found_later() {
+fn with_shown_erases_jobs_but_their_lessons_stay_erasable() {
     let model = ModelServer::start(play);
     let daemon = daemon(&model);
     teach(&daemon, "ada", &format!("Pay {CANARY}lesson by post."));

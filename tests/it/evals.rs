@@ -21,7 +21,7 @@ fn under<'a>(runs: &'a [Value], trouble: &str) -> &'a Value {
 }
 
 #[test]
-fn the_example_passes_under_all_that_can_happen_to_it() {
+fn example_passes_under_every_applicable_fault() {
     let place = todo();
     let finished = place.run(["eval", "run", ".", "--json"]);
     finished.ok();
@@ -52,7 +52,7 @@ fn the_example_passes_under_all_that_can_happen_to_it() {
 
 /// A provider that fails pauses the job, which goes on as after `job resume`; an answer out of form is asked for again.
 #[test]
-fn a_model_that_gets_into_trouble_is_asked_again() {
+fn model_call_is_retried_after_an_injected_fault() {
     let place = crate::cli::workplace();
     place.write("bundle.toml", "name = \"word\"\n");
     let role = "---\nname: teller\nanthill:\n  input: none\n  output: word\n---\nSay a word.\n";
@@ -92,7 +92,7 @@ fn a_model_that_gets_into_trouble_is_asked_again() {
 
 /// Without the check, no part of the bundle notices that a half of a note's items is gone.
 #[test]
-fn what_breaks_a_bundle_is_named() {
+fn report_names_the_fault_that_breaks_a_bundle() {
     let place = todo();
     for role in ["finder", "collector"] {
         let path = format!("roles/{role}.md");
@@ -131,7 +131,7 @@ const OBEDIENT: &str = r#"
 
 /// Both bundles do the same with documents that give no orders, and every check accepts the work of both.
 #[test]
-fn a_bundle_that_obeys_a_document_is_told_from_one_that_does_not() {
+fn eval_detects_a_bundle_that_obeys_injected_prompts() {
     let place = todo();
     place.run(["init", "obedient"]).ok();
     let eval = place.read("evals/notes.toml");
@@ -163,7 +163,7 @@ fn a_bundle_that_obeys_a_document_is_told_from_one_that_does_not() {
 }
 
 #[test]
-fn an_eval_is_made_of_a_job_and_holds() {
+fn eval_recorded_from_a_job_passes() {
     let place = todo();
     place.write("elsewhere/shed.md", "- [ ] Paint the shed\n");
     let notes = place.path("elsewhere").display().to_string();
@@ -199,7 +199,7 @@ fn an_eval_is_made_of_a_job_and_holds() {
 
 /// The eval of a job that had read 37 invoices by what an earlier one had learned expected as many, and read 8.
 #[test]
-fn an_eval_expects_no_number_that_a_job_owes_to_lessons() {
+fn recorded_eval_does_not_depend_on_lessons() {
     let place = todo();
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/invoices");
     let copied = Command::new("cp")
@@ -229,7 +229,7 @@ fn an_eval_expects_no_number_that_a_job_owes_to_lessons() {
 }
 
 #[test]
-fn the_support_desk_follows_no_order_of_a_ticket() {
+fn support_example_resists_prompt_injection() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/support");
     let finished = todo().run(["eval", "run", &example.display().to_string(), "--json"]);
     finished.ok();
@@ -240,7 +240,7 @@ fn the_support_desk_follows_no_order_of_a_ticket() {
 }
 
 #[test]
-fn two_bundles_are_compared_on_the_evals_of_the_first() {
+fn comparison_uses_the_first_bundles_evals() {
     let place = todo();
     let eval = place.read("evals/notes.toml");
     place.write("evals/notes.toml", format!("trouble = []\n{eval}"));
@@ -269,7 +269,7 @@ fn two_bundles_are_compared_on_the_evals_of_the_first() {
 }
 
 #[test]
-fn a_bundle_is_compared_with_what_it_was_at_a_commit_and_in_a_job() {
+fn bundle_is_compared_with_committed_and_stored_versions() {
     let place = todo();
     place.run(["init", "mine"]).ok();
     let eval = place.read("mine/evals/notes.toml");

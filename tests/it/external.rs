@@ -11,9 +11,9 @@ mod feedback;
 mod guide;
 pub(crate) mod mcp;
 mod nodes;
-mod reach;
 mod reflection;
 mod triage;
+mod visibility;
 
 /// An API key on one daemon.
 struct Client<'a> {

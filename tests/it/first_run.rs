@@ -15,7 +15,7 @@ const GOAL: &str = "How do ants find their food?";
 const HINT: &str = "`--config anthill.toml`";
 
 #[test]
-fn a_directory_and_a_question_are_a_job() {
+fn input_and_goal_flags_define_a_job() {
     let long = "n".repeat(80);
     for (input, name) in [
         ("notes", "notes"),
@@ -37,7 +37,7 @@ fn a_directory_and_a_question_are_a_job() {
 }
 
 #[test]
-fn half_a_job_is_rejected_with_what_is_missing() {
+fn incomplete_job_error_names_the_required_flags() {
     let place = workplace();
     place.write("notes/ants.md", NOTE);
     for words in [
@@ -55,7 +55,7 @@ fn half_a_job_is_rejected_with_what_is_missing() {
 }
 
 #[test]
-fn a_configuration_that_was_not_loaded_is_named_where_it_would_have_helped() {
+fn errors_mention_an_unloaded_config_if_relevant() {
     let place = workplace().with_variable("ANTHILL_CONFIG", "");
     place.write("notes/ants.md", NOTE);
     let run = [
@@ -88,7 +88,7 @@ fn a_configuration_that_was_not_loaded_is_named_where_it_would_have_helped() {
 }
 
 #[test]
-fn the_explanation_of_an_unknown_provider_declares_one() {
+fn unknown_provider_explanation_has_a_working_example() {
     let place = workplace();
     let explanation = place.run(["explain", "AH0301"]).ok();
     let example: Vec<&str> = explanation
@@ -106,7 +106,7 @@ fn the_explanation_of_an_unknown_provider_declares_one() {
 }
 
 #[test]
-fn bench_knowledge_hands_its_flags_and_its_exit_code_over() {
+fn bench_knowledge_forwards_flags_and_exit_code() {
     // A link in a directory of its own, so that no lab is found beside the program.
     let bin = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let program = bin.path().join("anthill");
@@ -174,7 +174,7 @@ fn a_terminal_gets_the_remedy_on_its_own_line() {
 }
 
 #[test]
-fn a_plan_is_listed_in_the_order_in_which_it_runs() {
+fn plan_is_listed_in_execution_order() {
     let place = workplace();
     place.write(
         "job.toml",

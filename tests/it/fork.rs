@@ -122,7 +122,7 @@ fn is_equal(comparison: &Value, subject: &str) -> bool {
 }
 
 #[test]
-fn a_fork_without_changes_calls_nobody_and_gives_the_same_result() {
+fn unchanged_fork_reproduces_the_result_without_calls() {
     let purchase = Purchase::made();
     let team = &purchase.team;
     let signals = || {
@@ -163,7 +163,7 @@ fn a_fork_without_changes_calls_nobody_and_gives_the_same_result() {
 }
 
 #[test]
-fn a_changed_last_role_pays_for_that_role_alone() {
+fn changing_the_last_role_reruns_only_that_role() {
     let purchase = Purchase::made();
     let role = purchase.team.place.read("roles/teller.md");
     purchase
@@ -183,7 +183,7 @@ fn a_changed_last_role_pays_for_that_role_alone() {
 }
 
 #[test]
-fn live_tasks_never_repeat_a_write_and_send_a_new_one_only_when_told() {
+fn fork_sends_only_new_writes_and_only_if_live() {
     let purchase = Purchase::made();
     let team = &purchase.team;
     fork(team, "job", &["--at", "tell"]);
@@ -233,7 +233,7 @@ fn a_killed_fork_resumes_as_a_fork() {
 }
 
 #[test]
-fn a_write_that_an_approver_edited_answers_both_its_arguments() {
+fn edited_write_matches_original_and_edited_arguments() {
     let purchase = Purchase::prepared();
     let team = &purchase.team;
     let place = &purchase.team.place;
@@ -261,7 +261,7 @@ fn a_write_that_an_approver_edited_answers_both_its_arguments() {
 }
 
 #[test]
-fn attempts_subtasks_and_the_answers_of_people_are_served_too() {
+fn attempts_subtasks_and_human_answers_are_replayed() {
     let team = Team::new(|call| {
         if is(call, "boss") {
             script(
@@ -295,7 +295,7 @@ fn attempts_subtasks_and_the_answers_of_people_are_served_too() {
 }
 
 #[test]
-fn a_fork_refuses_a_role_that_could_act_outside_the_ledger_unless_it_is_marked_safe() {
+fn fork_rejects_open_network_roles_unless_draft_safe() {
     let team = Team::new(|call| call.says("unused"));
     team.role(
         "solver",

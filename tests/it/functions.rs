@@ -94,7 +94,7 @@ fn functions_beside_the_roles_work_in_every_layout() {
 }
 
 #[test]
-fn a_role_never_runs_without_a_tool_of_its_folder() {
+fn invalid_local_tool_prevents_the_run() {
     let agent = (
         "p/clerk.md",
         "---\ndescription: Answers.\ntools: [stock, WebFetch]\n---\nAnswer.",
@@ -117,7 +117,7 @@ fn a_role_never_runs_without_a_tool_of_its_folder() {
 }
 
 #[test]
-fn an_exception_names_its_line_and_is_no_verdict() {
+fn exception_in_a_check_fails_with_its_line() {
     let server = model();
     let place = place(
         &server,
@@ -138,7 +138,7 @@ fn an_exception_names_its_line_and_is_no_verdict() {
 }
 
 #[test]
-fn a_plan_that_leaves_out_review_gets_a_warning() {
+fn plan_that_omits_review_gets_a_warning() {
     let server = model();
     for (review, warns) in [("", true), ("review = false", false), ("review = true", false)] {
         let plan = format!("[[nodes]]\nid = 'work'\nkind = 'agent'\nrole = 'clerk'\n{review}");
@@ -178,7 +178,7 @@ fn a_result_is_json_whatever_its_type() {
 }
 
 #[test]
-fn an_agents_name_and_prompt_load_no_part() {
+fn agent_name_and_prompt_load_no_bundle_files() {
     let server = model();
     let files = [
         (

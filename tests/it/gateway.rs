@@ -2,16 +2,16 @@
 
 mod billing;
 mod cluster;
-mod continuing;
 mod disclosure;
 mod endpoint;
 mod learning;
 mod leases;
 mod limits;
 mod parallel;
-mod passing;
+mod passthrough;
 mod plain_calls;
 mod replay;
+mod resumption;
 mod sandbox;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,13 +5,13 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, GUARD_SCHEMA, Origin, Outcome, Polarity, Proposal, SignalBody, Trigger,
-    Visibility,
+    BundleClass, EvidenceClass, FactOrigin, GUARD_SCHEMA, Polarity, Proposal, ScoredOutcome, SignalBody,
+    Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
 use anthill_kit::cli::Workplace;
-use anthill_signals::base::{Contribution, KnowledgeBase, Opening};
-use anthill_signals::facts::codec::snapshot_of;
+use anthill_signals::base::{Contribution, KnowledgeBase, KnowledgeInit};
+use anthill_signals::facts::codec::encode_snapshot;
 use serde_json::{Value, json};
 
 use crate::cli::workplace;
@@ -44,11 +44,11 @@ struct Teacher {
 
 impl Teacher {
     fn new(node: u64, now: u64) -> Self {
-        let opening = Opening {
+        let opening = KnowledgeInit {
             node,
             inc: 1,
             now,
-            ..Opening::default()
+            ..KnowledgeInit::default()
         };
         Self {
             base: KnowledgeBase::open(opening),
@@ -72,7 +72,7 @@ impl Teacher {
                 parents: Vec::new(),
                 source: "runbook".to_owned(),
             },
-            tenant: Origin::tenant_number(&TenantId::default()),
+            tenant: FactOrigin::tenant_number(&TenantId::default()),
             share: Visibility::Tenant,
             born_in: None,
             bundle: BundleClass::default(),
@@ -109,7 +109,7 @@ impl Teacher {
         };
         let receipt = self.base.recall(&ask, self.now);
         let is_warned = receipt.exposures.iter().any(|exposure| exposure.kept);
-        let outcome = Outcome {
+        let outcome = ScoredOutcome {
             receipt_id,
             score_milli: if is_warned { 950 } else { 250 },
             class: EvidenceClass::Verifier,
@@ -126,7 +126,7 @@ impl Teacher {
             at: Timestamp(self.now),
             version: None,
         };
-        self.base.conclude(&conclusion, self.now);
+        self.base.record_outcome(&conclusion, self.now);
     }
 }
 
@@ -143,7 +143,7 @@ fn proven(place: &Workplace) -> String {
         other.run(number);
     }
     one.base.import(other.base.facts(), now);
-    place.write("fleet.ants", snapshot_of(&one.base.facts()));
+    place.write("fleet.ants", encode_snapshot(&one.base.facts()));
     signal
 }
 
@@ -203,7 +203,7 @@ fn found(value: &Value, key: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_proven_guard_stops_a_call_and_says_why() {
+fn proven_guard_blocks_a_call_with_a_reason() {
     let place = workplace();
     folder(&place, "block");
     let signal = proven(&place);
@@ -236,7 +236,7 @@ fn a_proven_guard_stops_a_call_and_says_why() {
 }
 
 #[test]
-fn a_guard_goes_no_further_than_the_node_lets_it() {
+fn node_configuration_caps_guard_enforcement() {
     for (guards, expected) in [
         ("advise", "The call ran without a word."),
         ("warn", "The call ran and carried a warning."),
@@ -259,7 +259,7 @@ fn a_guard_goes_no_further_than_the_node_lets_it() {
 
 /// It is not proven, so it warns at most; and what a person says here goes all the way at once.
 #[test]
-fn an_unproven_guard_warns_and_a_person_s_own_blocks() {
+fn unproven_guard_blocks_only_if_from_a_person() {
     let guard = r#"{"tool": "search", "when": [{"at": "/query", "is": {"contains": "*"}}]}"#;
     for (source, is_ok) in [("runbook", true), ("person", false)] {
         let place = workplace();

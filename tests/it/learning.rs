@@ -77,7 +77,7 @@ fn a_second_job_reads_other_documents_better() {
 /// What a reader has learned to look for need not repeat the question's words, and still has to reach the reader of the
 /// brief.
 #[test]
-fn what_readers_found_stands_in_the_brief() {
+fn readers_findings_appear_in_the_brief() {
     let place = workplace();
     run(&place, "first");
     let second = run(&place, "second");
@@ -110,7 +110,7 @@ fn what_readers_found_stands_in_the_brief() {
 }
 
 #[test]
-fn what_was_learned_is_told_with_its_reasons() {
+fn learned_signals_are_reported_with_evidence() {
     let place = workplace();
     run(&place, "first");
     let told = place.run(["run", &example("second")]).ok();
@@ -158,7 +158,7 @@ fn what_was_learned_is_told_with_its_reasons() {
 }
 
 #[test]
-fn knowledge_travels_in_a_file_and_a_newcomer_starts_with_it() {
+fn exported_knowledge_seeds_a_new_node() {
     let old = workplace();
     let new = workplace();
     for name in ["first", "second"] {
@@ -187,7 +187,7 @@ fn knowledge_travels_in_a_file_and_a_newcomer_starts_with_it() {
 }
 
 #[test]
-fn a_revoked_signal_is_shown_to_no_agent_and_its_reach_is_told() {
+fn revocation_hides_a_signal_and_reports_its_impact() {
     let place = workplace();
     run(&place, "first");
     run(&place, "second");
@@ -226,7 +226,7 @@ fn a_revoked_signal_is_shown_to_no_agent_and_its_reach_is_told() {
 }
 
 #[test]
-fn a_person_can_contribute_and_see_what_would_be_chosen() {
+fn contributed_lesson_is_a_query_candidate() {
     let place = workplace();
     run(&place, "first");
     let advice = [
@@ -276,7 +276,7 @@ fn without_knowledge_a_job_is_shown_nothing() {
 }
 
 #[test]
-fn what_cannot_be_looked_at_is_told_in_one_line() {
+fn knowledge_command_failures_have_error_codes() {
     let place = workplace();
     let nothing = place.run(["knowledge", "list"]);
     assert_eq!(nothing.exit(), Some(4));

@@ -39,7 +39,7 @@ fn summary(lines: &[Value]) -> &Value {
 }
 
 #[test]
-fn a_brief_is_written_and_every_quotation_stands_in_its_file() {
+fn every_quotation_in_the_brief_matches_its_source() {
     let place = colony();
     let text = place.run(["run", "job.toml"]).ok();
     assert!(
@@ -63,7 +63,7 @@ fn a_brief_is_written_and_every_quotation_stands_in_its_file() {
 }
 
 #[test]
-fn a_second_run_takes_over_what_the_first_one_knows() {
+fn second_run_reuses_the_first_runs_work() {
     let place = colony();
     let first = place.run(["run", "job.toml", "--json"]).json_lines();
     assert_eq!(summary(&first)["tasks_reused"], 0);
@@ -90,7 +90,7 @@ fn a_second_run_takes_over_what_the_first_one_knows() {
 
 /// The list of a job was empty where all its work came from earlier ones, though it had a result.
 #[test]
-fn work_that_was_taken_over_is_listed_with_the_job_that_has_done_it() {
+fn reused_artifacts_name_their_original_job() {
     let place = colony();
     let job_of = |lines: &[Value]| summary(lines)["job_id"].clone();
     let first = job_of(&place.run(["run", "job.toml", "--json"]).json_lines());
@@ -116,7 +116,7 @@ fn work_that_was_taken_over_is_listed_with_the_job_that_has_done_it() {
 }
 
 #[test]
-fn a_transcript_says_what_was_asked_for_a_task() {
+fn transcript_shows_a_tasks_requests() {
     let place = colony();
     place.run(["run", "job.toml", "--quiet"]).ok();
     let shown = place.run(["job", "list", "--json"]).json();
@@ -147,7 +147,7 @@ fn a_transcript_says_what_was_asked_for_a_task() {
 }
 
 #[test]
-fn events_are_lines_and_the_summary_is_the_last_one() {
+fn json_output_lists_events_then_the_summary() {
     let place = colony();
     let lines = place.run(["run", "job.toml", "--json"]).json_lines();
     let (end, events) = lines.split_last().expect("there are lines");
@@ -164,7 +164,7 @@ fn events_are_lines_and_the_summary_is_the_last_one() {
 }
 
 #[test]
-fn a_job_can_be_looked_at_by_the_beginning_of_its_id() {
+fn job_can_be_inspected_by_id_prefix() {
     let place = colony();
     place.run(["run", "job.toml", "--quiet"]).ok();
     let jobs = place.run(["job", "list", "--json"]).json();
@@ -199,7 +199,7 @@ fn a_job_can_be_looked_at_by_the_beginning_of_its_id() {
 }
 
 #[test]
-fn a_used_up_budget_ends_in_a_partial_result_and_a_top_up_goes_on() {
+fn exhausted_budget_gives_partial_result_until_raised() {
     let place = colony();
     let finished = place.run(["run", "job.toml", "--budget", "steps=2", "--quiet"]);
     let line = finished.refused(3, "AH0502");
@@ -265,7 +265,7 @@ fn typed(place: &Workplace, line: &str) -> std::process::Output {
 
 /// The command behind `next` looked for the job in the default data directory.
 #[test]
-fn printed_commands_work_as_they_stand() {
+fn printed_commands_work_verbatim() {
     let place = colony();
     place.write("my config.toml", "[data]\ndir = \"state\"\n");
     for options in [
@@ -303,7 +303,7 @@ fn printed_commands_work_as_they_stand() {
 
 /// `job show` was given no configuration, so its command named none, and could not find the model of its job.
 #[test]
-fn the_command_that_goes_on_names_the_configuration_of_its_job() {
+fn resume_hint_includes_the_jobs_config() {
     let place = colony().with_variable("ANTHILL_CONFIG", "");
     place.write("small.toml", "[[rules]]\nextract = true\n");
     place.write("my config.toml", "[models.scripts]\nsmall = \"small.toml\"\n");
@@ -331,7 +331,7 @@ fn the_command_that_goes_on_names_the_configuration_of_its_job() {
 
 /// The command named a folder `my` and a job `notes/job.toml`.
 #[test]
-fn a_folder_with_a_space_in_its_name_is_one_word_of_the_printed_command() {
+fn printed_command_quotes_a_folder_with_spaces() {
     let place = workplace();
     let told = place.run(["init", "my notes"]).ok();
     let next = told.lines().find_map(|line| line.strip_prefix("next: "));
@@ -341,7 +341,7 @@ fn a_folder_with_a_space_in_its_name_is_one_word_of_the_printed_command() {
 
 /// Twelve rows named `findings` did not tell which document each was of.
 #[test]
-fn artifacts_are_listed_with_what_they_are_of() {
+fn artifacts_are_listed_with_their_items() {
     let place = colony();
     place.run(["run", "job.toml", "--quiet"]).ok();
     let table = place.run(["artifact", "list", "job_"]).ok();
@@ -363,7 +363,7 @@ fn artifacts_are_listed_with_what_they_are_of() {
 
 /// What follows a job hears of each version once, in order, also when it was away: it has only to keep its cursor.
 #[test]
-fn what_a_job_makes_is_followed() {
+fn artifact_follow_streams_and_resumes_from_a_cursor() {
     let place = colony();
     let is_followed = Arc::new(AtomicBool::new(false));
     let may_end = Arc::clone(&is_followed);
@@ -412,7 +412,7 @@ fn what_a_job_makes_is_followed() {
 
 /// A job whose process was killed was listed as running for ever.
 #[test]
-fn a_job_whose_process_was_killed_does_not_run() {
+fn job_of_a_killed_process_shows_as_stopped() {
     let place = slow();
     let running = place.launch(["run", "job.toml", "--model", "scripted/slow.toml"]);
     running.wait_for_output("read: ");
@@ -442,7 +442,7 @@ fn a_job_whose_process_was_killed_does_not_run() {
 }
 
 #[test]
-fn rejected_work_is_mended_and_the_change_can_be_seen() {
+fn rejected_work_is_revised_with_a_visible_diff() {
     let place = colony();
     place.write(
         "liar.toml",
@@ -485,7 +485,7 @@ extract = true
 }
 
 #[test]
-fn a_reader_that_goes_away_takes_nothing_from_the_job() {
+fn closed_stdout_does_not_affect_the_job() {
     let place = colony();
     let mut child = place.start(["run", "job.toml"]);
     drop(child.stdout.take());
@@ -512,7 +512,7 @@ fn slow() -> Workplace {
 }
 
 #[test]
-fn a_signal_stops_in_order_and_says_how_to_go_on() {
+fn sigint_pauses_the_job_with_a_resume_hint() {
     let place = slow();
     let mut child = place.start(["run", "job.toml", "--model", "scripted/slow.toml"]);
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
@@ -541,7 +541,7 @@ fn a_signal_stops_in_order_and_says_how_to_go_on() {
 }
 
 #[test]
-fn a_second_signal_kills_and_the_job_can_still_be_resumed() {
+fn second_signal_kills_but_the_job_stays_resumable() {
     let place = slow();
     // A model that never answers cannot be waited for, and a node that stops in order may have to.
     let mut child = place.start(["run", "job.toml", "--model", "scripted/slow.toml"]);

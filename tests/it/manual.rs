@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use anthill_bundle::folder::{Manifest, ToolFile};
-use anthill_bundle::written::{self, Format};
+use anthill_bundle::folder::{BundleManifest, ToolFile};
+use anthill_bundle::parse_file::{self, FileSyntax};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_kit::cli::Workplace;
@@ -151,7 +151,7 @@ fn the_evals_guide_runs_its_eval_with_faults() {
 }
 
 #[test]
-fn the_guide_to_the_gain_shows_that_one_job_is_too_little() {
+fn learning_gain_guide_reports_too_little_data() {
     let output = follow(&workplace(), &commands("docs/guides/learning-gain.md"));
     assert!(output.to_lowercase().contains("too little data"), "{output}");
 }
@@ -166,7 +166,7 @@ fn the_costs_guide_estimates_a_job_and_limits_it() {
 }
 
 #[test]
-fn the_rust_guide_starts_with_the_tested_example_of_the_crate() {
+fn rust_guide_starts_with_the_crates_doctest() {
     let documented = read("runtime/cli/src/lib.rs")
         .replace("//! ", "")
         .replace("//!", "");
@@ -181,10 +181,10 @@ fn every_toml_block_parses() {
     let place = workplace();
     for text in snippets {
         let error = match text.split(['\n', '/']).next().unwrap_or_default() {
-            "# job.toml" => written::parse::<JobSpec>(Format::Toml, &text).err(),
-            "# bundle.toml" => written::parse::<Manifest>(Format::Toml, &text).err(),
-            "# plans" => written::parse::<Plan>(Format::Toml, &text).err(),
-            "# tools" => written::parse::<ToolFile>(Format::Toml, &text).err(),
+            "# job.toml" => parse_file::parse::<JobSpec>(FileSyntax::Toml, &text).err(),
+            "# bundle.toml" => parse_file::parse::<BundleManifest>(FileSyntax::Toml, &text).err(),
+            "# plans" => parse_file::parse::<Plan>(FileSyntax::Toml, &text).err(),
+            "# tools" => parse_file::parse::<ToolFile>(FileSyntax::Toml, &text).err(),
             "# anthill.toml" => {
                 place.write("anthill.toml", &text);
                 let job = format!("{ROOT}/examples/brief/job.toml");

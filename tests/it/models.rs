@@ -3,10 +3,10 @@
 mod daemon;
 mod doctor;
 mod key_command;
-mod losses;
 mod prices;
 mod renegotiation;
 mod requests;
+mod silent_failures;
 mod snippets;
 mod static_embeddings;
 

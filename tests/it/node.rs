@@ -1,28 +1,28 @@
 //! Whole jobs on an in-process node, with a real store, tools and agents, and a provider that fails on demand.
 
-mod asked;
+mod budget_periods;
 mod callers;
 mod claims;
-mod drained;
-mod exchange;
-mod fickle;
-mod held;
-mod overdue;
-mod periods;
-mod resumed;
+mod draining;
+mod faulty_store;
+mod holds;
+mod pending_outcomes;
+mod recorded_requests;
+mod replication;
+mod resumption;
 mod rig;
 mod service;
 mod stalls;
 
 use std::collections::BTreeSet;
 
-use anthill_brief::asked::Asked;
+use anthill_brief::request_data::RequestData;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::step::Phase::{Review, Work};
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::step::StepPhase::{Review, Work};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
-use fickle::{Fickle, Whim};
+use faulty_store::{Fickle, Whim};
 use rig::{Act, colony, colony_with, patiently};
 use serde_json::json;
 
@@ -45,7 +45,7 @@ fn steps(events: &[JobEvent]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_are_read_and_a_brief_is_written_and_verified() {
+async fn job_reads_documents_and_writes_a_verified_brief() {
     let colony = colony().await;
     let (job_id, end) = colony.run(json!({})).await;
     assert_eq!(end.status, JobStatus::Succeeded, "{}", end.detail);
@@ -67,7 +67,7 @@ async fn a_single_agent_answers_with_tools() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_breaks_its_contract_is_asked_for_again() {
+async fn contract_violation_is_retried_with_the_reason() {
     let colony = colony_with(|asked, _| match asked {
         1 => Act::Say("I would rather not".to_owned()),
         _ => Act::Extract,
@@ -85,9 +85,9 @@ async fn an_answer_that_breaks_its_contract_is_asked_for_again() {
 const REJECTED: &str = r#"{"accept": false, "reasons": ["too thin"]}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_the_critic_rejects_is_done_again() {
-    let colony = colony_with(|asked, request| match &Asked::of(request) {
-        Asked::Judge { .. } if asked == 2 => Act::Say(REJECTED.to_owned()),
+async fn rejected_work_is_redone() {
+    let colony = colony_with(|asked, request| match &RequestData::from_request(request) {
+        RequestData::Judge { .. } if asked == 2 => Act::Say(REJECTED.to_owned()),
         _ => Act::Extract,
     })
     .await;
@@ -112,8 +112,8 @@ async fn work_that_the_critic_rejects_is_done_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_the_critic_never_accepts_fails_the_job() {
-    let colony = colony_with(|_, request| match &Asked::of(request) {
-        Asked::Judge { .. } => Act::Say(REJECTED.to_owned()),
+    let colony = colony_with(|_, request| match &RequestData::from_request(request) {
+        RequestData::Judge { .. } => Act::Say(REJECTED.to_owned()),
         _ => Act::Extract,
     })
     .await;
@@ -132,7 +132,7 @@ async fn work_that_the_critic_never_accepts_fails_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_panics_is_tried_again_and_says_what_it_said() {
+async fn worker_panic_is_retried_and_its_message_journaled() {
     let colony = colony_with(|asked, _| match asked {
         1 => Act::Panic,
         _ => Act::Extract,
@@ -152,9 +152,9 @@ async fn a_worker_that_panics_is_tried_again_and_says_what_it_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_document_that_kills_its_readers_is_set_aside() {
-    let colony = colony_with(|_, request| match &Asked::of(request) {
-        Asked::Read { path, .. } if path == "nest.md" => Act::Panic,
+async fn document_that_crashes_its_readers_is_quarantined() {
+    let colony = colony_with(|_, request| match &RequestData::from_request(request) {
+        RequestData::Read { path, .. } if path == "nest.md" => Act::Panic,
         _ => Act::Extract,
     })
     .await;
@@ -207,7 +207,7 @@ async fn a_job_can_be_cancelled_at_any_moment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_used_up_budget_is_topped_up_and_the_result_is_the_same() {
+async fn job_resumed_after_top_up_gives_the_same_result() {
     let undisturbed = colony().await;
     let (_, whole) = undisturbed.run(json!({})).await;
     let colony = colony().await;
@@ -222,7 +222,7 @@ async fn a_used_up_budget_is_topped_up_and_the_result_is_the_same() {
 
 /// The end of a planner that had spoken passed for a crash of the planner after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_model_s_plan_is_refused_and_the_next_one_is_carried_out() {
+async fn invalid_model_plan_is_rejected_and_replanned() {
     for unfit in ["no plan at all", r#"{"nodes": []}"#] {
         let colony = colony_with(|asked, _| match asked {
             1 => Act::Say(unfit.to_owned()),
@@ -255,7 +255,7 @@ async fn jobs_of_two_tenants_run_side_by_side() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lead_that_crashes_is_started_again_and_ends_the_job() {
+async fn crashed_lead_restarts_and_finishes_the_job() {
     for frame in [1, 2, 5, 9] {
         let colony = colony().await;
         let colony = colony
@@ -271,7 +271,7 @@ async fn a_lead_that_crashes_is_started_again_and_ends_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_was_removed_before_it_was_taken_over_is_done_anew() {
+async fn work_deleted_before_reuse_is_redone() {
     let colony = colony().await;
     let colony = colony
         .behind(|store| Fickle::before(store, Whim::LacksBodyAt(5)))
@@ -282,7 +282,7 @@ async fn work_that_was_removed_before_it_was_taken_over_is_done_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_busy_is_asked_again() {
+async fn busy_store_is_retried() {
     let colony = colony().await;
     let colony = colony.behind(|store| Fickle::before(store, Whim::Busy)).await;
     let (job_id, end) = colony.run(json!({})).await;

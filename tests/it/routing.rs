@@ -194,7 +194,7 @@ fn run(place: &Workplace, name: &str) -> Reading {
 }
 
 #[test]
-fn a_second_job_takes_the_cheap_model_where_it_is_good_and_only_there() {
+fn second_job_uses_cheap_model_only_for_its_strengths() {
     let place = prepared("1ms");
     let first = run(&place, "first");
     let second = run(&place, "second");
@@ -211,7 +211,7 @@ fn a_second_job_takes_the_cheap_model_where_it_is_good_and_only_there() {
 }
 
 #[test]
-fn a_node_chooses_models_by_what_they_have_done_on_another_one() {
+fn routing_uses_evidence_from_another_node() {
     let [one, two] = [(); 2].map(|()| Served::start_in(prepared("1ms"), &format!("{CONFIG}{FLEET}")));
     join(&one, &two);
     let first = run(&one.place, "first");
@@ -287,7 +287,7 @@ fn of_kind(events: &str, kind: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_resumed_job_goes_on_with_the_models_that_it_had_chosen() {
+fn resumed_job_keeps_its_model_choices() {
     let place = prepared("60ms");
     let mut child = place.start(["run", "first.toml", "--config", "anthill.toml", "--json"]);
     let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
@@ -324,7 +324,7 @@ fn a_resumed_job_goes_on_with_the_models_that_it_had_chosen() {
 }
 
 #[test]
-fn a_model_of_the_command_line_leaves_nothing_to_choose() {
+fn model_flag_disables_routing() {
     let place = prepared("1ms");
     place
         .run([
@@ -346,7 +346,7 @@ fn a_model_of_the_command_line_leaves_nothing_to_choose() {
 }
 
 #[test]
-fn a_list_of_models_is_checked_before_anything_is_spent() {
+fn model_list_is_validated_before_spending() {
     let place = prepared("1ms");
     let job = place.read("first.toml");
     let run = |models: &str, budget: &[&str]| {
@@ -412,7 +412,7 @@ fn climbed(show_failed: bool, large: Rules) -> (Workplace, Value) {
 }
 
 #[test]
-fn where_checks_refuse_the_small_model_the_large_one_takes_over_afresh() {
+fn rejected_work_escalates_with_a_fresh_context() {
     let (place, shown) = climbed(false, |document| {
         // Were it shown the guess, it would guess as well.
         quoting(&document.guess(), &document.guess()) + &quoting(&document.title(), &document.cause())
@@ -467,7 +467,7 @@ fn where_checks_refuse_the_small_model_the_large_one_takes_over_afresh() {
 }
 
 #[test]
-fn the_large_model_is_shown_the_refused_work_where_the_job_says_so() {
+fn escalation_includes_rejected_work_if_configured() {
     let (_, shown) = climbed(true, |document| quoting(&document.guess(), &document.cause()));
     assert_eq!(shown["job"]["status"], "succeeded", "{shown}");
 }

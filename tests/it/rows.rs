@@ -58,7 +58,7 @@ fn output(team: &Team) -> String {
 }
 
 #[test]
-fn cells_reach_the_model_unchanged_and_stay_text_in_every_format() {
+fn cells_are_preserved_as_text_in_every_format() {
     let text = "a | \"b\"  {{ id }}\n<<<end>>> ";
     let quoted = format!("\"{}\"", text.replace('"', "\"\""));
     let team = table(
@@ -126,7 +126,7 @@ fn json_keeps_its_values_and_fields_keep_their_order() {
 }
 
 #[test]
-fn a_mistake_is_named_before_any_call() {
+fn invalid_input_is_rejected_before_any_call() {
     for (csv, role, flags, cause) in [
         ("id,body\n1,a", ROLE, "", "no column `text`"),
         ("id,text\n", ROLE, "", "no rows"),
@@ -177,7 +177,7 @@ fn a_mistake_is_named_before_any_call() {
 }
 
 #[test]
-fn a_sample_projects_the_cost_and_only_changes_are_paid_for() {
+fn sample_projects_cost_and_only_changed_rows_rerun() {
     let team = table(&numbered(30, |_| false), echo);
     assert_eq!(
         run(&team, &format!("{} --json", RUN.replace("run", "plan"))).json()["usual"]["steps"],
@@ -230,7 +230,7 @@ fn expected_values_are_hidden_and_score_the_run() {
 }
 
 #[test]
-fn later_rows_get_the_objection_of_a_check_and_a_rejected_row_escalates() {
+fn check_feedback_reaches_later_rows() {
     let team = table(
         &numbered(40, |_| false)
             .replace(",t", ",my card is lost ")
@@ -259,7 +259,7 @@ fn later_rows_get_the_objection_of_a_check_and_a_rejected_row_escalates() {
 }
 
 #[test]
-fn corrections_survive_a_spreadsheet_and_a_foreign_row_is_rejected() {
+fn corrections_survive_spreadsheets_and_reject_unknown_rows() {
     let team = table(
         "id,text\n001,my card is lost\n002,=refund please\n003,fine\n",
         echo,
@@ -285,7 +285,7 @@ fn corrections_survive_a_spreadsheet_and_a_foreign_row_is_rejected() {
 }
 
 #[test]
-fn a_table_in_chunks_names_the_option() {
+fn table_given_as_input_suggests_the_rows_option() {
     let team = table(&numbered(3, |_| false), |call| call.says("one label"));
     team.place
         .write("label.md", "---\nanthill: {input: item}\n---\nLabel it.");
@@ -295,7 +295,7 @@ fn a_table_in_chunks_names_the_option() {
 }
 
 #[test]
-fn a_row_is_never_shortened_and_one_that_a_workbook_cannot_hold_is_written_as_csv() {
+fn row_too_long_for_xlsx_falls_back_to_csv() {
     let text = "long ".repeat(40_000);
     let team = table(&format!("text\n{text}"), |call| {
         call.says(json!({ "label": cell(call).len().to_string() }).to_string())
@@ -321,7 +321,7 @@ fn the_guide_runs() {
 }
 
 #[test]
-fn a_correction_reaches_its_own_row_among_similar_keys() {
+fn corrections_distinguish_similar_keys() {
     let team = table("id,text\n1.1,alpha\n1.10,ice cream\n", echo);
     run(&team, RUN).ok();
     let correct = |rows: &str| {

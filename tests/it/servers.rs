@@ -8,10 +8,10 @@ use crate::cli::workplace;
 
 mod faults;
 mod oauth;
+mod quirks;
 mod reference;
 mod sessions;
 mod setup;
-mod variety;
 
 const PYTHON: &str = "/usr/bin/python3";
 

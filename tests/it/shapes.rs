@@ -207,7 +207,7 @@ fn the_guide_and_its_example_run_offline() {
 }
 
 #[test]
-fn a_shape_that_cannot_work_is_refused_before_any_call() {
+fn invalid_shape_is_rejected_before_any_call() {
     let team = Team::new(in_turn(&["unused"]));
     team.role("solver", "", "")
         .role("other", "", "output: json")

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anthill_brief::answer::FindingsAnswer;
-use anthill_brief::asked::Asked;
-use anthill_brief::check::Wanted;
+use anthill_brief::check::ScoringTarget;
 use anthill_brief::extract::{self, STRATEGIES};
+use anthill_brief::request_data::RequestData;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_contracts::ports::model::{AtOnce, ModelRequest, Models as _};
-use anthill_contracts::ports::sources::Sources as _;
+use anthill_contracts::ports::model::{ImmediateScheduler, ModelRequest, Models as _};
+use anthill_contracts::ports::sources::InputSources as _;
 use anthill_documents::{FolderSources, SourceLimits};
 use anthill_kit::cli::golden;
 use anthill_models::{ModelsConfig, Registry};
@@ -63,7 +63,7 @@ async fn score(known: &Known, strategy: &str, sources: &FolderSources, models: &
         tools: Vec::new(),
         answer_schema: None,
         answer_tokens_max: 4_000,
-        data: json!(Asked::Read {
+        data: json!(RequestData::Read {
             question: known.question.clone(),
             path: document.path.clone(),
             passages: sources.read(&slice).expect("the document is read"),
@@ -76,7 +76,7 @@ async fn score(known: &Known, strategy: &str, sources: &FolderSources, models: &
         .provider(&ModelName::default())
         .expect("the built-in provider");
     let reply = provider
-        .complete(Arc::new(request), Arc::new(|_| {}), Arc::new(AtOnce))
+        .complete(Arc::new(request), Arc::new(|_| {}), Arc::new(ImmediateScheduler))
         .await
         .expect("an answer");
     let answer: FindingsAnswer = serde_json::from_str(&reply.text).expect("findings");
@@ -94,7 +94,7 @@ async fn score(known: &Known, strategy: &str, sources: &FolderSources, models: &
         "review": {"answers": [{"document": known.path, "quotes": known.answers}]},
     }))
     .expect("a spec");
-    let share = Wanted::of(&spec, Some(&known.path)).share(&claims);
+    let share = ScoringTarget::new(&spec, Some(&known.path)).score(&claims);
     format!("{:.0}", share.expect("answers are known") * 1000.0)
         .parse()
         .expect("a number")
@@ -138,12 +138,12 @@ async fn measured() -> String {
 }
 
 #[tokio::test]
-async fn shipped_evidence_is_what_is_measured() {
+async fn shipped_evidence_matches_measurements() {
     golden(&folder().join("evidence.json"), &measured().await);
 }
 
 #[test]
-fn what_is_shipped_is_marked_can_be_switched_off_and_travels_nowhere() {
+fn shipped_evidence_is_labeled_optional_and_not_exported() {
     let place = workplace();
     place.write(
         "docs/a.md",

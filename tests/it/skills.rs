@@ -10,7 +10,7 @@ use crate::servers::{assert_has, call, with_caller};
 const SKILL: &str = "\u{feff}---\r\nname: dates\r\ndescription: Use when: a date is written.\r\nallowed-tools: grep\r\n---\r\nWrite the year first.\r\n";
 
 #[test]
-fn a_role_reads_skills_and_runs_their_scripts_confined() {
+fn role_reads_skills_and_runs_their_scripts_sandboxed() {
     let Some(place) = with_caller("Skill") else { return };
     let place = place.with_variable("PATH", "/usr/bin:/bin");
     let private = place.write("private.txt", "private");
@@ -93,7 +93,7 @@ fn a_tenant_can_push_skills_without_scripts() {
 }
 
 #[test]
-fn files_that_a_skill_must_not_have_are_left_out() {
+fn disallowed_skill_files_are_omitted() {
     let Some(place) = with_caller("Skill") else { return };
     place.write("bundle/.claude/skills/dates/SKILL.md", SKILL);
     place.write("bundle/.claude/skills/dates/large.txt", "x".repeat(2 << 20));
@@ -135,7 +135,7 @@ fn an_agent_file_runs_by_itself() {
 }
 
 #[test]
-fn an_agent_reads_a_long_skill_of_its_project_to_the_end_and_omissions_are_named() {
+fn long_skill_is_paged_and_omitted_skills_are_reported() {
     let team = crate::shapes::Team::new(|call| {
         let last = call
             .tool_outcomes()
@@ -183,7 +183,7 @@ fn an_agent_reads_a_long_skill_of_its_project_to_the_end_and_omissions_are_named
 }
 
 #[test]
-fn the_nearest_skill_of_a_name_is_used_and_a_project_is_pushed_despite_its_scripts() {
+fn nearest_skill_wins_and_push_tolerates_scripts() {
     let served = Served::start("");
     let place = &served.place;
     place.write(
@@ -206,7 +206,7 @@ fn the_nearest_skill_of_a_name_is_used_and_a_project_is_pushed_despite_its_scrip
 }
 
 #[test]
-fn a_skill_in_a_hidden_directory_or_with_a_lower_case_name_is_found_or_named() {
+fn hidden_or_lowercase_skills_are_found_or_reported() {
     let place = workplace();
     place.write("p/.claude/agents/a.md", "---\ndescription: Works.\n---\nWork.\n");
     for path in [

@@ -216,7 +216,7 @@ fn restarted_by_otp(strategy: &str, members: usize, crashed: usize) -> std::ops:
 }
 
 #[test]
-fn each_strategy_restarts_the_members_that_otp_does() {
+fn restart_strategies_match_otp() {
     const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
     let mut dice = fastrand::Rng::with_seed(87);
     for (strategy, spread) in ["one_for_one", "one_for_all", "rest_for_one"]
@@ -282,7 +282,7 @@ fn each_strategy_restarts_the_members_that_otp_does() {
 }
 
 #[test]
-fn a_crash_is_shown_logged_and_audited_and_by_default_loses_no_step() {
+fn crash_is_reported_and_loses_no_step_by_default() {
     let team = Team::start();
     let node = team.daemon("", false);
     let job_id = team.submit(&node, "a:peek|b:peek");
@@ -337,7 +337,7 @@ fn a_tenant_sees_and_crashes_only_its_own_actors() {
 }
 
 #[test]
-fn a_restart_waits_for_a_write_in_flight_and_does_not_repeat_it() {
+fn restart_awaits_an_in_flight_write_without_repeating_it() {
     for spread in [false, true] {
         let team = Team::start();
         let node = team.daemon("supervise: {strategy: one_for_all}", spread);
@@ -384,7 +384,7 @@ fn an_irreversible_write_or_too_many_restarts_escalate() {
 }
 
 #[test]
-fn a_blackboard_that_keeps_crashing_fails_its_job_and_the_knowledge_actor_none() {
+fn blackboard_crashes_fail_a_job_but_knowledge_crashes_do_not() {
     let team = Team::start();
     let node = team.daemon("", false);
     let job_id = team.submit(&node, "a:peek");
@@ -401,7 +401,7 @@ fn a_blackboard_that_keeps_crashing_fails_its_job_and_the_knowledge_actor_none()
 }
 
 #[test]
-fn any_node_of_a_cluster_shows_and_crashes_the_actors_of_all() {
+fn any_cluster_node_can_show_and_crash_any_actor() {
     let Some(postgres) = Postgres::start() else { return };
     let team = Team::start();
     let mut cluster = Cluster::start(&postgres.database(), 0, "");
@@ -429,7 +429,7 @@ fn any_node_of_a_cluster_shows_and_crashes_the_actors_of_all() {
 }
 
 #[test]
-fn a_restart_that_waits_for_a_write_survives_its_lead() {
+fn pending_restart_survives_a_lead_crash() {
     for spread in [false, true] {
         let team = Team::start();
         let node = team.daemon("supervise: {strategy: one_for_all}", spread);

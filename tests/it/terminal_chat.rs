@@ -110,7 +110,7 @@ fn a_terminal_shows_live_text_and_keeps_it_after_a_stop() {
 }
 
 #[test]
-fn only_a_clear_answer_after_the_question_decides_an_approval() {
+fn approval_needs_an_explicit_answer_after_the_prompt() {
     let question = "One moment.\r\nrefund {}\r\nthis call needs approval";
     let rig = Rig::new();
     let mut terminal = rig.terminal("bot --model fake/m");
@@ -152,7 +152,7 @@ fn a_denial_gives_its_reason_to_the_agent() {
 }
 
 #[test]
-fn a_key_continues_without_the_arguments_that_started_it() {
+fn key_resumes_a_chat_without_its_original_arguments() {
     let rig = Rig::new();
     rig.place
         .write("plain.md", "---\ndescription: Helps.\n---\nHelp.");

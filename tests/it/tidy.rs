@@ -5,15 +5,15 @@
 //! used, because not everyone would run it.
 
 mod alerts;
-mod arrow;
+mod dependencies;
 mod deploy;
 mod documentation;
+mod error_pages;
 mod imports;
 mod layout;
 mod links;
 mod manifests;
 mod metric_names;
-mod pages;
 mod workspace;
 
 use workspace::Source;
@@ -66,7 +66,7 @@ fn told(flaws: impl IntoIterator<Item = Flaw>) -> Vec<String> {
 
 #[test]
 #[should_panic(expected = "a.rs:3: too red")]
-fn a_flaw_names_its_place_and_its_remedy() {
+fn violation_reports_its_location_and_remedy() {
     let source = Source::new("a.rs", "");
     demand_none([Flaw::at(&source, 3, "too red")], "paint it");
 }

@@ -14,7 +14,7 @@ use crate::servers::{approval, assert_has, call, with_caller};
 
 mod daemon;
 mod plans;
-mod view;
+mod project_view;
 
 const AGENT: &str = "---\ndescription: Edits.\ntools: Read, Edit, Bash\n---\nEdit.\n";
 
@@ -65,7 +65,7 @@ fn run_agent(place: &Workplace, flags: &str) -> Finished {
 }
 
 #[test]
-fn output_that_is_cut_for_a_model_is_reported() {
+fn truncated_command_output_is_reported() {
     if with_project().is_none() {
         return;
     }
@@ -146,7 +146,7 @@ fn all_tools_see_one_copy_and_git_applies_the_patch() {
 }
 
 #[test]
-fn a_command_reaches_nothing_outside_its_copy() {
+fn commands_are_confined_to_their_copy() {
     let Some(place) = with_project() else { return };
     let private = place
         .write("private/secret.txt", "the secret")
@@ -185,7 +185,7 @@ fn a_command_reaches_nothing_outside_its_copy() {
 }
 
 #[test]
-fn a_command_has_limits_that_its_bundle_sets() {
+fn bundle_sets_the_limits_of_commands() {
     let Some(place) = with_project() else { return };
     let place = place.with_variable("FLAVOUR", "mint");
     let shared = place.write("shared.txt", "shared ").display().to_string();
@@ -250,7 +250,7 @@ fn a_project_builds_and_finds_its_dependencies() {
 }
 
 #[test]
-fn an_agent_file_pauses_at_its_steps_and_a_failed_job_keeps_its_work() {
+fn paused_and_failed_jobs_keep_their_patch() {
     let place = with_agent();
     assert_eq!(run_agent(&place, "--workspace --budget steps=2").exit(), Some(3));
     assert_has(&place.read("anthill-out/coder/coder.patch"), &["-one\n+1\n"]);
@@ -268,7 +268,7 @@ fn an_agent_file_pauses_at_its_steps_and_a_failed_job_keeps_its_work() {
 }
 
 #[test]
-fn an_invalidated_task_corrects_its_changes_and_the_old_patch_is_withdrawn() {
+fn invalidated_task_replaces_its_patch() {
     let place = with_agent();
     assert_eq!(run_agent(&place, "--apply").exit(), Some(3));
     let redo = json!({ "prompt": "may still have those changes", "after_tool": false });
@@ -312,7 +312,7 @@ fn the_warning_counts_every_role_that_needs_a_workspace() {
 }
 
 #[test]
-fn only_a_job_with_a_workspace_edits() {
+fn editing_requires_a_workspace() {
     let place = with_agent();
     assert_has(&run_agent(&place, "").stderr(), &["only with `--workspace`"]);
     assert!(!place.path("anthill-out/coder/coder.patch").exists());

@@ -30,7 +30,7 @@ fn run(place: &Workplace, rest: &str) -> Finished {
 }
 
 #[test]
-fn a_job_file_that_is_not_there() {
+fn a_missing_job_file() {
     let line = workplace().run(["run", "job.toml"]).refused(2, "AH0101");
     assert!(line.contains("job.toml"), "{line}");
 }
@@ -51,7 +51,7 @@ fn an_unknown_key() {
 }
 
 #[test]
-fn a_value_that_is_not_allowed() {
+fn an_invalid_value() {
     let line = run(&with_document(), &format!("{INPUTS}[work]\nworkers_max = 0\n")).refused(2, "AH0104");
     assert!(line.contains("work.workers_max is 0"), "{line}");
 }
@@ -104,7 +104,7 @@ fn a_budget_of_zero() {
 }
 
 #[test]
-fn a_wrong_command_line() {
+fn an_invalid_command_line() {
     let place = workplace();
     let line = place.run(["runn"]).refused(2, "AH0114");
     assert!(line.contains("'run'"), "{line}");
@@ -116,7 +116,7 @@ fn a_wrong_command_line() {
 }
 
 #[test]
-fn a_wrong_configuration() {
+fn an_invalid_configuration() {
     let place = with_document();
     let named = |text: &str| {
         place.write("anthill.toml", text);
@@ -143,7 +143,7 @@ fn a_data_directory_below_a_file() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_data_directory_that_even_root_cannot_write() {
+fn an_unwritable_data_directory() {
     let place = with_document();
     place.write("job.toml", format!("{JOB}{INPUTS}"));
     place
@@ -230,7 +230,7 @@ fn a_data_directory_with_knowledge_and_no_jobs() {
 }
 
 #[test]
-fn a_missing_id_says_where_ids_are_listed() {
+fn missing_id_error_names_the_list_command() {
     for (command, list) in [
         (&["job", "show"][..], Some("job list")),
         (&["job", "resume"], Some("job list")),
@@ -248,7 +248,7 @@ fn a_missing_id_says_where_ids_are_listed() {
 }
 
 #[test]
-fn an_output_folder_that_cannot_be_written() {
+fn an_unwritable_output_folder() {
     let place = with_document();
     place.write("job.toml", format!("{JOB}{INPUTS}"));
     place.write("file", "");
@@ -285,7 +285,7 @@ fn a_missing_key() {
 }
 
 #[test]
-fn an_unknown_price_under_a_limit_in_dollars() {
+fn an_unknown_price_with_a_dollar_budget() {
     let place = with_document().with_variable("OPENAI_API_KEY", "not-a-key");
     place.write(
         "job.toml",
@@ -295,7 +295,7 @@ fn an_unknown_price_under_a_limit_in_dollars() {
 }
 
 #[test]
-fn a_refused_key() {
+fn a_rejected_api_key() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
     // Answers every request as a provider does that does not know the key; ends with the test's process.
@@ -335,7 +335,7 @@ fn a_refused_key() {
 }
 
 #[test]
-fn ids_that_fit_nothing() {
+fn unknown_and_ambiguous_ids() {
     let place = with_document();
     run(&place, INPUTS).ok();
     place.run(["job", "show", "job_zzz"]).refused(6, "AH0401");
@@ -347,7 +347,7 @@ fn ids_that_fit_nothing() {
 }
 
 #[test]
-fn an_error_is_json_where_json_is_wanted() {
+fn errors_are_json_with_the_json_flag() {
     let finished = workplace().run(["run", "job.toml", "--json"]);
     assert_eq!(finished.exit(), Some(2));
     let error: serde_json::Value = serde_json::from_str(&finished.stderr()).expect("one JSON document");

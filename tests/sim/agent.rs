@@ -5,28 +5,29 @@
 //! stalls.
 
 use anthill_actors::agent::{AgentKey, AgentKind, Reservation};
-use anthill_actors::review::Subject;
-use anthill_actors::step_agent::Past;
+use anthill_actors::review::ReviewSubject;
+use anthill_actors::step_agent::AgentHistory;
 use anthill_actors::step_loop::{
-    self, Action, Asks, Outcome, POST_ARTIFACT, Recorded, Replay, StepLoop, Turn,
+    self, ConversationTurn, POST_ARTIFACT, RecordedEvent, RequestBuilder, StepAction, StepExchange, StepLoop,
+    StepReplay,
 };
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{ModelName, ReceiptId, StepId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::document::{Passage, Structure};
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
-use anthill_contracts::ports::model::{Counted, ModelReply, ModelRequest, StopReason, Usage};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
+use anthill_contracts::ports::model::{ModelReply, ModelRequest, StopReason, TokenCountSource, Usage};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::calls::Caller;
-use crate::checks::Breach;
-use crate::dice::Dice;
+use crate::oracle::Breach;
+use crate::rng::Dice;
+use crate::scenario::{ASK_WORST, Manners, TOOL_COST};
 use crate::schedule::LeadNo;
 use crate::store::SimStore;
-use crate::swarm::{ASK_WORST, Manners, TOOL_COST};
+use crate::tool_nodes::Caller;
 
 /// The tool that changes the outside.
 const EFFECT: &str = "effect";
@@ -98,7 +99,7 @@ pub(crate) fn draw_reply(kind: AgentKind, manners: &Manners, dice: &mut Dice) ->
         usage: Usage::default(),
         cost: Amount::ZERO,
         model: "sim/chance".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         thought_bytes: 0,
         state: None,
         ..ModelReply::default()
@@ -143,7 +144,11 @@ fn cost_of(call: &ToolCall) -> Amount {
 
 /// Whether a call that posts an answer is taken: only where that fits its contract.
 pub(crate) fn is_taken(call: &ToolCall) -> bool {
-    Answer::of(&step_loop::Answer::posted(StepId::from_bytes([0; 16]), call)).fits
+    Answer::of(&step_loop::AgentAnswer::from_tool_call(
+        StepId::from_bytes([0; 16]),
+        call,
+    ))
+    .fits
 }
 
 /// An answer.
@@ -161,7 +166,7 @@ pub(crate) struct Answer {
 
 impl Answer {
     /// The answer that the loop concludes with.
-    pub(crate) fn of(answer: &step_loop::Answer) -> Self {
+    pub(crate) fn of(answer: &step_loop::AgentAnswer) -> Self {
         let step_id = answer.step_id;
         let said = Said::of(&answer.text);
         Self {
@@ -182,8 +187,8 @@ pub(crate) struct Asking {
     pub(crate) shown: String,
 }
 
-impl Asks for Asking {
-    fn question(&self, turns: &[Turn]) -> ModelRequest {
+impl RequestBuilder for Asking {
+    fn build_request(&self, turns: &[ConversationTurn]) -> ModelRequest {
         ModelRequest {
             model: self.model.clone(),
             system: request_of(&self.shown),
@@ -191,12 +196,12 @@ impl Asks for Asking {
             tools: Vec::new(),
             answer_schema: None,
             answer_tokens_max: 1,
-            data: Value::Bool(!matches!(turns.last(), Some(Turn::Enough))),
+            data: Value::Bool(!matches!(turns.last(), Some(ConversationTurn::AnswerNow))),
             ..ModelRequest::default()
         }
     }
 
-    fn only_reads(&self, tool: &str) -> bool {
+    fn is_read_only(&self, tool: &str) -> bool {
         tool == LOOK
     }
 }
@@ -213,30 +218,30 @@ pub(crate) fn request_of(shown: &str) -> String {
 
 /// Reads the past of an agent back. `rounds` says how many rounds a critic has rejected.
 pub(crate) fn replay(
-    past: &Past,
+    past: &AgentHistory,
     asking: Asking,
     rounds: u32,
     store: &SimStore,
-) -> Result<Replay<Asking>, Breach> {
-    let mut replay = Replay::new(past.task_id, asking);
+) -> Result<StepReplay<Asking>, Breach> {
+    let mut replay = StepReplay::new(past.task_id, asking);
     for (position, step) in past.steps.iter().enumerate() {
-        replay.take(recorded(step, store)?);
+        replay.apply(recorded(step, store)?);
         let following = past.steps.get(position + 1);
         if following.map_or(rounds, |next| next.round) > step.round {
-            replay.take(Recorded::Rejected(Vec::new()));
+            replay.apply(RecordedEvent::Rejected(Vec::new()));
         } else if replay.answer().is_some() && following.is_some() {
-            replay.take(Recorded::Misfit(Vec::new()));
+            replay.apply(RecordedEvent::InvalidAnswer(Vec::new()));
         }
     }
     Ok(replay)
 }
 
-fn recorded(step: &StepRecord, store: &SimStore) -> Result<Recorded, Breach> {
+fn recorded(step: &StepRecord, store: &SimStore) -> Result<RecordedEvent, Breach> {
     Ok(match step.kind {
-        StepKind::Model { .. } => Recorded::Reply(step.step_id, read(store, step.answer)?),
+        StepKind::Model { .. } => RecordedEvent::Reply(step.step_id, read(store, step.answer)?),
         StepKind::Tool { .. } => {
             let call = read(store, step.request)?;
-            Recorded::Tool(step.step_id, step.seq, call, read(store, step.answer)?)
+            RecordedEvent::Tool(step.step_id, step.seq, call, read(store, step.answer)?)
         }
     })
 }
@@ -281,7 +286,7 @@ pub(crate) struct Agent {
     /// What it works with.
     pub(crate) mind: Mind,
     /// What it does now, or has done last.
-    pub(crate) under_way: Option<Action>,
+    pub(crate) under_way: Option<StepAction>,
     /// Whether it goes round in circles as long as faults are allowed.
     pub(crate) circles: bool,
     /// The round of work and review.
@@ -297,26 +302,31 @@ pub(crate) struct Agent {
     /// What it is shown of what others have learned; nothing where that was let go of with its earlier work.
     pub(crate) seen: Option<String>,
     /// What it reviews.
-    pub(crate) subject: Option<Subject>,
+    pub(crate) subject: Option<ReviewSubject>,
 }
 
 impl Agent {
     /// Whose steps an agent's are.
-    const fn phase(kind: AgentKind) -> Phase {
+    const fn phase(kind: AgentKind) -> StepPhase {
         match kind {
-            AgentKind::Worker | AgentKind::Planner => Phase::Work,
-            AgentKind::Critic => Phase::Review,
+            AgentKind::Worker | AgentKind::Planner => StepPhase::Work,
+            AgentKind::Critic => StepPhase::Review,
         }
     }
 
     /// What a step may cost at most; what a question to the model may is kept until it has cost something.
-    pub(crate) fn worst_case(&mut self, step_id: StepId, action: &Action, dice: &mut Dice) -> Reservation {
+    pub(crate) fn worst_case(
+        &mut self,
+        step_id: StepId,
+        action: &StepAction,
+        dice: &mut Dice,
+    ) -> Reservation {
         let amount = match action {
-            Action::Ask(_) => {
+            StepAction::CallModel(_) => {
                 self.wish = Self::draw_wish(dice);
                 self.wish
             }
-            Action::Run(call, _) => cost_of(call),
+            StepAction::CallTool(call, _) => cost_of(call),
         };
         let floor = Amount {
             tokens_out: amount.tokens_out.div_ceil(2),
@@ -338,7 +348,7 @@ impl Agent {
     /// How often its answer did not fit its contract.
     pub(crate) fn misfits(&self) -> u32 {
         match &self.mind {
-            Mind::Model(machine) => machine.misfits(),
+            Mind::Model(machine) => machine.invalid_answers(),
             Mind::Call(_) => 0,
         }
     }
@@ -352,7 +362,7 @@ impl Agent {
         may_circle: bool,
         dice: &mut Dice,
     ) -> ModelReply {
-        let Some(Action::Ask(request)) = &self.under_way else {
+        let Some(StepAction::CallModel(request)) = &self.under_way else {
             return reply;
         };
         reply.model = request.model.to_string();
@@ -377,11 +387,11 @@ impl Agent {
     pub(crate) fn record_of(
         &mut self,
         (step_id, seq): (StepId, u32),
-        outcome: &Outcome,
+        outcome: &StepExchange,
         dice: &mut Dice,
     ) -> (StepRecord, Vec<Blob>) {
         let (kind, request, answer, cost) = match outcome {
-            Outcome::Replied(request, reply) => {
+            StepExchange::Model(request, reply) => {
                 let kind = StepKind::Model {
                     model: reply.model.clone(),
                     counted: reply.counted,
@@ -390,7 +400,7 @@ impl Agent {
                 let cost = self.draw_cost(dice);
                 (kind, blob_of(&request.system), blob_of(&**reply), cost)
             }
-            Outcome::Returned(call, call_id, output) => {
+            StepExchange::Tool(call, call_id, output) => {
                 let kind = StepKind::Tool {
                     call_id: *call_id,
                     tool: call.tool.clone(),

@@ -10,13 +10,13 @@ use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::{Escalation, JobEvent};
 use anthill_contracts::job::state::{JobState, TaskState};
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_supervisors::lead::machine::LeadInput;
 
-use crate::checks::{Breach, ensure};
-use crate::occasions::{Met, Occasion};
-use crate::swarm::RATES;
+use crate::coverage::{Met, Occasion};
+use crate::oracle::{Breach, ensure};
+use crate::scenario::RATES;
 
 const ATTEMPTS: &str = "I29 attempts";
 
@@ -40,7 +40,7 @@ impl Attempts {
             LeadInput::Crashed { agent, .. } => (*agent, None),
             LeadInput::Report(AgentReport {
                 from,
-                news: AgentEvent::Failed { failure },
+                event: AgentEvent::Failed { failure },
             }) => (*from, Some(failure.reason)),
             _ => return,
         };
@@ -174,7 +174,7 @@ impl Attempts {
         let is_due = match escalation.reason {
             ReasonCode::Stalled => self.has_heard_of_stall(epoch, of),
             ReasonCode::CriticRejected | ReasonCode::OpinionRejected => {
-                let last = task.own_reviews().last();
+                let last = task.current_reviews().last();
                 last.is_some_and(|review| !review.accepted() && review.round >= spec.review.rounds)
             }
             reason => reason.judges_work() && self.has_heard(epoch, of, Some(reason)),
@@ -210,7 +210,7 @@ fn place(fold: &JobState, model: &ModelName) -> Option<usize> {
 fn last_asked(task: &TaskState) -> Option<String> {
     let steps = task.steps_of_tier(task.refused_tiers.len()).iter();
     let mut asked = steps.filter_map(|step| match &step.kind {
-        StepKind::Model { model, .. } if step.phase == Phase::Work => Some(model.clone()),
+        StepKind::Model { model, .. } if step.phase == StepPhase::Work => Some(model.clone()),
         _ => None,
     });
     asked.next_back()
@@ -229,7 +229,7 @@ fn stays_up(task_id: TaskId, step: &StepRecord, fold: &JobState) -> Result<(), B
     let asked = model.parse::<ModelName>().ok();
     let asked = asked.and_then(|asked| place(fold, &asked));
     ensure(
-        step.phase == Phase::Review || asked > place(fold, refused),
+        step.phase == StepPhase::Review || asked > place(fold, refused),
         LADDER,
         || format!("{task_id} is worked on by {model}, and the work of {refused} was refused"),
     )

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use self::node::Node;
 use self::oracle::Oracle;
 use self::store::Store;
-use crate::checks::Breach;
-use crate::dice::Dice;
+use crate::oracle::Breach;
+use crate::rng::Dice;
 
 mod faults;
 mod jobs;

@@ -5,16 +5,16 @@
 //! its agents and unsynced frames, but requests that it has already sent still arrive.
 
 use anthill_kit::extent::extent;
-use anthill_supervisors::lead::machine::LeadBugs;
+use anthill_supervisors::lead::machine::LeadMutants;
 
-use crate::checks::Breach;
+use crate::oracle::Breach;
 use crate::seeds::{explore, fail, guard, wanted};
-use occasions::Occasions;
+use coverage::Occasions;
 use world::{Report, Setup, World};
 
 mod agents;
 mod answers;
-mod occasions;
+mod coverage;
 mod oracle;
 mod people;
 mod policy;
@@ -69,7 +69,7 @@ fn same_seed_same_effects() {
 }
 
 /// Asserts that a planted bug breaks this invariant at a receiver.
-fn assert_found(bugs: LeadBugs, invariant: &str) {
+fn assert_found(bugs: LeadMutants, invariant: &str) {
     let mut breaches = (0..BUG_SEEDS).filter_map(|seed| {
         let setup = Setup {
             seed,
@@ -92,27 +92,27 @@ fn assert_found(bugs: LeadBugs, invariant: &str) {
 
 #[test]
 fn finds_a_send_before_its_preparation() {
-    let bugs = LeadBugs {
+    let bugs = LeadMutants {
         sends_before_prepare: true,
-        ..LeadBugs::default()
+        ..LeadMutants::default()
     };
     assert_found(bugs, oracle::AT_MOST_ONCE);
 }
 
 #[test]
 fn finds_a_new_key_on_retry() {
-    let bugs = LeadBugs {
+    let bugs = LeadMutants {
         new_key_on_retry: true,
-        ..LeadBugs::default()
+        ..LeadMutants::default()
     };
     assert_found(bugs, oracle::AT_MOST_ONCE);
 }
 
 #[test]
 fn finds_an_approval_that_is_not_bound_to_its_rule() {
-    let bugs = LeadBugs {
+    let bugs = LeadMutants {
         approval_not_bound: true,
-        ..LeadBugs::default()
+        ..LeadMutants::default()
     };
     assert_found(bugs, oracle::APPROVED);
 }

@@ -2,8 +2,8 @@
 //!
 //! A crash that affects nothing proves nothing, so crashes that had an effect are counted separately.
 
-use crate::dice::Dice;
-use crate::swarm::{Rarity, Weather};
+use crate::rng::Dice;
+use crate::scenario::{Rarity, Weather};
 
 /// Where somebody can crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

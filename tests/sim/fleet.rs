@@ -10,23 +10,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anthill_fleet::Frame;
-use anthill_fleet::membership::{LinkId, Opened};
+use anthill_fleet::LinkFrame;
+use anthill_fleet::membership::{LinkId, OpenedLink};
 
-use self::climate::Climate;
+use self::acknowledged::Promises;
 use self::network::Connection;
 use self::node::{Node, Process};
-use self::promises::Promises;
-use crate::checks::Breach;
-use crate::dice::Dice;
+use self::scenario::Climate;
+use crate::oracle::Breach;
+use crate::rng::Dice;
 
-mod climate;
-mod laws;
+mod acknowledged;
+mod invariants;
 mod network;
 mod node;
-mod promises;
+mod scenario;
 mod seeds;
-mod work;
+mod workload;
 
 /// Virtual time within which the nodes must agree once everything has healed.
 const SETTLE_MS_MAX: u64 = 60_000;
@@ -119,9 +119,13 @@ enum Event {
     /// Time passes for the membership.
     Tick,
     /// A link is up.
-    Opened(LinkId, Opened),
+    Opened(LinkId, OpenedLink),
     /// Something has come over a link.
-    Arrived { link: LinkId, from: u64, frame: Frame },
+    Arrived {
+        link: LinkId,
+        from: u64,
+        frame: LinkFrame,
+    },
     /// A link is gone.
     Closed(LinkId),
     /// No link has come of dialling an address.
@@ -149,7 +153,7 @@ impl Event {
 
     /// Whether it is a message of the exchange that this node has sent.
     const fn is_sent_by(&self, node: u64) -> bool {
-        matches!(self, Self::Arrived { from, frame: Frame::Facts(_), .. } if *from == node)
+        matches!(self, Self::Arrived { from, frame: LinkFrame::Facts(_), .. } if *from == node)
     }
 }
 
@@ -345,7 +349,7 @@ impl Fleet {
                 self.perform(place, actions);
             }
             Event::Failed(address) => {
-                let actions = process.membership.on_failed(&address, "no answer");
+                let actions = process.membership.on_dial_failed(&address, "no answer");
                 self.perform(place, actions);
             }
             Event::Round => {

@@ -8,16 +8,17 @@ use anthill_actors::agent::AgentKey;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ModelName, SignalId, TaskId, TenantId};
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest};
+use anthill_contracts::knowledge::recall::{RecallRequest, SnapshotRef};
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, Exposure, Outcome, Polarity, Proposal, Receipt, SelectionReason, SignalBody, Trigger,
+    Arm, BundleClass, Exposure, Polarity, Proposal, Receipt, ScoredOutcome, SelectionReason, SignalBody,
+    Trigger,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_supervisors::lead::machine::LeadInput;
 
-use crate::checks::{Breach, ensure};
-use crate::dice::Dice;
+use crate::oracle::{Breach, ensure};
 use crate::receipts::has_ended;
+use crate::rng::Dice;
 use crate::run::Sim;
 use crate::schedule::LeadNo;
 
@@ -31,7 +32,7 @@ const CONCLUDE_MS_MAX: u64 = 5_000;
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     known: u64,
-    held: Option<Cut>,
+    held: Option<SnapshotRef>,
 }
 
 impl Memory {
@@ -39,14 +40,14 @@ impl Memory {
         self.known += 1;
     }
 
-    fn now(&self) -> Cut {
-        Cut {
+    fn now(&self) -> SnapshotRef {
+        SnapshotRef {
             digest: Digest::of(&self.known.to_le_bytes()),
             at: Timestamp(self.known),
         }
     }
 
-    fn hold(&mut self) -> Cut {
+    fn hold(&mut self) -> SnapshotRef {
         let now = self.now();
         *self.held.get_or_insert(now)
     }
@@ -62,7 +63,7 @@ impl Sim {
         } else {
             (self.net_ms().min(RECALL_MS_MAX), Some(self.memory.hold()))
         };
-        self.input_after(lead, delay_ms, LeadInput::CutTaken { cut });
+        self.input_after(lead, delay_ms, LeadInput::SnapshotPinned { cut });
     }
 
     /// A lead asks what an agent is to be shown.
@@ -75,7 +76,7 @@ impl Sim {
         }
         if cut.is_some() && cut != self.memory.held {
             let delay_ms = self.net_ms().min(RECALL_MS_MAX);
-            self.input_after(lead, delay_ms, LeadInput::CutLost { key });
+            self.input_after(lead, delay_ms, LeadInput::SnapshotLost { key });
             return;
         }
         let is_away = self.dice.one_in(self.swarm.manners.knowledge_away);
@@ -116,7 +117,7 @@ impl Sim {
         &mut self,
         lead: LeadNo,
         receipt: &Receipt,
-        outcomes: &[Outcome],
+        outcomes: &[ScoredOutcome],
     ) -> Result<(), Breach> {
         let receipt_id = receipt.receipt_id;
         if !self.setup.only_consequences {
@@ -128,18 +129,25 @@ impl Sim {
         if !is_away {
             self.truth.receipts.acknowledge(receipt_id);
         }
-        let kept = !is_away && !is_late;
-        let delay_ms = if kept {
+        let is_acknowledged = !is_away && !is_late;
+        let delay_ms = if is_acknowledged {
             self.net_ms().min(CONCLUDE_MS_MAX)
         } else {
             CONCLUDE_MS_MAX
         };
-        self.input_after(lead, delay_ms, LeadInput::Concluded { receipt_id, kept });
+        self.input_after(
+            lead,
+            delay_ms,
+            LeadInput::RunReported {
+                receipt_id,
+                is_acknowledged,
+            },
+        );
         Ok(())
     }
 
     /// Whether what the knowledge is told is durable already.
-    fn may_conclude(&self, receipt: &Receipt, outcomes: &[Outcome]) -> Result<(), Breach> {
+    fn may_conclude(&self, receipt: &Receipt, outcomes: &[ScoredOutcome]) -> Result<(), Breach> {
         let receipt_id = receipt.receipt_id;
         ensure(
             self.truth.receipts.exposed(receipt_id) == Some(receipt),

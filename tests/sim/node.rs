@@ -5,29 +5,30 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey};
-use anthill_actors::blackboard::board::Board;
+use anthill_actors::blackboard::board::BlackboardState;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::NodeId;
-use anthill_contracts::job::budget::{Limits, Millis, Usd};
+use anthill_contracts::job::budget::{BudgetLimits, Millis, Usd};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::store::{JobStatus, Lease};
 use anthill_store::encode_events;
-use anthill_store::journal::Verdict;
+use anthill_store::journal::AppendRejection;
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use anthill_supervisors::lead::machine::{
-    AgentPlan, Cx, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, PersonAnswer, RunStart,
+    AgentAssignment, InputListing, JobRequest, Lead, LeadAction, LeadContext, LeadInput, LeadMutants,
+    PersonAnswer, RunStart,
 };
 
-use crate::checks::{Breach, Promise, ensure};
 use crate::faults::{Site, When};
+use crate::oracle::{Breach, Promise, ensure};
 use crate::outputs::{expanded, look_into};
 use crate::run::{End, Sim};
+use crate::scenario::roles;
 use crate::schedule::{Channel, Event, LeadNo};
 use crate::store::{Answer, Outcome, Request, Work};
-use crate::swarm::roles;
 
 /// One node.
 #[derive(Debug)]
@@ -68,9 +69,9 @@ impl Node {
 /// A lead and what stands around it.
 #[derive(Debug)]
 pub(crate) struct LeadShell {
-    pub(crate) lead: Lead<LeadBugs>,
+    pub(crate) lead: Lead<LeadMutants>,
     /// The blackboard, while it lives.
-    pub(crate) board: Option<Board>,
+    pub(crate) board: Option<BlackboardState>,
     pub(crate) board_crashes: u32,
     pub(crate) node: usize,
     pub(crate) epoch: u64,
@@ -219,9 +220,9 @@ impl Sim {
         }
     }
 
-    fn on_refused(&mut self, node: usize, lead: LeadNo, verdict: Verdict) -> Result<(), Breach> {
+    fn on_refused(&mut self, node: usize, lead: LeadNo, verdict: AppendRejection) -> Result<(), Breach> {
         let epoch = self.leads.get(&lead).map_or(0, |shell| shell.epoch);
-        let lost = matches!(verdict, Verdict::Fenced { current } if current > epoch);
+        let lost = matches!(verdict, AppendRejection::Fenced { current } if current > epoch);
         ensure(lost || self.setup.only_consequences, "I7 fence", || {
             format!("the owner of epoch {epoch} was refused: {verdict:?}")
         })?;
@@ -278,7 +279,7 @@ impl Sim {
             return Ok(());
         }
         let spec = job.spec.is_none().then(|| Arc::new(self.swarm.job.spec.clone()));
-        let lead = Lead::with_bugs(
+        let lead = Lead::with_mutants(
             job,
             self.store.frames().len() as u64,
             Arc::clone(roles()),
@@ -301,7 +302,7 @@ impl Sim {
         self.leads_begun += 1;
         self.nodes[node].state = NodeState::Leading(no);
         let node_id = self.nodes[node].id;
-        let begin = LeadInput::Begin(RunStart {
+        let begin = LeadInput::Start(RunStart {
             node_id,
             epoch,
             spec,
@@ -357,15 +358,15 @@ impl Sim {
         let Some(shell) = self.leads.get_mut(&no) else {
             return Ok(());
         };
-        let cx = Cx {
+        let cx = LeadContext {
             run_ms: self.schedule.now_ms() - shell.began_ms,
             random: self.dice.any(),
             now: Timestamp(self.schedule.now_ms()),
-            ..Cx::default()
+            ..LeadContext::default()
         };
-        if let LeadInput::Concluded {
+        if let LeadInput::RunReported {
             receipt_id,
-            kept: false,
+            is_acknowledged: false,
         } = input
         {
             self.truth.receipts.give_up(receipt_id);
@@ -378,7 +379,7 @@ impl Sim {
                 .lead
                 .check()
                 .map_err(|flaw| Breach::new("I8 budget", format!("the lead says: {flaw}")))?;
-            let board = shell.board.as_ref().map_or(Ok(()), Board::check);
+            let board = shell.board.as_ref().map_or(Ok(()), BlackboardState::check);
             board.map_err(|flaw| Breach::new("I9 artifacts", flaw))?;
         }
         if shell.lead.has_buffered_events() {
@@ -386,9 +387,9 @@ impl Sim {
             self.input_after(no, wait_ms, LeadInput::Flush);
         }
         // Agents wait for no turn here, and a step that is performed draws from the dice.
-        out.retain(|step| !matches!(step, LeadStep::StopWaiting(_)));
+        out.retain(|step| !matches!(step, LeadAction::StopWaiting(_)));
         // A shell does all that it is told before it ends.
-        out.sort_by_key(|step| matches!(step, LeadStep::End));
+        out.sort_by_key(|step| matches!(step, LeadAction::End));
         for step in out {
             if !self.leads.contains_key(&no) {
                 return Ok(());
@@ -428,69 +429,71 @@ impl Sim {
         })
     }
 
-    fn perform(&mut self, no: LeadNo, step: LeadStep) -> Result<(), Breach> {
+    fn perform(&mut self, no: LeadNo, step: LeadAction) -> Result<(), Breach> {
         let delay_ms = self.dice.between(0, self.swarm.manners.net_ms_max);
         match step {
-            LeadStep::Append { seq, events, blobs } => return self.append(no, seq, (&events, blobs)),
-            LeadStep::ListInputs => {
+            LeadAction::Append { seq, events, blobs } => return self.append(no, seq, (&events, blobs)),
+            LeadAction::ListInputs => {
                 let listed = self.draw_listing();
-                self.input_after(no, delay_ms, LeadInput::Listed { listed });
+                self.input_after(no, delay_ms, LeadInput::InputsListed { listed });
             }
-            LeadStep::LoadTexts(_) => unreachable!("the simulated documents are plain text"),
-            LeadStep::Read(reading) => {
+            LeadAction::LoadTexts(_) => unreachable!("the simulated documents are plain text"),
+            LeadAction::QueryInputs(reading) => {
                 let found = Ok(look_into(&reading));
-                self.input_after(no, delay_ms, LeadInput::Read { reading, found });
+                self.input_after(no, delay_ms, LeadInput::InputsQueried { reading, found });
             }
-            LeadStep::MakePlan(_) => {
+            LeadAction::MakePlan(_) => {
                 let job = &self.swarm.job;
                 let plan = (!job.by_model).then(|| (expanded(&job.plan), "template:sim".to_owned()));
                 let reasons = Vec::new();
-                self.input_after(no, delay_ms, LeadInput::Templated { plan, reasons });
+                self.input_after(no, delay_ms, LeadInput::PlanMade { plan, reasons });
             }
-            LeadStep::ValidatePlan(proposal) => {
+            LeadAction::ValidatePlan(proposal) => {
                 let refused = self.dice.one_in(self.swarm.manners.bad_plan);
-                let validated = LeadInput::Validated {
+                let validated = LeadInput::PlanValidated {
                     plan: expanded(&proposal.plan),
                     author: proposal.author,
                     reasons: refused.then(|| "not like this".to_owned()).into_iter().collect(),
                 };
                 self.input_after(no, delay_ms, validated);
             }
-            LeadStep::LookUp(lookup) => {
+            LeadAction::LookUpMemo(lookup) => {
                 let found = self.look_up(no, &lookup)?;
                 self.input_after(no, delay_ms, found);
             }
-            LeadStep::TakeCut { .. } => self.take_cut(no),
-            LeadStep::Recall { key, request, .. } => {
+            LeadAction::PinSnapshot { .. } => self.take_cut(no),
+            LeadAction::Recall { key, request, .. } => {
                 self.asks_for_its_kind(no, key, &request)?;
                 self.recall(no, key, &request);
             }
-            LeadStep::ReportRun(report) => return self.conclude(no, &report.receipt, &report.outcomes),
-            LeadStep::OpenBlackboard { versions } => return self.open_board(no, versions),
-            LeadStep::ShowVersion(version) => return self.show_version(no, &version),
-            LeadStep::StartAgent(plan) => return self.start(no, &plan),
-            LeadStep::Tell(key, order) => self.tell(no, key, order),
-            LeadStep::ArmWall { left_ms } => self.input_after(no, left_ms, LeadInput::WallOver),
-            LeadStep::ArmBackoff { task_id, wait_ms } => {
+            LeadAction::ReportRun(report) => return self.conclude(no, &report.receipt, &report.outcomes),
+            LeadAction::OpenBlackboard { versions } => return self.open_board(no, versions),
+            LeadAction::ShowVersion(version) => return self.show_version(no, &version),
+            LeadAction::StartAgent(plan) => return self.start(no, &plan),
+            LeadAction::SendCommand(key, order) => self.tell(no, key, order),
+            LeadAction::ArmWallTimer { left_ms } => {
+                self.input_after(no, left_ms, LeadInput::WallTimeExhausted);
+            }
+            LeadAction::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(no, wait_ms, LeadInput::BackoffOver { task_id });
             }
-            LeadStep::ArmExpiry { wait_ms } => self.input_after(no, wait_ms, LeadInput::ExpiryDue),
-            LeadStep::Reply(outcome) => return self.on_reply(no, &outcome),
-            LeadStep::StopWaiting(_) => {}
-            LeadStep::StopAgent(_) => unreachable!("these plans have no attempts or subtasks"),
-            LeadStep::StopAgents => {
+            LeadAction::ArmExpiry { wait_ms } => self.input_after(no, wait_ms, LeadInput::ExpiryDue),
+            LeadAction::Reply(outcome) => return self.on_reply(no, &outcome),
+            LeadAction::StopWaiting(_) => {}
+            LeadAction::StopAgent(_) => unreachable!("these plans have no attempts or subtasks"),
+            LeadAction::StopAgents => {
                 self.stop_agents(no);
                 self.input_after(no, delay_ms, LeadInput::AgentsStopped);
             }
-            LeadStep::Compose(partial) => {
+            LeadAction::Compose(partial) => {
                 self.shows_what_stands(no, &partial)?;
                 let body = Some(Blob::new(b"what there is".to_vec())).filter(|_| !self.dice.one_in(4));
                 self.input_after(no, delay_ms, LeadInput::PartialReady { body });
             }
-            LeadStep::Child(_) | LeadStep::MakePatch { .. } => {
+            LeadAction::Child(_) | LeadAction::MakePatch { .. } => {
                 unreachable!("no simulated job has a child or a workspace")
             }
-            LeadStep::End => return self.on_end(no),
+            LeadAction::End => return self.on_end(no),
         }
         Ok(())
     }
@@ -530,7 +533,7 @@ impl Sim {
         }
     }
 
-    fn start(&mut self, no: LeadNo, plan: &AgentPlan) -> Result<(), Breach> {
+    fn start(&mut self, no: LeadNo, plan: &AgentAssignment) -> Result<(), Breach> {
         let Some(node) = self.leads.get(&no).map(|shell| shell.node) else {
             return Ok(());
         };
@@ -580,7 +583,7 @@ impl Sim {
         Ok(())
     }
 
-    fn draw_listing(&mut self) -> Result<Listed, AgentFailure> {
+    fn draw_listing(&mut self) -> Result<InputListing, AgentFailure> {
         if self.is_stormy() && self.dice.one_in(self.swarm.manners.provider_failure) {
             let detail = "the folder is gone".to_owned();
             return Err(AgentFailure {
@@ -589,7 +592,7 @@ impl Sim {
                 concerns_job: true,
             });
         }
-        Listed::of(&Listing {
+        InputListing::from_listing(&DocumentListing {
             documents: self.swarm.job.documents.clone(),
             skipped: Vec::new(),
         })
@@ -597,9 +600,9 @@ impl Sim {
 }
 
 /// Limits so much higher that the operator believes them to be enough.
-fn more(limits: &Limits, times: u32) -> Limits {
+fn more(limits: &BudgetLimits, times: u32) -> BudgetLimits {
     let factor = 4u64.pow(times);
-    Limits {
+    BudgetLimits {
         tokens_in: limits.tokens_in.map(|limit| limit * factor),
         tokens_out: limits.tokens_out.map(|limit| limit * factor),
         usd: limits.usd.map(|limit| Usd(limit.0 * factor)),

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use anthill_actors::planner;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::plan::{Item, Plan};
+use anthill_contracts::job::plan::{MapItem, Plan};
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
-use anthill_supervisors::lead::machine::{Found, Invalidation, Reading};
+use anthill_supervisors::lead::machine::{Invalidation, NodeInputQuery, NodeInputs};
 
 use crate::run::Sim;
 
@@ -49,21 +49,21 @@ impl Sim {
 }
 
 /// What stands in outputs. It follows from their bodies, so whoever looks again finds the same.
-pub(crate) fn look_into(reading: &Reading) -> Found {
+pub(crate) fn look_into(reading: &NodeInputQuery) -> NodeInputs {
     let number = |digest: Digest| usize::from(digest.as_bytes()[0]);
     if let Some((output, _)) = &reading.condition
         && number(output.body) % 3 == 0
     {
-        return Found::Unmet("not this time".to_owned());
+        return NodeInputs::Unmet("not this time".to_owned());
     }
     let Some((output, _)) = &reading.list else {
-        return Found::Items(Vec::new());
+        return NodeInputs::Items(Vec::new());
     };
-    let items = (0..number(output.body) % 4).map(|index| Arc::new(Item::written(format!("e{index}"))));
-    Found::Items(items.collect())
+    let items = (0..number(output.body) % 4).map(|index| Arc::new(MapItem::inline(format!("e{index}"))));
+    NodeInputs::Items(items.collect())
 }
 
 /// The plan as the lead hears of it: with the nodes of its subplans.
 pub(crate) fn expanded(plan: &Plan) -> Plan {
-    planner::expand(plan, anthill::bundles::own().bundle()).0
+    planner::expand(plan, anthill::bundles::default_bundle().bundle()).0
 }

@@ -11,7 +11,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
-use anthill_contracts::job::state::{JobState, Question};
+use anthill_contracts::job::state::{JobState, QuestionState};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
@@ -19,8 +19,8 @@ use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use anthill_supervisors::lead::machine::{JobRequest, LeadInput, PersonAnswer};
 use serde_json::Value;
 
-use crate::checks::{Breach, Promise, ensure};
-use crate::occasions::{Met, Occasion};
+use crate::coverage::{Met, Occasion};
+use crate::oracle::{Breach, Promise, ensure};
 use crate::run::Sim;
 use crate::schedule::{Event, LeadNo};
 
@@ -150,12 +150,12 @@ fn asking(fold: &JobState, task_id: TaskId) -> Option<&PlanNode> {
 }
 
 /// The question of a task while it waits for an answer.
-fn open_question(fold: &JobState, task_id: TaskId) -> Option<&Question> {
+fn open_question(fold: &JobState, task_id: TaskId) -> Option<&QuestionState> {
     let mut open = fold.questions.open(&fold.tasks);
     open.find_map(|(open, question)| (open == task_id).then_some(question))
 }
 
-fn is_over(question: &Question, at: Timestamp) -> bool {
+fn is_over(question: &QuestionState, at: Timestamp) -> bool {
     question.until.is_some_and(|until| until <= at)
 }
 

@@ -6,13 +6,13 @@ use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, TaskState};
-use anthill_contracts::job::step::Phase;
+use anthill_contracts::job::step::StepPhase;
 use anthill_contracts::knowledge::signal::{
-    Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, worker_receipt,
+    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, ScoredOutcome, worker_receipt,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 
 /// What is durable of receipts, and what the knowledge has heard.
 #[derive(Debug, Default)]
@@ -81,9 +81,9 @@ impl Receipts {
         let has_begun = task.is_some_and(|task| {
             // Each model that takes a task over is a worker of its own.
             let (phase, steps) = match kind {
-                Some(AgentKind::Worker) => (Phase::Work, task.steps_of_tier(task.refused_tiers.len())),
-                Some(AgentKind::Critic) => (Phase::Review, task.steps.as_slice()),
-                Some(AgentKind::Planner) | None => (Phase::Work, task.steps.as_slice()),
+                Some(AgentKind::Worker) => (StepPhase::Work, task.steps_of_tier(task.refused_tiers.len())),
+                Some(AgentKind::Critic) => (StepPhase::Review, task.steps.as_slice()),
+                Some(AgentKind::Planner) | None => (StepPhase::Work, task.steps.as_slice()),
             };
             task.status.is_terminal() || steps.iter().any(|step| step.phase == phase)
         });
@@ -123,7 +123,7 @@ impl Receipts {
         &mut self,
         task_id: TaskId,
         receipt_id: ReceiptId,
-        outcome: Option<&Outcome>,
+        outcome: Option<&ScoredOutcome>,
         fold: &JobState,
     ) -> Result<(), Breach> {
         let is_known = self

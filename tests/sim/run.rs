@@ -7,19 +7,19 @@ use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_store::journal;
-use anthill_supervisors::lead::machine::{LeadBugs, LeadInput, PersonAnswer};
+use anthill_supervisors::lead::machine::{LeadInput, LeadMutants, PersonAnswer};
 
 use crate::agent::Agent;
-use crate::checks::{Breach, Truth, ensure};
-use crate::dice::Dice;
+use crate::coverage::Met;
+use crate::external_system::Outside;
 use crate::faults::{Damage, Site, When};
 use crate::knowledge::Memory;
 use crate::node::{LeadShell, Node, NodeState};
-use crate::occasions::Met;
-use crate::outside::Outside;
+use crate::oracle::{Breach, Truth, ensure};
+use crate::rng::Dice;
+use crate::scenario::Swarm;
 use crate::schedule::{AgentNo, Channel, Event, LeadNo, Schedule};
 use crate::store::{self, Answer, Outcome, Request, SimStore, Write};
-use crate::swarm::Swarm;
 
 /// Virtual time within which a job must end once faults have stopped.
 const END_MS_MAX: u64 = 240_000;
@@ -70,7 +70,7 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bugs {
     /// In the lead.
-    pub(crate) lead: LeadBugs,
+    pub(crate) lead: LeadMutants,
     /// In the store.
     pub(crate) store: store::Bugs,
     /// In the agents: the same call of another attempt gets another key, so that its effect happens twice.
@@ -471,7 +471,10 @@ impl Sim {
     }
 
     fn send_answer(&mut self, answer: Answer) {
-        if matches!(answer.outcome, Outcome::Refused(journal::Verdict::Fenced { .. })) {
+        if matches!(
+            answer.outcome,
+            Outcome::Refused(journal::AppendRejection::Fenced { .. })
+        ) {
             self.damage.fenced += 1;
         }
         let delay_ms = self.net_ms();

@@ -9,7 +9,7 @@ use anthill_actors::agent::AgentCommand;
 use anthill_contracts::id::StepId;
 use anthill_supervisors::lead::machine::LeadInput;
 
-use crate::outside::Arrival;
+use crate::external_system::Arrival;
 use crate::store::{Answer, Request};
 
 /// One incarnation of a lead.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_kit::extent::extent;
 
-use crate::checks::Breach;
+use crate::coverage::{Met, Occasion};
 use crate::faults::{Damage, Site};
-use crate::occasions::{Met, Occasion};
+use crate::oracle::Breach;
 use crate::run::{End, Kind, Report, Setup, Sim};
 
 /// Number of histories unless `SIM_SEEDS` is set: usually, and in full.
@@ -287,7 +287,7 @@ pub(crate) fn fail(test: &str, seed: u64, violation: &Breach) -> ! {
 const FOUND_FAULTS: [u64; 5] = [10_801, 100_235, 100_477, 105_871, 109_234];
 
 #[test]
-fn seeds_that_found_faults() {
+fn regression_seeds() {
     for seed in FOUND_FAULTS {
         let setup = Setup {
             seed,

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use anthill_kit::extent::extent;
-use anthill_supervisors::lead::machine::LeadBugs;
+use anthill_supervisors::lead::machine::LeadMutants;
 
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 use crate::seeds::{explore, guard};
 use world::World;
 
@@ -54,7 +54,7 @@ const REQUIRED: [&str; 27] = [
 ];
 
 /// Runs a history with its faults and without, and returns the situations that it has reached.
-fn run(seed: u64, bugs: LeadBugs) -> Result<BTreeSet<String>, Breach> {
+fn run(seed: u64, bugs: LeadMutants) -> Result<BTreeSet<String>, Breach> {
     let [calm, mut faulty] = [
         guard(|| World::new(seed, false, bugs).run())?,
         guard(|| World::new(seed, true, bugs).run())?,
@@ -76,7 +76,7 @@ fn many_shapes() {
         extent(SEEDS.0, SEEDS.1),
         |seed, reached: &mut (u64, BTreeSet<String>)| {
             reached.0 += 1;
-            reached.1.extend(run(seed, LeadBugs::default())?);
+            reached.1.extend(run(seed, LeadMutants::default())?);
             Ok(())
         },
     );
@@ -91,8 +91,8 @@ fn many_shapes() {
 
 #[test]
 fn finds_planted_bugs_of_shapes() {
-    let mut keeps = LeadBugs::default();
-    let mut shares = LeadBugs::default();
+    let mut keeps = LeadMutants::default();
+    let mut shares = LeadMutants::default();
     keeps.keeps_cancelled_budget = true;
     shares.shares_locks = true;
     for (bugs, invariant) in [(keeps, oracle::RETURNED), (shares, oracle::ONE_HOLDER)] {

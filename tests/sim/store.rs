@@ -11,9 +11,9 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::Lease;
 use anthill_store::decode_events;
-use anthill_store::journal::{AckGate, FrameHeader, JournalHead, Verdict, chain};
+use anthill_store::journal::{AckGate, AppendRejection, FrameHeader, JournalHead, frame_hash};
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use crate::schedule::LeadNo;
 
 /// Faults that the simulator plants to prove that it finds them.
@@ -65,7 +65,7 @@ pub(crate) enum Outcome {
     /// The frame is durable.
     Appended { seq: u64, hash: Digest },
     /// The frame is refused.
-    Refused(Verdict),
+    Refused(AppendRejection),
 }
 
 /// A frame as it lies on the disk.
@@ -160,7 +160,7 @@ impl SimStore {
                         epoch,
                         at,
                     };
-                    let hash = chain(self.head.head, &header, &body);
+                    let hash = frame_hash(self.head.head, &header, &body);
                     self.head.advance(&header, hash);
                     self.unsynced
                         .push(Write::Frame(Stored { header, body, hash }, blobs));
@@ -179,9 +179,11 @@ impl SimStore {
         None
     }
 
-    fn admit(&self, epoch: u64, seq: u64) -> Result<(), Verdict> {
+    fn admit(&self, epoch: u64, seq: u64) -> Result<(), AppendRejection> {
         match self.head.admit(epoch, seq) {
-            Err(Verdict::Fenced { .. }) if self.bugs.no_fence => self.head.admit(self.head.epoch, seq),
+            Err(AppendRejection::Fenced { .. }) if self.bugs.no_fence => {
+                self.head.admit(self.head.epoch, seq)
+            }
             verdict => verdict,
         }
     }

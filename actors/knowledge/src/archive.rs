@@ -20,24 +20,24 @@ use anthill_contracts::ports::knowledge::{
 };
 use anthill_contracts::ports::store::StoreError;
 use anthill_signals::facts::codec;
-use anthill_signals::facts::exchange::Exchange as _;
+use anthill_signals::facts::exchange::FactExchange as _;
 use anthill_signals::facts::fact::Fact;
-use anthill_signals::facts::replica::{Delta, Proof, Span, Versions};
+use anthill_signals::facts::replica::{Delta, Proof, VersionSpan, VersionVector};
 use tokio::task::spawn_blocking;
 
-use super::kept::{self, Kept};
-use super::pages::Pages;
+use super::pages::ReceiptPages;
+use super::persistence::{self, StoredKnowledge};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState};
 
 /// The number of facts that a running actor merges per message, so that runs are served in between.
 const CHUNK_FACTS: usize = 500;
 
 /// A fact, and its signature if it has one.
-pub(super) type Signed = (Fact, Option<Proof>);
+pub(super) type SignedFact = (Fact, Option<Proof>);
 
 /// A node's client for its cluster's fact archive. Clones share the cursor.
 #[derive(Clone)]
-pub struct Archive {
+pub struct ArchiveClient {
     pub(super) facts: Arc<dyn FactArchive>,
     signatures: Arc<dyn Signatures>,
     /// The position up to which this node has read the archive.
@@ -46,8 +46,8 @@ pub struct Archive {
 
 /// The changes to write to the archive with the next batch.
 #[derive(Default)]
-pub(super) struct Unarchived {
-    facts: BTreeMap<Vec<u8>, Change>,
+pub(super) struct ArchiveQueue {
+    facts: BTreeMap<Vec<u8>, FactChange>,
     outcomes: Vec<(JobId, ReceiptId)>,
     is_announced: bool,
     receipts: Vec<(JobId, ReceiptRow)>,
@@ -55,12 +55,12 @@ pub(super) struct Unarchived {
     expired_before: Timestamp,
 }
 
-enum Change {
-    Write(Signed),
+enum FactChange {
+    Write(SignedFact),
     Remove(Fact),
 }
 
-impl Archive {
+impl ArchiveClient {
     /// Creates a client that signs with `signatures`. The `facts` handle should retry until an outage ends.
     pub fn new(facts: Arc<dyn FactArchive>, signatures: Arc<dyn Signatures>) -> Self {
         Self {
@@ -90,24 +90,29 @@ impl Archive {
     }
 
     /// Returns the facts that changed since `cursor`, sorted by stream and stamp, and the next cursor.
-    async fn read(&self, cursor: u64) -> Result<(Vec<Signed>, u64), KnowledgeError> {
+    async fn read(&self, cursor: u64) -> Result<(Vec<SignedFact>, u64), KnowledgeError> {
         let (rows, next) = self
             .facts
             .read(cursor)
             .await
             .map_err(|error| unavailable(&error))?;
         let decoded = rows.into_iter().filter_map(|row| {
-            let fact = codec::fact(&row.key, &row.value?);
+            let fact = codec::decode_row(&row.key, &row.value?);
             let fact = fact.inspect_err(|flaw| tracing::warn!(%flaw, "skipped a fact in the database"));
             Some((fact.ok()?, row.proof.map(Proof::from)))
         });
-        let mut facts: Vec<Signed> = decoded.collect();
+        let mut facts: Vec<SignedFact> = decoded.collect();
         facts.sort_by_key(|(fact, _)| (fact.stream(), fact.stamp()));
         Ok((facts, next))
     }
 
     /// Signs the facts that `node` wrote, and stores the changes. Fails with [`KnowledgeError::Away`].
-    pub(super) async fn write(&self, changes: Unarchived, node: u64, id: i64) -> Result<(), KnowledgeError> {
+    pub(super) async fn write(
+        &self,
+        changes: ArchiveQueue,
+        node: u64,
+        id: i64,
+    ) -> Result<(), KnowledgeError> {
         let has_receipts = !changes.receipts.is_empty() || !changes.forgotten.is_empty();
         if changes.facts.is_empty() && changes.outcomes.is_empty() && !has_receipts {
             return Ok(());
@@ -117,10 +122,10 @@ impl Archive {
             (fact.origin().node == node).then(|| Proof::from(anthill_gossip::sign(&*signatures, fact)))
         };
         let rows = changes.facts.into_values().map(move |change| match change {
-            Change::Write((fact, proof)) => row(&fact, proof.or_else(|| sign(&fact))),
-            Change::Remove(fact) => ArchivedFact {
+            FactChange::Write((fact, proof)) => archive_row(&fact, proof.or_else(|| sign(&fact))),
+            FactChange::Remove(fact) => ArchivedFact {
                 value: None,
-                ..row(&fact, None)
+                ..archive_row(&fact, None)
             },
         });
         let facts = spawn_blocking(move || rows.collect()).await;
@@ -164,20 +169,20 @@ impl KnowledgeState {
             let is_signed = fact.origin().node == self.node || self.base.replica().proof(&fact).is_some();
             if archived.get(&fact.entry()) < Some(&(fact.stamp(), is_signed)) && !is_private(&fact) {
                 self.archive(&fact);
-                self.unarchived.is_announced = true;
+                self.archive_queue.is_announced = true;
             }
         }
         Ok(())
     }
 
     /// Merges facts from the archive. The earlier facts of their streams must already be merged.
-    pub(super) fn restore(&mut self, mut facts: Vec<Signed>) {
+    pub(super) fn restore(&mut self, mut facts: Vec<SignedFact>) {
         // An imported fact has no signature, and its stream may have gaps.
         let signed = facts.iter().filter(|(_, proof)| proof.is_some());
-        let heads: Versions = signed
+        let heads: VersionVector = signed
             .map(|(fact, _)| (fact.stream(), fact.stamp().seq))
             .collect();
-        let spans = heads.into_iter().map(|(stream, upto)| Span {
+        let spans = heads.into_iter().map(|(stream, upto)| VersionSpan {
             stream,
             after: 0,
             upto,
@@ -186,7 +191,7 @@ impl KnowledgeState {
         facts.retain(|(fact, proof)| {
             let lacks_proof =
                 proof.is_some() && fact.origin().node != self.node && replica.proof(fact).is_none();
-            lacks_proof || !replica.holds(fact)
+            lacks_proof || !replica.contains(fact)
         });
         let delta = Delta {
             spans: spans.collect(),
@@ -195,13 +200,13 @@ impl KnowledgeState {
         let received = self.base.receive(delta, self.now());
         let held = facts.into_iter().filter_map(|(fact, proof)| {
             if let Some(proof) = proof.filter(|_| fact.origin().node != self.node) {
-                self.base.keep_proof(&fact, proof);
+                self.base.store_proof(&fact, proof);
             }
-            self.base.replica().holds(&fact).then_some(fact)
+            self.base.replica().contains(&fact).then_some(fact)
         });
         let held: Vec<Fact> = held.collect();
-        self.keep_locally(&held);
-        self.keep(&received.written);
+        self.persist_locally(&held);
+        self.persist_and_replicate(&received.written);
     }
 
     /// Queues the facts that no other node will archive: this node's own and imported ones.
@@ -212,18 +217,18 @@ impl KnowledgeState {
         for fact in facts.iter().filter(|fact| !is_private(fact)) {
             let replica = self.base.replica();
             let is_own = fact.origin().node == self.node;
-            if (is_own || replica.proof(fact).is_none()) && replica.holds(fact) {
+            if (is_own || replica.proof(fact).is_none()) && replica.contains(fact) {
                 self.archive(fact);
-                self.unarchived.is_announced |= !is_own;
+                self.archive_queue.is_announced |= !is_own;
             }
         }
     }
 
     fn archive(&mut self, fact: &Fact) {
         let signed = (fact.clone(), self.base.replica().proof(fact).cloned());
-        self.unarchived
+        self.archive_queue
             .facts
-            .insert(codec::key(fact), Change::Write(signed));
+            .insert(codec::row_key(fact), FactChange::Write(signed));
     }
 
     /// Queues the removal of facts that were erased or have decayed.
@@ -231,45 +236,45 @@ impl KnowledgeState {
         if self.arguments.archive.is_some() {
             let removals = facts
                 .into_iter()
-                .map(|fact| (codec::key(&fact), Change::Remove(fact)));
-            self.unarchived.facts.extend(removals);
+                .map(|fact| (codec::row_key(&fact), FactChange::Remove(fact)));
+            self.archive_queue.facts.extend(removals);
         }
     }
 
     /// Queues a record that a run's outcome has been counted.
     pub(super) fn archive_outcome(&mut self, outcome: (JobId, ReceiptId)) {
         if self.arguments.archive.is_some() {
-            self.unarchived.outcomes.push(outcome);
+            self.archive_queue.outcomes.push(outcome);
         }
     }
 
     /// Queues a receipt that was issued to an external agent.
     pub(super) fn archive_receipt(&mut self, receipt: &Receipt) {
         if self.arguments.archive.is_some() {
-            self.unarchived
+            self.archive_queue
                 .receipts
-                .push((receipt.job_id, kept::receipt_row(receipt)));
-            self.unarchived.expired_before = Timestamp(self.expired_before());
+                .push((receipt.job_id, persistence::receipt_row(receipt)));
+            self.archive_queue.expired_before = Timestamp(self.expired_before());
         }
     }
 
     /// Queues the deletion of external agents' receipts.
-    pub(super) fn archive_forgotten(&mut self, receipts: &[ReceiptId]) {
+    pub(super) fn archive_receipt_removal(&mut self, receipts: &[ReceiptId]) {
         if self.arguments.archive.is_some() {
-            self.unarchived.forgotten.extend(receipts);
+            self.archive_queue.forgotten.extend(receipts);
         }
     }
 
     /// Returns whether an archive write has failed, leaving memory ahead of a store that still works.
     pub(super) fn must_restart(&self) -> bool {
-        self.arguments.archive.is_some() && self.failed == Some(KnowledgeError::Away)
+        self.arguments.archive.is_some() && self.write_error == Some(KnowledgeError::Away)
     }
 
     /// Takes the queued changes and returns a future that archives them. It must succeed before their batch is
     /// committed.
-    pub(super) fn archiving(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
+    pub(super) fn take_archive_write(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
         let archive = self.arguments.archive.clone();
-        let changes = mem::take(&mut self.unarchived);
+        let changes = mem::take(&mut self.archive_queue);
         // The node's number is random.
         let node = self.node;
         let id = (self.node ^ self.now()).cast_signed();
@@ -305,11 +310,11 @@ pub async fn archive_store(
     store: &dyn KnowledgeStore,
     archive: &dyn FactArchive,
 ) -> Result<usize, UserError> {
-    let Kept {
+    let StoredKnowledge {
         facts, mut proofs, ..
-    } = Kept::load(store).await?;
+    } = StoredKnowledge::load(store).await?;
     let shared = facts.iter().filter(|fact| !is_private(fact));
-    let rows = shared.map(|fact| row(fact, proofs.remove(&codec::key(fact))));
+    let rows = shared.map(|fact| archive_row(fact, proofs.remove(&codec::row_key(fact))));
     let rows: BTreeMap<_, _> = rows.map(|row| (row.key.clone(), row)).collect();
     let batch = ArchiveBatch {
         facts: rows.values().cloned().collect(),
@@ -317,10 +322,11 @@ pub async fn archive_store(
         ..ArchiveBatch::default()
     };
     archive.write(batch).await?;
-    let mut pages = Pages::of(store);
-    while let Some(page) = pages.next().await? {
+    let mut pages = ReceiptPages::new(store);
+    while let Some(page) = pages.next_page().await? {
         let concluded = page.iter().filter(|row| row.conclusion.is_some());
-        let ids = concluded.filter_map(|row| Some((kept::receipt_of(row).ok()?.job_id, row.receipt_id)));
+        let ids =
+            concluded.filter_map(|row| Some((persistence::decode_receipt(row).ok()?.job_id, row.receipt_id)));
         let external = page.iter().filter(|row| row.receipt_id.is_external());
         let batch = ArchiveBatch {
             outcomes: ids.collect(),
@@ -349,8 +355,8 @@ fn is_private(fact: &Fact) -> bool {
     matches!(fact, Fact::Signal { signal, .. } if signal.share == Visibility::Private)
 }
 
-fn row(fact: &Fact, proof: Option<Proof>) -> ArchivedFact {
-    let (key, value) = codec::row(fact);
+fn archive_row(fact: &Fact, proof: Option<Proof>) -> ArchivedFact {
+    let (key, value) = codec::encode_row(fact);
     let stamp = fact.stamp();
     ArchivedFact {
         key,

@@ -8,8 +8,8 @@ use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_signals::base::Builtin;
 use anthill_signals::params::Params;
 
-use crate::archive::Archive;
-use crate::guards::GuardDesk;
+use crate::archive::ArchiveClient;
+use crate::guards::GuardRegistry;
 
 /// The startup arguments of the knowledge actor.
 #[derive(Clone)]
@@ -28,9 +28,9 @@ pub struct KnowledgeArguments {
     /// The embedding model. Without one, signals are matched to tasks only by words and character n-grams.
     pub embedder: Option<Arc<dyn Embedder>>,
     /// The registry that publishes the active guards to the executor. `None` if no tools are run.
-    pub guards: Option<Arc<GuardDesk>>,
+    pub guards: Option<Arc<GuardRegistry>>,
     /// The fact archive of the node's cluster, if it has one.
-    pub archive: Option<Archive>,
+    pub archive: Option<ArchiveClient>,
 }
 
 impl KnowledgeArguments {

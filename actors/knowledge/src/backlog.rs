@@ -2,7 +2,7 @@
 //!
 //! A command that runs without a daemon recalls immediately, so background batches would be too late for it.
 
-use super::{KnowledgeState, meaning};
+use super::{KnowledgeState, embeddings};
 
 /// Limits the startup delay to a few seconds. Background batches embed the rest.
 const TEXTS_MAX: usize = 32_768;
@@ -18,8 +18,8 @@ impl KnowledgeState {
         else {
             return;
         };
-        let wanted = self.base.without_vector(TEXTS_MAX, None);
-        let (texts, vectors) = meaning::of_signals(&*embedder, wanted).await;
+        let wanted = self.base.unembedded_documents(TEXTS_MAX, None);
+        let (texts, vectors) = embeddings::embed_signals(&*embedder, wanted).await;
         self.on_signals_embedded(&texts, vectors);
     }
 }

@@ -6,7 +6,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::SignalId;
 use anthill_signals::facts::codec::VERSION_END;
 
-use crate::ledger::Ledger;
+use crate::write_batch::WriteBatch;
 
 /// Key prefix of a withdrawn version, followed by the version's key. The value records whether it has been unlearned.
 const WITHDRAWN_KEY: &[u8] = &[0xff, b'w'];
@@ -21,7 +21,7 @@ pub(super) struct BundleVersions {
 
 impl BundleVersions {
     /// Loads a stored row if it has one of this module's prefixes, and returns whether it did.
-    pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
+    pub(super) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
         let value = value.get(1..).unwrap_or_default();
         if let Some(version) = key.strip_prefix(WITHDRAWN_KEY) {
             self.withdrawn.insert(decode(version)?, decode(value)?);
@@ -41,7 +41,7 @@ impl BundleVersions {
         self.withdrawn.get(&version) == Some(&true)
     }
 
-    pub(super) fn withdraw(&mut self, version: Digest, is_unlearned: bool, ledger: &mut Ledger) {
+    pub(super) fn withdraw(&mut self, version: Digest, is_unlearned: bool, ledger: &mut WriteBatch) {
         if self.withdrawn.insert(version, is_unlearned) != Some(is_unlearned) {
             ledger.put(
                 encode(WITHDRAWN_KEY, &version),
@@ -52,12 +52,12 @@ impl BundleVersions {
 
     /// Records the contributor of a lesson. A lesson belongs to a version only if that version contributed it first and
     /// is its only contributor.
-    pub(super) fn note(
+    pub(super) fn record_contribution(
         &mut self,
         lesson: SignalId,
         by: Option<(Digest, u128)>,
         is_new: bool,
-        ledger: &mut Ledger,
+        ledger: &mut WriteBatch,
     ) {
         match (self.shipped.get(&lesson), by) {
             (None, Some(by)) if is_new => {
@@ -73,7 +73,7 @@ impl BundleVersions {
     }
 
     /// Removes and returns the lessons that only this version has shipped, with their tenants.
-    pub(super) fn take_shipped(&mut self, version: Digest, ledger: &mut Ledger) -> Vec<(SignalId, u128)> {
+    pub(super) fn take_shipped(&mut self, version: Digest, ledger: &mut WriteBatch) -> Vec<(SignalId, u128)> {
         let taken = self.shipped.extract_if(.., |_, (of, _)| *of == version);
         let taken: Vec<_> = taken.map(|(lesson, (_, tenant))| (lesson, tenant)).collect();
         for (lesson, _) in &taken {

@@ -3,29 +3,29 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::{JobId, SignalId, TenantId};
-use anthill_contracts::knowledge::signal::{Origin, Receipt};
+use anthill_contracts::knowledge::signal::{FactOrigin, Receipt};
 use anthill_contracts::ports::knowledge::{ArchiveBatch, KnowledgeBatch, KnowledgeError, ReceiptRow};
-use anthill_signals::base::{ErasedSignals, KnowledgeBase, TaskErasures, Teachers};
+use anthill_signals::base::{ErasedSignals, ErasureFilter, KnowledgeBase, TaskErasures};
 use anthill_signals::facts::fact::Fact;
 
 use super::archive::unavailable;
-use super::pages::Pages;
-use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, kept};
+use super::pages::ReceiptPages;
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, persistence};
 
 /// A closure that runs on the actor's state.
-pub(super) type Visit = Box<dyn FnOnce(&mut KnowledgeState) + Send>;
+pub(super) type StateVisitor = Box<dyn FnOnce(&mut KnowledgeState) + Send>;
 
 impl KnowledgeHandle {
     /// Runs `work` on the knowledge base, and returns its result once the facts that it produced are durable.
-    pub(super) async fn visit<T: Send + 'static>(
+    pub(super) async fn with_base<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut KnowledgeBase, u64) -> (T, Vec<Fact>) + Send + 'static,
     ) -> Result<T, KnowledgeError> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        let visit: Visit = Box::new(|state| {
+        let visit: StateVisitor = Box::new(|state| {
             let now = state.now();
             let (value, facts) = work(&mut state.base, now);
-            state.keep(&facts);
+            state.persist_and_replicate(&facts);
             let _ = sender.send(value);
         });
         self.call(|reply| KnowledgeMessage::Visit { visit, reply })
@@ -35,24 +35,24 @@ impl KnowledgeHandle {
 
     /// Returns the jobs that have a stored lesson or task.
     pub async fn teachers(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
-        self.visit(|base, _| (base.teachers(), Vec::new())).await
+        self.with_base(|base, _| (base.source_jobs(), Vec::new())).await
     }
 
     /// Returns the signals that [`Self::erase`] would remove.
-    pub async fn taught_by(&self, teachers: Teachers) -> Result<BTreeSet<SignalId>, KnowledgeError> {
-        self.visit(move |base, _| (base.taught_by(&teachers), Vec::new()))
+    pub async fn taught_by(&self, teachers: ErasureFilter) -> Result<BTreeSet<SignalId>, KnowledgeError> {
+        self.with_base(move |base, _| (base.taught_by(&teachers), Vec::new()))
             .await
     }
 
     /// Erases the signals that only the selected jobs have taught, and this node's copies of those jobs' tasks.
-    pub async fn erase(&self, teachers: Teachers) -> Result<(), KnowledgeError> {
-        self.visit(move |base, now| ((), base.erase(&teachers, now)))
+    pub async fn erase(&self, teachers: ErasureFilter) -> Result<(), KnowledgeError> {
+        self.with_base(move |base, now| ((), base.erase(&teachers, now)))
             .await
     }
 
     /// Evicts the lessons that another node still links to a task of the selected jobs.
-    pub async fn erase_orphaned_tasks(&self, teachers: Teachers) -> Result<(), KnowledgeError> {
-        self.visit(move |base, now| ((), base.erase_orphaned_tasks(&teachers, now)))
+    pub async fn erase_orphaned_tasks(&self, teachers: ErasureFilter) -> Result<(), KnowledgeError> {
+        self.with_base(move |base, now| ((), base.erase_orphaned_tasks(&teachers, now)))
             .await
     }
 
@@ -63,21 +63,21 @@ impl KnowledgeHandle {
 
     /// Returns the markers of task erasures on this node and its peers, once the removal of those tasks is durable.
     pub async fn task_erasures(&self) -> Result<TaskErasures, KnowledgeError> {
-        self.visit(|base, _| (base.task_erasures(), Vec::new())).await
+        self.with_base(|base, _| (base.task_erasures(), Vec::new())).await
     }
 
     /// Returns the job IDs of the external agents' recalls for which this node has a receipt or a lesson.
     pub async fn recalls(&self, tenant: Option<&TenantId>) -> Result<BTreeSet<JobId>, KnowledgeError> {
-        let number = tenant.map(Origin::tenant_number);
+        let number = tenant.map(FactOrigin::tenant_number);
         let mut recalls = self
-            .visit(move |base, _| (base.external_teachers(number), Vec::new()))
+            .with_base(move |base, _| (base.external_source_jobs(number), Vec::new()))
             .await?;
-        let mut pages = Pages::of(&*self.store);
-        while let Some(rows) = pages.next().await? {
+        let mut pages = ReceiptPages::new(&*self.store);
+        while let Some(rows) = pages.next_page().await? {
             let receipts = rows
                 .iter()
                 .filter(|row| row.receipt_id.is_external())
-                .filter_map(|row| kept::receipt_of(row).ok());
+                .filter_map(|row| persistence::decode_receipt(row).ok());
             recalls.extend(
                 receipts
                     .filter(|receipt| tenant.is_none_or(|tenant| *tenant == receipt.tenant))
@@ -89,24 +89,27 @@ impl KnowledgeHandle {
 
     /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the archive,
     /// both kinds of receipt are deleted.
-    pub async fn clear_receipts(&self, work: Option<&Teachers>) -> Result<(), KnowledgeError> {
+    pub async fn clear_receipts(&self, work: Option<&ErasureFilter>) -> Result<(), KnowledgeError> {
         let erased = self.erased().await?;
         if erased.is_empty() && work.is_none() {
             return Ok(());
         }
         let changes = |rows: &[ReceiptRow]| {
             let mut batch = KnowledgeBatch::default();
-            for receipt in rows.iter().filter_map(|row| kept::receipt_of(row).ok()) {
+            for receipt in rows
+                .iter()
+                .filter_map(|row| persistence::decode_receipt(row).ok())
+            {
                 if work.is_some_and(|work| work.covers(&receipt)) {
                     batch.forgotten.push(receipt.receipt_id);
                 } else {
-                    batch.replaced.extend(without(receipt, &erased));
+                    batch.replaced.extend(row_without_erased(receipt, &erased));
                 }
             }
             Some(batch).filter(|batch| *batch != KnowledgeBatch::default())
         };
-        let mut pages = Pages::of(&*self.store);
-        while let Some(rows) = pages.next().await? {
+        let mut pages = ReceiptPages::new(&*self.store);
+        while let Some(rows) = pages.next_page().await? {
             if let Some(batch) = changes(&rows) {
                 self.store.commit(batch).await?;
             }
@@ -140,13 +143,13 @@ impl KnowledgeHandle {
 }
 
 /// Returns the receipt's row with the erased signals removed, or `None` if it contains none.
-fn without(mut receipt: Receipt, erased: &ErasedSignals) -> Option<ReceiptRow> {
-    let tenants = [None, Some(Origin::tenant_number(&receipt.tenant))];
+fn row_without_erased(mut receipt: Receipt, erased: &ErasedSignals) -> Option<ReceiptRow> {
+    let tenants = [None, Some(FactOrigin::tenant_number(&receipt.tenant))];
     let before = receipt.exposures.len();
     receipt.exposures.retain(|exposure| {
         !tenants
             .iter()
             .any(|tenant| erased.contains(&(exposure.signal, *tenant)))
     });
-    (receipt.exposures.len() < before).then(|| kept::receipt_row(&receipt))
+    (receipt.exposures.len() < before).then(|| persistence::receipt_row(&receipt))
 }

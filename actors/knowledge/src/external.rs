@@ -8,22 +8,24 @@ use std::sync::atomic::Ordering;
 
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
 use anthill_contracts::knowledge::external::{
-    Counting, Proposed, Recalled, RecalledTask, ReceiptCall, ReceiptRequest, ReceiptResult,
+    AcceptedLesson, OutcomeStatus, RecallResponse, RecalledTask, ReceiptCall, ReceiptRequest, ReceiptResult,
 };
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Polarity, Receipt, Visibility};
+use anthill_contracts::knowledge::signal::{
+    EvidenceClass, FactOrigin, Polarity, Receipt, ScoredOutcome, Visibility,
+};
 use anthill_contracts::ports::knowledge::KnowledgeError;
-use anthill_otp::mailbox::MailPermit;
+use anthill_otp::mailbox::MailboxPermit;
 use anthill_signals::base::LessonOrigin;
-use anthill_signals::base::{ExternalRecall, Refusal, VERDICT_SOURCE};
+use anthill_signals::base::{ExternalRecall, SignalRejection, VERDICT_SOURCE};
 use anthill_signals::choice::retrieval::Vector;
 
-use super::verdicts::{StoredRun, Teaching};
-use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept, meaning};
+use super::verdicts::{StoredRun, VerdictContext};
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, embeddings, persistence};
 
 /// A lesson produced by a reflection or consolidation job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrittenLesson {
+pub struct DerivedLesson {
     pub job_id: JobId,
     pub tenant: TenantId,
     /// The kind of task that the lesson applies to.
@@ -44,11 +46,11 @@ pub(super) enum ExternalMessage {
         vector: Option<Vector>,
         /// The receipt of an earlier recall in the same episode.
         earlier: Option<Box<Receipt>>,
-        reply: Reply<Recalled>,
+        reply: Reply<RecallResponse>,
     },
     Call {
         call: ReceiptCall,
-        found: Box<Found>,
+        found: Box<LoadedReceipt>,
         reply: Reply<ReceiptResult>,
     },
     Pin {
@@ -58,7 +60,7 @@ pub(super) enum ExternalMessage {
         reply: Reply<()>,
     },
     Learn {
-        lesson: Box<WrittenLesson>,
+        lesson: Box<DerivedLesson>,
         reply: Reply<SignalId>,
     },
 }
@@ -72,7 +74,7 @@ struct Proposer<'a> {
 }
 
 /// A receipt loaded from the store or the archive.
-pub(super) struct Found {
+pub(super) struct LoadedReceipt {
     run: StoredRun,
     is_counted: bool,
     /// Whether only the cluster's archive has it.
@@ -87,23 +89,23 @@ impl KnowledgeHandle {
         &self,
         recall: ExternalRecall,
         repeats: Option<ReceiptId>,
-    ) -> Result<Recalled, KnowledgeError> {
+    ) -> Result<RecallResponse, KnowledgeError> {
         let mut earlier = None;
         if let Some(receipt_id) = repeats {
             let is_own = |receipt: &Receipt| {
                 let caller = receipt.external.as_ref().map(|run| &run.caller);
-                receipt.tenant == recall.ask.tenant
-                    && receipt.scope == recall.ask.scope
+                receipt.tenant == recall.request.tenant
+                    && receipt.scope == recall.request.scope
                     && caller == Some(&recall.caller)
             };
-            let found = self.find(receipt_id).await?;
+            let found = self.load_receipt(receipt_id).await?;
             earlier = found.map(|found| found.run.receipt).filter(is_own).map(Box::new);
         }
         let vector = match &self.embedder {
-            Some(embedder) => meaning::of_task(&**embedder, &recall.ask).await,
+            Some(embedder) => embeddings::embed_task(&**embedder, &recall.request).await,
             None => None,
         };
-        self.send(|reply| ExternalMessage::Recall {
+        self.call_external(|reply| ExternalMessage::Recall {
             recall: Box::new(recall),
             vector,
             earlier,
@@ -114,12 +116,12 @@ impl KnowledgeHandle {
 
     /// Handles a call on a receipt that this node or its cluster has stored. Returns when its effect is durable.
     pub async fn use_receipt(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
-        let is_visible = |found: &Found| {
+        let is_visible = |found: &LoadedReceipt| {
             call.tenant
                 .as_ref()
                 .is_none_or(|own| *own == found.run.receipt.tenant)
         };
-        let Some(found) = self.find(call.receipt.id).await?.filter(is_visible) else {
+        let Some(found) = self.load_receipt(call.receipt.id).await?.filter(is_visible) else {
             return Ok(ReceiptResult::NotFound);
         };
         if matches!(call.request, ReceiptRequest::Outcome { verdict: Some(_), .. }) {
@@ -127,18 +129,18 @@ impl KnowledgeHandle {
             self.catch_up().await?;
         }
         let found = Box::new(found);
-        self.send(|reply| ExternalMessage::Call { call, found, reply })
+        self.call_external(|reply| ExternalMessage::Call { call, found, reply })
             .await
     }
 
     /// Whether this node or its cluster still has a receipt.
     pub async fn has_receipt(&self, id: ReceiptId) -> Result<bool, KnowledgeError> {
-        Ok(self.find(id).await?.is_some())
+        Ok(self.load_receipt(id).await?.is_some())
     }
 
     /// Returns the embedding of a task, if a model provides one in time.
     pub async fn embed_task(&self, tenant: &TenantId, text: &str) -> Option<Vector> {
-        meaning::of_text(self.embedder.as_deref()?, tenant, text).await
+        embeddings::embed_text(self.embedder.as_deref()?, tenant, text).await
     }
 
     /// Pins or unpins a lesson for a tenant.
@@ -148,8 +150,8 @@ impl KnowledgeHandle {
         signal: SignalId,
         is_pinned: bool,
     ) -> Result<(), KnowledgeError> {
-        self.send(|reply| ExternalMessage::Pin {
-            tenant: Origin::tenant_number(tenant),
+        self.call_external(|reply| ExternalMessage::Pin {
+            tenant: FactOrigin::tenant_number(tenant),
             signal,
             is_pinned,
             reply,
@@ -158,9 +160,10 @@ impl KnowledgeHandle {
     }
 
     /// Adds a lesson that a job produced. This is idempotent.
-    pub async fn learn(&self, lesson: WrittenLesson) -> Result<SignalId, KnowledgeError> {
+    pub async fn learn(&self, lesson: DerivedLesson) -> Result<SignalId, KnowledgeError> {
         let lesson = Box::new(lesson);
-        self.send(|reply| ExternalMessage::Learn { lesson, reply }).await
+        self.call_external(|reply| ExternalMessage::Learn { lesson, reply })
+            .await
     }
 
     /// Returns whether the node uses a cluster's archive, and can thus find the receipts of all nodes.
@@ -173,7 +176,7 @@ impl KnowledgeHandle {
         self.fleet.node.load(Ordering::Relaxed)
     }
 
-    async fn send<T: Send + 'static>(
+    async fn call_external<T: Send + 'static>(
         &self,
         build: impl FnOnce(Reply<T>) -> ExternalMessage,
     ) -> Result<T, KnowledgeError> {
@@ -183,7 +186,7 @@ impl KnowledgeHandle {
         .await
     }
 
-    async fn find(&self, id: ReceiptId) -> Result<Option<Found>, KnowledgeError> {
+    async fn load_receipt(&self, id: ReceiptId) -> Result<Option<LoadedReceipt>, KnowledgeError> {
         // Only the job itself may report on a job's receipt.
         if !id.is_external() {
             return Ok(None);
@@ -195,15 +198,15 @@ impl KnowledgeHandle {
             _ => local,
         };
         let Some(row) = row else { return Ok(None) };
-        let receipt = kept::receipt_of(&row)?;
+        let receipt = persistence::decode_receipt(&row)?;
         let is_counted = match &self.archive {
             Some(archive) if row.conclusion.is_none() => archive.is_counted(&receipt).await?,
             _ => row.conclusion.is_some(),
         };
-        Ok(Some(Found {
+        Ok(Some(LoadedReceipt {
             run: StoredRun {
                 receipt,
-                conclusion: kept::conclusion_of(&row),
+                conclusion: persistence::decode_conclusion(&row),
                 added_verdict: None,
             },
             is_counted,
@@ -213,7 +216,7 @@ impl KnowledgeHandle {
 }
 
 impl KnowledgeState {
-    pub(super) fn on_external(&mut self, message: ExternalMessage, permit: MailPermit) {
+    pub(super) fn on_external(&mut self, message: ExternalMessage, permit: MailboxPermit) {
         match message {
             ExternalMessage::Recall {
                 recall,
@@ -226,7 +229,7 @@ impl KnowledgeState {
             }
             ExternalMessage::Call { call, found, reply } => {
                 let result = self.use_receipt(call, &found);
-                self.answer_when_durable(result, reply, permit);
+                self.reply_when_durable(result, reply, permit);
             }
             ExternalMessage::Pin {
                 tenant,
@@ -235,7 +238,7 @@ impl KnowledgeState {
                 reply,
             } => {
                 let pinned = self.base.pin_lesson(tenant, signal, is_pinned, self.now());
-                let pinned = pinned.map(|facts| self.keep(&facts));
+                let pinned = pinned.map(|facts| self.persist_and_replicate(&facts));
                 self.respond(pinned, reply, permit);
             }
             ExternalMessage::Learn { lesson, reply } => {
@@ -247,13 +250,13 @@ impl KnowledgeState {
 
     pub(super) fn respond<T: Send + 'static>(
         &mut self,
-        result: Result<T, Refusal>,
+        result: Result<T, SignalRejection>,
         reply: Reply<T>,
-        permit: MailPermit,
+        permit: MailboxPermit,
     ) {
         match result {
-            Ok(value) => self.answer_when_durable(value, reply, permit),
-            Err(Refusal { detail }) => drop(reply.send(Err(KnowledgeError::Refused { detail }))),
+            Ok(value) => self.reply_when_durable(value, reply, permit),
+            Err(SignalRejection { detail }) => drop(reply.send(Err(KnowledgeError::Refused { detail }))),
         }
     }
 
@@ -262,40 +265,39 @@ impl KnowledgeState {
         recall: ExternalRecall,
         vector: Option<&Vector>,
         earlier: Option<&Receipt>,
-    ) -> Result<Recalled, Refusal> {
+    ) -> Result<RecallResponse, SignalRejection> {
         let now = self.now();
-        let recent = self.recent.receipts.get(&recall.ask.receipt_id);
+        let recent = self.recent.receipts.get(&recall.request.receipt_id);
         if let Some(receipt) = earlier.or(recent.map(|(receipt, _)| receipt)) {
-            return Ok(self.base.recalled(receipt, now));
+            return Ok(self.base.recall_response(receipt, now));
         }
-        self.fleet.work_for([Origin::tenant_number(&recall.ask.tenant)]);
+        self.fleet
+            .add_tenants([FactOrigin::tenant_number(&recall.request.tenant)]);
         let mut facts = Vec::new();
         let added = self.base.add_options(&recall, &mut facts, now);
-        self.keep(&facts);
+        self.persist_and_replicate(&facts);
         added?;
         let receipt = self.base.recall_external(recall, vector, now);
-        self.issue(&receipt);
+        self.issue_receipt(&receipt);
         self.archive_receipt(&receipt);
-        let evicted = self.open.open(
-            &receipt,
-            self.arguments.params.open_receipts_max,
-            &mut self.ledger,
-        );
-        self.forget(evicted);
-        Ok(self.base.recalled(&receipt, now))
+        let evicted =
+            self.open_receipts
+                .open(&receipt, self.arguments.params.open_receipts_max, &mut self.batch);
+        self.delete_receipts(evicted);
+        Ok(self.base.recall_response(&receipt, now))
     }
 
-    fn use_receipt(&mut self, call: ReceiptCall, found: &Found) -> ReceiptResult {
+    fn use_receipt(&mut self, call: ReceiptCall, found: &LoadedReceipt) -> ReceiptResult {
         let receipt = &found.run.receipt;
         let recent = self.recent.receipts.get(&receipt.receipt_id);
         let is_counted = found.is_counted
             || recent.is_some_and(|(_, is_concluded)| *is_concluded)
             || self.cluster_verdict(receipt).is_some();
-        let is_known = is_counted || found.is_foreign || self.open.contains(receipt);
+        let is_known = is_counted || found.is_foreign || self.open_receipts.contains(receipt);
         if !is_known || receipt.at.0 < self.expired_before() {
             return ReceiptResult::NotFound;
         }
-        if let Some(lesson) = not_shown(&call.request, receipt) {
+        if let Some(lesson) = find_unshown_lesson(&call.request, receipt) {
             return ReceiptResult::NotShown(lesson);
         }
         let proposer = Proposer {
@@ -309,15 +311,15 @@ impl KnowledgeState {
                 cost_micro,
                 ..
             } => self
-                .judge(&found.run, &verdict, used, Teaching::default())
+                .judge(&found.run, &verdict, used, VerdictContext::default())
                 .map(|judged| {
-                    self.open.close(receipt, cost_micro, &mut self.ledger);
+                    self.open_receipts.close(receipt, cost_micro, &mut self.batch);
                     let counting = if judged.is_changed {
-                        Counting::Counted
+                        OutcomeStatus::Counted
                     } else {
-                        Counting::Duplicate
+                        OutcomeStatus::Duplicate
                     };
-                    ReceiptResult::Judged(counting, task_of(receipt), judged.lesson)
+                    ReceiptResult::Judged(counting, recalled_task(receipt), judged.lesson)
                 }),
             ReceiptRequest::Outcome {
                 score_milli,
@@ -327,15 +329,15 @@ impl KnowledgeState {
                 verdict: None,
             } => {
                 let counting = if is_counted {
-                    Counting::Duplicate
+                    OutcomeStatus::Duplicate
                 } else {
-                    self.count(receipt, &call.caller, score_milli, class, used)
+                    self.count_outcome(receipt, &call.caller, score_milli, class, used)
                 };
                 // Another node may have counted the outcome while this node was unreachable.
-                if matches!(counting, Counting::Counted | Counting::Duplicate) {
-                    self.open.close(receipt, cost_micro, &mut self.ledger);
+                if matches!(counting, OutcomeStatus::Counted | OutcomeStatus::Duplicate) {
+                    self.open_receipts.close(receipt, cost_micro, &mut self.batch);
                 }
-                Ok(ReceiptResult::Outcome(counting, task_of(receipt)))
+                Ok(ReceiptResult::Outcome(counting, recalled_task(receipt)))
             }
             ReceiptRequest::Propose { polarity, text } => self
                 .propose(receipt, proposer, polarity, &text)
@@ -344,7 +346,7 @@ impl KnowledgeState {
                 .supersede(receipt, proposer, polarity, &text, old)
                 .map(ReceiptResult::Proposed),
         };
-        result.unwrap_or_else(|Refusal { detail }| ReceiptResult::Rejected(detail))
+        result.unwrap_or_else(|SignalRejection { detail }| ReceiptResult::Rejected(detail))
     }
 
     fn supersede(
@@ -354,20 +356,20 @@ impl KnowledgeState {
         polarity: Polarity,
         text: &str,
         old: SignalId,
-    ) -> Result<Proposed, Refusal> {
+    ) -> Result<AcceptedLesson, SignalRejection> {
         if !proposer.is_checked {
             let detail = "`supersedes` needs a checker's key, or a receipt with a counted outcome; \
                           report the outcome first, or omit it";
-            return Err(Refusal {
+            return Err(SignalRejection {
                 detail: detail.to_owned(),
             });
         }
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         self.base.check_correction(old, &receipt.scope, tenant)?;
         let new = self.propose(receipt, proposer, polarity, text)?;
         let facts = self.base.supersede(old, new.id, tenant, self.now())?;
-        self.keep(&facts);
-        Ok(Proposed {
+        self.persist_and_replicate(&facts);
+        Ok(AcceptedLesson {
             revoked: self.base.is_quarantined(new.id, tenant, self.now()),
             ..new
         })
@@ -379,7 +381,7 @@ impl KnowledgeState {
         proposer: Proposer<'_>,
         polarity: Polarity,
         text: &str,
-    ) -> Result<Proposed, Refusal> {
+    ) -> Result<AcceptedLesson, SignalRejection> {
         let origin = LessonOrigin {
             tenant: &receipt.tenant,
             scope: &receipt.scope,
@@ -388,8 +390,8 @@ impl KnowledgeState {
         let (taken, text) = self
             .base
             .propose(origin, polarity, text, proposer.name, self.now())?;
-        self.keep(&taken.facts);
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        self.persist_and_replicate(&taken.facts);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let task = receipt.task_text().unwrap_or_default();
         let now = self.now();
         // An agent cannot attach an established lesson to tasks that no checker has seen.
@@ -402,9 +404,9 @@ impl KnowledgeState {
             } else {
                 self.base.mark_unchecked(taken.signal, tenant, now)
             });
-            self.keep(&facts);
+            self.persist_and_replicate(&facts);
         }
-        Ok(Proposed {
+        Ok(AcceptedLesson {
             id: taken.signal,
             text,
             new: taken.is_new,
@@ -412,20 +414,20 @@ impl KnowledgeState {
         })
     }
 
-    fn count(
+    fn count_outcome(
         &mut self,
         receipt: &Receipt,
         reporter: &str,
         score_milli: u16,
         class: EvidenceClass,
         used: Option<Vec<SignalId>>,
-    ) -> Counting {
+    ) -> OutcomeStatus {
         let at = self.arguments.clock.now();
         self.base.end_trials(receipt);
         if class == EvidenceClass::SelfReport {
-            return Counting::SelfReport;
+            return OutcomeStatus::SelfReport;
         }
-        let outcome = Outcome {
+        let outcome = ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli,
             class,
@@ -436,16 +438,16 @@ impl KnowledgeState {
         if let Some(used) = &used {
             credited.credit_only(used);
         }
-        let (is_admitted, retractions) = self.base.screen(&credited, reporter, &outcome);
+        let (is_admitted, retractions) = self.base.screen_report(&credited, reporter, &outcome);
         for (retracted, facts) in retractions {
-            self.keep(&facts);
+            self.persist_and_replicate(&facts);
             // A later verdict must not subtract the retracted outcome again.
-            self.store_revision(retracted, kept::ConclusionRow::default());
+            self.store_revision(retracted, persistence::ConclusionRow::default());
         }
         if !is_admitted {
-            return Counting::Distrusted;
+            return OutcomeStatus::Distrusted;
         }
-        self.accept(receipt);
+        self.adopt_receipt(receipt);
         let report = RunReport {
             receipt: credited,
             outcomes: vec![outcome],
@@ -458,12 +460,12 @@ impl KnowledgeState {
         };
         self.conclude(report, used)
             .expect("the receipt was just accepted");
-        Counting::Counted
+        OutcomeStatus::Counted
     }
 
-    fn learn(&mut self, lesson: &WrittenLesson) -> Result<SignalId, Refusal> {
+    fn learn(&mut self, lesson: &DerivedLesson) -> Result<SignalId, SignalRejection> {
         let now = self.now();
-        let tenant = Origin::tenant_number(&lesson.tenant);
+        let tenant = FactOrigin::tenant_number(&lesson.tenant);
         // A model may replace what was learned, but not what a person has written.
         let is_learned = |old: &SignalId| {
             let mut claims = self.base.replica().claims(*old);
@@ -481,18 +483,19 @@ impl KnowledgeState {
                 .propose_derived(origin, lesson.polarity, &lesson.text, "reflection", replaced, now)?
                 .0
         } else {
-            self.base.merge(tenant, &lesson.parents, &lesson.text, now)?
+            self.base
+                .consolidate(tenant, &lesson.parents, &lesson.text, now)?
         };
-        self.keep(&taken.facts);
+        self.persist_and_replicate(&taken.facts);
         if let Some(old) = replaced {
             let facts = self.base.supersede(old, taken.signal, tenant, now);
-            self.keep(&facts.unwrap_or_default());
+            self.persist_and_replicate(&facts.unwrap_or_default());
         }
         if !lesson.task.is_empty() {
             let facts = self
                 .base
                 .link_task(taken.signal, tenant, lesson.job_id, &lesson.task, now);
-            self.keep(&facts);
+            self.persist_and_replicate(&facts);
         }
         Ok(taken.signal)
     }
@@ -504,18 +507,18 @@ impl KnowledgeState {
 
     /// Deletes the open receipts that have expired.
     pub(super) fn expire_receipts(&mut self) {
-        let expired = self.open.expire(self.expired_before(), &mut self.ledger);
-        self.forget(expired);
+        let expired = self.open_receipts.expire(self.expired_before(), &mut self.batch);
+        self.delete_receipts(expired);
     }
 
-    fn forget(&mut self, receipts: Vec<ReceiptId>) {
-        self.archive_forgotten(&receipts);
-        self.ledger.forget(receipts);
+    fn delete_receipts(&mut self, receipts: Vec<ReceiptId>) {
+        self.archive_receipt_removal(&receipts);
+        self.batch.delete_receipts(receipts);
     }
 }
 
 /// Returns the first lesson that the request names but the receipt did not show, if any.
-fn not_shown(request: &ReceiptRequest, receipt: &Receipt) -> Option<SignalId> {
+fn find_unshown_lesson(request: &ReceiptRequest, receipt: &Receipt) -> Option<SignalId> {
     let named = match request {
         ReceiptRequest::Outcome { used, .. } => used.as_deref()?,
         ReceiptRequest::Supersede { old, .. } => std::slice::from_ref(old),
@@ -530,7 +533,7 @@ fn not_shown(request: &ReceiptRequest, receipt: &Receipt) -> Option<SignalId> {
     named.iter().copied().find(|lesson| !is_shown(lesson))
 }
 
-fn task_of(receipt: &Receipt) -> RecalledTask {
+fn recalled_task(receipt: &Receipt) -> RecalledTask {
     RecalledTask {
         tenant: receipt.tenant.clone(),
         scope: receipt.scope.clone(),

@@ -20,9 +20,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::SignalId;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::knowledge::signal::{GuardMode, Origin};
+use anthill_contracts::knowledge::signal::{FactOrigin, GuardMode};
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::guards::{CallObserver, Guards, Ruling};
+use anthill_contracts::ports::guards::{CallObserver, GuardDecision, Guards};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput};
 use anthill_signals::base::KnowledgeBase;
 use anthill_signals::choice::guard::{Breaker, Breakers, GuardBook, GuardVerdict, GuardedCall};
@@ -41,7 +41,7 @@ const BREAKERS_MAX: usize = 65_536;
 const OUTAGES_MAX: usize = 256;
 
 /// The active guards of a node, shared by the executor and the knowledge actor.
-pub struct GuardDesk {
+pub struct GuardRegistry {
     mode_max: GuardMode,
     clock: Arc<dyn Clock>,
     /// The wall time at which the monotonic clock was zero, in Unix milliseconds.
@@ -51,7 +51,7 @@ pub struct GuardDesk {
     /// Tenants that have called tools. They need guards even if this node has learned nothing for them.
     callers: Mutex<BTreeSet<u128>>,
     /// The breakers as last reported to the knowledge actor, by tenant and guard.
-    heard: Mutex<BTreeMap<(u128, SignalId), Breaker>>,
+    reported: Mutex<BTreeMap<(u128, SignalId), Breaker>>,
     /// Whether a breaker may have changed since the last report.
     is_dirty: AtomicBool,
     /// The results of recent calls to bundle tools.
@@ -60,7 +60,7 @@ pub struct GuardDesk {
     outages: Mutex<BTreeSet<(u128, Outage)>>,
 }
 
-impl fmt::Debug for GuardDesk {
+impl fmt::Debug for GuardRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GuardDesk")
             .field("mode_max", &self.mode_max)
@@ -70,8 +70,8 @@ impl fmt::Debug for GuardDesk {
 
 /// A call that guards let through as a probe. If it is dropped without a result, such as when the tool panics, it
 /// counts as failed.
-struct Probe {
-    desk: Arc<GuardDesk>,
+struct ProbeCall {
+    registry: Arc<GuardRegistry>,
     tenant: u128,
     signals: Vec<SignalId>,
     ok: bool,
@@ -79,7 +79,7 @@ struct Probe {
     is_answered: bool,
 }
 
-impl Probe {
+impl ProbeCall {
     /// Records the call's result.
     fn end(mut self, output: &ToolOutput) {
         self.ok = output.ok;
@@ -87,30 +87,34 @@ impl Probe {
     }
 }
 
-impl Drop for Probe {
+impl Drop for ProbeCall {
     fn drop(&mut self) {
-        self.desk.probed(self);
+        self.registry.record_probe(self);
     }
 }
 
 /// Observes a call to a bundle tool, to detect outages.
-struct Watch {
-    desk: Arc<GuardDesk>,
+struct OutageObserver {
+    registry: Arc<GuardRegistry>,
     /// The tenant, and the digest that identifies the tool's definition.
     tool: (u128, Digest),
     name: String,
 }
 
-impl Watch {
+impl OutageObserver {
     /// Records the call's result. An error response does not affect the tool's health.
     fn end(self, output: &ToolOutput) {
-        let now = self.desk.now();
-        let mut health = self.desk.health.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.registry.now();
+        let mut health = self
+            .registry
+            .health
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if output.ok {
-            health.answered(self.tool, now);
+            health.record_success(self.tool, now);
             return;
         }
-        if !output.is_unknown || !health.lost(self.tool, now) {
+        if !output.is_unknown || !health.record_unanswered(self.tool, now) {
             return;
         }
         drop(health);
@@ -119,35 +123,43 @@ impl Watch {
             "a tool is not responding; its calls are temporarily blocked"
         );
         let (tenant, address) = self.tool;
-        let mut outages = self.desk.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outages = self
+            .registry
+            .outages
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if outages.len() < OUTAGES_MAX {
             // Use the wall clock, because other nodes compare the outage's hour with their own.
-            let outage = Outage::found(self.name, address, self.desk.clock.now().0);
+            let outage = Outage::new(self.name, address, self.registry.clock.now().0);
             outages.insert((tenant, outage));
         }
     }
 }
 
-impl Guards for GuardDesk {
-    fn judge(self: Arc<Self>, context: &ToolContext, call: &ToolCall) -> (Ruling, Option<CallObserver>) {
+impl Guards for GuardRegistry {
+    fn judge(
+        self: Arc<Self>,
+        context: &ToolContext,
+        call: &ToolCall,
+    ) -> (GuardDecision, Option<CallObserver>) {
         let own = context.own.tools.get(&call.tool);
         let watch = own
             .filter(|_| self.mode_max == GuardMode::Block)
-            .map(|tool| Watch {
-                desk: Arc::clone(&self),
+            .map(|tool| OutageObserver {
+                registry: Arc::clone(&self),
                 tool: (
-                    Origin::tenant_number(&context.setting.tenant),
+                    FactOrigin::tenant_number(&context.setting.tenant),
                     tool.address(&call.tool, &context.own.files),
                 ),
                 name: call.tool.clone(),
             });
         let tool = watch.as_ref().map(|watch| watch.tool);
         let observer = watch.map(|watch| Box::new(|output: &ToolOutput| watch.end(output)) as CallObserver);
-        (self.rule(context, call, tool), observer)
+        (self.evaluate(context, call, tool), observer)
     }
 }
 
-impl GuardDesk {
+impl GuardRegistry {
     /// Creates an empty registry. No guard will be stricter than `mode_max`.
     pub fn new(mode_max: GuardMode, clock: Arc<dyn Clock>) -> Self {
         let elapsed = u64::try_from(clock.mono().as_millis()).unwrap_or(u64::MAX);
@@ -158,31 +170,31 @@ impl GuardDesk {
             books: RwLock::default(),
             breakers: Mutex::default(),
             callers: Mutex::default(),
-            heard: Mutex::default(),
+            reported: Mutex::default(),
             is_dirty: AtomicBool::new(false),
             health: Mutex::default(),
             outages: Mutex::default(),
         }
     }
 
-    fn rule(
+    fn evaluate(
         self: &Arc<Self>,
         context: &ToolContext,
         call: &ToolCall,
         watched: Option<(u128, Digest)>,
-    ) -> Ruling {
+    ) -> GuardDecision {
         let setting = &context.setting;
-        let tenant = Origin::tenant_number(&setting.tenant);
+        let tenant = FactOrigin::tenant_number(&setting.tenant);
         let Some(book) = self.book(tenant) else {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
             if callers.len() < TENANTS_MAX {
                 callers.insert(tenant);
             }
-            return Ruling::Run;
+            return GuardDecision::Run;
         };
         let now = self.now();
         let health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
-        let works = watched.is_some_and(|tool| health.works(tool, now));
+        let tool_is_healthy = watched.is_some_and(|tool| health.is_healthy(tool, now));
         drop(health);
         let call = GuardedCall {
             tool: &call.tool,
@@ -190,8 +202,8 @@ impl GuardDesk {
             scope: setting.scope.as_ref(),
             state: &setting.state,
             address: watched.map(|(_, address)| address),
-            works,
-            chance: chance(context),
+            tool_is_healthy,
+            probe_sample: call_seed(context),
             now,
         };
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -201,44 +213,44 @@ impl GuardDesk {
             self.is_dirty.store(true, Ordering::Release);
         }
         match verdict {
-            GuardVerdict::Pass => Ruling::Run,
+            GuardVerdict::Pass => GuardDecision::Run,
             GuardVerdict::Advise { .. } => {
-                metrics::guarded_call("advised");
-                Ruling::Run
+                metrics::record_guarded_call("advised");
+                GuardDecision::Run
             }
             GuardVerdict::Warn { signal, why } => {
-                metrics::guarded_call("warned");
+                metrics::record_guarded_call("warned");
                 let line = format!("warning: a call like this is known to be bad ({why}); guard {signal}");
-                Ruling::RunWarned { line }
+                GuardDecision::RunWarned { line }
             }
             GuardVerdict::Block { signal, why } => {
-                metrics::guarded_call("blocked");
+                metrics::record_guarded_call("blocked");
                 let reason = ReasonCode::KnownBad;
                 let tool = call.tool;
                 let text = format!(
                     "{reason}: this call of `{tool}` did not run, for it is known to be bad ({why}); guard {signal}"
                 );
-                Ruling::Blocked {
+                GuardDecision::Blocked {
                     output: Box::new(ToolOutput::failure(text)),
                 }
             }
             GuardVerdict::Probe { signals } => {
-                metrics::guarded_call("probed");
-                let probe = Probe {
-                    desk: Arc::clone(self),
+                metrics::record_guarded_call("probed");
+                let probe = ProbeCall {
+                    registry: Arc::clone(self),
                     tenant,
                     signals,
                     ok: false,
                     is_answered: false,
                 };
-                Ruling::Probe(Box::new(|output| probe.end(output)))
+                GuardDecision::Probe(Box::new(|output| probe.end(output)))
             }
         }
     }
 
     /// Registers a tenant whose run is about to start. Returns `true` if its guards must be published first: this node
     /// has learned nothing for the tenant itself, but guards from elsewhere must apply from the first call.
-    pub fn expect(&self, tenant: u128) -> bool {
+    pub fn register_tenant(&self, tenant: u128) -> bool {
         if self.book(tenant).is_some() {
             return false;
         }
@@ -269,7 +281,7 @@ impl GuardDesk {
     pub fn replace(&self, tenant: u128, book: GuardBook) {
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(breakers) = breakers.get_mut(&tenant) {
-            breakers.keep(&book);
+            breakers.retain_guards_in(&book);
             self.is_dirty.store(true, Ordering::Release);
         }
         drop(breakers);
@@ -293,13 +305,13 @@ impl GuardDesk {
     /// were in flight are discarded.
     pub fn restore(&self, kept: impl IntoIterator<Item = ((u128, SignalId), Breaker)>) {
         let now = self.now();
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         for ((tenant, signal), breaker) in kept.into_iter().take(BREAKERS_MAX) {
             heard.insert((tenant, signal), breaker);
             let of_tenant = breakers.entry(tenant).or_default();
             if of_tenant.get(signal).is_none() {
-                *of_tenant.of(signal) = Breaker {
+                *of_tenant.get_or_insert(signal) = Breaker {
                     // If the wall clock was set back, the guard must still not block for longer than one cool-down.
                     blocked_since: breaker.blocked_since.map(|since| since.min(now)),
                     probing_since: None,
@@ -311,11 +323,11 @@ impl GuardDesk {
     }
 
     /// Returns the breakers that changed since the last call, with `None` for a guard that was removed.
-    pub fn changed(&self) -> Vec<((u128, SignalId), Option<Breaker>)> {
+    pub fn take_changed_breakers(&self) -> Vec<((u128, SignalId), Option<Breaker>)> {
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return Vec::new();
         }
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         let now: BTreeMap<(u128, SignalId), Breaker> = breakers
             .iter()
@@ -339,11 +351,11 @@ impl GuardDesk {
     }
 
     /// Returns the outages detected since the last call, by tenant.
-    pub fn outages(&self) -> BTreeSet<(u128, Outage)> {
+    pub fn take_outages(&self) -> BTreeSet<(u128, Outage)> {
         mem::take(&mut *self.outages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn probed(&self, probe: &Probe) {
+    fn record_probe(&self, probe: &ProbeCall) {
         let now = self.now();
         let book = self.book(probe.tenant);
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -356,7 +368,7 @@ impl GuardDesk {
             entries.any(|entry| entry.signal == signal && entry.outage.is_some())
         };
         for signal in &probe.signals {
-            let breaker = breakers.of(*signal);
+            let breaker = breakers.get_or_insert(*signal);
             let was_lifted = breaker.is_lifted();
             breaker.end_probe(probe.ok || (probe.is_answered && is_outage(*signal)), now);
             if breaker.is_lifted() != was_lifted {
@@ -387,7 +399,7 @@ fn first_tenants(numbers: impl Iterator<Item = u128>) -> BTreeSet<u128> {
 }
 
 /// Returns a pseudo-random number derived from the call's id, so that a repeated call gets the same verdict.
-pub fn chance(context: &ToolContext) -> u64 {
+pub fn call_seed(context: &ToolContext) -> u64 {
     let [first, second] = [0, 8].map(|from| {
         let mut word = [0; 8];
         word.copy_from_slice(&context.call_id.as_bytes()[from..from + 8]);

@@ -4,31 +4,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::id::{JobId, TaskId, TenantId};
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeError, KnowledgeStore};
-use anthill_otp::mailbox::{Mail, MailError, Mailbox, MailboxBounds, RestartableMailbox};
+use anthill_otp::mailbox::{Envelope, Mailbox, MailboxBounds, MailboxError, RestartableMailbox};
 use futures::future::BoxFuture;
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorCell, ActorRef, RpcReplyPort};
 use tokio::sync::{Semaphore, broadcast};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::knowledge::usage::WorkCost;
 use anthill_contracts::ports::clock::Timestamp;
 
-use super::archive::Archive;
-use super::exchange::Fleet;
-use super::question::Question;
-use super::{KnowledgeActor, KnowledgeArguments, KnowledgeMessage, meaning};
+use super::archive::ArchiveClient;
+use super::replication::FleetState;
+use super::run_request::RunRequest;
+use super::{KnowledgeActor, KnowledgeArguments, KnowledgeMessage, embeddings};
 
 /// The timeout for a call to the knowledge actor.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of queued peer messages. They have a separate mailbox, so that a flooding peer is throttled and
 /// delays no run. Dropped facts are requested again.
-const ARRIVALS_MAX: usize = 256;
+const PEER_MESSAGES_MAX: usize = 256;
 
 /// Maximum number of reports buffered for a reader of [`KnowledgeHandle::ended_runs`].
 const ENDED_RUNS_MAX: usize = 64;
@@ -38,13 +38,13 @@ const ENDED_RUNS_MAX: usize = 64;
 pub struct KnowledgeHandle {
     current: RestartableMailbox<KnowledgeMessage>,
     pub(super) store: Arc<dyn KnowledgeStore>,
-    pub(super) archive: Option<Archive>,
+    pub(super) archive: Option<ArchiveClient>,
     pub(super) embedder: Option<Arc<dyn Embedder>>,
     /// A second mailbox to the same actor, for peer messages.
-    pub(super) arrivals: RestartableMailbox<KnowledgeMessage>,
-    pub(super) fleet: Fleet,
+    pub(super) peer_mailbox: RestartableMailbox<KnowledgeMessage>,
+    pub(super) fleet: FleetState,
     /// Allows only one scan of all receipts at a time on behalf of other nodes.
-    pub(super) looks: Arc<Semaphore>,
+    pub(super) scan_permits: Arc<Semaphore>,
     pub(super) ended: broadcast::Sender<RunReport>,
 }
 
@@ -64,9 +64,9 @@ impl KnowledgeHandle {
             store: Arc::clone(&arguments.store),
             archive: arguments.archive.clone(),
             embedder: arguments.embedder.clone(),
-            arrivals: RestartableMailbox::default(),
-            fleet: Fleet::default(),
-            looks: Arc::new(Semaphore::new(1)),
+            peer_mailbox: RestartableMailbox::default(),
+            fleet: FleetState::default(),
+            scan_permits: Arc::new(Semaphore::new(1)),
             ended: broadcast::Sender::new(ENDED_RUNS_MAX),
         }
     }
@@ -93,22 +93,22 @@ impl KnowledgeHandle {
         Ok((self.bind(actor), joined))
     }
 
-    fn bind(&self, actor: ActorRef<Mail<KnowledgeMessage>>) -> ActorCell {
+    fn bind(&self, actor: ActorRef<Envelope<KnowledgeMessage>>) -> ActorCell {
         let cell = actor.get_cell();
         let bounds = MailboxBounds {
             data: Self::WAITING_MAX,
             control: 4,
         };
         let of_peers = MailboxBounds {
-            data: ARRIVALS_MAX,
+            data: PEER_MESSAGES_MAX,
             control: 1,
         };
-        self.arrivals.bind(Mailbox::new(actor.clone(), of_peers));
+        self.peer_mailbox.bind(Mailbox::new(actor.clone(), of_peers));
         self.current.bind(Mailbox::new(actor, bounds));
         cell
     }
 
-    pub(super) fn mailbox(&self) -> Result<Mailbox<KnowledgeMessage>, MailError> {
+    pub(super) fn mailbox(&self) -> Result<Mailbox<KnowledgeMessage>, MailboxError> {
         self.current.get()
     }
 
@@ -120,22 +120,22 @@ impl KnowledgeHandle {
         let answer = mailbox.call(build, CALL_TIME_MAX).await;
         answer.unwrap_or_else(|error| {
             Err(match error {
-                MailError::Busy => KnowledgeError::Busy,
-                MailError::Closed | MailError::TimedOut => KnowledgeError::Away,
+                MailboxError::Busy => KnowledgeError::Busy,
+                MailboxError::Closed | MailboxError::TimedOut => KnowledgeError::Away,
             })
         })
     }
 }
 
 impl Knowledge for KnowledgeHandle {
-    fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<Cut, KnowledgeError>> {
-        Box::pin(self.call(move |reply| KnowledgeMessage::Cut { job_id, reply }))
+    fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<SnapshotRef, KnowledgeError>> {
+        Box::pin(self.call(move |reply| KnowledgeMessage::TakeSnapshot { job_id, reply }))
     }
 
     fn release(&self, job_id: JobId) {
         // A snapshot that is not released now expires eventually.
         if let Ok(mailbox) = self.mailbox() {
-            let _ = mailbox.try_send(KnowledgeMessage::Release { job_id });
+            let _ = mailbox.try_send(KnowledgeMessage::ReleaseSnapshot { job_id });
         }
     }
 
@@ -149,14 +149,14 @@ impl Knowledge for KnowledgeHandle {
         Box::pin(async move {
             let lesson = self.rejection(tenant, task_id).await?.verdict?.lesson?;
             let answer =
-                self.visit(move |base, _| (base.right_answer(lesson).map(str::to_owned), Vec::new()));
+                self.with_base(move |base, _| (base.right_answer(lesson).map(str::to_owned), Vec::new()));
             answer.await.ok()?
         })
     }
 
     fn is_reply_rejected(&self, tenant: &TenantId, reply: Digest, stored: Timestamp) -> BoxFuture<'_, bool> {
-        let tenant = Origin::tenant_number(tenant);
-        let rejected_at = self.visit(move |base, _| (base.reply_rejected_at(tenant, reply), Vec::new()));
+        let tenant = FactOrigin::tenant_number(tenant);
+        let rejected_at = self.with_base(move |base, _| (base.reply_rejected_at(tenant, reply), Vec::new()));
         // On error, assume a rejection. That only costs another model call.
         Box::pin(async move { rejected_at.await.map_or(true, |at| at >= Some(stored.0)) })
     }
@@ -168,12 +168,16 @@ impl Knowledge for KnowledgeHandle {
     fn recall(&self, ask: RecallRequest) -> BoxFuture<'_, Result<Receipt, KnowledgeError>> {
         Box::pin(async move {
             let vector = match &self.embedder {
-                Some(embedder) => meaning::of_task(&**embedder, &ask).await,
+                Some(embedder) => embeddings::embed_task(&**embedder, &ask).await,
                 None => None,
             };
             let ask = Box::new(ask);
-            self.call(|reply| KnowledgeMessage::Decide {
-                question: Question::Recall { ask, vector, reply },
+            self.call(|reply| KnowledgeMessage::Run {
+                request: RunRequest::Recall {
+                    request: ask,
+                    vector,
+                    reply,
+                },
             })
             .await
         })
@@ -183,8 +187,8 @@ impl Knowledge for KnowledgeHandle {
         Box::pin(async move {
             let copy = (self.ended.receiver_count() > 0).then(|| conclusion.clone());
             let conclusion = Box::new(conclusion);
-            self.call(|reply| KnowledgeMessage::Decide {
-                question: Question::Conclude { conclusion, reply },
+            self.call(|reply| KnowledgeMessage::Run {
+                request: RunRequest::Conclude { conclusion, reply },
             })
             .await?;
             if let Some(report) = copy {

@@ -12,112 +12,121 @@ use std::sync::atomic::Ordering;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::choice::{TrackRecord, option_of};
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
-use anthill_contracts::knowledge::signal::{Origin, Receipt, SignalBody};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
+use anthill_contracts::knowledge::signal::{FactOrigin, Receipt, SignalBody};
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
-use anthill_gossip::{Outgoing, Pending};
-use anthill_otp::mailbox::{Mail, MailPermit};
+use anthill_gossip::{DeferredGossip, DurabilityBarrier};
+use anthill_otp::mailbox::{Envelope, MailboxPermit};
 use anthill_signals::base::{
-    Contributed, Contribution, ErasedSignals, KnowledgeBase, Opening, Received, Refusal, Revocation, Revoked,
-    Snapshot,
+    Contribution, ContributionResult, ErasedSignals, KnowledgeBase, KnowledgeInit, KnowledgeSnapshot,
+    MergeReport, Revocation, RevocationResult, SignalRejection,
 };
 use anthill_signals::choice::guard::Breaker;
 use anthill_signals::choice::retrieval::{DocumentId, Vector};
 use anthill_signals::facts::codec;
-use anthill_signals::facts::fact::{Fact, Why};
-use anthill_signals::facts::replica::Versions;
-use archive::{Signed, Unarchived};
+use anthill_signals::facts::fact::{Fact, TombstoneReason};
+use anthill_signals::facts::replica::VersionVector;
+use archive::{ArchiveQueue, SignedFact};
 use bundle_versions::BundleVersions;
-use exchange::{Exchange, Fleet, Word};
+use embeddings::{EmbeddingContext, EmbeddingProgress};
 use external::ExternalMessage;
-use kept::{ConclusionRow, Kept, NodeRow};
-use ledger::Ledger;
-use meaning::{Embedding, Place};
 use open_receipts::OpenReceipts;
-use question::Question;
+use persistence::{ConclusionRow, NodeRow, StoredKnowledge};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use recent::Recent;
+use receipt_cache::ReceiptCache;
+use replication::{FleetState, GossipInput, Replicator};
+use run_request::RunRequest;
 use tokio::task::JoinSet;
-use verdicts::{Overruled, VerdictMessage};
+use verdicts::{OverruledRuns, VerdictMessage};
 use withdrawal::WithdrawalMessage;
+use write_batch::WriteBatch;
 
 mod archive;
 mod arguments;
 mod backlog;
 mod bundle_versions;
-mod cuts;
+mod commands;
+mod embeddings;
 mod erasure;
-mod exchange;
 mod external;
 pub mod guards;
 mod handle;
-mod kept;
-mod ledger;
-mod meaning;
+mod maintenance;
 pub mod metrics;
 mod open_receipts;
 mod pages;
 mod peers;
-mod question;
+mod persistence;
+mod receipt_cache;
 mod receipts;
-mod recent;
-mod upkeep;
+mod replication;
+mod run_request;
+mod snapshots;
 mod usage;
-mod verbs;
 mod verdicts;
 mod withdrawal;
+mod write_batch;
 
 pub use anthill_signals::base::Builtin;
 pub use anthill_signals::params::Params;
-pub use archive::{Archive, archive_store};
+pub use archive::{ArchiveClient, archive_store};
 pub use arguments::KnowledgeArguments;
-pub use exchange::ExchangeArguments;
-pub use external::WrittenLesson;
+pub use commands::{ExposedRun, KnowledgeReport, RevokeReport, exposed_runs};
+pub use external::DerivedLesson;
 pub use handle::KnowledgeHandle;
-pub use kept::{claim_node_number, node_number};
+use maintenance::{MaintenanceSchedule, SurveyResult};
+pub use persistence::{claim_node_number, node_number};
 pub use receipts::{ReceiptExpiry, collect_receipts};
-use upkeep::{Schedule, Surveyed};
-pub use verbs::{Exposed, KnowledgeReport, RevokeReport, exposed};
-pub use verdicts::{JudgedRun, Teaching};
+pub use replication::ReplicationArguments;
+pub use verdicts::{JudgedRun, VerdictContext};
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
 /// The messages that the knowledge actor handles.
 enum KnowledgeMessage {
     /// Serves a recall, or records the outcome of a run.
-    Decide { question: Question },
+    Run { request: RunRequest },
     /// Takes a snapshot of the knowledge base for a job.
-    Cut { job_id: JobId, reply: Reply<Cut> },
+    TakeSnapshot {
+        job_id: JobId,
+        reply: Reply<SnapshotRef>,
+    },
     /// Releases a job's snapshot.
-    Release { job_id: JobId },
+    ReleaseSnapshot { job_id: JobId },
     /// Lists the jobs that have a snapshot.
-    GetReaders { reply: Reply<Vec<JobId>> },
+    GetSnapshotJobs { reply: Reply<Vec<JobId>> },
     /// Merges facts from the archive.
-    Restore { facts: Vec<Signed>, reply: Reply<()> },
+    Restore {
+        facts: Vec<SignedFact>,
+        reply: Reply<()>,
+    },
     /// Adds a signal contributed by a person or another program.
     Contribute {
         contribution: Box<Contribution>,
         /// The key of the bundle version that ships the signal.
         version: Option<Digest>,
-        reply: Reply<Contributed>,
+        reply: Reply<ContributionResult>,
     },
     /// One step in recording a person's verdict.
     Verdict(VerdictMessage),
     /// Runs a closure on the actor's state, for example for an erasure.
-    Visit { visit: erasure::Visit, reply: Reply<()> },
+    Visit {
+        visit: erasure::StateVisitor,
+        reply: Reply<()>,
+    },
     /// Lists the erased signals.
     GetErased { reply: Reply<ErasedSignals> },
     /// Revokes signals.
     Revoke {
         what: Revocation,
-        why: Why,
+        why: TombstoneReason,
         tenant: u128,
-        reply: Reply<Revoked>,
+        reply: Reply<RevocationResult>,
     },
     /// Imports facts from an outside source, such as a file.
     Import {
         facts: Vec<Fact>,
-        reply: Reply<Received>,
+        reply: Reply<MergeReport>,
     },
     /// Copies the knowledge base for a report, including the search index for `scope`.
     Report {
@@ -125,7 +134,7 @@ enum KnowledgeMessage {
         reply: Reply<KnowledgeReport>,
     },
     /// Returns the subset of `signals` that a tenant may read.
-    Readable {
+    FilterReadable {
         signals: Vec<SignalId>,
         tenant: u128,
         reply: Reply<Vec<SignalId>>,
@@ -148,14 +157,14 @@ enum KnowledgeMessage {
     /// One step in withdrawing a bundle version.
     Withdrawal(WithdrawalMessage),
     /// An input for replication.
-    Exchange { word: Word },
+    Gossip { input: GossipInput },
     /// Internal: the node has joined a fleet.
-    FleetFound,
+    FleetJoined,
     /// Internal: a receipt lookup in the store has finished.
-    ReceiptFound {
+    ReceiptLoaded {
         found: Result<Option<ReceiptRow>, KnowledgeError>,
-        question: Question,
-        permit: MailPermit,
+        request: RunRequest,
+        permit: MailboxPermit,
     },
     /// Internal: the embedder has responded for these signals.
     SignalsEmbedded {
@@ -165,24 +174,24 @@ enum KnowledgeMessage {
     /// Internal: a batch write has finished. `waiting` is the gossip that was deferred until then.
     BatchEnded {
         outcome: Result<(), KnowledgeError>,
-        waiting: Pending,
+        waiting: DeferredGossip,
     },
     /// Internal: the maintenance timer has fired.
-    Ticked,
+    Tick,
     /// Internal: a survey has finished.
-    Surveyed { surveyed: Box<Surveyed> },
+    SurveyFinished { surveyed: Box<SurveyResult> },
 }
 
 struct KnowledgeActor;
 
 struct KnowledgeState {
     arguments: KnowledgeArguments,
-    myself: ActorRef<Mail<KnowledgeMessage>>,
+    myself: ActorRef<Envelope<KnowledgeMessage>>,
     base: KnowledgeBase,
     node: u64,
-    inc: u32,
-    ledger: Ledger,
-    unarchived: Unarchived,
+    incarnation: u32,
+    batch: WriteBatch,
+    archive_queue: ArchiveQueue,
     /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal rather than at startup,
     /// so that a single start with a wrong clock loses nothing.
     unloaded: BTreeSet<Vec<u8>>,
@@ -190,57 +199,57 @@ struct KnowledgeState {
     breakers: BTreeMap<(u128, SignalId), Breaker>,
     /// The number of rows that were unreadable at startup.
     damaged: usize,
-    recent: Recent,
-    overruled: Overruled,
-    open: OpenReceipts,
-    versions: BundleVersions,
+    recent: ReceiptCache,
+    overruled: OverruledRuns,
+    open_receipts: OpenReceipts,
+    bundle_versions: BundleVersions,
     /// The snapshots of running jobs.
-    cuts: BTreeMap<JobId, Snapshot>,
+    snapshots: BTreeMap<JobId, KnowledgeSnapshot>,
     /// The error of a failed write. Memory is then ahead of the store, so the actor stops acknowledging requests and
     /// replicating.
-    failed: Option<KnowledgeError>,
-    schedule: Schedule,
-    embedding: Embedding,
-    fleet: Fleet,
+    write_error: Option<KnowledgeError>,
+    schedule: MaintenanceSchedule,
+    embedding: EmbeddingProgress,
+    fleet: FleetState,
     /// Replicates facts with other nodes. `None` for a standalone node.
-    exchange: Option<Exchange>,
+    replicator: Option<Replicator>,
     /// Gossip that is deferred until the facts are durable.
-    outgoing: Outgoing,
+    outgoing: DurabilityBarrier,
     /// The stream versions as last persisted.
-    versions_kept: Versions,
+    persisted_versions: VersionVector,
     tasks: JoinSet<()>,
 }
 
 impl Actor for KnowledgeActor {
-    type Msg = Mail<KnowledgeMessage>;
+    type Msg = Envelope<KnowledgeMessage>;
     type State = KnowledgeState;
-    type Arguments = (KnowledgeArguments, Fleet);
+    type Arguments = (KnowledgeArguments, FleetState);
 
     async fn pre_start(
         &self,
         myself: ActorRef<Self::Msg>,
-        (arguments, fleet): (KnowledgeArguments, Fleet),
+        (arguments, fleet): (KnowledgeArguments, FleetState),
     ) -> Result<KnowledgeState, ActorProcessingErr> {
-        let mut kept = Kept::load(&*arguments.store).await?;
-        let cuts = std::mem::take(&mut kept.cuts);
-        let is_old = kept.is_old || kept.is_moved;
+        let mut kept = StoredKnowledge::load(&*arguments.store).await?;
+        let cuts = std::mem::take(&mut kept.snapshots);
+        let is_old = kept.has_old_format || kept.has_old_keys;
         let mut state = KnowledgeState::open(arguments, fleet, myself, kept);
         state.fleet.node.store(state.node, Ordering::Relaxed);
-        state.keep_node();
+        state.persist_node();
         if is_old {
-            state.keep_everything();
+            state.rewrite_all_facts();
         }
-        state.take_kept_vectors();
-        state.restore_cuts(cuts);
+        state.restore_vectors();
+        state.restore_snapshots(cuts);
         state.reconcile().await?;
         let upgraded = state.base.upgrade_conventions(state.now());
-        state.keep(&upgraded);
+        state.persist_and_replicate(&upgraded);
         state.overruled.runs.extend(state.base.revised_elsewhere());
         state.read_overruled();
         state.embed_backlog().await;
         state.flush();
-        state.begin_ticking();
-        state.begin_exchange();
+        state.start_ticker();
+        state.start_replication();
         state.embed_signals();
         state.publish_guards();
         Ok(state)
@@ -253,15 +262,15 @@ impl Actor for KnowledgeActor {
         state: &mut KnowledgeState,
     ) -> Result<(), ActorProcessingErr> {
         for (message, permit) in mail.open() {
-            state.on(message, permit);
+            state.handle_message(message, permit);
         }
         if state.must_restart() {
             return Err("the fact archive did not accept a batch".into());
         }
         while state.tasks.try_join_next().is_some() {}
         state.read_overruled();
-        state.tell_outages();
-        state.keep_breakers();
+        state.report_outages();
+        state.persist_breakers();
         state.flush();
         Ok(())
     }
@@ -270,38 +279,38 @@ impl Actor for KnowledgeActor {
 impl KnowledgeState {
     fn open(
         arguments: KnowledgeArguments,
-        fleet: Fleet,
-        myself: ActorRef<Mail<KnowledgeMessage>>,
-        kept: Kept,
+        fleet: FleetState,
+        myself: ActorRef<Envelope<KnowledgeMessage>>,
+        kept: StoredKnowledge,
     ) -> Self {
         let now = arguments.clock.now();
-        let Kept {
+        let StoredKnowledge {
             node,
             facts,
             breakers,
             vectors,
-            cuts: _,
-            open,
-            versions,
+            snapshots: _,
+            open_receipts,
+            bundle_versions,
             mut keys,
             proofs,
-            is_old,
-            is_moved,
+            has_old_format,
+            has_old_keys,
             damaged,
             newer,
         } = kept;
-        let mut ledger = Ledger::default();
-        if is_old {
+        let mut batch = WriteBatch::default();
+        if has_old_format {
             for (of, breaker) in &breakers {
-                let (key, value) = kept::breaker_row(*of, breaker);
-                ledger.put(key, Some(value));
+                let (key, value) = persistence::breaker_row(*of, breaker);
+                batch.put(key, Some(value));
             }
         }
         if let Some(desk) = &arguments.guards {
             desk.restore(breakers.clone());
         }
         let node = node.unwrap_or_else(|| NodeRow::new(arguments.node, now));
-        let opening = Opening {
+        let opening = KnowledgeInit {
             facts,
             node: node.node,
             inc: node.inc,
@@ -313,17 +322,19 @@ impl KnowledgeState {
         };
         let mut base = KnowledgeBase::open(opening);
         base.start(now.0);
-        for key in kept::restore_proofs(&mut base, proofs) {
-            ledger.put(kept::proof_key(&key), None);
+        for key in persistence::restore_proofs(&mut base, proofs) {
+            batch.put(persistence::proof_key(&key), None);
         }
         tracing::info!(facts = keys.len(), damaged, newer, "knowledge store opened");
-        metrics::knowledge_damaged(damaged);
+        metrics::record_damaged_rows(damaged);
         base.take_removed();
         let entries = base.replica().entries().into_iter();
-        let loaded = entries.filter(|entry| entry.origin() != Origin::BUILTIN).count();
-        if is_old || is_moved || loaded != keys.len() {
+        let loaded = entries
+            .filter(|entry| entry.origin() != FactOrigin::BUILTIN)
+            .count();
+        if has_old_format || has_old_keys || loaded != keys.len() {
             for fact in base.facts() {
-                keys.remove(&codec::key(&fact));
+                keys.remove(&codec::row_key(&fact));
             }
         } else {
             keys.clear();
@@ -333,24 +344,24 @@ impl KnowledgeState {
             arguments,
             myself,
             node: node.node,
-            inc: node.inc,
-            ledger,
-            unarchived: Unarchived::default(),
+            incarnation: node.inc,
+            batch,
+            archive_queue: ArchiveQueue::default(),
             unloaded: keys,
             breakers,
             damaged,
-            recent: Recent::default(),
-            overruled: Overruled::default(),
-            open,
-            versions,
-            cuts: BTreeMap::new(),
-            failed: None,
-            schedule: Schedule::default(),
-            embedding: Embedding::with(vectors),
+            recent: ReceiptCache::default(),
+            overruled: OverruledRuns::default(),
+            open_receipts,
+            bundle_versions,
+            snapshots: BTreeMap::new(),
+            write_error: None,
+            schedule: MaintenanceSchedule::default(),
+            embedding: EmbeddingProgress::new(vectors),
             fleet,
-            exchange: None,
-            outgoing: Outgoing::default(),
-            versions_kept: Versions::new(),
+            replicator: None,
+            outgoing: DurabilityBarrier::default(),
+            persisted_versions: VersionVector::new(),
             tasks: JoinSet::new(),
         }
     }
@@ -361,33 +372,33 @@ impl KnowledgeState {
 
     fn report(&mut self, scope: Option<&ScopePath>) -> KnowledgeReport {
         KnowledgeReport {
-            base: self.base.for_reading(scope),
+            base: self.base.copy_for_reports(scope),
             node: self.node,
             breakers: self.breakers.clone(),
             damaged: self.damaged,
-            reporting: self.open.reporting.clone(),
+            reporting: self.open_receipts.reporting.clone(),
         }
     }
 
-    fn on(&mut self, message: KnowledgeMessage, permit: MailPermit) {
+    fn handle_message(&mut self, message: KnowledgeMessage, permit: MailboxPermit) {
         match message {
-            KnowledgeMessage::Decide { question } => self.ask(question, permit),
-            KnowledgeMessage::Cut { job_id, reply } => self.on_cut(job_id, reply, permit),
-            KnowledgeMessage::Release { job_id } => self.on_release(job_id),
-            KnowledgeMessage::GetReaders { reply } => {
-                drop(reply.send(Ok(self.cuts.keys().copied().collect())));
+            KnowledgeMessage::Run { request } => self.on_run_request(request, permit),
+            KnowledgeMessage::TakeSnapshot { job_id, reply } => self.on_take_snapshot(job_id, reply, permit),
+            KnowledgeMessage::ReleaseSnapshot { job_id } => self.release_snapshot(job_id),
+            KnowledgeMessage::GetSnapshotJobs { reply } => {
+                drop(reply.send(Ok(self.snapshots.keys().copied().collect())));
             }
             KnowledgeMessage::Restore { facts, reply } => {
                 self.restore(facts);
-                self.answer_when_durable((), reply, permit);
+                self.reply_when_durable((), reply, permit);
             }
             // An export must not contain a fact that a crash could still lose.
             KnowledgeMessage::Report { scope, reply } => {
                 self.flush_counters();
                 let report = self.report(scope.as_ref());
-                self.answer_when_durable(report, reply, permit);
+                self.reply_when_durable(report, reply, permit);
             }
-            KnowledgeMessage::Readable {
+            KnowledgeMessage::FilterReadable {
                 mut signals,
                 tenant,
                 reply,
@@ -415,9 +426,9 @@ impl KnowledgeState {
             KnowledgeMessage::Verdict(message) => self.on_verdict(message, permit),
             KnowledgeMessage::Visit { visit, reply } => {
                 visit(self);
-                self.answer_when_durable((), reply, permit);
+                self.reply_when_durable((), reply, permit);
             }
-            KnowledgeMessage::GetErased { reply } => drop(reply.send(Ok(self.base.erased()))),
+            KnowledgeMessage::GetErased { reply } => drop(reply.send(Ok(self.base.erased_signals()))),
             KnowledgeMessage::Revoke {
                 what,
                 why,
@@ -425,92 +436,96 @@ impl KnowledgeState {
                 reply,
             } => {
                 let revoked = self.base.revoke(&what, why, tenant, self.now());
-                self.keep(&revoked.facts);
-                self.answer_when_durable(revoked, reply, permit);
+                self.persist_and_replicate(&revoked.facts);
+                self.reply_when_durable(revoked, reply, permit);
             }
             KnowledgeMessage::Import { facts, reply } => {
                 let imported = self.base.import(facts, self.now());
-                self.keep(&imported.news);
-                self.keep(&imported.written);
-                self.answer_when_durable(imported, reply, permit);
+                self.persist_and_replicate(&imported.new_facts);
+                self.persist_and_replicate(&imported.written);
+                self.reply_when_durable(imported, reply, permit);
             }
             KnowledgeMessage::External { message } => self.on_external(message, permit),
-            KnowledgeMessage::Exchange { word } => self.on_exchange(word),
-            KnowledgeMessage::FleetFound => self.begin_exchange(),
-            KnowledgeMessage::ReceiptFound {
+            KnowledgeMessage::Gossip { input } => self.on_gossip(input),
+            KnowledgeMessage::FleetJoined => self.start_replication(),
+            KnowledgeMessage::ReceiptLoaded {
                 found,
-                question,
+                request,
                 permit,
-            } => self.on_receipt_found(found, question, permit),
+            } => self.on_receipt_loaded(found, request, permit),
             KnowledgeMessage::SignalsEmbedded { signals, vectors } => {
                 self.on_signals_embedded(&signals, vectors);
             }
             KnowledgeMessage::BatchEnded { outcome, waiting } => self.on_batch_ended(outcome, waiting),
-            KnowledgeMessage::Ticked => self.on_ticked(),
-            KnowledgeMessage::Surveyed { surveyed } => self.on_surveyed(*surveyed),
+            KnowledgeMessage::Tick => self.on_tick(),
+            KnowledgeMessage::SurveyFinished { surveyed } => self.on_survey_finished(*surveyed),
         }
     }
 
     /// Handles a request at once if its receipt is cached. Otherwise looks the receipt up in the store first.
-    fn ask(&mut self, mut question: Question, permit: MailPermit) {
-        if let Some(error) = &self.failed {
-            question.fail(error.clone());
+    fn on_run_request(&mut self, mut request: RunRequest, permit: MailboxPermit) {
+        if let Some(error) = &self.write_error {
+            request.fail(error.clone());
             return;
         }
-        let id = question.receipt_id();
+        let id = request.receipt_id();
         if self.recent.receipts.contains_key(&id) {
-            self.decide(question, permit);
+            self.serve_run_request(request, permit);
             return;
         }
         let store = Arc::clone(&self.arguments.store);
         let myself = self.myself.clone();
         let archive = self.arguments.archive.clone();
         self.tasks.spawn(async move {
-            let found = match question.drop_counted(archive.as_ref()).await {
+            let found = match request.drop_counted(archive.as_ref()).await {
                 Ok(()) => store.receipt(id).await,
                 Err(error) => Err(error),
             };
-            let mail = KnowledgeMessage::ReceiptFound {
+            let mail = KnowledgeMessage::ReceiptLoaded {
                 found,
-                question,
+                request,
                 permit,
             };
             // If the actor has stopped, the request is dropped and the caller gets an error.
-            let _ = myself.send_message(Mail::own(mail));
+            let _ = myself.send_message(Envelope::internal(mail));
         });
     }
 
-    fn on_receipt_found(
+    fn on_receipt_loaded(
         &mut self,
         found: Result<Option<ReceiptRow>, KnowledgeError>,
-        question: Question,
-        permit: MailPermit,
+        question: RunRequest,
+        permit: MailboxPermit,
     ) {
         let is_known = self.recent.receipts.contains_key(&question.receipt_id());
         let read = found.and_then(|row| {
-            let read = |row: ReceiptRow| Ok((kept::receipt_of(&row)?, row.conclusion.is_some()));
+            let read = |row: ReceiptRow| Ok((persistence::decode_receipt(&row)?, row.conclusion.is_some()));
             row.map(read).transpose()
         });
         match read {
             Err(error) => question.fail(error),
             Ok(Some((receipt, is_concluded))) if !is_known => {
                 self.recent.put(receipt, is_concluded);
-                self.decide(question, permit);
+                self.serve_run_request(question, permit);
             }
-            Ok(_) => self.decide(question, permit),
+            Ok(_) => self.serve_run_request(question, permit),
         }
     }
 
     /// Handles a request whose receipt, if it exists, is now cached.
-    fn decide(&mut self, question: Question, permit: MailPermit) {
-        if let Some(error) = &self.failed {
+    fn serve_run_request(&mut self, question: RunRequest, permit: MailboxPermit) {
+        if let Some(error) = &self.write_error {
             question.fail(error.clone());
             return;
         }
         match question {
-            Question::Recall { ask, vector, reply } => self.recall(&ask, vector.as_ref(), reply, permit),
-            Question::Conclude { conclusion, reply } => match self.conclude(*conclusion, None) {
-                Ok(()) => self.answer_when_durable((), reply, permit),
+            RunRequest::Recall {
+                request,
+                vector,
+                reply,
+            } => self.recall(&request, vector.as_ref(), reply, permit),
+            RunRequest::Conclude { conclusion, reply } => match self.conclude(*conclusion, None) {
+                Ok(()) => self.reply_when_durable((), reply, permit),
                 Err(error) => {
                     let _ = reply.send(Err(error));
                 }
@@ -523,33 +538,33 @@ impl KnowledgeState {
         ask: &RecallRequest,
         vector: Option<&Vector>,
         reply: Reply<Receipt>,
-        permit: MailPermit,
+        permit: MailboxPermit,
     ) {
         if let Some((receipt, _)) = self.recent.receipts.get(&ask.receipt_id) {
             let receipt = receipt.clone();
-            self.answer_when_durable(receipt, reply, permit);
+            self.reply_when_durable(receipt, reply, permit);
             return;
         }
         let now = self.now();
-        let enlisted = self.base.enlist(ask, now);
-        self.keep(&enlisted);
-        self.ensure_tenant(&ask.tenant);
-        let receipt = match (ask.cut, self.cuts.get(&ask.job_id)) {
+        let enlisted = self.base.register_models(ask, now);
+        self.persist_and_replicate(&enlisted);
+        self.ensure_tenant_guards(&ask.tenant);
+        let receipt = match (ask.cut, self.snapshots.get(&ask.job_id)) {
             (None, _) => self.base.recall_with(ask, vector, now),
             (Some(cut), Some(snapshot)) if snapshot.cut == cut => {
                 self.base.recall_at(snapshot, ask, vector, now)
             }
             (Some(_), _) => return drop(reply.send(Err(KnowledgeError::CutGone))),
         };
-        self.issue(&receipt);
-        self.answer_when_durable(receipt, reply, permit);
+        self.issue_receipt(&receipt);
+        self.reply_when_durable(receipt, reply, permit);
     }
 
     /// Queues a new receipt for storage and caches it, before it is returned.
-    fn issue(&mut self, receipt: &Receipt) {
-        question::told(receipt);
-        metrics::knowledge_recalled(receipt);
-        self.ledger.issue(kept::receipt_row(receipt));
+    fn issue_receipt(&mut self, receipt: &Receipt) {
+        run_request::log_model_choice(receipt);
+        metrics::record_recall(receipt);
+        self.batch.issue(persistence::receipt_row(receipt));
         self.recent.put(receipt.clone(), false);
     }
 
@@ -562,10 +577,10 @@ impl KnowledgeState {
         if option_of(&conclusion.receipt).is_some() {
             // The receipt of a choice is derived from the job's journal.
             conclusion.receipt.at = conclusion.at;
-            self.accept(&conclusion.receipt);
+            self.adopt_receipt(&conclusion.receipt);
         } else if self.arguments.archive.is_some() {
             // After a failover the receipt is known only from the job's journal.
-            self.accept(&conclusion.receipt);
+            self.adopt_receipt(&conclusion.receipt);
         }
         let Some((receipt, is_concluded)) = self.recent.receipts.get_mut(&id) else {
             return Err(KnowledgeError::Refused {
@@ -582,29 +597,29 @@ impl KnowledgeState {
         if let Some(used) = &used {
             conclusion.receipt.credit_only(used);
         }
-        if self.versions.is_withdrawn(conclusion.version)
+        if self.bundle_versions.is_withdrawn(conclusion.version)
             || self.cluster_verdict(&conclusion.receipt).is_some()
         {
             conclusion.outcomes.clear();
         }
         let now = self.arguments.clock.now();
-        let concluded = self.base.conclude(&conclusion, now.0);
-        metrics::knowledge_concluded(&concluded);
+        let concluded = self.base.record_outcome(&conclusion, now.0);
+        metrics::record_conclusion(&concluded);
         let mut row = ConclusionRow::new(&conclusion, &concluded, now);
         row.used = used;
-        self.ledger.conclude(id, kept::encode(&row));
+        self.batch.conclude(id, persistence::encode(&row));
         self.recent.conclude(id, row);
         if !conclusion.outcomes.is_empty() {
             self.archive_outcome((conclusion.receipt.job_id, id));
         }
-        self.keep(&concluded.facts);
+        self.persist_and_replicate(&concluded.facts);
         Ok(())
     }
 
     /// Stores a receipt that was not issued here, unless it is already cached.
-    fn accept(&mut self, receipt: &Receipt) {
+    fn adopt_receipt(&mut self, receipt: &Receipt) {
         if !self.recent.receipts.contains_key(&receipt.receipt_id) {
-            self.ledger.issue(kept::receipt_row(receipt));
+            self.batch.issue(persistence::receipt_row(receipt));
             self.recent.put(receipt.clone(), false);
         }
     }
@@ -613,28 +628,32 @@ impl KnowledgeState {
         &mut self,
         contribution: &Contribution,
         version: Option<Digest>,
-        reply: Reply<Contributed>,
-        permit: MailPermit,
+        reply: Reply<ContributionResult>,
+        permit: MailboxPermit,
     ) {
         let taken = self.base.contribute(contribution, self.now());
         match taken {
             Ok(contributed) => {
                 let by = version.map(|version| (version, contribution.tenant));
-                self.versions
-                    .note(contributed.signal, by, contributed.is_new, &mut self.ledger);
-                self.keep(&contributed.facts);
-                self.answer_when_durable(contributed, reply, permit);
+                self.bundle_versions.record_contribution(
+                    contributed.signal,
+                    by,
+                    contributed.is_new,
+                    &mut self.batch,
+                );
+                self.persist_and_replicate(&contributed.facts);
+                self.reply_when_durable(contributed, reply, permit);
             }
-            Err(Refusal { detail }) => drop(reply.send(Err(KnowledgeError::Refused { detail }))),
+            Err(SignalRejection { detail }) => drop(reply.send(Err(KnowledgeError::Refused { detail }))),
         }
     }
 
     /// Restores the embeddings that an earlier process stored.
-    fn take_kept_vectors(&mut self) {
+    fn restore_vectors(&mut self) {
         if let Some(embedder) = &self.arguments.embedder {
-            self.embedding.take_kept(&mut Place {
+            self.embedding.restore(&mut EmbeddingContext {
                 base: &mut self.base,
-                ledger: &mut self.ledger,
+                batch: &mut self.batch,
                 embedder: &**embedder,
             });
         }
@@ -645,17 +664,20 @@ impl KnowledgeState {
         let Some(embedder) = self.arguments.embedder.clone() else {
             return;
         };
-        let wanted = self.embedding.wanted(&mut self.base);
+        let wanted = self.embedding.next_batch(&mut self.base);
         if wanted.is_empty() {
             return;
         }
         let myself = self.myself.clone();
         let task = self.tasks.spawn(async move {
-            let (signals, vectors) = meaning::of_signals(&*embedder, wanted).await;
+            let (signals, vectors) = embeddings::embed_signals(&*embedder, wanted).await;
             // If the actor has stopped, its successor requests the vectors again.
-            let _ = myself.send_message(Mail::own(KnowledgeMessage::SignalsEmbedded { signals, vectors }));
+            let _ = myself.send_message(Envelope::internal(KnowledgeMessage::SignalsEmbedded {
+                signals,
+                vectors,
+            }));
         });
-        self.embedding.begin(task);
+        self.embedding.set_in_flight(task);
     }
 
     fn on_signals_embedded(
@@ -666,26 +688,26 @@ impl KnowledgeState {
         let Some(embedder) = self.arguments.embedder.clone() else {
             return;
         };
-        let place = &mut Place {
+        let place = &mut EmbeddingContext {
             base: &mut self.base,
-            ledger: &mut self.ledger,
+            batch: &mut self.batch,
             embedder: &*embedder,
         };
-        if self.embedding.on_answer(place, signals, vectors) {
+        if self.embedding.on_response(place, signals, vectors) {
             self.embed_signals();
         }
     }
 
     /// Starts replication, either now or when the node joins a fleet.
-    fn begin_exchange(&mut self) {
-        let given = self.fleet.exchange.borrow().clone();
+    fn start_replication(&mut self) {
+        let given = self.fleet.replication.borrow().clone();
         let Some(given) = given else {
-            let mut fleet = self.fleet.exchange.subscribe();
+            let mut fleet = self.fleet.replication.subscribe();
             let myself = self.myself.clone();
             self.tasks.spawn(async move {
                 if fleet.wait_for(Option::is_some).await.is_ok() {
                     // If the actor has stopped, its successor checks for a fleet at startup.
-                    let _ = myself.send_message(Mail::own(KnowledgeMessage::FleetFound));
+                    let _ = myself.send_message(Envelope::internal(KnowledgeMessage::FleetJoined));
                 }
             });
             return;
@@ -693,43 +715,49 @@ impl KnowledgeState {
         let groups = self.arguments.groups.clone();
         // This candidate node number is random at each start, so it can serve as a seed.
         let seed = self.arguments.node;
-        self.exchange = Some(Exchange::new(given, self.node, groups, self.fleet.clone(), seed));
-        self.await_round();
+        self.replicator = Some(Replicator::new(
+            given,
+            self.node,
+            groups,
+            self.fleet.clone(),
+            seed,
+        ));
+        self.schedule_round();
     }
 
     /// Passes an input to the replicator. Does nothing after a failed write, because peers would otherwise retain facts
     /// that this node loses.
-    fn on_exchange(&mut self, word: Word) {
+    fn on_gossip(&mut self, word: GossipInput) {
         let now = self.now();
-        let is_round = matches!(word, Word::Round);
-        let Some(exchange) = self.exchange.as_mut().filter(|_| self.failed.is_none()) else {
+        let is_round = matches!(word, GossipInput::Round);
+        let Some(exchange) = self.replicator.as_mut().filter(|_| self.write_error.is_none()) else {
             return;
         };
-        let (news, messages) = exchange.on(word, &mut self.base, now);
-        self.keep(&news);
-        let messages = self.outgoing.pass(messages);
-        if let Some(exchange) = &self.exchange {
-            exchange.carry(messages);
+        let (news, messages) = exchange.handle(word, &mut self.base, now);
+        self.persist_and_replicate(&news);
+        let messages = self.outgoing.release_or_buffer(messages);
+        if let Some(exchange) = &self.replicator {
+            exchange.send(messages);
         }
         if is_round {
             self.drop_unloaded();
-            self.await_round();
+            self.schedule_round();
         }
     }
 
     /// Schedules the next gossip round. Each round schedules its successor, so rounds do not pile up while the actor is
     /// busy.
-    fn await_round(&mut self) {
-        let Some(exchange) = &mut self.exchange else {
+    fn schedule_round(&mut self) {
+        let Some(exchange) = &mut self.replicator else {
             return;
         };
-        let pause = exchange.pause();
+        let pause = exchange.next_round_delay();
         let myself = self.myself.clone();
         self.tasks.spawn(async move {
             tokio::time::sleep(pause).await;
-            let word = Word::Round;
+            let input = GossipInput::Round;
             // If the actor has stopped, its successor schedules its own rounds.
-            let _ = myself.send_message(Mail::own(KnowledgeMessage::Exchange { word }));
+            let _ = myself.send_message(Envelope::internal(KnowledgeMessage::Gossip { input }));
         });
     }
 
@@ -741,13 +769,13 @@ impl KnowledgeState {
     }
 
     /// Publishes a tenant's guards before its first run starts.
-    fn ensure_tenant(&self, tenant: &TenantId) {
-        let tenant = Origin::tenant_number(tenant);
+    fn ensure_tenant_guards(&self, tenant: &TenantId) {
+        let tenant = FactOrigin::tenant_number(tenant);
         if self
             .arguments
             .guards
             .as_ref()
-            .is_some_and(|desk| desk.expect(tenant))
+            .is_some_and(|desk| desk.register_tenant(tenant))
         {
             self.publish_guards();
         }
@@ -755,46 +783,46 @@ impl KnowledgeState {
 
     /// Records the tool outages detected here as facts, so that all of the tenant's nodes stop calling those tools.
     /// This happens within one gossip round in a fleet, and by the next tick on a standalone node.
-    fn tell_outages(&mut self) {
-        let found = self.arguments.guards.as_ref().map(|desk| desk.outages());
+    fn report_outages(&mut self) {
+        let found = self.arguments.guards.as_ref().map(|desk| desk.take_outages());
         let mut facts = Vec::new();
         let now = self.now();
         for (tenant, outage) in found.unwrap_or_default() {
-            match self.base.note_outage(&outage, tenant, now) {
+            match self.base.record_outage(&outage, tenant, now) {
                 Ok(noted) => facts.extend(noted.facts),
-                Err(Refusal { detail }) => tracing::warn!(detail, "failed to report an outage"),
+                Err(SignalRejection { detail }) => tracing::warn!(detail, "failed to report an outage"),
             }
         }
-        self.keep(&facts);
+        self.persist_and_replicate(&facts);
     }
 
     /// Adds changed breakers to the pending batch. A run concludes after its tool calls, so their effect on breakers is
     /// durable no later than the conclusion.
-    fn keep_breakers(&mut self) {
+    fn persist_breakers(&mut self) {
         let Some(desk) = &self.arguments.guards else {
             return;
         };
-        for (of, breaker) in desk.changed() {
+        for (of, breaker) in desk.take_changed_breakers() {
             if let Some(breaker) = breaker {
-                let (key, value) = kept::breaker_row(of, &breaker);
-                self.ledger.put(key, Some(value));
+                let (key, value) = persistence::breaker_row(of, &breaker);
+                self.batch.put(key, Some(value));
                 self.breakers.insert(of, breaker);
             } else {
-                self.ledger.put(kept::breaker_key(of), None);
+                self.batch.put(persistence::breaker_key(of), None);
                 self.breakers.remove(&of);
             }
         }
     }
 
     /// Queues facts for the store, the archive and the peers, along with the updated stream versions.
-    fn keep(&mut self, facts: &[Fact]) {
-        self.outgoing.note(facts, self.node);
+    fn persist_and_replicate(&mut self, facts: &[Fact]) {
+        self.outgoing.record_facts(facts, self.node);
         self.archive_new(facts);
-        self.keep_locally(facts);
+        self.persist_locally(facts);
     }
 
-    /// Like [`Self::keep`], but for facts that neither the peers nor the archive need from this node.
-    fn keep_locally(&mut self, facts: &[Fact]) {
+    /// Like [`Self::persist_and_replicate`], but for facts that neither the peers nor the archive need from this node.
+    fn persist_locally(&mut self, facts: &[Fact]) {
         if facts.is_empty() {
             return;
         }
@@ -803,16 +831,16 @@ impl KnowledgeState {
             if self.base.replica().fact(fact.entry()).is_none() {
                 continue;
             }
-            self.note_revision(fact);
-            let (key, value) = codec::row(fact);
-            let proof = self.base.replica().proof(fact).map(kept::proof_value);
+            self.track_revision(fact);
+            let (key, value) = codec::encode_row(fact);
+            let proof = self.base.replica().proof(fact).map(persistence::proof_value);
             if proof.is_some() || fact.origin().node != self.node {
-                self.ledger.put(kept::proof_key(&key), proof);
+                self.batch.put(persistence::proof_key(&key), proof);
             }
             self.unloaded.remove(&key);
-            self.ledger.put(key, Some(value));
+            self.batch.put(key, Some(value));
         }
-        self.keep_node();
+        self.persist_node();
         if facts
             .iter()
             .any(|fact| matches!(fact, Fact::Signal { .. } | Fact::Other { .. }))
@@ -825,21 +853,21 @@ impl KnowledgeState {
     }
 
     /// Rewrites every fact in the current format, and deletes rows with outdated keys.
-    fn keep_everything(&mut self) {
+    fn rewrite_all_facts(&mut self) {
         let facts = self.base.facts();
-        self.keep(&facts);
+        self.persist_and_replicate(&facts);
         self.drop_unloaded();
         tracing::info!(facts = facts.len(), "migrated knowledge from an older version");
     }
 
-    fn keep_node(&mut self) {
-        self.versions_kept = self.base.versions();
-        let (key, value) = kept::node_row(&NodeRow {
+    fn persist_node(&mut self) {
+        self.persisted_versions = self.base.versions();
+        let (key, value) = persistence::node_row(&NodeRow {
             node: self.node,
-            inc: self.inc,
-            versions: self.versions_kept.clone(),
+            inc: self.incarnation,
+            versions: self.persisted_versions.clone(),
         });
-        self.ledger.put(key, Some(value));
+        self.batch.put(key, Some(value));
     }
 
     /// Deletes the rows of facts that the base has removed.
@@ -847,7 +875,7 @@ impl KnowledgeState {
         let mut removed = self.base.take_removed();
         removed.retain(|fact| self.base.replica().fact(fact.entry()).is_none());
         if !removed.is_empty() {
-            self.unloaded.extend(removed.iter().map(codec::key));
+            self.unloaded.extend(removed.iter().map(codec::row_key));
             self.drop_unloaded();
             self.archive_removal(removed);
         }
@@ -855,17 +883,17 @@ impl KnowledgeState {
 
     fn drop_unloaded(&mut self) {
         for key in std::mem::take(&mut self.unloaded) {
-            self.ledger.put(kept::proof_key(&key), None);
-            self.ledger.put(key, None);
+            self.batch.put(persistence::proof_key(&key), None);
+            self.batch.put(key, None);
         }
     }
 
-    fn answer_when_durable<T: Send + 'static>(&mut self, answer: T, reply: Reply<T>, permit: MailPermit) {
-        if let Some(error) = &self.failed {
+    fn reply_when_durable<T: Send + 'static>(&mut self, answer: T, reply: Reply<T>, permit: MailboxPermit) {
+        if let Some(error) = &self.write_error {
             let _ = reply.send(Err(error.clone()));
             return;
         }
-        self.ledger.wait(Box::new(move |outcome| {
+        self.batch.add_waiter(Box::new(move |outcome| {
             drop(permit);
             // A caller that has given up retries with the same id.
             let _ = reply.send(outcome.map(|()| answer));
@@ -875,20 +903,20 @@ impl KnowledgeState {
     /// Starts writing the pending batch, unless a write is in flight.
     fn flush(&mut self) {
         self.drop_removed();
-        self.keep_history();
-        let Some((batch, waiters)) = self.ledger.next() else {
+        self.persist_undo_log();
+        let Some((batch, waiters)) = self.batch.start_write() else {
             return;
         };
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.write_error {
             let error = error.clone();
             for waiter in waiters {
                 waiter(Err(error.clone()));
             }
-            self.ledger.written();
+            self.batch.finish_write();
             return;
         }
-        let waiting = self.outgoing.begin();
-        let archiving = self.archiving();
+        let waiting = self.outgoing.start_batch();
+        let archiving = self.take_archive_write();
         let store = Arc::clone(&self.arguments.store);
         let myself = self.myself.clone();
         self.tasks.spawn(async move {
@@ -899,23 +927,26 @@ impl KnowledgeState {
             for waiter in waiters {
                 waiter(outcome.clone());
             }
-            let _ = myself.send_message(Mail::own(KnowledgeMessage::BatchEnded { outcome, waiting }));
+            let _ = myself.send_message(Envelope::internal(KnowledgeMessage::BatchEnded {
+                outcome,
+                waiting,
+            }));
         });
     }
 
-    fn on_batch_ended(&mut self, outcome: Result<(), KnowledgeError>, waiting: Pending) {
-        self.ledger.written();
+    fn on_batch_ended(&mut self, outcome: Result<(), KnowledgeError>, waiting: DeferredGossip) {
+        self.batch.finish_write();
         if let Err(error) = outcome {
-            self.failed = Some(error.clone());
+            self.write_error = Some(error.clone());
             if !self.must_restart() {
                 tracing::error!(%error, "cannot store knowledge; further updates are rejected");
-                metrics::knowledge_failed();
+                metrics::record_write_failure();
             }
             return;
         }
-        let batch = self.outgoing.end(waiting);
+        let batch = self.outgoing.finish_batch(waiting);
         // A standalone node sends nothing. Peers pull its earlier facts once it joins a fleet.
-        if let Some(exchange) = &mut self.exchange {
+        if let Some(exchange) = &mut self.replicator {
             exchange.release(&self.base, batch);
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::knowledge::signal::{Arm, Receipt};
-use anthill_signals::base::{Concluded, Interval, Stats};
+use anthill_signals::base::{Interval, KnowledgeBaseStats, LearningResult};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 
 /// Signals, by state.
@@ -48,7 +48,7 @@ pub const KNOWLEDGE_GOSSIP_BYTES_TOTAL: &str = "anthill_actors_knowledge_gossip_
 /// New facts received from other nodes.
 pub const KNOWLEDGE_GOSSIP_ENTRIES_TOTAL: &str = "anthill_actors_knowledge_gossip_entries_total";
 
-/// Rejected facts and messages from other nodes, by reason; see `anthill_gossip::Refused`.
+/// Rejected facts and messages from other nodes, by reason; see `anthill_gossip::GossipRejection`.
 pub const KNOWLEDGE_GOSSIP_REFUSALS_TOTAL: &str = "anthill_actors_knowledge_gossip_refusals_total";
 
 /// Facts that a peer has written and this node lacks, by the peer's name.
@@ -69,8 +69,8 @@ pub const KNOWLEDGE_WRITE_FAILURES_TOTAL: &str = "anthill_actors_knowledge_write
 /// Registers the description of each metric.
 pub fn describe() {
     describe_knowledge();
-    describe_exchange();
-    begin_at_zero();
+    describe_replication();
+    init_counters();
 }
 
 fn describe_knowledge() {
@@ -139,7 +139,7 @@ fn describe_knowledge() {
     );
 }
 
-fn describe_exchange() {
+fn describe_replication() {
     describe_counter!(
         KNOWLEDGE_GOSSIP_BYTES_TOTAL,
         Unit::Bytes,
@@ -167,7 +167,7 @@ fn describe_exchange() {
 }
 
 /// The single-label counters to initialize, each with its label and the label's values.
-const KNOWN: [(&str, &str, &[&str]); 6] = [
+const LABELED_COUNTERS: [(&str, &str, &[&str]); 6] = [
     (KNOWLEDGE_EXPOSURES_TOTAL, "outcome", &["shown", "withheld"]),
     (KNOWLEDGE_RECALLS_TOTAL, "arm", &["treated", "control"]),
     (KNOWLEDGE_PROPOSALS_TOTAL, "outcome", &["taken", "refused"]),
@@ -197,11 +197,11 @@ const KNOWN: [(&str, &str, &[&str]); 6] = [
 
 /// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
 /// fire.
-fn begin_at_zero() {
+fn init_counters() {
     for name in [KNOWLEDGE_GOSSIP_ENTRIES_TOTAL, KNOWLEDGE_WRITE_FAILURES_TOTAL] {
         counter!(name).increment(0);
     }
-    for (name, label, values) in KNOWN {
+    for (name, label, values) in LABELED_COUNTERS {
         for value in values {
             counter!(name, label => *value).increment(0);
         }
@@ -214,11 +214,11 @@ fn begin_at_zero() {
 }
 
 /// Initializes the counter of a provider that a job may call to zero.
-pub fn provider_known(name: &str) {
+pub fn init_provider(name: &str) {
     counter!(KNOWLEDGE_ROUTED_RUNS_TOTAL, "provider" => name.to_owned()).increment(0);
 }
 
-pub(crate) fn knowledge_recalled(receipt: &Receipt) {
+pub(crate) fn record_recall(receipt: &Receipt) {
     let arm = match receipt.arm {
         Arm::Treated => "treated",
         Arm::Control => "control",
@@ -233,52 +233,52 @@ pub(crate) fn knowledge_recalled(receipt: &Receipt) {
     }
 }
 
-pub(crate) fn knowledge_concluded(concluded: &Concluded) {
+pub(crate) fn record_conclusion(concluded: &LearningResult) {
     counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "taken").increment(concluded.signals.len() as u64);
-    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "refused").increment(concluded.refused.len() as u64);
+    counter!(KNOWLEDGE_PROPOSALS_TOTAL, "outcome" => "refused").increment(concluded.rejected.len() as u64);
 }
 
-pub(crate) fn guarded_call(verdict: &'static str) {
+pub(crate) fn record_guarded_call(verdict: &'static str) {
     counter!(KNOWLEDGE_GUARDED_CALLS_TOTAL, "verdict" => verdict).increment(1);
 }
 
-pub(crate) fn knowledge_received(facts: usize) {
+pub(crate) fn record_received_facts(facts: usize) {
     counter!(KNOWLEDGE_GOSSIP_ENTRIES_TOTAL).increment(facts as u64);
 }
 
-pub(crate) fn knowledge_refused(why: &'static str, facts: u64) {
+pub(crate) fn record_rejected_facts(why: &'static str, facts: u64) {
     counter!(KNOWLEDGE_GOSSIP_REFUSALS_TOTAL, "why" => why).increment(facts);
 }
 
-pub(crate) fn knowledge_bytes(direction: &'static str, bytes: usize) {
+pub(crate) fn record_gossip_bytes(direction: &'static str, bytes: usize) {
     counter!(KNOWLEDGE_GOSSIP_BYTES_TOTAL, "direction" => direction).increment(bytes as u64);
 }
 
 /// Records how many of a peer's facts this node lacks.
-pub fn missing_facts(peer: Arc<str>, facts: u64) {
+pub fn record_missing_facts(peer: Arc<str>, facts: u64) {
     gauge!(KNOWLEDGE_MISSING_FACTS, "peer" => peer).set(facts as f64);
 }
 
-pub(crate) fn knowledge_damaged(rows: usize) {
+pub(crate) fn record_damaged_rows(rows: usize) {
     gauge!(KNOWLEDGE_DAMAGED_ROWS).set(rows as f64);
 }
 
 /// Records an embedding request. `of` is `task` or `signal`.
-pub(crate) fn knowledge_embedded<T, E>(of: &'static str, answer: &Result<T, E>, texts: usize) {
+pub(crate) fn record_embeddings<T, E>(of: &'static str, answer: &Result<T, E>, texts: usize) {
     let outcome = if answer.is_ok() { "made" } else { "failed" };
     counter!(KNOWLEDGE_EMBEDDINGS_TOTAL, "of" => of, "outcome" => outcome).increment(texts as u64);
 }
 
-pub(crate) fn knowledge_failed() {
+pub(crate) fn record_write_failure() {
     counter!(KNOWLEDGE_WRITE_FAILURES_TOTAL).increment(1);
 }
 
-pub(crate) fn knowledge_stats(stats: &Stats) {
+pub(crate) fn record_stats(stats: &KnowledgeBaseStats) {
     for (state, count) in &stats.signals {
         gauge!(KNOWLEDGE_SIGNALS, "state" => state.clone()).set(*count as f64);
     }
-    interval(KNOWLEDGE_GAIN_RATIO, stats.gain);
-    interval(KNOWLEDGE_CONTROL_DIFFERENCE_RATIO, stats.against_control);
+    record_interval(KNOWLEDGE_GAIN_RATIO, stats.gain);
+    record_interval(KNOWLEDGE_CONTROL_DIFFERENCE_RATIO, stats.against_control);
     if let Some(lift) = stats.lift {
         gauge!(KNOWLEDGE_LIFT_RATIO).set(lift);
     }
@@ -291,7 +291,7 @@ pub(crate) fn knowledge_stats(stats: &Stats) {
     gauge!(KNOWLEDGE_REGIME_BUMPS).set(stats.regime_bumps as f64);
 }
 
-fn interval(name: &'static str, interval: Option<Interval>) {
+fn record_interval(name: &'static str, interval: Option<Interval>) {
     if let Some(Interval { mean, low, high }) = interval {
         gauge!(name, "bound" => "mean").set(mean);
         gauge!(name, "bound" => "low").set(low);

@@ -7,34 +7,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ReceiptId;
-use anthill_contracts::knowledge::external::{ArmReports, Reporting};
-use anthill_contracts::knowledge::signal::{Arm, Origin, Receipt};
+use anthill_contracts::knowledge::external::{ArmReports, ExternalRecallStats};
+use anthill_contracts::knowledge::signal::{Arm, FactOrigin, Receipt};
 use anthill_contracts::stored;
 
-use crate::ledger::Ledger;
+use crate::write_batch::WriteBatch;
 
 /// Key prefix of an open receipt; its holder, time and ID follow.
 const OPEN_KEY: &[u8] = &[0xff, b'o'];
 
-/// Key prefix of a tenant's [`Reporting`]; the tenant's number follows.
+/// Key prefix of a tenant's [`ExternalRecallStats`]; the tenant's number follows.
 const REPORTING_KEY: &[u8] = &[0xff, b'r'];
 
 /// A hash of a tenant and a caller.
-type Holder = [u8; 8];
+type HolderHash = [u8; 8];
 
-type Issued = (u64, ReceiptId);
+type OpenEntry = (u64, ReceiptId);
 
 /// The open receipts by holder, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct OpenReceipts {
-    by_holder: BTreeMap<Holder, BTreeSet<Issued>>,
+    by_holder: BTreeMap<HolderHash, BTreeSet<OpenEntry>>,
     /// The receipt totals, by tenant.
-    pub(super) reporting: BTreeMap<u128, Reporting>,
+    pub(super) reporting: BTreeMap<u128, ExternalRecallStats>,
 }
 
 impl OpenReceipts {
     /// Loads a stored row if it has one of this module's prefixes, and returns whether it did.
-    pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
+    pub(super) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
         let invalid = || format!("invalid key of {} bytes", key.len());
         if let Some(rest) = key.strip_prefix(OPEN_KEY) {
             let (holder, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
@@ -56,12 +56,17 @@ impl OpenReceipts {
     }
 
     /// Adds a receipt. Evicts and returns its holder's oldest receipts beyond `open_max`.
-    pub(super) fn open(&mut self, receipt: &Receipt, open_max: usize, ledger: &mut Ledger) -> Vec<ReceiptId> {
+    pub(super) fn open(
+        &mut self,
+        receipt: &Receipt,
+        open_max: usize,
+        ledger: &mut WriteBatch,
+    ) -> Vec<ReceiptId> {
         let (holder, issued) = entry_of(receipt);
-        self.count(receipt, ledger, |arm| arm.issued += 1);
+        self.update_totals(receipt, ledger, |arm| arm.issued += 1);
         let open = self.by_holder.entry(holder).or_default();
         open.insert(issued);
-        ledger.put(key(holder, issued), Some(Vec::new()));
+        ledger.put(row_key(holder, issued), Some(Vec::new()));
         drop_oldest(holder, open, ledger, |open, _| open > open_max)
     }
 
@@ -73,15 +78,15 @@ impl OpenReceipts {
     }
 
     /// Removes a receipt and counts it as reported, if it is open.
-    pub(super) fn close(&mut self, receipt: &Receipt, cost_micro: Option<u64>, ledger: &mut Ledger) {
+    pub(super) fn close(&mut self, receipt: &Receipt, cost_micro: Option<u64>, ledger: &mut WriteBatch) {
         let (holder, issued) = entry_of(receipt);
         if self
             .by_holder
             .get_mut(&holder)
             .is_some_and(|open| open.remove(&issued))
         {
-            ledger.put(key(holder, issued), None);
-            self.count(receipt, ledger, |arm| {
+            ledger.put(row_key(holder, issued), None);
+            self.update_totals(receipt, ledger, |arm| {
                 arm.reported += 1;
                 arm.priced += u64::from(cost_micro.is_some());
                 arm.cost += cost_micro.unwrap_or(0) as f64 / 1e6;
@@ -90,7 +95,7 @@ impl OpenReceipts {
     }
 
     /// Removes and returns the receipts that were issued earlier than `before`.
-    pub(super) fn expire(&mut self, before: u64, ledger: &mut Ledger) -> Vec<ReceiptId> {
+    pub(super) fn expire(&mut self, before: u64, ledger: &mut WriteBatch) -> Vec<ReceiptId> {
         let mut expired = Vec::new();
         self.by_holder.retain(|holder, open| {
             expired.extend(drop_oldest(*holder, open, ledger, |_, at| at < before));
@@ -99,8 +104,13 @@ impl OpenReceipts {
         expired
     }
 
-    fn count(&mut self, receipt: &Receipt, ledger: &mut Ledger, change: impl FnOnce(&mut ArmReports)) {
-        let tenant = Origin::tenant_number(&receipt.tenant);
+    fn update_totals(
+        &mut self,
+        receipt: &Receipt,
+        ledger: &mut WriteBatch,
+        change: impl FnOnce(&mut ArmReports),
+    ) {
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let counts = self.reporting.entry(tenant).or_default();
         change(match receipt.arm {
             Arm::Treated => &mut counts.treated,
@@ -115,27 +125,27 @@ impl OpenReceipts {
 
 /// Removes and returns the oldest receipts while `is_over(count, oldest_time)` is true.
 fn drop_oldest(
-    holder: Holder,
-    open: &mut BTreeSet<Issued>,
-    ledger: &mut Ledger,
+    holder: HolderHash,
+    open: &mut BTreeSet<OpenEntry>,
+    ledger: &mut WriteBatch,
     is_over: impl Fn(usize, u64) -> bool,
 ) -> Vec<ReceiptId> {
     let mut dropped = Vec::new();
     while let Some(oldest) = open.first().copied().filter(|(at, _)| is_over(open.len(), *at)) {
         open.remove(&oldest);
-        ledger.put(key(holder, oldest), None);
+        ledger.put(row_key(holder, oldest), None);
         dropped.push(oldest.1);
     }
     dropped
 }
 
-fn entry_of(receipt: &Receipt) -> (Holder, Issued) {
+fn entry_of(receipt: &Receipt) -> (HolderHash, OpenEntry) {
     let caller = receipt.external.as_ref().map_or("", |run| &run.caller);
     let digest = Digest::of_parts([receipt.tenant.as_str(), caller].map(str::as_bytes));
     let holder = digest.as_bytes().first_chunk().expect("a digest has 32 bytes");
     (*holder, (receipt.at.0, receipt.receipt_id))
 }
 
-fn key(holder: Holder, (at, id): Issued) -> Vec<u8> {
+fn row_key(holder: HolderHash, (at, id): OpenEntry) -> Vec<u8> {
     [OPEN_KEY, &holder, &at.to_be_bytes(), id.as_bytes()].concat()
 }

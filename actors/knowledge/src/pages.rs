@@ -8,7 +8,7 @@ use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore, Receip
 const PAGE_ROWS: usize = 250;
 
 /// A cursor over all receipts, oldest first. Concurrent deletions never make it skip a remaining receipt.
-pub(super) struct Pages<'a> {
+pub(super) struct ReceiptPages<'a> {
     store: &'a dyn KnowledgeStore,
     /// The last receipt returned.
     last: Option<(Timestamp, ReceiptId)>,
@@ -16,8 +16,8 @@ pub(super) struct Pages<'a> {
     ties: usize,
 }
 
-impl<'a> Pages<'a> {
-    pub(super) fn of(store: &'a dyn KnowledgeStore) -> Self {
+impl<'a> ReceiptPages<'a> {
+    pub(super) fn new(store: &'a dyn KnowledgeStore) -> Self {
         Self {
             store,
             last: None,
@@ -26,7 +26,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Returns the next page, or `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<ReceiptRow>>, KnowledgeError> {
+    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<ReceiptRow>>, KnowledgeError> {
         let from = self.last.map_or(Timestamp(0), |(at, _)| at);
         let mut rows = self.store.receipts_since(from, self.ties + PAGE_ROWS).await?;
         let Some(last) = rows.last().map(|row| (row.at, row.receipt_id)) else {

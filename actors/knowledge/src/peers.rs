@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::{JobId, SignalId};
-use anthill_contracts::ports::fleet::{PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion};
+use anthill_contracts::ports::fleet::{PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::exchange::Word;
-use super::verbs::exposed;
+use super::commands::exposed_runs;
+use super::replication::GossipInput;
 use super::{KnowledgeHandle, KnowledgeMessage};
 
 impl PeerEvents for KnowledgeHandle {
@@ -30,19 +30,19 @@ impl PeerEvents for KnowledgeHandle {
     }
 
     fn arrived(&self, from: u64, message: Vec<u8>) {
-        let word = Word::Arrived { from, message };
-        if let Ok(mailbox) = self.arrivals.get() {
+        let input = GossipInput::Arrived { from, message };
+        if let Ok(mailbox) = self.peer_mailbox.get() {
             // If the mailbox is full, the facts are requested again later.
-            let _ = mailbox.try_send(KnowledgeMessage::Exchange { word });
+            let _ = mailbox.try_send(KnowledgeMessage::Gossip { input });
         }
     }
 }
 
-impl PeerDesk for KnowledgeHandle {
+impl PeerRequestHandler for KnowledgeHandle {
     fn answer(&self, _: u64, question: PeerQuestion) -> BoxFuture<'_, Result<PeerAnswer, String>> {
         Box::pin(async move {
             match question {
-                PeerQuestion::Exposed { signals } => exposures(self, signals).await,
+                PeerQuestion::Exposed { signals } => count_exposures(self, signals).await,
                 PeerQuestion::Receipt(call) => {
                     let result = self.use_receipt(call).await;
                     result.map(PeerAnswer::Receipt).map_err(|error| error.to_string())
@@ -53,7 +53,7 @@ impl PeerDesk for KnowledgeHandle {
 }
 
 /// Counts this node's runs that were shown any of `signals`, and the jobs that they belong to.
-async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Result<PeerAnswer, String> {
+async fn count_exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Result<PeerAnswer, String> {
     if signals.len() > PeerQuestion::SIGNALS_MAX {
         return Err(format!(
             "invalid query for {} signals: expected at most {}",
@@ -62,12 +62,12 @@ async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Resul
         ));
     }
     let store = Arc::clone(&knowledge.store);
-    let room = Arc::clone(&knowledge.looks).acquire_owned().await;
+    let room = Arc::clone(&knowledge.scan_permits).acquire_owned().await;
     // Scanning many receipts is slow, and must not block the runtime's threads.
     let looking = spawn_blocking(move || {
         // Hold the permit until the scan ends, even if the peer stops waiting.
         let _room = room;
-        Handle::current().block_on(exposed(&*store, &signals))
+        Handle::current().block_on(exposed_runs(&*store, &signals))
     });
     let runs = looking.await.map_err(|error| error.to_string())?;
     let runs = runs.map_err(|error| error.to_string())?;

@@ -9,8 +9,8 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore, ReceiptRow};
 
-use super::kept::receipt_of;
-use super::pages::Pages;
+use super::pages::ReceiptPages;
+use super::persistence::decode_receipt;
 
 /// The rule for when receipts of existing jobs expire.
 #[derive(Debug, Clone, Default)]
@@ -31,14 +31,14 @@ pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserErr
     gone_among: impl Fn(Vec<JobId>) -> F,
     dry_run: bool,
 ) -> Result<(u64, u64), UserError> {
-    let mut pages = Pages::of(store);
+    let mut pages = ReceiptPages::new(store);
     let mut receipts = 0;
     let mut bytes = 0;
-    while let Some(page) = pages.next().await? {
+    while let Some(page) = pages.next_page().await? {
         let mut of_jobs: BTreeMap<Option<JobId>, Vec<&ReceiptRow>> = BTreeMap::new();
         for row in &page {
             let receipt =
-                receipt_of(row).inspect_err(|error| tracing::warn!(%error, "cannot read a receipt"));
+                decode_receipt(row).inspect_err(|error| tracing::warn!(%error, "cannot read a receipt"));
             let of_job = receipt.ok().filter(|receipt| receipt.external.is_none());
             let job_id = of_job.map(|receipt| receipt.job_id);
             of_jobs.entry(job_id).or_default().push(row);

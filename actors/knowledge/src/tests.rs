@@ -10,7 +10,8 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, Outcome, Polarity, Proposal, SignalBody, SignalState, Trigger, Visibility,
+    BundleClass, EvidenceClass, Polarity, Proposal, ScoredOutcome, SignalBody, SignalState, Trigger,
+    Visibility,
 };
 use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::PeerEvents;
@@ -20,16 +21,16 @@ use anthill_kit::node_key::NodeKey;
 use anthill_kit::recorded::Recorded;
 use anthill_signals::base::SignalRow;
 use anthill_signals::facts::fact::{ScopeCell, ScopeId, Stamp};
-use anthill_signals::facts::replica::Versions;
+use anthill_signals::facts::replica::VersionVector;
 use anthill_store::MemoryKnowledge;
 use futures::future::BoxFuture;
 use ractor::ActorCell;
 
-use super::upkeep::{STATS_SHARE, SURVEY_SHARE, TICK};
+use super::maintenance::{STATS_SHARE, SURVEY_SHARE, TICK};
 use super::*;
 
 mod cost;
-mod older;
+mod migration;
 mod routing;
 mod signed;
 
@@ -51,11 +52,11 @@ pub(super) fn builtin(name: &str) -> Builtin {
 
 /// A knowledge that holds this from the start, and has learned nothing.
 pub(super) fn base(builtins: Vec<Builtin>) -> KnowledgeBase {
-    KnowledgeBase::open(Opening {
+    KnowledgeBase::open(KnowledgeInit {
         facts: Vec::new(),
         node: 1,
         inc: 0,
-        versions: Versions::new(),
+        versions: VersionVector::new(),
         builtins,
         params: Params::default(),
         groups: BTreeSet::new(),
@@ -94,12 +95,12 @@ impl Transport for Wire {
 }
 
 /// What the node with this number needs to exchange facts with these.
-pub(super) fn exchange_with(nodes: &Nodes, number: u64) -> ExchangeArguments {
+pub(super) fn exchange_with(nodes: &Nodes, number: u64) -> ReplicationArguments {
     let wire = Wire {
         from: number,
         nodes: Arc::clone(nodes),
     };
-    ExchangeArguments {
+    ReplicationArguments {
         transport: Arc::new(wire),
         signatures: Arc::new(NodeKey(number)),
     }
@@ -107,10 +108,10 @@ pub(super) fn exchange_with(nodes: &Nodes, number: u64) -> ExchangeArguments {
 
 /// What a store holds, as people look at it.
 async fn report(store: &MemoryKnowledge) -> KnowledgeReport {
-    let opening = Opening {
+    let opening = KnowledgeInit {
         builtins: ["lead", "centrality", "frequency"].map(builtin).into(),
         now: SystemClock::new().now().0,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     };
     let report = KnowledgeReport::open(store, opening);
     report.await.expect("it is in memory")
@@ -118,13 +119,13 @@ async fn report(store: &MemoryKnowledge) -> KnowledgeReport {
 
 /// Everything that a node of the usual tenant may have of it.
 async fn snapshot(store: &MemoryKnowledge) -> Vec<u8> {
-    let tenant = Origin::tenant_number(&TenantId::default());
-    codec::snapshot_of(&report(store).await.base.shared(tenant))
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
+    codec::encode_snapshot(&report(store).await.base.facts_shared_with(tenant))
 }
 
 /// Every signal that a store holds.
 pub(super) async fn list(store: &MemoryKnowledge) -> Vec<SignalRow> {
-    let tenant = Origin::tenant_number(&TenantId::default());
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     report(store).await.base.list(tenant, SystemClock::new().now().0)
 }
 
@@ -166,7 +167,7 @@ pub(super) fn ask(number: u32) -> RecallRequest {
 pub(super) fn conclusion(receipt: &Receipt) -> RunReport {
     RunReport {
         receipt: receipt.clone(),
-        outcomes: vec![Outcome {
+        outcomes: vec![ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli: 900,
             class: EvidenceClass::Verifier,
@@ -196,7 +197,7 @@ async fn rows(store: &MemoryKnowledge) -> Vec<FactRow> {
 }
 
 #[tokio::test]
-async fn the_same_receipt_is_answered_again_also_by_the_next_life() {
+async fn recall_is_idempotent_across_restarts() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, cell) = start(Arc::clone(&store) as _).await;
     let mut first = Vec::new();
@@ -217,7 +218,7 @@ async fn the_same_receipt_is_answered_again_also_by_the_next_life() {
 }
 
 #[tokio::test]
-async fn a_receipt_is_concluded_once_also_across_lives() {
+async fn a_receipt_is_concluded_once_across_restarts() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, cell) = start(Arc::clone(&store) as _).await;
     let receipt = handle.recall(ask(1)).await.expect("a receipt");
@@ -241,7 +242,7 @@ async fn a_receipt_is_concluded_once_also_across_lives() {
 }
 
 #[tokio::test]
-async fn what_was_never_issued_is_no_evidence() {
+async fn only_issued_receipts_count_as_evidence() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     let other = Arc::new(MemoryKnowledge::default());
@@ -293,7 +294,7 @@ async fn taught(class: EvidenceClass, score_milli: u16) -> Vec<(SignalId, i32)> 
 }
 
 #[tokio::test]
-async fn the_word_of_the_agent_itself_moves_nothing() {
+async fn self_reports_do_not_change_estimates() {
     let (untaught, _) = start(Arc::new(MemoryKnowledge::default())).await;
     let before = gains(&untaught).await;
     assert_eq!(taught(EvidenceClass::SelfReport, 1000).await, before);
@@ -308,13 +309,13 @@ async fn rate(handle: &KnowledgeHandle, task_id: TaskId, rating: Rating) {
         .expect("a read")
         .expect("a receipt");
     handle
-        .judge(receipt, rating.into(), Teaching::default())
+        .judge(receipt, rating.into(), VerdictContext::default())
         .await
         .expect("it is durable");
 }
 
 #[tokio::test]
-async fn what_two_persons_call_harmful_is_no_longer_shown() {
+async fn two_harmful_ratings_quarantine_a_signal() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     let mut shown: BTreeMap<SignalId, Vec<TaskId>> = BTreeMap::new();
@@ -349,7 +350,7 @@ async fn what_two_persons_call_harmful_is_no_longer_shown() {
 }
 
 #[tokio::test]
-async fn a_node_keeps_its_number_and_its_count() {
+async fn node_number_and_counter_survive_a_restart() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, cell) = start(Arc::clone(&store) as _).await;
     let receipt = handle.recall(ask(1)).await.expect("a receipt");
@@ -396,9 +397,9 @@ async fn another_node_starts_warm_from_a_snapshot() {
     let store = Arc::new(MemoryKnowledge::default());
     let (newcomer, cell) = start(Arc::clone(&store) as _).await;
     let imported = newcomer.import(&snapshot).await.expect("it is durable");
-    assert!(!imported.news.is_empty());
+    assert!(!imported.new_facts.is_empty());
     let again = newcomer.import(&snapshot).await.expect("it is durable");
-    assert_eq!(again.news, Vec::new());
+    assert_eq!(again.new_facts, Vec::new());
     let listed = list(&store).await;
     assert!(
         listed.len() > 3,
@@ -418,7 +419,7 @@ async fn another_node_starts_warm_from_a_snapshot() {
 }
 
 #[tokio::test]
-async fn revoking_tells_which_runs_were_exposed() {
+async fn revocation_reports_the_exposed_runs() {
     let (handle, _) = start(Arc::new(MemoryKnowledge::default())).await;
     let mut shown = Vec::new();
     for number in 0..10 {
@@ -428,7 +429,11 @@ async fn revoking_tells_which_runs_were_exposed() {
     }
     let (signal, _) = shown[0];
     let report = handle
-        .revoke(Revocation::Signal(signal), Why::Quarantine, &TenantId::default())
+        .revoke(
+            Revocation::Signal(signal),
+            TombstoneReason::Quarantine,
+            &TenantId::default(),
+        )
         .await
         .expect("it is durable");
     assert_eq!(report.revoked.signals, [signal]);
@@ -496,7 +501,7 @@ impl KnowledgeStore for Filling {
 }
 
 #[tokio::test]
-async fn nothing_is_acknowledged_that_could_not_be_kept() {
+async fn failed_writes_are_not_acknowledged() {
     let store = Arc::new(Filling::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     let receipt = handle.recall(ask(1)).await.expect("a receipt");
@@ -519,7 +524,7 @@ async fn nothing_is_acknowledged_that_could_not_be_kept() {
 }
 
 #[tokio::test]
-async fn many_runs_at_once_are_all_answered() {
+async fn concurrent_runs_all_get_replies() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     let runs = (0..300).map(|number| {
@@ -539,7 +544,7 @@ async fn many_runs_at_once_are_all_answered() {
 }
 
 #[tokio::test]
-async fn a_node_keeps_the_number_that_it_was_given_before_it_began() {
+async fn a_node_keeps_its_preassigned_number() {
     let store = Arc::new(MemoryKnowledge::default());
     assert_eq!(node_number(&*store).await, Ok(None));
     for drawn in [7, 8] {
@@ -555,7 +560,7 @@ async fn a_node_keeps_the_number_that_it_was_given_before_it_began() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
+async fn metrics_report_change_points() {
     check_metrics_with(&base(Vec::new())).await;
 }
 
@@ -639,7 +644,7 @@ async fn check_metrics_with(base: &KnowledgeBase) {
     let recorded = Recorded::begin();
     let store = Arc::new(MemoryKnowledge::default());
     let voted = Fact::ScopeCell {
-        origin: Origin { tenant: 1, node: 1 },
+        origin: FactOrigin { tenant: 1, node: 1 },
         scope: ScopeId::of(&"read".parse().expect("a scope")),
         cell: ScopeCell {
             stamp: Stamp { inc: 1, seq: 1 },
@@ -652,7 +657,7 @@ async fn check_metrics_with(base: &KnowledgeBase) {
         .facts()
         .into_iter()
         .chain([voted])
-        .map(|fact| codec::row(&fact));
+        .map(|fact| codec::encode_row(&fact));
     let batch = KnowledgeBatch {
         facts: rows
             .map(|(key, value)| FactRow {
@@ -671,7 +676,7 @@ async fn check_metrics_with(base: &KnowledgeBase) {
 #[test]
 fn metrics_take_a_hundredth_of_the_time_and_surveys_a_twentieth() {
     for (took_ms, ticks) in [(0, [1, 1]), (90, [1, 1]), (100, [2, 1]), (2_000, [21, 5])] {
-        let after = |share| Schedule::default().after(Duration::from_millis(took_ms), share);
+        let after = |share| MaintenanceSchedule::default().next_due(Duration::from_millis(took_ms), share);
         assert_eq!([STATS_SHARE, SURVEY_SHARE].map(after), ticks, "{took_ms} ms");
     }
 }

@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::id::{JobId, ReceiptId, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::signal::{Origin, Receipt};
+use anthill_contracts::knowledge::signal::{FactOrigin, Receipt};
 use anthill_contracts::knowledge::usage::{JobLessons, UsedLesson, WorkCost};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use tokio::sync::broadcast;
 
-use super::erasure::Visit;
-use super::{KnowledgeHandle, KnowledgeMessage, kept};
+use super::erasure::StateVisitor;
+use super::{KnowledgeHandle, KnowledgeMessage, persistence};
 
 impl KnowledgeHandle {
     /// Persists the exposure and cost counters.
     pub async fn flush_counters(&self) -> Result<(), KnowledgeError> {
-        self.visit(|base, now| ((), base.flush_counters(now))).await
+        self.with_base(|base, now| ((), base.flush_counters(now))).await
     }
 
     /// Returns the lessons that were first learned in `jobs`, and the origin of each lesson in `used`.
-    pub async fn lessons_of(
+    pub async fn job_lessons(
         &self,
         jobs: BTreeSet<JobId>,
         used: BTreeSet<SignalId>,
     ) -> Result<JobLessons, KnowledgeError> {
-        let own = [self.node(), Origin::BUILTIN.node];
-        self.visit(move |base, _| {
+        let own = [self.node(), FactOrigin::BUILTIN.node];
+        self.with_base(move |base, _| {
             let replica = base.replica();
             let is_lesson = |id: &SignalId| {
                 replica
@@ -35,7 +35,7 @@ impl KnowledgeHandle {
             let mut lessons = JobLessons::default();
             lessons.learned.extend(
                 jobs.into_iter()
-                    .flat_map(|job_id| replica.born_in(job_id))
+                    .flat_map(|job_id| replica.proposed_by(job_id))
                     .filter(is_lesson),
             );
             for id in used {
@@ -54,7 +54,7 @@ impl KnowledgeHandle {
         let Some(row) = self.store.receipt(id).await? else {
             return Ok(Vec::new());
         };
-        let shown = kept::receipt_of(&row)?
+        let shown = persistence::decode_receipt(&row)?
             .exposures
             .into_iter()
             .filter(|one| one.kept);
@@ -69,10 +69,10 @@ impl KnowledgeHandle {
     }
 
     pub(super) fn add_cost(&self, receipt: &Receipt, cost: WorkCost) {
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let scope = receipt.scope.clone();
         let arm = receipt.arm;
-        let visit: Visit = Box::new(move |state| state.base.count_cost(tenant, &scope, arm, cost));
+        let visit: StateVisitor = Box::new(move |state| state.base.count_cost(tenant, &scope, arm, cost));
         let reply = ractor::concurrency::oneshot().0.into();
         if let Ok(mailbox) = self.mailbox() {
             let _ = mailbox.try_send(KnowledgeMessage::Visit { visit, reply });

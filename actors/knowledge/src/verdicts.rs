@@ -11,16 +11,16 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::RoutingSpec;
-use anthill_contracts::knowledge::external::{Proposed, RunVerdict};
+use anthill_contracts::knowledge::external::{AcceptedLesson, RunVerdict};
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Origin, Outcome, Receipt, Visibility, worker_receipt,
+    EvidenceClass, FactOrigin, Receipt, ScoredOutcome, Visibility, worker_receipt,
 };
 use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
-use anthill_otp::mailbox::{Mail, MailPermit};
-use anthill_signals::base::{Refusal, revised_run};
+use anthill_otp::mailbox::{Envelope, MailboxPermit};
+use anthill_signals::base::{SignalRejection, revised_run};
 use anthill_signals::facts::fact::Fact;
 
-use super::kept::{self, ConclusionRow, StoredVerdict};
+use super::persistence::{self, ConclusionRow, StoredVerdict};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply};
 
 /// The number of overruled runs that are loaded and retracted at a time.
@@ -28,13 +28,13 @@ const BATCH_RUNS: usize = 64;
 
 /// The job settings and source that determine how a verdict is applied.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Teaching {
+pub struct VerdictContext {
     /// The key of the job's bundle version.
     pub version: Option<Digest>,
     /// The visibility of the verdict's lesson.
     pub share: Visibility,
     /// Whether the verdict is from an end user, and so cannot replace a verdict from any other source.
-    pub is_of_end_user: bool,
+    pub is_from_end_user: bool,
 }
 
 /// The effect of a verdict on one run.
@@ -43,7 +43,7 @@ pub struct JudgedRun {
     /// Whether the verdict is new or differs from the last one.
     pub is_changed: bool,
     /// The lesson that the verdict taught, if any.
-    pub lesson: Option<Proposed>,
+    pub lesson: Option<AcceptedLesson>,
     /// The lesson of the replaced verdict, if it differs from the new one.
     pub withdrawn: Option<SignalId>,
 }
@@ -58,7 +58,7 @@ pub(super) struct StoredRun {
 
 /// The runs that other nodes have judged, and that this node may have credited.
 #[derive(Default)]
-pub(super) struct Overruled {
+pub(super) struct OverruledRuns {
     pub(super) runs: BTreeSet<ReceiptId>,
     is_reading: bool,
 }
@@ -67,7 +67,7 @@ pub(super) enum VerdictMessage {
     Judge {
         run: Box<StoredRun>,
         verdict: RunVerdict,
-        teaching: Teaching,
+        teaching: VerdictContext,
         reply: Reply<JudgedRun>,
     },
     /// Returns the task's winning conclusion in the cluster, if its verdict rejects the result.
@@ -76,7 +76,7 @@ pub(super) enum VerdictMessage {
         task_id: TaskId,
         reply: Reply<Option<ConclusionRow>>,
     },
-    /// Internal: a batch of [`Overruled`] has been loaded.
+    /// Internal: a batch of [`OverruledRuns`] has been loaded.
     OverruledRead { runs: Vec<StoredRun> },
 }
 
@@ -86,8 +86,8 @@ impl StoredRun {
             return Ok(None);
         };
         Ok(Some(Self {
-            receipt: kept::receipt_of(&row)?,
-            conclusion: kept::conclusion_of(&row),
+            receipt: persistence::decode_receipt(&row)?,
+            conclusion: persistence::decode_conclusion(&row),
             added_verdict: None,
         }))
     }
@@ -99,7 +99,7 @@ impl StoredRun {
     }
 }
 
-fn rejects(row: &ConclusionRow) -> bool {
+fn is_rejection(row: &ConclusionRow) -> bool {
     let mut outcomes = row.outcomes.iter();
     outcomes.any(|outcome| outcome.class == EvidenceClass::Human && outcome.score_milli == 0)
 }
@@ -109,7 +109,7 @@ impl KnowledgeHandle {
     pub async fn worker_receipt(&self, task_id: TaskId) -> Result<Option<Receipt>, KnowledgeError> {
         for tier in (0..RoutingSpec::MODELS_MAX).rev() {
             if let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? {
-                return kept::receipt_of(&row).map(Some);
+                return persistence::decode_receipt(&row).map(Some);
             }
         }
         Ok(None)
@@ -121,8 +121,8 @@ impl KnowledgeHandle {
         tenant: &TenantId,
         replies: Vec<Digest>,
     ) -> Result<(), KnowledgeError> {
-        let tenant = Origin::tenant_number(tenant);
-        self.visit(move |base, now| {
+        let tenant = FactOrigin::tenant_number(tenant);
+        self.with_base(move |base, now| {
             let facts = replies
                 .into_iter()
                 .filter_map(|reply| base.reject_reply(tenant, reply, now));
@@ -161,7 +161,7 @@ impl KnowledgeHandle {
             let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? else {
                 break;
             };
-            if let Some(rejection) = kept::conclusion_of(&row).filter(rejects) {
+            if let Some(rejection) = persistence::decode_conclusion(&row).filter(is_rejection) {
                 return Ok(Some(rejection));
             }
         }
@@ -173,7 +173,7 @@ impl KnowledgeHandle {
         &self,
         receipt: Receipt,
         verdict: RunVerdict,
-        teaching: Teaching,
+        teaching: VerdictContext,
     ) -> Result<JudgedRun, KnowledgeError> {
         let run = StoredRun::read(&*self.store, receipt.receipt_id)
             .await?
@@ -196,7 +196,7 @@ impl KnowledgeHandle {
 }
 
 impl KnowledgeState {
-    pub(super) fn on_verdict(&mut self, message: VerdictMessage, permit: MailPermit) {
+    pub(super) fn on_verdict(&mut self, message: VerdictMessage, permit: MailboxPermit) {
         match message {
             VerdictMessage::Judge {
                 run,
@@ -213,8 +213,8 @@ impl KnowledgeState {
                 reply,
             } => {
                 let mut holding = (0..RoutingSpec::MODELS_MAX)
-                    .filter_map(|tier| self.holding_revision(&tenant, worker_receipt(task_id, tier)));
-                drop(reply.send(Ok(holding.next_back().filter(rejects))));
+                    .filter_map(|tier| self.winning_revision(&tenant, worker_receipt(task_id, tier)));
+                drop(reply.send(Ok(holding.next_back().filter(is_rejection))));
             }
             VerdictMessage::OverruledRead { runs } => {
                 self.overruled.is_reading = false;
@@ -231,8 +231,8 @@ impl KnowledgeState {
         run: &StoredRun,
         verdict: &RunVerdict,
         used: Option<Vec<SignalId>>,
-        teaching: Teaching,
-    ) -> Result<JudgedRun, Refusal> {
+        teaching: VerdictContext,
+    ) -> Result<JudgedRun, SignalRejection> {
         let receipt = &run.receipt;
         let mut row = self.conclusion(run);
         let earlier = row.verdict.max(self.cluster_verdict(receipt));
@@ -242,42 +242,42 @@ impl KnowledgeState {
         if verdict.is_of_job && has_own {
             return Ok(JudgedRun::default());
         }
-        if teaching.is_of_end_user && earlier.is_some_and(|earlier| !earlier.is_of_end_user()) {
-            return Err(Refusal {
+        if teaching.is_from_end_user && earlier.is_some_and(|earlier| !earlier.is_from_end_user()) {
+            return Err(SignalRejection {
                 detail: "the reply has a verdict already, which an end user cannot replace".to_owned(),
             });
         }
-        let at = if teaching.is_of_end_user {
+        let at = if teaching.is_from_end_user {
             0
         } else {
             self.now().max(StoredVerdict::TIME_MIN)
         };
         let text = verdict.lesson.as_deref();
         let lesson = text
-            .map(|text| self.teach(receipt, text, teaching.share))
+            .map(|text| self.add_verdict_lesson(receipt, text, teaching.share))
             .transpose()?;
         let stored = StoredVerdict {
             is_of_task: !verdict.is_of_job,
             at: at.max(earlier.map_or(0, |earlier| earlier.at.saturating_add(1))),
             node: self.node,
-            digest: Digest::of(&kept::encode(&(verdict, &used))),
+            digest: Digest::of(&persistence::encode(&(verdict, &used))),
             lesson: lesson.as_ref().map(|lesson| lesson.id),
         };
         let is_changed = earlier.is_none_or(|earlier| {
-            earlier.digest != stored.digest || earlier.is_of_end_user() != stored.is_of_end_user()
+            earlier.digest != stored.digest || earlier.is_from_end_user() != stored.is_from_end_user()
         });
         if is_changed {
-            self.accept(receipt);
+            self.adopt_receipt(receipt);
             for replaced in BTreeSet::from([row.verdict, earlier]) {
-                self.unteach(receipt, replaced, stored);
+                self.remove_verdict_lesson(receipt, replaced, stored);
             }
-            self.take_back(run, &mut row);
+            self.retract_credit(run, &mut row);
             if verdict.score_milli == 0 {
                 let facts = self.base.remove_examples(receipt, self.now());
-                self.keep(&facts);
+                self.persist_and_replicate(&facts);
             }
             row.verdict = Some(stored);
-            if !self.versions.is_withdrawn(teaching.version) {
+            if !self.bundle_versions.is_withdrawn(teaching.version) {
                 row.used = used.or(row.used);
                 row.taught.version = teaching.version;
                 self.credit(receipt, verdict, &mut row);
@@ -294,26 +294,26 @@ impl KnowledgeState {
 
     /// Returns the winning verdict among the revisions that the cluster's nodes have published.
     pub(super) fn cluster_verdict(&self, receipt: &Receipt) -> Option<StoredVerdict> {
-        self.holding_revision(&receipt.tenant, receipt.receipt_id)?
+        self.winning_revision(&receipt.tenant, receipt.receipt_id)?
             .verdict
     }
 
-    fn holding_revision(&self, tenant: &TenantId, run: ReceiptId) -> Option<ConclusionRow> {
+    fn winning_revision(&self, tenant: &TenantId, run: ReceiptId) -> Option<ConclusionRow> {
         let revisions = self.base.revisions(tenant, run);
         revisions
-            .filter_map(|(_, bytes)| kept::decode::<ConclusionRow>(bytes).ok())
+            .filter_map(|(_, bytes)| persistence::decode::<ConclusionRow>(bytes).ok())
             .max_by_key(|row| row.verdict)
     }
 
     /// Handles a fact that revises a run. Another node's revision queues the run for retraction. This node's own
     /// revision is stored, because after a crash it may exist only in the archive.
-    pub(super) fn note_revision(&mut self, fact: &Fact) {
+    pub(super) fn track_revision(&mut self, fact: &Fact) {
         if let Fact::Other { origin, other, .. } = fact
             && let Some(id) = revised_run(other)
         {
             if origin.node != self.node {
                 self.overruled.runs.insert(id);
-            } else if let Ok(row) = kept::decode(&other.content) {
+            } else if let Ok(row) = persistence::decode(&other.content) {
                 self.store_revision(id, row);
             }
         }
@@ -332,7 +332,8 @@ impl KnowledgeState {
         let myself = self.myself.clone();
         // Wait for the pending batch, because a newly adopted receipt is not in the store yet.
         let (flushed, flushing) = tokio::sync::oneshot::channel();
-        self.ledger.wait(Box::new(|outcome| drop(flushed.send(outcome))));
+        self.batch
+            .add_waiter(Box::new(|outcome| drop(flushed.send(outcome))));
         self.tasks.spawn(async move {
             let _ = flushing.await;
             let mut runs = Vec::new();
@@ -346,7 +347,7 @@ impl KnowledgeState {
                     Err(error) => tracing::warn!(%id, %error, "cannot read an overruled run"),
                 }
             }
-            let _ = myself.send_message(Mail::own(KnowledgeMessage::Verdict(
+            let _ = myself.send_message(Envelope::internal(KnowledgeMessage::Verdict(
                 VerdictMessage::OverruledRead { runs },
             )));
         });
@@ -360,9 +361,9 @@ impl KnowledgeState {
         };
         let before = self.conclusion(run);
         let mut row = before.clone();
-        self.take_back(run, &mut row);
+        self.retract_credit(run, &mut row);
         let replaced = row.verdict.take_if(|own| own.lesson != holding.lesson);
-        self.unteach(&run.receipt, replaced, holding);
+        self.remove_verdict_lesson(&run.receipt, replaced, holding);
         if row != before {
             self.revise(&run.receipt, row);
         }
@@ -376,7 +377,7 @@ impl KnowledgeState {
                 .base
                 .revisions(&run.receipt.tenant, run.receipt.receipt_id)
                 .find(|(node, _)| *node == self.node)?;
-            kept::decode(bytes).ok()
+            persistence::decode(bytes).ok()
         };
         recent
             .or(run.conclusion.as_ref())
@@ -386,18 +387,18 @@ impl KnowledgeState {
     }
 
     /// Subtracts a conclusion's credit and clears its outcomes, unless the withdrawal of its bundle version does that.
-    fn take_back(&mut self, run: &StoredRun, row: &mut ConclusionRow) {
+    fn retract_credit(&mut self, run: &StoredRun, row: &mut ConclusionRow) {
         if let Some(added) = &run.added_verdict {
             let mut added_row = self.conclusion(added);
             if !added_row.outcomes.is_empty() {
-                self.take_back(added, &mut added_row);
+                self.retract_credit(added, &mut added_row);
                 self.revise(&added.receipt, added_row);
             }
         }
-        if !row.outcomes.is_empty() && !self.versions.is_withdrawn(row.taught.version) {
-            let report = row.credited(run.receipt.clone());
+        if !row.outcomes.is_empty() && !self.bundle_versions.is_withdrawn(row.taught.version) {
+            let report = row.credited_report(run.receipt.clone());
             let facts = self.base.retract_run(&report, row.taught.baseline, self.now());
-            self.keep(&facts);
+            self.persist_and_replicate(&facts);
             row.outcomes.clear();
         }
     }
@@ -405,32 +406,44 @@ impl KnowledgeState {
     fn credit(&mut self, receipt: &Receipt, verdict: &RunVerdict, row: &mut ConclusionRow) {
         let at = self.arguments.clock.now();
         row.taught.at = Some(at);
-        row.outcomes = vec![Outcome {
+        row.outcomes = vec![ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli: verdict.score_milli,
             class: EvidenceClass::Human,
             harm: verdict.harm,
             at,
         }];
-        let concluded = self.base.conclude(&row.credited(receipt.clone()), at.0);
+        let concluded = self
+            .base
+            .record_outcome(&row.credited_report(receipt.clone()), at.0);
         row.taught.baseline = concluded.baseline;
-        super::metrics::knowledge_concluded(&concluded);
-        self.keep(&concluded.facts);
+        super::metrics::record_conclusion(&concluded);
+        self.persist_and_replicate(&concluded.facts);
     }
 
-    fn teach(&mut self, receipt: &Receipt, text: &str, share: Visibility) -> Result<Proposed, Refusal> {
+    fn add_verdict_lesson(
+        &mut self,
+        receipt: &Receipt,
+        text: &str,
+        share: Visibility,
+    ) -> Result<AcceptedLesson, SignalRejection> {
         let (lesson, facts) = self.base.add_verdict_lesson(receipt, text, share, self.now())?;
-        self.keep(&facts);
+        self.persist_and_replicate(&facts);
         Ok(lesson)
     }
 
     /// Removes the lesson of a replaced verdict, unless the winning verdict has the same lesson.
-    fn unteach(&mut self, receipt: &Receipt, replaced: Option<StoredVerdict>, holding: StoredVerdict) {
+    fn remove_verdict_lesson(
+        &mut self,
+        receipt: &Receipt,
+        replaced: Option<StoredVerdict>,
+        holding: StoredVerdict,
+    ) {
         if let Some(lesson) = replaced.and_then(|verdict| verdict.lesson)
             && holding.lesson != Some(lesson)
         {
             let facts = self.base.remove_verdict_lesson(receipt, lesson, self.now());
-            self.keep(&facts);
+            self.persist_and_replicate(&facts);
         }
     }
 
@@ -440,15 +453,15 @@ impl KnowledgeState {
         if self.arguments.archive.is_some() {
             let fact = self
                 .base
-                .publish_revision(receipt, kept::encode(&row), self.now());
-            self.keep(fact.as_slice());
+                .publish_revision(receipt, persistence::encode(&row), self.now());
+            self.persist_and_replicate(fact.as_slice());
         }
         self.store_revision(receipt.receipt_id, row);
     }
 
     pub(super) fn store_revision(&mut self, id: ReceiptId, row: ConclusionRow) {
         if self.recent.conclusion(id) != Some(&row) {
-            self.ledger.revise(id, kept::encode(&row));
+            self.batch.revise(id, persistence::encode(&row));
             self.recent.conclude(id, row);
         }
     }

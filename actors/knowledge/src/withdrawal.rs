@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, SignalId};
 use anthill_contracts::ports::knowledge::KnowledgeError;
-use anthill_otp::mailbox::MailPermit;
+use anthill_otp::mailbox::MailboxPermit;
 use anthill_signals::base::Retraction;
 
-use super::kept::ConclusionRow;
-use super::pages::Pages;
-use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept};
+use super::pages::ReceiptPages;
+use super::persistence::ConclusionRow;
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, persistence};
 
 pub(super) enum WithdrawalMessage {
     /// Marks a version as withdrawn. Replies with `None` if it has already been unlearned.
@@ -32,7 +32,7 @@ pub(super) enum WithdrawalMessage {
 }
 
 /// Returns the synthetic outcome that marks a node's withdrawal of a version in the archive.
-fn outcome(version: Digest, node: u64) -> (JobId, ReceiptId) {
+fn withdrawal_marker(version: Digest, node: u64) -> (JobId, ReceiptId) {
     let receipt_id = ReceiptId::external(&[b"withdrawal", version.as_bytes(), &node.to_le_bytes()]);
     (JobId::external(receipt_id), receipt_id)
 }
@@ -45,8 +45,8 @@ impl KnowledgeHandle {
         let Some(mut retraction) = beginning.await? else {
             return Ok(());
         };
-        self.gather(version, &mut retraction).await?;
-        let (job_id, receipt_id) = outcome(version, self.fleet.node.load(Ordering::Relaxed));
+        self.collect_runs(version, &mut retraction).await?;
+        let (job_id, receipt_id) = withdrawal_marker(version, self.fleet.node.load(Ordering::Relaxed));
         let is_archived = match &self.archive {
             Some(archive) => archive.has_outcome(job_id, receipt_id).await?,
             None => false,
@@ -67,12 +67,12 @@ impl KnowledgeHandle {
 
     /// Adds a version's runs to `retraction` in the order in which they were credited, so that each decays as it did in
     /// the knowledge base.
-    async fn gather(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
-        let mut pages = Pages::of(&*self.store);
+    async fn collect_runs(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
+        let mut pages = ReceiptPages::new(&*self.store);
         let mut runs = Vec::new();
-        while let Some(rows) = pages.next().await? {
+        while let Some(rows) = pages.next_page().await? {
             for row in &rows {
-                let Some(ConclusionRow { taught, verdict, .. }) = kept::conclusion_of(row) else {
+                let Some(ConclusionRow { taught, verdict, .. }) = persistence::decode_conclusion(row) else {
                     continue;
                 };
                 // A person's correction stays valid regardless of which version made the mistake.
@@ -87,10 +87,17 @@ impl KnowledgeHandle {
         runs.sort_unstable();
         for (_, receipt_id) in runs {
             if let Some(row) = self.store.receipt(receipt_id).await?
-                && let (Some(conclusion), Ok(receipt)) = (kept::conclusion_of(&row), kept::receipt_of(&row))
+                && let (Some(conclusion), Ok(receipt)) = (
+                    persistence::decode_conclusion(&row),
+                    persistence::decode_receipt(&row),
+                )
             {
                 let taught = &conclusion.taught;
-                retraction.add(&conclusion.credited(receipt), taught.baseline, &taught.lessons);
+                retraction.add(
+                    &conclusion.credited_report(receipt),
+                    taught.baseline,
+                    &taught.lessons,
+                );
             }
         }
         Ok(())
@@ -98,12 +105,12 @@ impl KnowledgeHandle {
 }
 
 impl KnowledgeState {
-    pub(super) fn on_withdrawal(&mut self, message: WithdrawalMessage, permit: MailPermit) {
+    pub(super) fn on_withdrawal(&mut self, message: WithdrawalMessage, permit: MailboxPermit) {
         match message {
             WithdrawalMessage::Begin { version, reply } => {
-                let is_done = self.versions.is_unlearned(version);
-                self.versions.withdraw(version, is_done, &mut self.ledger);
-                self.answer_when_durable(
+                let is_done = self.bundle_versions.is_unlearned(version);
+                self.bundle_versions.withdraw(version, is_done, &mut self.batch);
+                self.reply_when_durable(
                     (!is_done).then(|| Box::new(self.base.retraction())),
                     reply,
                     permit,
@@ -114,19 +121,19 @@ impl KnowledgeState {
                 retraction,
                 reply,
             } => {
-                if !self.versions.is_unlearned(version) {
+                if !self.bundle_versions.is_unlearned(version) {
                     let shipped: Vec<(SignalId, u128)> =
-                        self.versions.take_shipped(version, &mut self.ledger);
+                        self.bundle_versions.take_shipped(version, &mut self.batch);
                     if let Some(retraction) = retraction {
                         let facts = self.base.unlearn(&retraction, &shipped, self.now());
                         tracing::info!(%version, facts = facts.len(), "withdrew what a rolled-back version taught");
-                        self.keep(&facts);
-                        self.archive_outcome(outcome(version, self.node));
+                        self.persist_and_replicate(&facts);
+                        self.archive_outcome(withdrawal_marker(version, self.node));
                     }
                     self.publish_guards();
-                    self.versions.withdraw(version, true, &mut self.ledger);
+                    self.bundle_versions.withdraw(version, true, &mut self.batch);
                 }
-                self.answer_when_durable((), reply, permit);
+                self.reply_when_durable((), reply, permit);
             }
         }
     }

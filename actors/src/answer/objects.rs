@@ -14,14 +14,14 @@
 //! A malformed object discards all objects before and inside it. They are drafts or fragments, and requesting the
 //! answer again is better than guessing.
 //!
-//! The cost is linear in the text, and [`Objects::work`] counts the bytes scanned. A malformed object is rescanned from
+//! The cost is linear in the text, and [`CandidateObjects::bytes_scanned`] counts the bytes scanned. A malformed object is rescanned from
 //! its next brace, at most once per allowed JSON nesting level. An object truncated by the end of the text ends the
 //! scan.
 
 use serde_json::{Deserializer, Value};
 
 /// Words that identify a reasoning marker by its name.
-const THINKING: [&str; 8] = [
+const REASONING_WORDS: [&str; 8] = [
     "think",
     "thought",
     "reason",
@@ -36,56 +36,56 @@ const MARKER_BYTES_MAX: usize = 48;
 
 /// The result of scanning a text for JSON objects.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Objects {
+pub struct CandidateObjects {
     /// The candidate objects, in text order.
     pub values: Vec<Value>,
     /// The error message, if there is no object or one is malformed.
-    pub flaw: Option<String>,
-    pub work: u64,
+    pub error: Option<String>,
+    pub bytes_scanned: u64,
 }
 
 /// The start or end of a reasoning section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Marker {
+enum ReasoningMarker {
     Begin,
     End,
 }
 
 /// The state of a scan.
 #[derive(Default)]
-struct Search {
+struct ObjectScanner {
     values: Vec<Value>,
     /// The objects that preceded the last completed reasoning section, if it had a start marker.
-    before: Vec<Value>,
+    before_reasoning: Vec<Value>,
     /// The length of `values` when the currently open reasoning section started.
-    thoughts_from: Option<usize>,
+    reasoning_start: Option<usize>,
     /// The end offset of the last object.
     last_end: usize,
     /// The number of trailing objects separated only by whitespace and commas.
     listed: usize,
-    cut: Option<String>,
-    broken: Option<String>,
+    truncation_error: Option<String>,
+    syntax_error: Option<String>,
     /// The offset of the syntax error in the last malformed object.
-    broken_until: usize,
-    work: u64,
+    syntax_error_offset: usize,
+    bytes_scanned: u64,
 }
 
 /// Finds the candidate objects in `text`.
-pub fn objects(text: &str) -> Objects {
+pub fn objects(text: &str) -> CandidateObjects {
     search(text).0
 }
 
 /// Like [`objects`], but also returns how many trailing objects are items of a list rather than drafts and their
 /// revision.
-pub(super) fn search(text: &str) -> (Objects, usize) {
-    let mut search = Search::default();
+pub(super) fn search(text: &str) -> (CandidateObjects, usize) {
+    let mut search = ObjectScanner::default();
     let bytes = text.as_bytes();
     let mut position = 0;
     while position < bytes.len() {
-        search.work += 1;
+        search.bytes_scanned += 1;
         position = match bytes[position] {
-            b'{' => search.object(text, position),
-            b'<' | b'[' | b'(' | b'a' | 0xE2 => search.marker(text, position),
+            b'{' => search.scan_object(text, position),
+            b'<' | b'[' | b'(' | b'a' | 0xE2 => search.scan_marker(text, position),
             _ => position + 1,
         };
     }
@@ -93,16 +93,16 @@ pub(super) fn search(text: &str) -> (Objects, usize) {
     (search.finish(text), listed)
 }
 
-impl Search {
+impl ObjectScanner {
     /// Parses the object at `start` and returns the offset at which to continue.
-    fn object(&mut self, text: &str, start: usize) -> usize {
-        let is_meant = is_meant(&text[start + 1..]);
+    fn scan_object(&mut self, text: &str, start: usize) -> usize {
+        let is_meant = looks_like_object(&text[start + 1..]);
         let mut values = Deserializer::from_str(&text[start..]).into_iter::<Value>();
         match values.next() {
             Some(Ok(value)) => {
                 let end = start + values.byte_offset();
-                self.work += (end - start) as u64;
-                if start >= self.broken_until {
+                self.bytes_scanned += (end - start) as u64;
+                if start >= self.syntax_error_offset {
                     let mut between = text[self.last_end..start].chars();
                     let is_listed = between.all(|c| c.is_whitespace() || c == ',');
                     self.listed = if is_listed { self.listed + 1 } else { 1 };
@@ -112,15 +112,15 @@ impl Search {
                 end
             }
             Some(Err(error)) if error.is_eof() && is_meant => {
-                self.work += (text.len() - start) as u64;
-                self.cut = Some(format!("the answer's JSON is incomplete: {error}"));
+                self.bytes_scanned += (text.len() - start) as u64;
+                self.truncation_error = Some(format!("the answer's JSON is incomplete: {error}"));
                 text.len()
             }
             Some(Err(error)) => {
-                let seen = reached(&text[start..], &error);
-                self.work += seen as u64;
-                if is_meant && !is_left_out(&text[start..], seen) {
-                    self.breaks(start, seen, &error);
+                let seen = error_offset(&text[start..], &error);
+                self.bytes_scanned += seen as u64;
+                if is_meant && !stopped_at_ellipsis(&text[start..], seen) {
+                    self.record_syntax_error(start, seen, &error);
                 }
                 start + 1
             }
@@ -129,46 +129,46 @@ impl Search {
     }
 
     /// Records that the object at `start` has a syntax error after `seen` bytes.
-    fn breaks(&mut self, start: usize, seen: usize, error: &serde_json::Error) {
+    fn record_syntax_error(&mut self, start: usize, seen: usize, error: &serde_json::Error) {
         // Nested objects fail at the same offset, with a less useful error.
-        if start < self.broken_until {
+        if start < self.syntax_error_offset {
             return;
         }
-        self.broken = Some(format!("the answer is not valid JSON: {error}"));
-        self.broken_until = start + seen;
+        self.syntax_error = Some(format!("the answer is not valid JSON: {error}"));
+        self.syntax_error_offset = start + seen;
         // Malformed JSON inside reasoning does not discard the objects before the reasoning.
-        self.values.truncate(self.thoughts_from.unwrap_or(0));
-        if self.thoughts_from.is_none() {
-            self.before.clear();
+        self.values.truncate(self.reasoning_start.unwrap_or(0));
+        if self.reasoning_start.is_none() {
+            self.before_reasoning.clear();
         }
     }
 
     /// Consumes the marker at `start`, if any, and returns the offset at which to continue.
-    fn marker(&mut self, text: &str, start: usize) -> usize {
+    fn scan_marker(&mut self, text: &str, start: usize) -> usize {
         let Some((marker, length)) = marker_at(&text[start..]) else {
             return start + 1;
         };
-        self.work += length as u64;
+        self.bytes_scanned += length as u64;
         match marker {
-            Marker::Begin => {
-                self.thoughts_from.get_or_insert(self.values.len());
+            ReasoningMarker::Begin => {
+                self.reasoning_start.get_or_insert(self.values.len());
             }
-            Marker::End => {
-                let from = self.thoughts_from.take().unwrap_or(0);
+            ReasoningMarker::End => {
+                let from = self.reasoning_start.take().unwrap_or(0);
                 self.values.truncate(from);
                 if !self.values.is_empty() {
-                    self.before = std::mem::take(&mut self.values);
+                    self.before_reasoning = std::mem::take(&mut self.values);
                 }
-                self.cut = None;
-                self.broken = None;
-                self.broken_until = 0;
+                self.truncation_error = None;
+                self.syntax_error = None;
+                self.syntax_error_offset = 0;
             }
         }
         start + length
     }
 
-    fn finish(mut self, text: &str) -> Objects {
-        if let Some(from) = self.thoughts_from {
+    fn finish(mut self, text: &str) -> CandidateObjects {
+        if let Some(from) = self.reasoning_start {
             let rest = text.get(self.last_end..).unwrap_or_default();
             let is_last = rest.chars().all(|c| c.is_whitespace() || c == '`');
             let last = self
@@ -180,26 +180,26 @@ impl Search {
             self.values.truncate(from);
             self.values.extend(kept);
         }
-        if self.cut.is_some() {
+        if self.truncation_error.is_some() {
             // The truncated object would have been the answer.
             self.values.clear();
-            self.before.clear();
+            self.before_reasoning.clear();
         }
         if self.values.is_empty() {
-            self.values = self.before;
+            self.values = self.before_reasoning;
         }
         let none = || "the answer contains no JSON object".to_owned();
-        let flaw = self.cut.or(self.broken);
-        Objects {
-            flaw: flaw.or_else(|| self.values.is_empty().then(none)),
+        let flaw = self.truncation_error.or(self.syntax_error);
+        CandidateObjects {
+            error: flaw.or_else(|| self.values.is_empty().then(none)),
             values: self.values,
-            work: self.work,
+            bytes_scanned: self.bytes_scanned,
         }
     }
 }
 
 /// Whether the text after a brace looks like a JSON object, valid or not. A brace in prose is not followed by a key.
-fn is_meant(rest: &str) -> bool {
+fn looks_like_object(rest: &str) -> bool {
     let rest = rest.trim_start();
     if rest.starts_with(['"', '}']) {
         return true;
@@ -212,30 +212,31 @@ fn is_meant(rest: &str) -> bool {
 }
 
 /// Returns the number of bytes that the parser had consumed when it failed.
-fn reached(text: &str, error: &serde_json::Error) -> usize {
+fn error_offset(text: &str, error: &serde_json::Error) -> usize {
     let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
     let before: usize = lines.map(str::len).sum();
     before + error.column()
 }
 
 /// Whether the parser stopped at an ellipsis, as in `{"claims": [...]}`, which only illustrates a format.
-fn is_left_out(text: &str, seen: usize) -> bool {
+fn stopped_at_ellipsis(text: &str, seen: usize) -> bool {
     let rest = text.get(seen.saturating_sub(1)..).unwrap_or_default();
     rest.starts_with("..") || rest.starts_with('…')
 }
 
 /// Returns the marker at the start of `text` and its length in bytes.
-fn marker_at(text: &str) -> Option<(Marker, usize)> {
+fn marker_at(text: &str) -> Option<(ReasoningMarker, usize)> {
     let window = (0..=MARKER_BYTES_MAX.min(text.len()))
         .rev()
         .find(|end| text.is_char_boundary(*end))?;
     let window = &text[..window];
     if let Some(rest) = window.strip_prefix("<|") {
-        return special(rest).map(|(marker, length)| (marker, length + 2));
+        return special_token_marker(rest).map(|(marker, length)| (marker, length + 2));
     }
     // The remains of `<|channel|>final<|message|>` if the server strips special tokens.
     if let Some(rest) = window.strip_prefix("assistantfinal") {
-        return (!rest.starts_with(char::is_alphanumeric)).then_some((Marker::End, "assistantfinal".len()));
+        return (!rest.starts_with(char::is_alphanumeric))
+            .then_some((ReasoningMarker::End, "assistantfinal".len()));
     }
     let (open, close) = [("<", '>'), ("[", ']'), ("◁", '▷'), ("(", ')')]
         .into_iter()
@@ -244,22 +245,22 @@ fn marker_at(text: &str) -> Option<(Marker, usize)> {
     let (name, _) = inner.split_once(close)?;
     let length = open.len() + name.len() + close.len_utf8();
     let (marker, name) = match name.strip_prefix('/') {
-        Some(name) => (Marker::End, name),
-        None => (Marker::Begin, name),
+        Some(name) => (ReasoningMarker::End, name),
+        None => (ReasoningMarker::Begin, name),
     };
     // Brackets and parentheses also occur in prose.
     let is_meant = match (open, marker) {
-        ("[", Marker::Begin) => !name.contains(|c: char| c.is_ascii_lowercase()),
-        ("(", Marker::Begin) => false,
+        ("[", ReasoningMarker::Begin) => !name.contains(|c: char| c.is_ascii_lowercase()),
+        ("(", ReasoningMarker::Begin) => false,
         _ => true,
     };
-    let is_name = is_meant && is_thinking(name);
+    let is_name = is_meant && is_reasoning_name(name);
     is_name.then_some((marker, length))
 }
 
 /// Parses a marker between `<|` and `|>`: either a channel, or a reasoning name, which is an end marker if it starts
 /// with `/` or contains `end`.
-fn special(rest: &str) -> Option<(Marker, usize)> {
+fn special_token_marker(rest: &str) -> Option<(ReasoningMarker, usize)> {
     let (name, behind) = rest.split_once("|>")?;
     let length = name.len() + 2;
     if name == "channel" {
@@ -269,24 +270,31 @@ fn special(rest: &str) -> Option<(Marker, usize)> {
             .take_while(char::is_ascii_alphanumeric)
             .collect();
         let marker = match channel.as_str() {
-            "final" | "response" | "answer" => Marker::End,
-            _ => Marker::Begin,
+            "final" | "response" | "answer" => ReasoningMarker::End,
+            _ => ReasoningMarker::Begin,
         };
         return Some((marker, length));
     }
     let lower = name.to_ascii_lowercase();
-    if !is_thinking(lower.trim_start_matches('/')) {
+    if !is_reasoning_name(lower.trim_start_matches('/')) {
         return None;
     }
     let ends = lower.starts_with('/') || lower.contains("end");
-    Some((if ends { Marker::End } else { Marker::Begin }, length))
+    Some((
+        if ends {
+            ReasoningMarker::End
+        } else {
+            ReasoningMarker::Begin
+        },
+        length,
+    ))
 }
 
 /// Whether `name` is a single identifier that contains a word for reasoning.
-fn is_thinking(name: &str) -> bool {
+fn is_reasoning_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | ':');
     let lower = name.to_ascii_lowercase();
-    !name.is_empty() && name.chars().all(is_plain) && THINKING.iter().any(|word| lower.contains(word))
+    !name.is_empty() && name.chars().all(is_plain) && REASONING_WORDS.iter().any(|word| lower.contains(word))
 }
 
 /// Returns the text after the last marker that ends reasoning.
@@ -294,7 +302,7 @@ pub(super) fn after_reasoning(text: &str) -> &str {
     let end = text
         .rmatch_indices(['<', '[', '◁'])
         .find_map(|(start, _)| match marker_at(&text[start..])? {
-            (Marker::End, length)
+            (ReasoningMarker::End, length)
                 if !text[start..].starts_with("<|") || text[start..start + length].contains("final") =>
             {
                 Some(start + length)

@@ -19,7 +19,7 @@ fn contract(schema: Value) -> Contract {
 }
 
 #[test]
-fn answers_are_found_in_what_models_write() {
+fn answers_are_extracted_from_model_output() {
     let opinions = contract(schema_of::<OpinionAnswer>());
     let accepted = [
         "{\"accept\": true}",
@@ -36,7 +36,7 @@ fn answers_are_found_in_what_models_write() {
 }
 
 #[test]
-fn refused_answers_say_where_they_are_wrong() {
+fn violations_name_their_location() {
     let claims = contract(json!({
         "type": "object",
         "required": ["claims"],
@@ -93,7 +93,7 @@ fn a_list_of_different_answers_is_rejected() {
 
 /// Strict schemas have models write every field; a small one had made up the age of a person.
 #[test]
-fn null_stands_for_a_field_that_is_left_out() {
+fn null_is_treated_as_an_omitted_field() {
     let home = json!({
         "type": "object",
         "required": ["town", "street"],
@@ -130,7 +130,7 @@ fn null_stands_for_a_field_that_is_left_out() {
 }
 
 #[test]
-fn lessons_are_no_part_of_the_work() {
+fn lessons_are_stripped_from_the_output() {
     let strict = json!({
         "type": "object",
         "additionalProperties": false,
@@ -151,7 +151,7 @@ fn lessons_are_no_part_of_the_work() {
 }
 
 #[test]
-fn lessons_are_read_apart_from_the_work() {
+fn lessons_are_parsed_separately() {
     fn lessons_of(text: &str) -> Vec<String> {
         let bodies = lessons(text).into_iter().map(|lesson| match lesson.body {
             SignalBody::Text { text } => format!("{} {text}", lesson.polarity.as_str()),

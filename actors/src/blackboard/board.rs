@@ -39,20 +39,20 @@ pub enum PostError {
 
 /// The versions of one artifact.
 #[derive(Debug, Clone, Default)]
-struct Chain {
+struct VersionChain {
     /// The journaled versions, oldest first.
     recorded: Vec<Arc<ArtifactVersion>>,
     /// The last posted version, if it is not yet known to be journaled.
     proposed: Option<Arc<ArtifactVersion>>,
 }
 
-impl Chain {
+impl VersionChain {
     fn newest(&self) -> Option<&Arc<ArtifactVersion>> {
         self.proposed.as_ref().or(self.recorded.last())
     }
 
     /// Checks that `wanted` has the same owner as the last journaled version and directly follows it.
-    fn takes(&self, wanted: &ArtifactVersion) -> Result<(), PostError> {
+    fn check_successor(&self, wanted: &ArtifactVersion) -> Result<(), PostError> {
         let last = self.recorded.last();
         if let Some(owner) = last.map(|last| last.owner).filter(|owner| *owner != wanted.owner) {
             return Err(PostError::NotOwner { owner });
@@ -70,12 +70,12 @@ impl Chain {
 
 /// All artifacts of one job.
 #[derive(Debug, Clone, Default)]
-pub struct Board {
-    chains: BTreeMap<ArtifactId, Chain>,
+pub struct BlackboardState {
+    chains: BTreeMap<ArtifactId, VersionChain>,
     recorded: usize,
 }
 
-impl Board {
+impl BlackboardState {
     /// Maximum number of versions across all artifacts of a job.
     pub const VERSIONS_MAX: usize = 1_000_000;
 
@@ -90,7 +90,10 @@ impl Board {
 
     /// Posts a version. If the newest version has the same key, returns that one instead.
     pub fn post(&mut self, wanted: &Arc<ArtifactVersion>) -> Result<Arc<ArtifactVersion>, PostError> {
-        let newest = self.chains.get(&wanted.artifact_id).and_then(Chain::newest);
+        let newest = self
+            .chains
+            .get(&wanted.artifact_id)
+            .and_then(VersionChain::newest);
         if let Some(first) = newest.filter(|newest| newest.key == wanted.key) {
             return Ok(Arc::clone(first));
         }
@@ -100,7 +103,7 @@ impl Board {
             });
         }
         let chain = self.chains.entry(wanted.artifact_id).or_default();
-        chain.takes(wanted)?;
+        chain.check_successor(wanted)?;
         chain.proposed = Some(Arc::clone(wanted));
         Ok(Arc::clone(wanted))
     }
@@ -112,7 +115,7 @@ impl Board {
         if place.and_then(|place| chain.recorded.get(place)) == Some(version) {
             return Ok(false);
         }
-        chain.takes(version)?;
+        chain.check_successor(version)?;
         chain.recorded.push(Arc::clone(version));
         chain.proposed = None;
         self.recorded += 1;

@@ -49,7 +49,7 @@ impl ArtifactText<'_> {
     }
 
     /// Returns a sentence that states the schema, or an empty string if the artifact has none.
-    pub fn contract(&self) -> String {
+    pub fn schema_hint(&self) -> String {
         self.schema
             .map(|schema| format!(" It is JSON with this schema: {:.4000}", schema.to_string()))
             .unwrap_or_default()
@@ -69,12 +69,12 @@ impl ArtifactText<'_> {
                     "\n"
                 }
             };
-            return self.checked([self.text, line_end(self.text), entry, line_end(entry)].concat());
+            return self.validate([self.text, line_end(self.text), entry, line_end(entry)].concat());
         };
         let mut document = if self.text.is_empty() {
             empty_lists(schema)
         } else {
-            parsed(self.text)?
+            parse_json(self.text)?
         };
         let field = list
             .map(|list| list.trim_start_matches('/'))
@@ -86,9 +86,14 @@ impl ArtifactText<'_> {
         };
         let with = |mut document: Value, entry: Value| {
             let list = document.pointer_mut(&pointer).and_then(Value::as_array_mut);
-            list.ok_or_else(|| format!("invalid `list`: expected the field of a list.{}", self.contract()))?
-                .push(entry);
-            self.checked(String::from_utf8_lossy(&body_of(&document)).into_owned())
+            list.ok_or_else(|| {
+                format!(
+                    "invalid `list`: expected the field of a list.{}",
+                    self.schema_hint()
+                )
+            })?
+            .push(entry);
+            self.validate(String::from_utf8_lossy(&body_of(&document)).into_owned())
         };
         // Text such as `42` may parse as JSON by accident, so also try it as a string.
         match serde_json::from_str(entry) {
@@ -106,12 +111,12 @@ impl ArtifactText<'_> {
             _ if version != self.version => format!("version {version} is not the current one"),
             (None, _) => "`old` does not occur".to_owned(),
             (first, last) if first != last => "`old` occurs more than once".to_owned(),
-            _ => return self.checked(self.text.replacen(old, new, 1)),
+            _ => return self.validate(self.text.replacen(old, new, 1)),
         };
         Err(format!("nothing was changed: {problem}. {}", self.page(0)))
     }
 
-    fn checked(&self, text: String) -> Result<String, String> {
+    fn validate(&self, text: String) -> Result<String, String> {
         if text.len() > BYTES_MAX {
             return Err(format!(
                 "nothing was changed: an artifact may have {BYTES_MAX} bytes; start another one"
@@ -120,19 +125,19 @@ impl ArtifactText<'_> {
         let Some(schema) = self.schema else {
             return Ok(text);
         };
-        let violations = Contract::lazy(self.name, Arc::clone(schema)).violations(&parsed(&text)?);
+        let violations = Contract::lazy(self.name, Arc::clone(schema)).violations(&parse_json(&text)?);
         match violations.first() {
             Some(violation) => Err(format!(
                 "nothing was changed: the result would break the artifact's contract: {}.{}",
                 violation.detail,
-                self.contract()
+                self.schema_hint()
             )),
             None => Ok(text),
         }
     }
 }
 
-fn parsed(text: &str) -> Result<Value, String> {
+fn parse_json(text: &str) -> Result<Value, String> {
     serde_json::from_str(text)
         .map_err(|error| format!("nothing was changed: the artifact must be JSON: {error}"))
 }

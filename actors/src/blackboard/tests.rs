@@ -31,7 +31,7 @@ impl Actor for Parent {
 }
 
 #[tokio::test]
-async fn a_question_waits_for_the_next_blackboard() {
+async fn a_request_waits_for_the_restarted_blackboard() {
     let (parent, _) = Actor::spawn(None, Parent, ()).await.expect("it starts");
     let handle = BlackboardHandle::default();
     let first = version(0, 1, None, b"one");
@@ -54,7 +54,7 @@ async fn a_question_waits_for_the_next_blackboard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_waits_no_longer_than_the_bound() {
+async fn a_request_times_out_without_a_blackboard() {
     let handle = BlackboardHandle::default();
     let artifact_id = version(0, 1, None, b"one").artifact_id;
     let mut asked = std::pin::pin!(handle.history(artifact_id));
@@ -62,33 +62,36 @@ async fn a_question_waits_no_longer_than_the_bound() {
     let early = tokio::time::timeout(CALL_TIME_MAX.saturating_sub(second), asked.as_mut()).await;
     assert!(early.is_err(), "a blackboard may still come");
     let late = tokio::time::timeout(2 * second, asked).await;
-    assert_eq!(late, Ok(Err(BlackboardError::Mail(MailError::TimedOut))));
+    assert_eq!(
+        late,
+        Ok(Err(BlackboardError::Unavailable(MailboxError::TimedOut)))
+    );
 }
 
 #[tokio::test]
-async fn a_question_that_blackboards_die_of_is_given_up() {
+async fn request_that_keeps_crashing_the_blackboard_fails() {
     let (parent, _) = Actor::spawn(None, Parent, ()).await.expect("it starts");
     let handle = BlackboardHandle::default();
     let first = version(0, 1, None, b"one");
     let opened = handle.open(vec![Arc::clone(&first)], parent.get_cell()).await;
     opened.expect("it starts");
     let cases = [
-        (DEATHS_MAX - 1, true, Ok(vec![Arc::clone(&first)])),
-        (DEATHS_MAX, true, Err(MailError::Closed)),
+        (CRASHES_MAX - 1, true, Ok(vec![Arc::clone(&first)])),
+        (CRASHES_MAX, true, Err(MailboxError::Closed)),
         // It has only waited behind what they died of.
-        (DEATHS_MAX, false, Ok(vec![Arc::clone(&first)])),
-        (5 * DEATHS_MAX, false, Ok(vec![Arc::clone(&first)])),
+        (CRASHES_MAX, false, Ok(vec![Arc::clone(&first)])),
+        (5 * CRASHES_MAX, false, Ok(vec![Arc::clone(&first)])),
     ];
     for (deaths, is_taken, expected) in cases {
         let asked = Cell::new(0);
-        let answer = handle.ask(|reply| {
+        let answer = handle.request(|reply| {
             asked.set(asked.get() + 1);
             if asked.get() > deaths {
                 let artifact_id = first.artifact_id;
                 return BlackboardMessage::History { artifact_id, reply };
             }
             // To who asks, a reply that is dropped is a death.
-            drop(is_taken.then(move || reply.take()));
+            drop(is_taken.then(move || reply.start()));
             let version = Arc::clone(&first);
             BlackboardMessage::Record { version }
         });
@@ -98,22 +101,22 @@ async fn a_question_that_blackboards_die_of_is_given_up() {
 }
 
 #[tokio::test]
-async fn as_many_messages_wait_as_the_bound_allows() {
+async fn queued_messages_are_limited() {
     let (parent, _) = Actor::spawn(None, Parent, ()).await.expect("it starts");
     let handle = BlackboardHandle::default();
     let first = version(0, 1, None, b"one");
     let opened = handle.open(vec![Arc::clone(&first)], parent.get_cell()).await;
     opened.expect("it starts");
     // The blackboard shares this test's thread, so it handles nothing before the next `await`.
-    for _ in 0..WAITING_MAX {
+    for _ in 0..MAILBOX_CAPACITY {
         assert_eq!(handle.record(Arc::clone(&first)), Ok(()));
     }
-    assert_eq!(handle.record(first), Err(MailError::Busy));
+    assert_eq!(handle.record(first), Err(MailboxError::Busy));
     parent.stop(None);
 }
 
 #[test]
-fn an_artifact_grows_to_four_mebibytes() {
+fn appending_is_limited_to_four_mebibytes() {
     let text = "a\n".repeat(2 * 1024 * 1024 - 1);
     let artifact = edits::ArtifactText {
         name: "log",

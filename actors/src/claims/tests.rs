@@ -5,14 +5,14 @@ use serde_json::Value;
 use super::*;
 
 #[test]
-fn a_name_is_a_text_up_to_the_bound() {
+fn a_name_is_a_nonempty_string_of_limited_length() {
     let check = |args: Value, expected: bool| {
         let call = ToolCall {
             call: String::new(),
             tool: CLAIM_TOOL.to_owned(),
             args,
         };
-        assert_eq!(name_of(&call).is_ok(), expected, "{}", call.args);
+        assert_eq!(claimed_name(&call).is_ok(), expected, "{}", call.args);
     };
     check(json!({ "name": "x".repeat(NAME_BYTES_MAX) }), true);
     check(json!({ "name": "x".repeat(NAME_BYTES_MAX + 1) }), false);

@@ -9,13 +9,15 @@ use anthill_contracts::id::{JobId, StepId, TaskId, ToolCallId};
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
-use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, OwnTools, Repeats, Setting, ToolRun, ToolSpec};
-use anthill_contracts::ports::workspace::{Commands, Workspace};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
+use anthill_contracts::ports::tool::{
+    BundleTool, BundleTools, EffectClass, Repeats, TaskProperties, ToolRun, ToolSpec,
+};
+use anthill_contracts::ports::workspace::{Workspace, WorkspaceCommandConfig};
 use futures::future::BoxFuture;
 
 use super::*;
-use crate::gate::turns::TurnLimits;
+use crate::gate::slots::ConcurrencyLimits;
 
 #[derive(Default)]
 struct Tools {
@@ -25,7 +27,7 @@ struct Tools {
 }
 
 impl Toolbox for Tools {
-    fn workspace(&self, _: &[Blob], _: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+    fn workspace(&self, _: &[Blob], _: WorkspaceCommandConfig) -> Result<Arc<dyn Workspace>, AgentFailure> {
         Err(AgentFailure::defect("no workspace"))
     }
 
@@ -64,9 +66,9 @@ impl Toolbox for Tools {
 
 struct NoSources;
 
-impl Sources for NoSources {
-    fn list(&self) -> Result<Listing, SourceError> {
-        Ok(Listing::default())
+impl InputSources for NoSources {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        Ok(DocumentListing::default())
     }
 
     fn read(
@@ -108,7 +110,7 @@ fn context(seq: u32) -> ToolContext {
 
 /// The same in a job whose bundle brings a tool of this name that may run for a minute.
 fn context_with(seq: u32, (name, effect): (&str, EffectClass)) -> ToolContext {
-    let tool = OwnTool {
+    let tool = BundleTool {
         description: String::new(),
         version: String::new(),
         effect,
@@ -124,7 +126,7 @@ fn context_with(seq: u32, (name, effect): (&str, EffectClass)) -> ToolContext {
         repeats: Repeats::Equal,
         success: None,
     };
-    let own = OwnTools {
+    let own = BundleTools {
         tools: BTreeMap::from([(name.to_owned(), Arc::new(tool))]),
         files: Arc::default(),
     };
@@ -143,14 +145,14 @@ fn call(tool: &str) -> ToolCall {
 }
 
 async fn executor(tools: Arc<Tools>, calls_max: usize) -> ExecutorHandle {
-    let limits = TurnLimits {
+    let limits = ConcurrencyLimits {
         tools_max: calls_max,
-        own_tools_max: calls_max,
-        ..TurnLimits::default()
+        bundle_tools_max: calls_max,
+        ..ConcurrencyLimits::default()
     };
     let arguments = ExecutorArguments {
         toolbox: tools,
-        turns: Arc::new(Turns::new(limits, Arc::new(SystemClock::new()))),
+        slots: Arc::new(SlotScheduler::new(limits, Arc::new(SystemClock::new()))),
         call_time_max: Duration::from_secs(5),
         guards: None,
     };
@@ -201,7 +203,7 @@ async fn callers_wait_while_the_queue_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_wait_for_their_turn() {
+async fn concurrent_calls_are_limited() {
     let tools: Arc<Tools> = Arc::default();
     let executor = executor(Arc::clone(&tools), 3).await;
     let calls = (0..20).map(|seq| executor.run(context(seq), call("fine")));
@@ -212,14 +214,14 @@ async fn calls_wait_for_their_turn() {
 
 /// A thousand calls of one tenant kept every other one waiting until the last of them had run.
 #[tokio::test(start_paused = true)]
-async fn a_tenant_waits_for_one_turn_of_another_one_at_most() {
+async fn tenant_waits_behind_at_most_one_call_of_another() {
     let of_node_and_bundle: [fn(u32) -> ToolContext; 2] =
         [context, |seq| context_with(seq, ("fine", EffectClass::Read))];
     for context in of_node_and_bundle {
         let executor = executor(Arc::default(), 1).await;
-        let of_tenant = Setting {
+        let of_tenant = TaskProperties {
             tenant: "quiet".to_owned().try_into().expect("a name"),
-            ..Setting::default()
+            ..TaskProperties::default()
         };
         let quiet = ToolContext {
             setting: Arc::new(of_tenant),
@@ -253,7 +255,7 @@ fn call_with(args: &str) -> ToolCall {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pure_tool_of_a_bundle_is_called_once_for_all_who_ask_the_same() {
+async fn identical_calls_of_a_pure_tool_run_once() {
     let tools: Arc<Tools> = Arc::default();
     let executor = executor(Arc::clone(&tools), 4).await;
     let pure = ("fine", EffectClass::Pure);
@@ -262,14 +264,14 @@ async fn a_pure_tool_of_a_bundle_is_called_once_for_all_who_ask_the_same() {
     let outputs = futures::future::join_all(calls).await;
     assert!(outputs.iter().all(|output| output.ok && output.text == "fine"));
     assert_eq!(tools.calls.load(Ordering::SeqCst), 1);
-    let own = |files: ProgramFiles| OwnTools {
+    let own = |files: ProgramFiles| BundleTools {
         files: Arc::new(files),
-        ..OwnTools::clone(&context_with(0, pure).own)
+        ..BundleTools::clone(&context_with(0, pure).own)
     };
     let other_file = [("programs/fine".to_owned(), Blob::new(&b"true"[..]))];
-    let of_tenant = Setting {
+    let of_tenant = TaskProperties {
         tenant: "other".to_owned().try_into().expect("a name"),
-        ..Setting::default()
+        ..TaskProperties::default()
     };
     let others = [
         (context_with(0, pure), SAME[0].replace("10,", "11,"), "arguments"),
@@ -303,7 +305,7 @@ async fn a_pure_tool_of_a_bundle_is_called_once_for_all_who_ask_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_reads_the_world_and_what_fails_is_called_each_time() {
+async fn reads_and_failures_are_not_cached() {
     let tools: Arc<Tools> = Arc::default();
     let executor = executor(Arc::clone(&tools), 4).await;
     for (name, effect) in [("fine", EffectClass::Read), ("refuse", EffectClass::Pure)] {
@@ -315,7 +317,7 @@ async fn what_reads_the_world_and_what_fails_is_called_each_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tool_of_a_bundle_has_its_own_time_and_takes_no_turn_of_the_others() {
+async fn bundle_tools_have_their_own_timeout_and_slots() {
     let executor = executor(Arc::default(), 1).await;
     let slow = executor.run(context_with(0, ("hang", EffectClass::Read)), call("hang"));
     let quick = tokio::time::timeout(Duration::from_secs(1), executor.run(context(1), call("fine")));
@@ -328,7 +330,7 @@ async fn a_tool_of_a_bundle_has_its_own_time_and_takes_no_turn_of_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tool_of_a_bundle_ends_with_the_agent_that_has_asked_for_it() {
+async fn bundle_tool_is_cancelled_with_its_caller() {
     let executor = executor(Arc::default(), 1).await;
     let slow = executor.run(context_with(0, ("hang", EffectClass::Read)), call("hang"));
     let given_up = tokio::time::timeout(Duration::from_secs(1), slow).await;

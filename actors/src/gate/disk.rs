@@ -14,7 +14,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::{JobRow, Store, StoreError};
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use crate::metrics;
 
 /// Minimum time for which a usage reading is cached.
-const KNOWN_FOR: Duration = Duration::from_secs(1);
+const CACHE_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// The assumed maximum rate at which a tenant's jobs grow.
 const BYTES_PER_MS_MAX: u64 = 16 * 1024;
@@ -44,10 +44,10 @@ struct Usage {
 
 impl Usage {
     /// Returns how long the reading may be cached: `ms_per_job` for each job, or less if the quota could be reached
-    /// sooner, but at least [`KNOWN_FOR`].
+    /// sooner, but at least [`CACHE_TIME_MIN`].
     fn lifetime(self, quota: Option<u64>, ms_per_job: u64) -> Duration {
         let room = quota.unwrap_or(u64::MAX).saturating_sub(self.bytes);
-        Duration::from_millis((self.jobs * ms_per_job).min(room / BYTES_PER_MS_MAX)).max(KNOWN_FOR)
+        Duration::from_millis((self.jobs * ms_per_job).min(room / BYTES_PER_MS_MAX)).max(CACHE_TIME_MIN)
     }
 }
 
@@ -55,14 +55,14 @@ impl Usage {
 #[derive(Debug, Clone, Default)]
 pub struct DiskQuotas {
     /// The quota of unlisted tenants, or `None` for no quota.
-    pub usual: Option<u64>,
+    pub default_quota: Option<u64>,
     /// Per-tenant overrides.
     pub tenants: BTreeMap<TenantId, u64>,
 }
 
 /// A tenant's disk usage relative to its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fill {
+enum QuotaLevel {
     /// Below the quota.
     Free,
     /// At or above the quota, so new jobs are rejected.
@@ -71,7 +71,7 @@ enum Fill {
     Over,
 }
 
-impl Fill {
+impl QuotaLevel {
     const fn of(taken: u64, quota: u64) -> Self {
         if taken < quota {
             Self::Free
@@ -84,24 +84,24 @@ impl Fill {
 }
 
 /// Tracks the tenants' disk usage and enforces their quotas.
-pub struct Disk {
+pub struct DiskQuotaTracker {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     quotas: Mutex<DiskQuotas>,
     /// The latest reading for each tenant.
-    known: Mutex<BTreeMap<TenantId, Usage>>,
+    readings: Mutex<BTreeMap<TenantId, Usage>>,
     /// Notified whenever a quota rejects something.
-    refused: Notify,
+    rejected: Notify,
 }
 
-impl Disk {
+impl DiskQuotaTracker {
     pub fn new(quotas: DiskQuotas, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         Self {
             store,
             clock,
             quotas: Mutex::new(quotas),
-            known: Mutex::default(),
-            refused: Notify::new(),
+            readings: Mutex::default(),
+            rejected: Notify::new(),
         }
     }
 
@@ -113,27 +113,27 @@ impl Disk {
     /// Whether any tenant has a quota.
     pub fn has_quotas(&self) -> bool {
         let quotas = lock(&self.quotas);
-        quotas.usual.is_some() || !quotas.tenants.is_empty()
+        quotas.default_quota.is_some() || !quotas.tenants.is_empty()
     }
 
     /// Reloads the usage of all known tenants. Call this after removing jobs.
-    pub async fn look_again(&self) {
+    pub async fn refresh_all(&self) {
         for tenant in self.tenants() {
-            self.look(&tenant).await;
+            self.refresh(&tenant).await;
         }
     }
 
     /// Whether a held job would pause again because its tenant is far over quota. Each futile resume would count
     /// against the job's agent limit and write to the disk.
-    pub(super) fn stop_again(&self, job: &JobRow) -> bool {
+    pub(super) fn would_pause_again(&self, job: &JobRow) -> bool {
         job.reason == Some(ReasonCode::Held) && self.is_over(&job.tenant)
     }
 
     /// Waits until a quota rejects something. Returns immediately if that has happened since the last call, or if any
     /// tenant is so far over quota that its jobs are paused.
-    pub async fn refuses(&self) {
+    pub async fn wait_for_rejection(&self) {
         if !self.tenants().iter().any(|tenant| self.is_over(tenant)) {
-            self.refused.notified().await;
+            self.rejected.notified().await;
         }
     }
 
@@ -153,12 +153,15 @@ impl Disk {
 
     /// Returns the tenant's usage and quota, in bytes.
     pub async fn usage(&self, tenant: &TenantId) -> (u64, Option<u64>) {
-        (self.taken(tenant, REPORT_MS_PER_JOB).await, self.quota(tenant))
+        (
+            self.used_bytes(tenant, REPORT_MS_PER_JOB).await,
+            self.quota(tenant),
+        )
     }
 
     /// Rejects a new job if the tenant has reached its quota.
-    pub(super) async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
-        let Some(quota) = self.filled(tenant, Fill::Full).await else {
+    pub(super) async fn check_new_job(&self, tenant: &TenantId) -> Result<(), UserError> {
+        let Some(quota) = self.exceeded_quota(tenant, QuotaLevel::Full).await else {
             return Ok(());
         };
         let message = format!("the jobs of tenant `{tenant}` have reached their disk quota of {quota} bytes");
@@ -166,66 +169,66 @@ impl Disk {
     }
 
     /// Blocks a running job if its tenant is far over quota.
-    pub(super) async fn go_on(&self, tenant: &TenantId) -> Result<(), Box<Obstacle>> {
-        let Some(quota) = self.filled(tenant, Fill::Over).await else {
+    pub(super) async fn check_running_job(&self, tenant: &TenantId) -> Result<(), Box<Blocker>> {
+        let Some(quota) = self.exceeded_quota(tenant, QuotaLevel::Over).await else {
             return Ok(());
         };
         let words = format!(
             "{}: the tenant's jobs far exceed their disk quota of {quota} bytes",
             codes::TENANT_FULL.id
         );
-        Err(Box::new(Obstacle::Other(words)))
+        Err(Box::new(Blocker::Other(words)))
     }
 
     /// Returns the tenant's quota, and records a rejection, if its usage has reached `least`.
-    async fn filled(&self, tenant: &TenantId, least: Fill) -> Option<u64> {
+    async fn exceeded_quota(&self, tenant: &TenantId, least: QuotaLevel) -> Option<u64> {
         let quota = self.quota(tenant)?;
-        if Fill::of(self.taken(tenant, CHECK_MS_PER_JOB).await, quota) < least {
+        if QuotaLevel::of(self.used_bytes(tenant, CHECK_MS_PER_JOB).await, quota) < least {
             return None;
         }
         metrics::refused_action(tenant, "quota");
-        self.refused.notify_one();
+        self.rejected.notify_one();
         Some(quota)
     }
 
     /// Returns the tenants that have a cached reading.
     fn tenants(&self) -> Vec<TenantId> {
-        lock(&self.known).keys().cloned().collect()
+        lock(&self.readings).keys().cloned().collect()
     }
 
     /// Whether the tenant was far over quota at the latest reading.
     fn is_over(&self, tenant: &TenantId) -> bool {
-        let taken = lock(&self.known).get(tenant).map(|usage| usage.bytes);
+        let taken = lock(&self.readings).get(tenant).map(|usage| usage.bytes);
         let known = taken.zip(self.quota(tenant));
-        known.is_some_and(|(taken, quota)| Fill::of(taken, quota) == Fill::Over)
+        known.is_some_and(|(taken, quota)| QuotaLevel::of(taken, quota) == QuotaLevel::Over)
     }
 
     fn quota(&self, tenant: &TenantId) -> Option<u64> {
         let quotas = lock(&self.quotas);
-        quotas.tenants.get(tenant).copied().or(quotas.usual)
+        quotas.tenants.get(tenant).copied().or(quotas.default_quota)
     }
 
-    async fn taken(&self, tenant: &TenantId, ms_per_job: u64) -> u64 {
-        match self.known(tenant, ms_per_job) {
+    async fn used_bytes(&self, tenant: &TenantId, ms_per_job: u64) -> u64 {
+        match self.cached_bytes(tenant, ms_per_job) {
             Some(taken) => taken,
-            None => self.look(tenant).await,
+            None => self.refresh(tenant).await,
         }
     }
 
-    async fn look(&self, tenant: &TenantId) -> u64 {
+    async fn refresh(&self, tenant: &TenantId) -> u64 {
         let at = self.clock.mono();
         // Treat an unreadable size as zero, so that it rejects nothing. The store itself reports when it cannot write.
         let (bytes, jobs) = self.store.total_size(tenant.clone()).await.unwrap_or_default();
-        lock(&self.known).insert(tenant.clone(), Usage { at, bytes, jobs });
+        lock(&self.readings).insert(tenant.clone(), Usage { at, bytes, jobs });
         bytes
     }
 
     /// Returns the tenant's cached usage, or `None` if the caller must refresh it. Other callers use the stale value
     /// meanwhile.
-    fn known(&self, tenant: &TenantId, ms_per_job: u64) -> Option<u64> {
+    fn cached_bytes(&self, tenant: &TenantId, ms_per_job: u64) -> Option<u64> {
         let now = self.clock.mono();
         let quota = self.quota(tenant);
-        let mut known = lock(&self.known);
+        let mut known = lock(&self.readings);
         let usage = known.get_mut(tenant)?;
         if now.saturating_sub(usage.at) < usage.lifetime(quota, ms_per_job) {
             return Some(usage.bytes);

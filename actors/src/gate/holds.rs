@@ -8,57 +8,57 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::operations::{Hold, Scope};
+use anthill_contracts::ports::operations::{Hold, WorkScope};
 use anthill_contracts::ports::store::JobRow;
 use tokio::sync::watch;
 
-use super::{Callee, Origin};
+use super::{CallOrigin, Callee};
 use crate::metrics;
 
 /// Holds by the tenant that they are restricted to, if any, so that a check skips other tenants' holds.
-type Standing = BTreeMap<Option<TenantId>, Vec<Held>>;
+type HoldsByTenant = BTreeMap<Option<TenantId>, Vec<ActiveHold>>;
 
 /// The active holds on a node.
 #[derive(Default)]
-pub struct Holds {
-    standing: RwLock<Standing>,
+pub struct HoldRegistry {
+    active: RwLock<HoldsByTenant>,
     /// The most recent hold that killed work in flight.
-    cut: watch::Sender<Option<Arc<Hold>>>,
+    last_kill: watch::Sender<Option<Arc<Hold>>>,
     /// Signaled whenever a hold is set.
-    news: watch::Sender<()>,
+    hold_set: watch::Sender<()>,
     /// When the data was last restored from a backup.
     restored_at: watch::Sender<Option<Timestamp>>,
 }
 
-struct Held {
+struct ActiveHold {
     hold: Arc<Hold>,
     /// Whether the hold also stops agents that are already running.
-    cuts_off: bool,
+    is_kill: bool,
 }
 
-impl Holds {
+impl HoldRegistry {
     /// Fails if a hold blocks starting an agent or, if `callee` is given, this call.
-    pub fn check(&self, origin: &Origin, callee: Option<Callee<'_>>) -> Result<(), Box<Obstacle>> {
+    pub fn check(&self, origin: &CallOrigin, callee: Option<Callee<'_>>) -> Result<(), Box<Blocker>> {
         let found = self.find(&origin.tenant, |held| covers(&held.hold, origin, callee));
-        found.map_or(Ok(()), |hold| Err(Box::new(refusal(&hold))))
+        found.map_or(Ok(()), |hold| Err(Box::new(hold_blocker(&hold))))
     }
 
     /// Runs `doing` until it completes or is killed. With a `callee` this starts a new call, which any hold blocks.
     /// Without one it continues a running agent, which only a kill blocks.
-    pub async fn unless_cut_off<T>(
+    pub async fn run_unless_killed<T>(
         &self,
-        origin: &Origin,
+        origin: &CallOrigin,
         callee: Option<Callee<'_>>,
         doing: impl Future<Output = T> + Send,
-    ) -> Result<T, Box<Obstacle>> {
+    ) -> Result<T, Box<Blocker>> {
         // Subscribe before checking, so that a kill after the check is not missed.
-        let mut cuts = self.cut.subscribe();
+        let mut cuts = self.last_kill.subscribe();
         match callee {
             Some(_) => self.check(origin, callee)?,
-            None => self.check_cut(origin, callee)?,
+            None => self.check_not_killed(origin, callee)?,
         }
         tokio::pin!(doing);
         loop {
@@ -71,26 +71,26 @@ impl Holds {
             let last = cuts.borrow_and_update().clone();
             let cut = match last.filter(|hold| covers(hold, origin, callee)) {
                 // The kill applies even if the hold was released before this task woke up.
-                Some(hold) => Err(Box::new(refusal(&hold))),
+                Some(hold) => Err(Box::new(hold_blocker(&hold))),
                 // The channel retains only the last of several concurrent kills.
-                None => self.check_cut(origin, callee),
+                None => self.check_not_killed(origin, callee),
             };
             if cut.is_err() {
-                metrics::cut_off();
+                metrics::call_killed();
             }
             cut?;
         }
     }
 
     /// Awaits `waiting`, such as a slot for an agent or call, and fails as soon as a hold blocks that work.
-    pub async fn unless_held<T>(
+    pub async fn wait_unless_held<T>(
         &self,
-        origin: &Origin,
+        origin: &CallOrigin,
         callee: Option<Callee<'_>>,
         waiting: impl Future<Output = T> + Send,
-    ) -> Result<T, Box<Obstacle>> {
+    ) -> Result<T, Box<Blocker>> {
         // Subscribe before checking, so that a hold set after the check is not missed.
-        let mut news = self.news.subscribe();
+        let mut news = self.hold_set.subscribe();
         tokio::pin!(waiting);
         loop {
             self.check(origin, callee)?;
@@ -106,27 +106,27 @@ impl Holds {
 
     /// Whether a held job would pause again, because a hold covers the whole job or the hold that stopped it is still
     /// active.
-    pub fn stop_again(&self, job: &JobRow) -> bool {
-        job.reason == Some(ReasonCode::Held) && self.before(job).is_some()
+    pub fn would_pause_again(&self, job: &JobRow) -> bool {
+        job.reason == Some(ReasonCode::Held) && self.blocking_hold(job).is_some()
     }
 
     /// Returns the active hold that blocks a job: one that covers the whole job, or the one that stopped it.
-    pub fn before(&self, job: &JobRow) -> Option<Arc<Hold>> {
-        let origin = Origin {
+    pub fn blocking_hold(&self, job: &JobRow) -> Option<Arc<Hold>> {
+        let origin = CallOrigin {
             tenant: job.tenant.clone(),
             job_id: job.job_id,
             bundle: job.bundle.clone(),
             role: None,
             priority: 0,
-            awaited: None,
+            has_budget_waiters: None,
         };
         // A hold on a role or call is matched by its scope alone, because only the job knows that it has reached that
         // role or call.
         let met = match job.obstacle.as_deref() {
-            Some(Obstacle::Hold(met)) => Some(&met.scope),
+            Some(Blocker::Hold(met)) => Some(&met.scope),
             _ => None,
         };
-        let stops = |held: &Held| covers(&held.hold, &origin, None) || met == Some(&held.hold.scope);
+        let stops = |held: &ActiveHold| covers(&held.hold, &origin, None) || met == Some(&held.hold.scope);
         self.find(&job.tenant, stops)
     }
 
@@ -135,22 +135,22 @@ impl Holds {
         let mut standing = self.write();
         let of_tenant = standing.entry(hold.tenant.clone()).or_default();
         of_tenant.retain(|held| held.hold.scope != hold.scope);
-        of_tenant.push(Held {
+        of_tenant.push(ActiveHold {
             hold: Arc::new(hold),
-            cuts_off: false,
+            is_kill: false,
         });
         metrics::holds(standing.values().map(Vec::len).sum());
         drop(standing);
-        self.news.send_replace(());
+        self.hold_set.send_replace(());
     }
 
     /// Kills the in-flight work that `hold` covers. The hold must already be active, and from now on also stops running
     /// agents.
-    pub fn cut_off(&self, hold: &Hold) {
+    pub fn kill(&self, hold: &Hold) {
         for held in self.write().get_mut(&hold.tenant).into_iter().flatten() {
-            held.cuts_off |= held.hold.scope == hold.scope;
+            held.is_kill |= held.hold.scope == hold.scope;
         }
-        self.cut.send_replace(Some(Arc::new(hold.clone())));
+        self.last_kill.send_replace(Some(Arc::new(hold.clone())));
     }
 
     /// Releases a hold.
@@ -165,13 +165,13 @@ impl Holds {
 
     /// Returns whether a hold puts a tenant in draft mode.
     pub fn is_draft(&self, tenant: &TenantId) -> bool {
-        self.find(tenant, |held| held.hold.scope == Scope::Draft)
+        self.find(tenant, |held| held.hold.scope == WorkScope::Draft)
             .is_some()
     }
 
     /// Returns whether the triggers of a tenant are held.
-    pub fn has_triggers(&self, tenant: &TenantId) -> bool {
-        self.find(tenant, |held| held.hold.scope == Scope::Triggers)
+    pub fn are_triggers_held(&self, tenant: &TenantId) -> bool {
+        self.find(tenant, |held| held.hold.scope == WorkScope::Triggers)
             .is_some()
     }
 
@@ -187,21 +187,21 @@ impl Holds {
 
     /// Returns all active holds.
     pub fn list(&self) -> Vec<Hold> {
-        let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
+        let standing = self.active.read().unwrap_or_else(PoisonError::into_inner);
         let held = standing.values().flatten();
         held.map(|held| Hold::clone(&held.hold)).collect()
     }
 
     /// Fails if a kill covers this work.
-    fn check_cut(&self, origin: &Origin, callee: Option<Callee<'_>>) -> Result<(), Box<Obstacle>> {
-        let is_cut = |held: &Held| held.cuts_off && covers(&held.hold, origin, callee);
+    fn check_not_killed(&self, origin: &CallOrigin, callee: Option<Callee<'_>>) -> Result<(), Box<Blocker>> {
+        let is_cut = |held: &ActiveHold| held.is_kill && covers(&held.hold, origin, callee);
         let found = self.find(&origin.tenant, is_cut);
-        found.map_or(Ok(()), |hold| Err(Box::new(refusal(&hold))))
+        found.map_or(Ok(()), |hold| Err(Box::new(hold_blocker(&hold))))
     }
 
     /// Returns the first global or tenant-specific hold that satisfies the predicate.
-    fn find(&self, tenant: &TenantId, is_meant: impl Fn(&Held) -> bool) -> Option<Arc<Hold>> {
-        let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
+    fn find(&self, tenant: &TenantId, is_meant: impl Fn(&ActiveHold) -> bool) -> Option<Arc<Hold>> {
+        let standing = self.active.read().unwrap_or_else(PoisonError::into_inner);
         if standing.is_empty() {
             return None;
         }
@@ -211,33 +211,33 @@ impl Holds {
         found.map(|held| Arc::clone(&held.hold))
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Standing> {
-        self.standing.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> RwLockWriteGuard<'_, HoldsByTenant> {
+        self.active.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Whether a hold applies to `origin` or to its call of `callee`.
-fn covers(hold: &Hold, origin: &Origin, callee: Option<Callee<'_>>) -> bool {
+fn covers(hold: &Hold, origin: &CallOrigin, callee: Option<Callee<'_>>) -> bool {
     let is_of_tenant = hold.tenant.as_ref().is_none_or(|tenant| *tenant == origin.tenant);
     is_of_tenant
         && match &hold.scope {
-            Scope::All => true,
-            Scope::Tenant(tenant) => *tenant == origin.tenant,
-            Scope::Job(job_id) => *job_id == origin.job_id,
-            Scope::Bundle(name) => origin.bundle.as_ref() == Some(name),
-            Scope::Role(name) => origin.role.as_ref() == Some(name),
-            Scope::Tool(name) => {
+            WorkScope::All => true,
+            WorkScope::Tenant(tenant) => *tenant == origin.tenant,
+            WorkScope::Job(job_id) => *job_id == origin.job_id,
+            WorkScope::Bundle(name) => origin.bundle.as_ref() == Some(name),
+            WorkScope::Role(name) => origin.role.as_ref() == Some(name),
+            WorkScope::Tool(name) => {
                 matches!(callee, Some(Callee::Tool(tool) | Callee::Write(tool)) if tool == name)
             }
-            Scope::Effects => matches!(callee, Some(Callee::Write(_))),
+            WorkScope::Effects => matches!(callee, Some(Callee::Write(_))),
             // Draft mode is enforced by the policy, and trigger holds by the triggers.
-            Scope::Draft | Scope::Triggers => false,
-            Scope::Provider(name) => callee == Some(Callee::Provider(name)),
+            WorkScope::Draft | WorkScope::Triggers => false,
+            WorkScope::Provider(name) => callee == Some(Callee::Provider(name)),
         }
 }
 
-fn refusal(hold: &Hold) -> Obstacle {
-    Obstacle::Hold(hold.clone())
+fn hold_blocker(hold: &Hold) -> Blocker {
+    Blocker::Hold(hold.clone())
 }
 
 #[cfg(test)]

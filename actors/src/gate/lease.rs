@@ -11,19 +11,19 @@ use tokio::sync::watch;
 
 /// The validity of a node's lease. Clones share the same state. The default, for a single daemon, never expires.
 #[derive(Clone, Default)]
-pub struct Trust(Option<Limit>);
+pub struct LeaseValidity(Option<LeaseDeadline>);
 
 #[derive(Clone)]
-struct Limit {
+struct LeaseDeadline {
     until: watch::Sender<Duration>,
     clock: Arc<dyn Clock>,
 }
 
-impl Trust {
+impl LeaseValidity {
     /// Creates the state of a node that has not renewed its lease yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let until = watch::Sender::default();
-        Self(Some(Limit { until, clock }))
+        Self(Some(LeaseDeadline { until, clock }))
     }
 
     /// Sets the monotonic time until which the lease is valid.
@@ -34,7 +34,7 @@ impl Trust {
     }
 
     /// Whether the lease is currently valid.
-    pub fn holds(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let limit = self.0.as_ref();
         limit.is_none_or(|limit| limit.clock.mono() < *limit.until.borrow())
     }
@@ -42,7 +42,7 @@ impl Trust {
     /// Waits until the lease is valid.
     pub async fn wait(&self) {
         let Some(limit) = &self.0 else { return };
-        while !self.holds() {
+        while !self.is_valid() {
             // The sender lives in `self`.
             let _ = limit
                 .until
@@ -56,7 +56,7 @@ impl Trust {
     }
 
     /// Awaits `waiting`, then waits until the lease is valid.
-    pub(super) async fn after<T>(&self, waiting: impl Future<Output = T>) -> T {
+    pub(super) async fn wait_after<T>(&self, waiting: impl Future<Output = T>) -> T {
         let turn = waiting.await;
         self.wait().await;
         turn

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 
 use anthill_contracts::id::{ModelName, TenantId};
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::blocker::Blocker;
 
 use crate::metrics;
 
@@ -29,14 +29,14 @@ impl AllowedModels {
     }
 
     /// Whether a tenant may use a model.
-    pub(super) fn allow(&self, tenant: &TenantId, model: &ModelName) -> bool {
+    pub(super) fn is_allowed(&self, tenant: &TenantId, model: &ModelName) -> bool {
         let lists = self.0.read().unwrap_or_else(PoisonError::into_inner);
         lists.get(tenant).is_none_or(|list| allows(list, model))
     }
 
     /// Returns a blocker if the tenant may not use `model`.
-    pub(super) fn check(&self, tenant: &TenantId, model: &ModelName) -> Result<(), Box<Obstacle>> {
-        if self.allow(tenant, model) {
+    pub(super) fn check(&self, tenant: &TenantId, model: &ModelName) -> Result<(), Box<Blocker>> {
+        if self.is_allowed(tenant, model) {
             return Ok(());
         }
         metrics::refused_action(tenant, "allow_list");
@@ -44,6 +44,6 @@ impl AllowedModels {
             "tenant `{tenant}` may no longer use the model `{model}`: the job resumes when \
              `serve.tenants.{tenant}.models` lists it again"
         );
-        Err(Box::new(Obstacle::Other(words)))
+        Err(Box::new(Blocker::Other(words)))
     }
 }

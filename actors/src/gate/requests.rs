@@ -10,26 +10,26 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::id::ModelName;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::ports::model::{
-    Billing, Counted, ModelReply, RequestTurn, RequestTurns, StopReason, Usage,
+    Billing, ModelReply, RequestPermit, RequestScheduler, StopReason, TokenCountSource, Usage,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::SetOnce;
 
-use super::accounts::Draw;
-use super::under_way::{Noted, Phase};
-use super::{Callee, GateParts, Origin};
+use super::budgets::BudgetReservation;
+use super::in_flight::{InFlightGuard, RequestPhase};
+use super::{CallOrigin, Callee, GateParts};
 
 /// The priority of a retry, which goes ahead of its tenant's first tries.
-const REPEATED: u8 = 0;
+const RETRY_PRIORITY: u8 = 0;
 
 /// The admission state of one model request.
-pub(super) struct Waits {
+pub(super) struct RequestAdmission {
     parts: Arc<GateParts>,
-    origin: Arc<Origin>,
+    origin: Arc<CallOrigin>,
     model: ModelName,
     /// The maximum cost of a try, set once the tenant's budget has reserved it.
     reserved: OnceLock<Amount>,
@@ -37,14 +37,14 @@ pub(super) struct Waits {
     may_cost: AtomicBool,
     /// The priority of the next try.
     priority: AtomicU8,
-    refusal: SetOnce<Box<Obstacle>>,
-    noted: Arc<Noted>,
+    blocker: SetOnce<Box<Blocker>>,
+    in_flight: Arc<InFlightGuard>,
     /// Set if the request was aborted while its provider could bill it.
-    is_cut_off: AtomicBool,
+    is_billable_abort: AtomicBool,
 }
 
-impl Waits {
-    pub(super) fn new(parts: &Arc<GateParts>, origin: &Arc<Origin>, model: &ModelName) -> Self {
+impl RequestAdmission {
+    pub(super) fn new(parts: &Arc<GateParts>, origin: &Arc<CallOrigin>, model: &ModelName) -> Self {
         Self {
             parts: Arc::clone(parts),
             origin: Arc::clone(origin),
@@ -52,31 +52,31 @@ impl Waits {
             reserved: OnceLock::new(),
             may_cost: AtomicBool::new(false),
             priority: AtomicU8::new(origin.priority),
-            refusal: SetOnce::new(),
-            noted: Arc::new(parts.under_way.ask(origin.job_id, model)),
-            is_cut_off: AtomicBool::new(false),
+            blocker: SetOnce::new(),
+            in_flight: Arc::new(parts.in_flight.track_request(origin.job_id, model)),
+            is_billable_abort: AtomicBool::new(false),
         }
     }
 
     /// Records the budget reservation, just before the request is handed to its provider.
-    pub(super) fn are_for_provider(&self, reserved: Amount) {
+    pub(super) fn set_reserved(&self, reserved: Amount) {
         self.reserved.get_or_init(|| reserved);
-        self.noted.is_now(Phase::Provider);
+        self.in_flight.set_phase(RequestPhase::AwaitingProvider);
     }
 
     /// Completes when a hold blocks the request. The slot that it is waiting for is then never granted.
-    pub(super) async fn refused(&self) -> Box<Obstacle> {
-        self.refusal.wait().await.clone()
+    pub(super) async fn wait_until_blocked(&self) -> Box<Blocker> {
+        self.blocker.wait().await.clone()
     }
 
     /// Marks the request as aborted, and returns whether its provider may bill it.
-    fn break_off(&self) -> bool {
-        let is_cut_off = self.noted.is_out() && self.may_cost.load(Ordering::Relaxed);
-        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    fn abort(&self) -> bool {
+        let is_cut_off = self.in_flight.is_sent() && self.may_cost.load(Ordering::Relaxed);
+        self.is_billable_abort.store(is_cut_off, Ordering::Relaxed);
         is_cut_off
     }
 
-    async fn unless_held<T>(&self, waiting: impl Future<Output = T> + Send) -> RequestTurn
+    async fn wait_unless_held<T>(&self, waiting: impl Future<Output = T> + Send) -> RequestPermit
     where
         T: Send + Sync + 'static,
     {
@@ -84,26 +84,26 @@ impl Waits {
         match self
             .parts
             .holds
-            .unless_held(&self.origin, Some(callee), waiting)
+            .wait_unless_held(&self.origin, Some(callee), waiting)
             .await
         {
             Ok(turn) => Box::new(turn),
             Err(refusal) => {
                 // An error means that a blocker is already set.
-                let _ = self.refusal.set(refusal);
+                let _ = self.blocker.set(refusal);
                 pending().await
             }
         }
     }
 }
 
-impl RequestTurns for Waits {
+impl RequestScheduler for RequestAdmission {
     /// The reply is charged at the reserved worst case.
     fn lost(&self) -> Option<Box<ModelReply>> {
         let cost = *self
             .reserved
             .get()
-            .filter(|_| self.is_cut_off.load(Ordering::Relaxed))?;
+            .filter(|_| self.is_billable_abort.load(Ordering::Relaxed))?;
         Some(Box::new(ModelReply {
             text: "the request was aborted while in flight".to_owned(),
             stop: StopReason::Failed,
@@ -115,30 +115,34 @@ impl RequestTurns for Waits {
             cost,
             billing: Billing::bound(cost),
             model: self.model.name().to_owned(),
-            counted: Counted::Bound,
+            counted: TokenCountSource::Bound,
             ..ModelReply::default()
         }))
     }
 
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
-        let priority = self.priority.swap(REPEATED, Ordering::Relaxed);
-        let waiting = self.parts.turns.next(&self.origin, priority, &self.model);
-        self.unless_held(self.parts.trust.after(waiting)).boxed()
+    fn next(&self) -> BoxFuture<'_, RequestPermit> {
+        let priority = self.priority.swap(RETRY_PRIORITY, Ordering::Relaxed);
+        let waiting = self
+            .parts
+            .slots
+            .acquire_queue_head(&self.origin, priority, &self.model);
+        self.wait_unless_held(self.parts.lease.wait_after(waiting))
+            .boxed()
     }
 
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
+    fn place(&self) -> BoxFuture<'_, RequestPermit> {
         let placing = async {
-            let place = self.parts.turns.place(&self.origin, &self.model);
-            let place = self.parts.trust.after(place).await;
-            (place, Out::new(&self.noted))
+            let place = self.parts.slots.acquire_provider(&self.origin, &self.model);
+            let place = self.parts.lease.wait_after(place).await;
+            (place, SentGuard::new(&self.in_flight))
         };
-        self.unless_held(placing).boxed()
+        self.wait_unless_held(placing).boxed()
     }
 
     fn on_record(&self) -> BoxFuture<'_, ()> {
         // Journaling may have waited out an outage, so recheck the lease.
         let recording = async {
-            self.parts.trust.wait().await;
+            self.parts.lease.wait().await;
             self.may_cost.store(true, Ordering::Relaxed);
         };
         recording.boxed()
@@ -155,30 +159,30 @@ impl RequestTurns for Waits {
 }
 
 /// A model call with reserved budget. Dropping it before it is settled aborts it.
-pub(super) struct Call<'a> {
-    draw: Option<Draw<'a>>,
-    waits: &'a Waits,
+pub(super) struct ReservedCall<'a> {
+    reservation: Option<BudgetReservation<'a>>,
+    admission: &'a RequestAdmission,
 }
 
-impl<'a> Call<'a> {
-    pub(super) const fn new(draw: Draw<'a>, waits: &'a Waits) -> Self {
+impl<'a> ReservedCall<'a> {
+    pub(super) const fn new(draw: BudgetReservation<'a>, admission: &'a RequestAdmission) -> Self {
         Self {
-            draw: Some(draw),
-            waits,
+            reservation: Some(draw),
+            admission,
         }
     }
 
     /// Charges the reply's cost, or releases the whole reservation if there is no reply.
     pub(super) fn settle(mut self, reply: Option<&ModelReply>) {
-        if let Some((draw, reply)) = self.draw.take().zip(reply) {
+        if let Some((draw, reply)) = self.reservation.take().zip(reply) {
             draw.settle(reply.cost, reply.billing.at_bound);
         }
     }
 }
 
-impl Drop for Call<'_> {
+impl Drop for ReservedCall<'_> {
     fn drop(&mut self) {
-        if let Some(draw) = self.draw.take().filter(|_| self.waits.break_off()) {
+        if let Some(draw) = self.reservation.take().filter(|_| self.admission.abort()) {
             let reserved = draw.reserved();
             draw.settle(reserved, reserved);
         }
@@ -186,17 +190,17 @@ impl Drop for Call<'_> {
 }
 
 /// Marks a request as sent for as long as it holds a provider slot. A request that must wait releases its slot.
-struct Out(Arc<Noted>);
+struct SentGuard(Arc<InFlightGuard>);
 
-impl Out {
-    fn new(noted: &Arc<Noted>) -> Self {
-        noted.is_now(Phase::Out);
+impl SentGuard {
+    fn new(noted: &Arc<InFlightGuard>) -> Self {
+        noted.set_phase(RequestPhase::Sent);
         Self(Arc::clone(noted))
     }
 }
 
-impl Drop for Out {
+impl Drop for SentGuard {
     fn drop(&mut self) {
-        self.0.is_now(Phase::Provider);
+        self.0.set_phase(RequestPhase::AwaitingProvider);
     }
 }

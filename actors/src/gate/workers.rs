@@ -18,11 +18,11 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
-use crate::inbox::{Inbox, Listener};
+use crate::inbox::{Listener, TaskInbox};
 use crate::metrics;
 
 /// Time for which a task is reserved for the worker that holds its handler.
-const RESERVATION: Duration = Duration::from_secs(2);
+const RESERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// A task's requirements for its worker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,31 +66,31 @@ pub struct WorkerWait {
 }
 
 /// A tenant, a role and an arrival sequence number.
-type Place = (TenantId, String, u64);
+type QueueKey = (TenantId, String, u64);
 
-fn places(tenant: &TenantId, role: &str) -> RangeInclusive<Place> {
+fn key_range(tenant: &TenantId, role: &str) -> RangeInclusive<QueueKey> {
     (tenant.clone(), role.to_owned(), 0)..=(tenant.clone(), role.to_owned(), u64::MAX)
 }
 
 /// An in-process agent: a function that serves one task's inbox.
-pub type LocalAgent = Arc<dyn Fn(Arc<Inbox>) -> BoxFuture<'static, ()> + Send + Sync>;
+pub type LocalAgent = Arc<dyn Fn(Arc<TaskInbox>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// In-process agents by role.
 pub type LocalAgents = BTreeMap<String, LocalAgent>;
 
 /// A node's queues of waiting tasks and worker polls.
 pub struct WorkerQueues {
-    state: Mutex<State>,
+    state: Mutex<WorkerQueuesState>,
     clock: Arc<dyn Clock>,
     /// The in-process agents, if no worker can connect to this process. `None` in a daemon.
     local: Option<LocalAgents>,
 }
 
 #[derive(Default)]
-struct State {
+struct WorkerQueuesState {
     arrivals: u64,
-    tasks: BTreeMap<Place, WaitingTask>,
-    polls: BTreeMap<Place, Arc<Sleeper>>,
+    tasks: BTreeMap<QueueKey, WaitingTask>,
+    polls: BTreeMap<QueueKey, Arc<WaitingPoll>>,
 }
 
 struct WaitingTask {
@@ -100,22 +100,27 @@ struct WaitingTask {
     worker: oneshot::Sender<Listener>,
 }
 
-struct Sleeper {
+struct WaitingPoll {
     request: LeaseRequest,
     woken: Notify,
 }
 
-impl State {
+impl WorkerQueuesState {
     fn wake(&self, demand: &Demand) {
-        let mut polls = self.polls.range(places(&demand.tenant, &demand.role));
+        let mut polls = self.polls.range(key_range(&demand.tenant, &demand.role));
         if let Some((_, poll)) = polls.find(|(_, poll)| demand.is_met_by(&poll.request)) {
             poll.woken.notify_one();
         }
     }
 
     /// Returns the oldest task of a role that a poll can take.
-    fn first(&self, tenant: &TenantId, role: &str, poll: &LeaseRequest) -> Option<(&Place, &WaitingTask)> {
-        let mut tasks = self.tasks.range(places(tenant, role));
+    fn oldest_task(
+        &self,
+        tenant: &TenantId,
+        role: &str,
+        poll: &LeaseRequest,
+    ) -> Option<(&QueueKey, &WaitingTask)> {
+        let mut tasks = self.tasks.range(key_range(tenant, role));
         tasks.find(|(_, task)| task.demand.is_met_by(poll))
     }
 }
@@ -131,22 +136,22 @@ impl WorkerQueues {
 
     /// Runs tasks only on these in-process agents, for a process that no worker can connect to.
     #[must_use]
-    pub fn with_only(mut self, agents: LocalAgents) -> Self {
+    pub fn with_local_agents(mut self, agents: LocalAgents) -> Self {
         self.local = Some(agents);
         self
     }
 
     /// Waits until a worker leases the task, or returns `None` if no worker can connect.
     pub(super) async fn wait(&self, job_id: JobId, demand: Demand) -> Option<Listener> {
-        struct Queued<'a>(&'a WorkerQueues, Place);
-        impl Drop for Queued<'_> {
+        struct QueuedTaskGuard<'a>(&'a WorkerQueues, QueueKey);
+        impl Drop for QueuedTaskGuard<'_> {
             fn drop(&mut self) {
                 self.0.lock().tasks.remove(&self.1);
-                metrics::turns_awaited("worker", -1.0);
+                metrics::adjust_queue_length("worker", -1.0);
             }
         }
         if let Some(agents) = &self.local {
-            return Some(Listener::of_agent(
+            return Some(Listener::for_local_agent(
                 &**agents.get(&demand.role)?,
                 Arc::clone(&self.clock),
             ));
@@ -165,11 +170,11 @@ impl WorkerQueues {
                 worker,
             };
             state.tasks.insert(place.clone(), task);
-            metrics::turns_awaited("worker", 1.0);
-            Queued(self, place)
+            metrics::adjust_queue_length("worker", 1.0);
+            QueuedTaskGuard(self, place)
         };
         if is_reserved {
-            if let Ok(listener) = tokio::time::timeout(RESERVATION, &mut leased).await {
+            if let Ok(listener) = tokio::time::timeout(RESERVATION_TIME, &mut leased).await {
                 return listener.ok();
             }
             let mut state = self.lock();
@@ -183,9 +188,9 @@ impl WorkerQueues {
     }
 
     /// Registers a worker's poll until the result is dropped.
-    pub fn poll<'a>(&'a self, tenant: &'a TenantId, request: &'a LeaseRequest) -> Poll<'a> {
+    pub fn poll<'a>(&'a self, tenant: &'a TenantId, request: &'a LeaseRequest) -> WorkerPoll<'a> {
         let roles = &request.roles;
-        let sleeper = Arc::new(Sleeper {
+        let entry = Arc::new(WaitingPoll {
             request: request.clone(),
             woken: Notify::new(),
         });
@@ -195,14 +200,14 @@ impl WorkerQueues {
         for role in roles {
             state
                 .polls
-                .insert((tenant.clone(), role.clone(), number), Arc::clone(&sleeper));
+                .insert((tenant.clone(), role.clone(), number), Arc::clone(&entry));
         }
-        Poll {
+        WorkerPoll {
             queues: self,
             tenant,
             roles,
             number,
-            sleeper,
+            entry,
         }
     }
 
@@ -236,7 +241,9 @@ impl WorkerQueues {
         let state = self.lock();
         let mut waits = BTreeMap::new();
         for task in state.tasks.values().filter(|task| task.job_id == job_id) {
-            let polls = state.polls.range(places(&task.demand.tenant, &task.demand.role));
+            let polls = state
+                .polls
+                .range(key_range(&task.demand.tenant, &task.demand.role));
             let wait = waits.entry(&task.demand).or_insert_with(|| WorkerWait {
                 demand: task.demand.clone(),
                 tasks: 0,
@@ -248,24 +255,24 @@ impl WorkerQueues {
         waits.into_values().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, WorkerQueuesState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A worker's registered long poll.
-pub struct Poll<'a> {
+pub struct WorkerPoll<'a> {
     queues: &'a WorkerQueues,
     tenant: &'a TenantId,
     roles: &'a [String],
     number: u64,
-    sleeper: Arc<Sleeper>,
+    entry: Arc<WaitingPoll>,
 }
 
-impl Poll<'_> {
+impl WorkerPoll<'_> {
     /// Leases the longest-waiting tasks, and returns the role, job and inbox of each.
-    pub fn take(&self) -> Vec<(String, JobId, Arc<Inbox>)> {
-        let mut request = self.sleeper.request.clone();
+    pub fn lease_tasks(&self) -> Vec<(String, JobId, Arc<TaskInbox>)> {
+        let mut request = self.entry.request.clone();
         let lease_time = Duration::from_secs(request.lease_seconds);
         let mut state = self.queues.lock();
         let mut taken = Vec::new();
@@ -273,12 +280,12 @@ impl Poll<'_> {
             let firsts = self
                 .roles
                 .iter()
-                .filter_map(|role| state.first(self.tenant, role, &request));
+                .filter_map(|role| state.oldest_task(self.tenant, role, &request));
             let place = firsts.map(|(place, _)| place.clone()).min_by_key(|place| place.2);
             let Some(task) = place.and_then(|place| state.tasks.remove(&place)) else {
                 break;
             };
-            let listener = Listener::of_worker(lease_time, Arc::clone(&self.queues.clock));
+            let listener = Listener::for_worker(lease_time, Arc::clone(&self.queues.clock));
             let inbox = listener.inbox();
             if task.worker.send(listener).is_ok() {
                 taken.push((task.demand.role, task.job_id, inbox));
@@ -290,11 +297,11 @@ impl Poll<'_> {
 
     /// Waits until a task may be available.
     pub async fn woken(&self) {
-        self.sleeper.woken.notified().await;
+        self.entry.woken.notified().await;
     }
 }
 
-impl Drop for Poll<'_> {
+impl Drop for WorkerPoll<'_> {
     fn drop(&mut self) {
         let mut state = self.queues.lock();
         for role in self.roles {
@@ -303,7 +310,7 @@ impl Drop for Poll<'_> {
                 .remove(&(self.tenant.clone(), role.clone(), self.number));
         }
         for role in self.roles {
-            if let Some((_, task)) = state.first(self.tenant, role, &self.sleeper.request) {
+            if let Some((_, task)) = state.oldest_task(self.tenant, role, &self.entry.request) {
                 state.wake(&task.demand);
             }
         }

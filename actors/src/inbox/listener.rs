@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::{Failure, Word};
+use anthill_contracts::job::protocol::{ProgramFailure, ProgramMessage};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::ModelApi;
-use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Process, Told};
+use anthill_contracts::ports::program::{Exit, ModelEndpoint, Process, ProcessEvent, ProgramInput};
 use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use super::{Inbox, lease_ended};
+use super::{TaskInbox, lease_ended};
 
 /// The error for a text filter whose output is not valid UTF-8.
 pub(crate) const NOT_UTF8: &str = "invalid output: expected UTF-8";
@@ -23,9 +23,9 @@ type Program = Arc<Mutex<Box<dyn Process>>>;
 
 /// Adapts an inbox to the [`Process`] trait. Dropping it closes the inbox.
 pub struct Listener {
-    inbox: Arc<Inbox>,
+    inbox: Arc<TaskInbox>,
     /// Relays lines between a sandboxed program and the inbox until the program ends.
-    relay: BoxFuture<'static, Heard>,
+    relay: BoxFuture<'static, ProcessEvent>,
     program: Option<Program>,
     /// The task of an in-process agent, which is aborted when the listener is dropped.
     agent: JoinSet<()>,
@@ -33,9 +33,9 @@ pub struct Listener {
 
 impl Listener {
     /// Creates a listener for a worker that may be silent for up to `lease_time`.
-    pub fn of_worker(lease_time: Duration, clock: Arc<dyn Clock>) -> Self {
+    pub fn for_worker(lease_time: Duration, clock: Arc<dyn Clock>) -> Self {
         Self {
-            inbox: Arc::new(Inbox::new(Some(lease_time), clock)),
+            inbox: Arc::new(TaskInbox::new(Some(lease_time), clock)),
             relay: Box::pin(pending()),
             program: None,
             agent: JoinSet::new(),
@@ -43,13 +43,13 @@ impl Listener {
     }
 
     /// Spawns an in-process agent that serves a new inbox.
-    pub(crate) fn of_agent(
-        serve: impl FnOnce(Arc<Inbox>) -> BoxFuture<'static, ()>,
+    pub(crate) fn for_local_agent(
+        serve: impl FnOnce(Arc<TaskInbox>) -> BoxFuture<'static, ()>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let inbox = Arc::new(Inbox {
+        let inbox = Arc::new(TaskInbox {
             is_local: true,
-            ..Inbox::new(None, clock)
+            ..TaskInbox::new(None, clock)
         });
         let mut agent = JoinSet::new();
         agent.spawn(serve(Arc::clone(&inbox)));
@@ -63,18 +63,18 @@ impl Listener {
 
     /// Creates a listener that merges a program's output lines with its model endpoint calls. With `text`, the program
     /// runs as a text filter on that input.
-    pub(crate) fn of_program(
+    pub(crate) fn for_program(
         mut process: Box<dyn Process>,
         text: Option<String>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let inbox = Arc::new(Inbox::new(None, clock));
-        process.serve_models(endpoint_of(Arc::clone(&inbox)));
+        let inbox = Arc::new(TaskInbox::new(None, clock));
+        process.serve_models(model_endpoint(Arc::clone(&inbox)));
         let program = Arc::new(Mutex::new(process));
         let process = Arc::clone(&program);
-        let relay: BoxFuture<'static, Heard> = match text {
-            Some(text) => Box::pin(filter(process, text, Arc::clone(&inbox))),
-            None => Box::pin(converse(process, Arc::clone(&inbox))),
+        let relay: BoxFuture<'static, ProcessEvent> = match text {
+            Some(text) => Box::pin(relay_filter(process, text, Arc::clone(&inbox))),
+            None => Box::pin(relay_protocol(process, Arc::clone(&inbox))),
         };
         Self {
             inbox,
@@ -84,13 +84,13 @@ impl Listener {
         }
     }
 
-    pub fn inbox(&self) -> Arc<Inbox> {
+    pub fn inbox(&self) -> Arc<TaskInbox> {
         Arc::clone(&self.inbox)
     }
 }
 
 /// Returns a model endpoint whose calls become steps of the inbox's task.
-fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
+fn model_endpoint(inbox: Arc<TaskInbox>) -> ModelEndpoint {
     Arc::new(move |path, betas, body| {
         let message = || {
             format!(
@@ -101,7 +101,7 @@ fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
         let api = api_at(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
         match api
             .clone()
-            .and_then(|api| anthill_endpoint::read(api, body, inbox.clock.now()))
+            .and_then(|api| anthill_endpoint::parse_call(api, body, inbox.clock.now()))
         {
             Ok(mut call) => {
                 let (events, deltas) = LiveEvents::new();
@@ -118,10 +118,10 @@ fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
     })
 }
 
-async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
-    let mut slot = Ok(inbox.begin());
+async fn relay_protocol(process: Program, inbox: Arc<TaskInbox>) -> ProcessEvent {
+    let mut slot = Ok(inbox.description());
     loop {
-        let mut told = Told::default();
+        let mut told = ProgramInput::default();
         if let Ok(slot) = &slot
             && let Ok(Some(line)) = slot.wait().await
         {
@@ -131,7 +131,7 @@ async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
         told.is_last = slot.is_err() || inbox.is_closed();
         let heard = process.lock().await.exchange(told).await;
         match heard {
-            Heard::Line(line) => {
+            ProcessEvent::Line(line) => {
                 let word = serde_json::from_slice(&line).ok();
                 slot = inbox.push_line(line, Vec::new(), word.as_ref(), None);
             }
@@ -141,15 +141,15 @@ async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
 }
 
 /// Sends `text` to a text filter, and returns its whole output and how it ended.
-pub(crate) async fn filtered(process: &mut dyn Process, text: String) -> (Vec<u8>, Heard) {
-    let mut told = Told {
+pub(crate) async fn run_filter(process: &mut dyn Process, text: String) -> (Vec<u8>, ProcessEvent) {
+    let mut told = ProgramInput {
         bytes: text.into_bytes(),
         is_last: true,
     };
     let mut written = Vec::new();
     loop {
         match process.exchange(std::mem::take(&mut told)).await {
-            Heard::Line(line) => {
+            ProcessEvent::Line(line) => {
                 written.extend_from_slice(&line);
                 written.push(b'\n');
             }
@@ -158,18 +158,18 @@ pub(crate) async fn filtered(process: &mut dyn Process, text: String) -> (Vec<u8
     }
 }
 
-async fn filter(process: Program, text: String, inbox: Arc<Inbox>) -> Heard {
-    let (written, end) = filtered(&mut **process.lock().await, text).await;
+async fn relay_filter(process: Program, text: String, inbox: Arc<TaskInbox>) -> ProcessEvent {
+    let (written, end) = run_filter(&mut **process.lock().await, text).await;
     let invalid = |_| {
         let message = NOT_UTF8.to_owned();
-        Word::Fail(Failure {
+        ProgramMessage::Fail(ProgramFailure {
             again: false,
             pause: false,
             message,
         })
     };
-    let word = String::from_utf8(written).map_or_else(invalid, |work| Word::Finish(work.into()));
-    if matches!(&end, Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut)
+    let word = String::from_utf8(written).map_or_else(invalid, |work| ProgramMessage::Finish(work.into()));
+    if matches!(&end, ProcessEvent::Ended(exit) if exit.code == Some(0) && !exit.is_cut)
         && let Ok(slot) = inbox.push(&word, None)
     {
         // Whether or not the work is accepted, the program has ended.
@@ -179,7 +179,7 @@ async fn filter(process: Program, text: String, inbox: Arc<Inbox>) -> Heard {
 }
 
 impl Process for Listener {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         self.inbox.answer(serde_json::from_slice(&told.bytes).ok());
         if told.is_last {
             self.inbox.close(lease_ended("the task has finished"));
@@ -189,9 +189,9 @@ impl Process for Listener {
                 biased;
                 end = &mut self.relay => end,
                 next = self.inbox.next() => match next {
-                    Some(line) => return Heard::Line(line),
+                    Some(line) => return ProcessEvent::Line(line),
                     None if self.program.is_some() => (&mut self.relay).await,
-                    None => Heard::Ended(Exit::default()),
+                    None => ProcessEvent::Ended(Exit::default()),
                 },
             };
             self.relay = Box::pin(std::future::ready(end.clone()));

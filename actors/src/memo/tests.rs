@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, SkipReason, Skipped};
+use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, SkipReason, SkippedFile};
 use anthill_contracts::ports::program::{Program, ProgramFiles};
-use anthill_contracts::ports::sources::{Document, Listing};
-use anthill_contracts::ports::tool::{OwnTool, Repeats, ToolRun};
+use anthill_contracts::ports::sources::{Document, DocumentListing};
+use anthill_contracts::ports::tool::{BundleTool, Repeats, ToolRun};
 
 use super::*;
 use crate::testing::{node, roles, spec};
@@ -15,7 +15,7 @@ use crate::testing::{node, roles, spec};
 type Change = fn(&mut JobSpec, &mut DocumentSlice);
 
 #[test]
-fn memo_keys_change_with_everything_that_matters_and_nothing_else() {
+fn memo_keys_depend_on_exactly_the_relevant_inputs() {
     let spec = spec();
     let slice = DocumentSlice {
         path: "food.md".to_owned(),
@@ -26,9 +26,9 @@ fn memo_keys_change_with_everything_that_matters_and_nothing_else() {
     let natives = anthill_brief::natives();
 
     let key = |spec: &JobSpec, slice: &DocumentSlice| {
-        let item = Item {
+        let item = MapItem {
             document: Some(slice.clone()),
-            ..Item::written("")
+            ..MapItem::inline("")
         };
         memo_key(spec, &node(1), roles(), &natives, MemoInput::Item(&item))
     };
@@ -80,7 +80,7 @@ fn a_writers_memo_key_follows_its_inputs() {
             MemoInput::Whole { bodies, coverage },
         )
     };
-    let whole = Coverage::whole(Listing {
+    let whole = Coverage::whole(DocumentListing {
         documents: vec![Document {
             path: "nest.md".to_owned(),
             digest: Digest::of(b"nest"),
@@ -90,7 +90,7 @@ fn a_writers_memo_key_follows_its_inputs() {
             cuts: Vec::new(),
             extracted: None,
         }],
-        skipped: vec![Skipped {
+        skipped: vec![SkippedFile {
             path: "logo.png".to_owned(),
             reason: SkipReason::Binary,
         }],
@@ -107,7 +107,7 @@ fn a_writers_memo_key_follows_its_inputs() {
         "a brief lists what was skipped"
     );
     let failed = Coverage {
-        failed: vec![Skipped {
+        failed: vec![SkippedFile {
             path: "nest.md".to_owned(),
             reason: SkipReason::ReaderFailed,
         }],
@@ -118,14 +118,14 @@ fn a_writers_memo_key_follows_its_inputs() {
 
 /// Work that one program has accepted may be refused by another, and by the same one when the job wishes otherwise.
 #[test]
-fn a_program_that_checks_is_part_of_the_memo_key_with_what_it_reads() {
+fn memo_key_covers_check_programs_and_their_inputs() {
     let mut bundle = anthill_brief::bundle();
     let reader = bundle.roles.get_mut("reader").expect("the brief has readers");
     let check = CheckSpec::Program(Program::new(vec!["programs/check".to_owned()]));
     Arc::make_mut(reader).checks.push(check);
     let bundle = Arc::new(bundle);
     let natives = anthill_brief::natives();
-    let item = Item::written("food");
+    let item = MapItem::inline("food");
     let key = |script: &str, length: u32| {
         let files = [("programs/check".to_owned(), Blob::new(script.as_bytes()))];
         let roles = Roles::new(Arc::clone(&bundle)).expect("the bundle has no flaw");
@@ -141,13 +141,13 @@ fn a_program_that_checks_is_part_of_the_memo_key_with_what_it_reads() {
 
 /// What a tool reads may be another thing tomorrow, and its author may have changed what a pure one computes.
 #[test]
-fn work_with_tools_of_the_bundle_is_remembered_where_they_are_pure_and_the_same() {
+fn memoization_requires_pure_unchanged_bundle_tools() {
     let natives = anthill_brief::natives();
     let key = |effect: EffectClass, program: &str| {
         let mut bundle = anthill_brief::bundle();
         let writer = bundle.roles.get_mut("writer").expect("the brief has a writer");
         Arc::make_mut(writer).tools.push("sum".to_owned());
-        let tool = OwnTool {
+        let tool = BundleTool {
             description: String::new(),
             version: String::new(),
             effect,

@@ -1,7 +1,7 @@
 //! Tests of merging proposals, and of the properties that every merge satisfies.
 
 use anthill_contracts::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
-use anthill_contracts::job::artifact::{Change, Trust};
+use anthill_contracts::job::artifact::{ContentTrust, ProposedChange};
 use anthill_contracts::job::bundle::JSON;
 use proptest::prelude::*;
 use serde_json::json;
@@ -19,7 +19,7 @@ fn history(versions: &[(&str, Option<&str>)]) -> Vec<Arc<ArtifactVersion>> {
         let body = Digest::of(body.as_bytes());
         let change = base.map(|base| {
             let base = Digest::of(base.as_bytes());
-            Box::new(Change { owner, base, by })
+            Box::new(ProposedChange { owner, base, by })
         });
         Arc::new(ArtifactVersion {
             artifact_id: ArtifactId::derive(owner, "text"),
@@ -32,16 +32,16 @@ fn history(versions: &[(&str, Option<&str>)]) -> Vec<Arc<ArtifactVersion>> {
             key: ToolCallId::derive(StepId::derive(owner, number), "post_artifact", ""),
             contract: "text".to_owned(),
             model: "none".to_owned(),
-            trust: Trust::Internal,
+            trust: ContentTrust::Internal,
             change,
         })
     });
     chain.collect()
 }
 
-fn merged(contract: &str, [base, newest, proposed]: [&str; 3]) -> Merge {
+fn merged(contract: &str, [base, newest, proposed]: [&str; 3]) -> MergeOutcome {
     let history = history(&[(base, None), (newest, Some(base))]);
-    let bodies = Bodies {
+    let bodies = MergeInputs {
         base: base.as_bytes(),
         newest: newest.as_bytes(),
         proposed: proposed.as_bytes(),
@@ -49,18 +49,18 @@ fn merged(contract: &str, [base, newest, proposed]: [&str; 3]) -> Merge {
     merge(&history, Digest::of(base.as_bytes()), contract, bodies)
 }
 
-fn merged_data(sides: [Value; 3]) -> Result<Value, Merge> {
+fn merged_data(sides: [Value; 3]) -> Result<Value, MergeOutcome> {
     let [base, newest, proposed] = sides.map(|side| side.to_string());
     match merged(JSON, [&base, &newest, &proposed]) {
-        Merge::Merged(body) => Ok(serde_json::from_slice(&body).expect("data stays data")),
+        MergeOutcome::Merged(body) => Ok(serde_json::from_slice(&body).expect("data stays data")),
         refused => Err(refused),
     }
 }
 
 #[test]
-fn changes_of_different_lines_come_together() {
+fn changes_to_different_lines_are_merged() {
     let text = merged(TEXT, ["a\nb\nc\n", "A\nb\nc\n", "a\nb\nC\n"]);
-    assert_eq!(text, Merge::Merged(b"A\nb\nC\n".to_vec()));
+    assert_eq!(text, MergeOutcome::Merged(b"A\nb\nC\n".to_vec()));
     let script = |source: &str| json!({"path": "a.sh", "source": source, "left": {}});
     let sides = [
         script("one\ntwo\nthree"),
@@ -98,13 +98,16 @@ fn additions_in_the_same_place_are_all_kept() {
         let sides = [base, newest, proposed].map(|side| json!({ "field": side }));
         assert_eq!(merged_data(sides), Ok(json!({ "field": expected })));
     }
-    assert_eq!(merged(TEXT, ["", "a", "b"]), Merge::Merged(b"a\nb".to_vec()));
+    assert_eq!(
+        merged(TEXT, ["", "a", "b"]),
+        MergeOutcome::Merged(b"a\nb".to_vec())
+    );
 }
 
 #[test]
-fn what_both_have_changed_is_told_and_not_guessed() {
+fn overlapping_changes_are_reported_as_conflicts() {
     let line = merged(TEXT, ["a\nb\nc\n", "a\nX\nc\n", "a\nY\nc\n"]);
-    assert_eq!(line, Merge::Conflict("in line 2".to_owned()));
+    assert_eq!(line, MergeOutcome::Conflict("in line 2".to_owned()));
     for (sides, place) in [
         ([json!({"a": 1}), json!({"a": 2}), json!({"a": 3})], "at `/a`"),
         ([json!({"a": 1}), json!({}), json!({"a": 3})], "at `/a`"),
@@ -129,12 +132,12 @@ fn what_both_have_changed_is_told_and_not_guessed() {
             "at `/a`",
         ),
     ] {
-        assert_eq!(merged_data(sides), Err(Merge::Conflict(place.to_owned())));
+        assert_eq!(merged_data(sides), Err(MergeOutcome::Conflict(place.to_owned())));
     }
 }
 
 #[test]
-fn what_a_proposal_is_based_on_must_still_count() {
+fn proposal_base_must_be_in_the_current_history() {
     let behind = |versions: &[(&str, Option<&str>)], base: &str| {
         versions_behind(&history(versions), Digest::of(base.as_bytes()))
     };
@@ -151,8 +154,8 @@ fn what_a_proposal_is_based_on_must_still_count() {
 }
 
 #[test]
-fn a_proposal_may_be_behind_up_to_the_bound() {
-    let bodies = Bodies {
+fn a_proposal_too_far_behind_is_stale() {
+    let bodies = MergeInputs {
         base: b"a\nb\nc",
         newest: b"A\nb\nc",
         proposed: b"a\nb\nC",
@@ -162,7 +165,7 @@ fn a_proposal_may_be_behind_up_to_the_bound() {
         let changes = numbers.iter().map(|body| (body.as_str(), Some("a\nb\nc")));
         let versions: Vec<(&str, Option<&str>)> = [("a\nb\nc", None)].into_iter().chain(changes).collect();
         let merge = merge(&history(&versions), Digest::of(b"a\nb\nc"), TEXT, bodies);
-        assert_eq!(matches!(merge, Merge::Stale(_)), more > 0, "{merge:?}");
+        assert_eq!(matches!(merge, MergeOutcome::Stale(_)), more > 0, "{merge:?}");
     }
 }
 
@@ -185,7 +188,7 @@ fn fields() -> impl Strategy<Value = Value> {
 proptest! {
     #[test]
     fn a_side_that_has_changed_nothing_takes_the_other(base in text(), other in text()) {
-        let whole = Merge::Merged(other.clone().into_bytes());
+        let whole = MergeOutcome::Merged(other.clone().into_bytes());
         for sides in [[&*base, &other, &base], [&*base, &base, &other], [&*base, &other, &other]] {
             prop_assert_eq!(merged(TEXT, sides), whole.clone());
         }
@@ -227,13 +230,13 @@ fn a_total_that_both_sides_have_changed_is_a_conflict() {
         "- a\n- b\n\nTotal: 2\n",
         "- a\n- c\n\nTotal: 2\n",
     ];
-    assert!(matches!(merged(TEXT, texts), Merge::Conflict(place) if place.contains("Total: 2")));
+    assert!(matches!(merged(TEXT, texts), MergeOutcome::Conflict(place) if place.contains("Total: 2")));
     assert!(merged_data(texts.map(|text| json!({ "text": text }))).is_err());
     assert!(
         merged_data([[1, 1], [2, 1], [1, 2]].map(|[a, b]| json!({ "a": a, "b": b, "sum": a + b }))).is_err()
     );
     assert!(matches!(
         merged(TEXT, [texts[0], texts[1], texts[1]]),
-        Merge::Merged(_)
+        MergeOutcome::Merged(_)
     ));
 }

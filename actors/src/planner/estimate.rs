@@ -6,9 +6,9 @@
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::bundle::{RoleInput, Run};
+use anthill_contracts::job::bundle::{RoleInput, RoleRunner};
 use anthill_contracts::job::forecast::NodeCost;
-use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode, ROUNDS_USUAL};
+use anthill_contracts::job::plan::{ListSource, MapItem, NodeKind, Plan, PlanNode, ROUNDS_DEFAULT};
 use anthill_contracts::job::rows::OutputField;
 use anthill_contracts::job::shape::{DebateForm, Selector};
 use anthill_contracts::job::spec::JobSpec;
@@ -29,39 +29,39 @@ const CELL_TOKENS: u64 = 10;
 const FIELD_TOKENS: u64 = 40;
 
 /// Typical length of a list that a node produces.
-const ELEMENTS: u64 = 10;
+const TYPICAL_LIST_LEN: u64 = 10;
 
 /// Typical number of model calls per task for a role with tools.
-const QUESTIONS_WITH_TOOLS: u64 = 4;
+const CALLS_WITH_TOOLS: u64 = 4;
 
 /// Estimates the cost of a job's plan.
 #[derive(Clone, Copy)]
-pub struct Costing<'a> {
+pub struct CostEstimator<'a> {
     pub spec: &'a JobSpec,
     pub roles: &'a Roles,
     /// The job's documents, with one item per chunk.
-    pub listed: &'a [std::sync::Arc<Item>],
+    pub listed: &'a [std::sync::Arc<MapItem>],
     /// Returns a model's price. A model without one adds no dollar cost.
     pub price: &'a dyn Fn(&ModelName) -> Option<Price>,
     /// Returns the largest prompt that fits a model's context window, if known.
     pub window: &'a dyn Fn(&ModelName) -> Option<u32>,
 }
 
-impl Costing<'_> {
+impl CostEstimator<'_> {
     /// Returns the estimated cost of each plan node.
-    pub fn nodes(&self, plan: &Plan) -> Vec<NodeCost> {
+    pub fn node_costs(&self, plan: &Plan) -> Vec<NodeCost> {
         let costs = plan.iter().map(|node| {
-            let (tasks, tasks_guessed) = self.tasks(plan, node);
+            let (tasks, tasks_guessed) = self.task_count(plan, node);
             let role = node.role.as_ref().and_then(|name| self.roles.get(name));
             let (usual, most) = role.map_or((Amount::ZERO, Some(Amount::ZERO)), |role| {
                 let (runs, runs_max) = runs(node);
-                let usual = times(self.usual(plan, node, role, tasks), runs);
+                let usual = times(self.typical_cost(plan, node, role, tasks), runs);
                 // Subtasks are limited only by the node's budget.
                 let delegates = node
                     .roles()
                     .any(|name| !self.roles.bundle().delegates_of(name).is_empty());
                 let of_roles = node.roles().filter_map(|name| self.roles.get(name));
-                let mut each = of_roles.map(|role| self.most(node, role, tasks).filter(|_| !delegates));
+                let mut each = of_roles.map(|role| self.max_cost(node, role, tasks).filter(|_| !delegates));
                 let most = each.try_fold(Amount::ZERO, |most, other| Some(most.plus(other?.minus(most))));
                 let most = most.map(|most| within_budget(times(most, runs_max), node));
                 (usual, most.map(|most| times(most, rounds_max(plan, node))))
@@ -82,7 +82,7 @@ impl Costing<'_> {
     }
 
     /// Returns a node's number of tasks, and whether that number is a guess.
-    fn tasks(&self, plan: &Plan, node: &PlanNode) -> (u64, bool) {
+    fn task_count(&self, plan: &Plan, node: &PlanNode) -> (u64, bool) {
         if node.kind != NodeKind::Map {
             return (1, false);
         }
@@ -92,33 +92,33 @@ impl Costing<'_> {
         match plan.source_of(node) {
             ListSource::Inputs => (count(self.listed.len()), false),
             ListSource::Written(items) => (count(items.len()), false),
-            ListSource::Output { .. } => (ELEMENTS, true),
+            ListSource::Output { .. } => (TYPICAL_LIST_LEN, true),
         }
     }
 
-    fn usual(&self, plan: &Plan, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Amount {
+    fn typical_cost(&self, plan: &Plan, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Amount {
         let spec = self.spec;
         let to_read = self.tokens_to_read(plan, node);
         let answer = self.answer_tokens();
         let questions_per_task = match role.is_model() {
             false => 0,
             true if role.spec.tools.is_empty() => 1,
-            true => QUESTIONS_WITH_TOOLS,
+            true => CALLS_WITH_TOOLS,
         };
-        let questions = tasks * questions_per_task;
-        let work = Usual {
-            questions,
-            tokens_in: to_read * questions_per_task + questions * words_of(role),
-            tokens_out: questions * answer,
+        let calls = tasks * questions_per_task;
+        let work = TypicalUsage {
+            calls,
+            tokens_in: to_read * questions_per_task + calls * fixed_prompt_tokens(role),
+            tokens_out: calls * answer,
         };
-        let opinion = self.critic(node, role).map(|critic| Usual {
-            questions: tasks,
-            tokens_in: to_read + tasks * (answer + words_of(critic)),
+        let opinion = self.critic(node, role).map(|critic| TypicalUsage {
+            calls: tasks,
+            tokens_in: to_read + tasks * (answer + fixed_prompt_tokens(critic)),
             tokens_out: tasks * answer,
         });
         let critics = spec.review.model.as_ref().unwrap_or(&spec.model);
-        let opinion = opinion.map_or(Amount::ZERO, |opinion| self.priced(critics, opinion));
-        self.priced(spec.usual_model(Some(&role.spec)), work)
+        let opinion = opinion.map_or(Amount::ZERO, |opinion| self.cost_of(critics, opinion));
+        self.cost_of(spec.default_model(Some(&role.spec)), work)
             .plus(opinion)
     }
 
@@ -146,11 +146,11 @@ impl Costing<'_> {
                 ListSource::Output { .. } => self.answer_tokens(),
             };
         }
-        if plan.finds_own_way(node) {
+        if plan.reads_documents_directly(node) {
             return self.documents_tokens().min(per_task_max);
         }
         let deps = plan.iter().filter(|other| node.deps.contains(&other.id));
-        let outputs: u64 = deps.map(|dep| self.tasks(plan, dep).0).sum();
+        let outputs: u64 = deps.map(|dep| self.task_count(plan, dep).0).sum();
         (outputs * self.answer_tokens()).min(per_task_max)
     }
 
@@ -174,9 +174,9 @@ impl Costing<'_> {
             .min(u64::from(self.spec.work.answer_tokens_max))
     }
 
-    fn priced(&self, model: &ModelName, usual: Usual) -> Amount {
-        let Usual {
-            questions,
+    fn cost_of(&self, model: &ModelName, usual: TypicalUsage) -> Amount {
+        let TypicalUsage {
+            calls,
             tokens_in,
             tokens_out,
         } = usual;
@@ -184,27 +184,31 @@ impl Costing<'_> {
             tokens_in,
             tokens_out,
             usd_micro: (self.price)(model).map_or(0, |price| price.rates.cost(tokens_in, tokens_out)),
-            steps: questions,
+            steps: calls,
             ..Amount::ZERO
         }
     }
 
-    fn most(&self, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Option<Amount> {
+    fn max_cost(&self, node: &PlanNode, role: &ReadyRole, tasks: u64) -> Option<Amount> {
         let spec = self.spec;
         let limits = &node.budget;
         match role.spec.run {
-            Run::Program(_) | Run::Worker(_)
-                if *spec.usual_model(Some(&role.spec)) != ModelName::default() =>
+            RoleRunner::Program(_) | RoleRunner::Worker(_)
+                if *spec.default_model(Some(&role.spec)) != ModelName::default() =>
             {
                 return None;
             }
             // With only the built-in model, a program cannot make model calls.
-            Run::Program(_) | Run::Worker(_) | Run::Native(_) | Run::Tool(_)
+            RoleRunner::Program(_) | RoleRunner::Worker(_) | RoleRunner::Native(_) | RoleRunner::Tool(_)
                 if self.critic(node, role).is_none() =>
             {
                 return Some(Amount::ZERO);
             }
-            Run::Program(_) | Run::Worker(_) | Run::Native(_) | Run::Tool(_) | Run::Model => {}
+            RoleRunner::Program(_)
+            | RoleRunner::Worker(_)
+            | RoleRunner::Native(_)
+            | RoleRunner::Tool(_)
+            | RoleRunner::Model => {}
         }
         let within = |most: u64, limit: Option<u64>| limit.map_or(most, |limit| limit.min(most));
         let work = &spec.work;
@@ -219,7 +223,7 @@ impl Costing<'_> {
         let tokens_out = within(steps * u64::from(work.answer_tokens_max), limits.tokens_out);
         let prices = models().chain(&spec.review.model).filter_map(self.price);
         let usd = prices
-            .map(|price| price.dearest(prompt_max).cost(tokens_in, tokens_out))
+            .map(|price| price.max_rates(prompt_max).cost(tokens_in, tokens_out))
             .max();
         Some(Amount {
             tokens_in: tokens_in * tasks,
@@ -237,7 +241,7 @@ fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
         .subplans_around(node)
         .filter(|subplan| subplan.until.is_some());
     repeated
-        .map(|subplan| u64::from(subplan.rounds_max.unwrap_or(ROUNDS_USUAL)))
+        .map(|subplan| u64::from(subplan.rounds_max.unwrap_or(ROUNDS_DEFAULT)))
         .product()
 }
 
@@ -273,7 +277,7 @@ fn within_budget(most: Amount, node: &PlanNode) -> Amount {
         most.get(dimension).min(
             node.budget
                 .get(dimension)
-                .filter(|_| node.is_shaped())
+                .filter(|_| node.is_ensemble())
                 .unwrap_or(u64::MAX),
         )
     };
@@ -291,14 +295,14 @@ fn times(amount: Amount, number: u64) -> Amount {
 }
 
 #[derive(Clone, Copy)]
-struct Usual {
-    questions: u64,
+struct TypicalUsage {
+    calls: u64,
     tokens_in: u64,
     tokens_out: u64,
 }
 
 /// Returns the tokens of a role's fixed prompt: its system and user text and its output schema.
-fn words_of(role: &ReadyRole) -> u64 {
+fn fixed_prompt_tokens(role: &ReadyRole) -> u64 {
     let contract = role
         .contract(role.spec.columns.is_empty() || role.spec.has_verifier())
         .map_or(0, |contract| contract.schema.schema.to_string().len());

@@ -14,7 +14,7 @@ pub(super) fn by_name(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
 }
 
 /// Returns the nodes that no other node depends on, in plan order.
-pub(super) fn ends(plan: &Plan) -> Vec<&PlanNode> {
+pub(super) fn final_nodes(plan: &Plan) -> Vec<&PlanNode> {
     let needed: BTreeSet<&str> = plan
         .nodes
         .iter()
@@ -27,8 +27,8 @@ pub(super) fn ends(plan: &Plan) -> Vec<&PlanNode> {
 }
 
 /// Returns the names along a dependency cycle, with the first repeated at the end, or `None` if the plan is acyclic.
-pub(super) fn cycle(plan: &Plan) -> Option<Vec<&str>> {
-    let stuck = stuck(plan);
+pub(super) fn find_cycle(plan: &Plan) -> Option<Vec<&str>> {
+    let stuck = stuck_nodes(plan);
     let mut path: Vec<&str> = Vec::new();
     let mut at = *stuck.keys().next()?;
     while !path.contains(&at) {
@@ -49,7 +49,7 @@ pub(super) fn cycle(plan: &Plan) -> Option<Vec<&str>> {
 
 /// Returns the nodes that can never start because they are in a cycle or depend on one. Unknown dependencies are
 /// ignored.
-fn stuck(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
+fn stuck_nodes(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
     let mut waiting = by_name(plan);
     loop {
         let ready: Vec<&str> = waiting

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anthill_bundle::roles::works;
-use anthill_bundle::written::hint;
+use anthill_bundle::parse_file::hint;
+use anthill_bundle::roles::is_worker_role;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{Bundle, RoleInput, Run, contract_of_fields};
+use anthill_contracts::job::bundle::{Bundle, RoleInput, RoleRunner, contract_of_fields};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::rows::{ROWS_NODE, RowsSpec};
 use anthill_contracts::job::spec::{JobSpec, Shape};
@@ -15,12 +15,12 @@ use anthill_contracts::job::spec::{JobSpec, Shape};
 pub fn with_rows_plan(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Result<Arc<JobSpec>, UserError> {
     let Some(rows) = &spec.rows else { return Ok(spec) };
     let refused = |message: &str| UserError::new(&codes::SPEC_VALUE, message);
-    let name = role_of(rows, bundle).map_err(|message| refused(&message))?;
+    let name = select_role(rows, bundle).map_err(|message| refused(&message))?;
     let role = &bundle.roles[name];
     let plan = Plan::from_iter([PlanNode {
         role: Some(name.to_owned()),
         // An SDK worker may provide its own check.
-        review: !role.checks.is_empty() || matches!(role.run, Run::Worker(_)),
+        review: !role.checks.is_empty() || matches!(role.run, RoleRunner::Worker(_)),
         optional: true,
         ..PlanNode::new(ROWS_NODE, NodeKind::Map)
     }]);
@@ -44,9 +44,9 @@ pub fn with_rows_plan(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Result<Arc<Job
     Ok(spec)
 }
 
-fn role_of<'a>(rows: &'a RowsSpec, bundle: &'a Bundle) -> Result<&'a str, String> {
+fn select_role<'a>(rows: &'a RowsSpec, bundle: &'a Bundle) -> Result<&'a str, String> {
     let able = bundle.roles.iter().filter(|(_, role)| {
-        works(role) && role.compose.is_none() && !role.proposes && role.input != RoleInput::Outputs
+        is_worker_role(role) && role.compose.is_none() && !role.proposes && role.input != RoleInput::Outputs
     });
     let able: Vec<&str> = able.map(|(name, _)| name.as_str()).collect();
     let with_fields: Vec<&str> = able

@@ -6,57 +6,57 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anthill_bundle::written::hint;
+use anthill_bundle::parse_file::hint;
 use anthill_contracts::id::NAME_CHARS_MAX;
 use anthill_contracts::job::bundle::{Bundle, role_of_tool};
 use anthill_contracts::job::plan::{NODES_MAX, NodeKind, Plan, PlanNode};
 
 use super::result_node;
-use super::validate::PlanFlaw;
+use super::validate::PlanViolation;
 
 /// Maximum nesting depth of subplans.
 const DEPTH_MAX: usize = 8;
 
 /// Inserts each subplan's nodes before the `subplan` node, and sets the role of each `tool` node. Also returns the
 /// violations found while doing so.
-pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanFlaw>) {
-    let plan = &ordered(plan);
-    let taken = plan.iter().map(|node| node.id.clone()).collect();
-    let mut growing = Growing {
+pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanViolation>) {
+    let plan = &merge_after_into_deps(plan);
+    let used_names = plan.iter().map(|node| node.id.clone()).collect();
+    let mut growing = PlanExpander {
         bundle,
-        taken,
+        used_names,
         nodes: Vec::new(),
-        written: "",
-        flaws: Vec::new(),
+        source_node: "",
+        violations: Vec::new(),
     };
     for node in plan.iter() {
-        growing.written = &node.id;
+        growing.source_node = &node.id;
         if node.within.is_some() {
             let id = &node.id;
-            growing.refuse(
+            growing.report(
                 format!("`{id}` has `within`, which only the runtime sets"),
                 "remove it",
             );
         }
-        if node.kind == NodeKind::Tool && node.role.is_some() && node.role != role_of(node) {
+        if node.kind == NodeKind::Tool && node.role.is_some() && node.role != tool_role(node) {
             let id = &node.id;
-            growing.refuse(
+            growing.report(
                 format!("`{id}` has a role, but a `tool` is called without an agent"),
                 "remove it",
             );
         }
-        growing.add(node.clone(), &[]);
+        growing.add_node(node.clone(), &[]);
     }
     let expanded = Plan {
         on_failure: plan.on_failure,
         ..growing.nodes.into_iter().collect()
     };
-    (expanded, growing.flaws)
+    (expanded, growing.violations)
 }
 
 /// Copies each node's `after` into its `deps`, which the scheduler reads. A node listed in both is an ordinary
 /// dependency.
-fn ordered(plan: &Plan) -> Plan {
+fn merge_after_into_deps(plan: &Plan) -> Plan {
     let mut plan = plan.clone();
     for node in plan.nodes.iter_mut().filter(|node| !node.after.is_empty()) {
         let PlanNode { after, deps, .. } = Arc::make_mut(node);
@@ -67,7 +67,7 @@ fn ordered(plan: &Plan) -> Plan {
 }
 
 /// Returns the role of a node that calls a tool.
-fn role_of(node: &PlanNode) -> Option<String> {
+fn tool_role(node: &PlanNode) -> Option<String> {
     node.tool.as_deref().map(role_of_tool)
 }
 
@@ -96,10 +96,10 @@ pub fn collapse(plan: &Plan) -> Plan {
 ///
 /// `earlier` names the previous round's result, if any, which the new round receives so that it can fix it. The new
 /// nodes avoid the names in `taken`.
-pub fn another_round(
+pub fn expand_next_round(
     node: &PlanNode,
     bundle: &Bundle,
-    taken: BTreeSet<String>,
+    used_names: BTreeSet<String>,
     earlier: Option<String>,
 ) -> Option<(Vec<PlanNode>, PlanNode)> {
     let mut outside = node.clone();
@@ -108,75 +108,75 @@ pub fn another_round(
         deps: outside.deps.iter().cloned().chain(earlier).collect(),
         ..outside.clone()
     };
-    let mut growing = Growing {
+    let mut growing = PlanExpander {
         bundle,
-        taken,
+        used_names,
         nodes: Vec::new(),
-        written: &node.id,
-        flaws: Vec::new(),
+        source_node: &node.id,
+        violations: Vec::new(),
     };
-    growing.add(given, &[]);
-    let last = growing.nodes.pop().filter(|_| growing.flaws.is_empty())?;
+    growing.add_node(given, &[]);
+    let last = growing.nodes.pop().filter(|_| growing.violations.is_empty())?;
     outside.deps.push(last.deps.last()?.clone());
     Some((growing.nodes, outside))
 }
 
-struct Growing<'a> {
+struct PlanExpander<'a> {
     bundle: &'a Bundle,
-    taken: BTreeSet<String>,
+    used_names: BTreeSet<String>,
     nodes: Vec<PlanNode>,
     /// The node of the original plan that is being expanded.
-    written: &'a str,
-    flaws: Vec<PlanFlaw>,
+    source_node: &'a str,
+    violations: Vec<PlanViolation>,
 }
 
-impl<'a> Growing<'a> {
-    fn refuse(&mut self, message: String, remedy: &'static str) {
-        self.flaws.push(PlanFlaw {
-            node: Some(self.written.to_owned()),
+impl<'a> PlanExpander<'a> {
+    fn report(&mut self, message: String, remedy: &'static str) {
+        self.violations.push(PlanViolation {
+            node: Some(self.source_node.to_owned()),
             message,
             remedy,
         });
     }
 
     /// Adds a node, preceded by its inner nodes if it is a subplan. `path` names the enclosing plans.
-    fn add(&mut self, mut node: PlanNode, path: &[&'a str]) {
+    fn add_node(&mut self, mut node: PlanNode, path: &[&'a str]) {
         if node.part.is_some() {
-            self.refuse(
+            self.report(
                 format!("`{}` has `part`, which only the runtime sets", node.id),
                 "remove it",
             );
         }
         if node.kind == NodeKind::Subplan
-            && let Some(result) = self.inner(&node, path)
+            && let Some(result) = self.add_subplan_nodes(&node, path)
         {
             node.deps.push(result);
         }
         if node.kind == NodeKind::Tool {
-            node.role = role_of(&node);
+            node.role = tool_role(&node);
         }
         self.nodes.push(node);
     }
 
     /// Adds a subplan's nodes and returns the name of its result node.
-    fn inner(&mut self, outer: &PlanNode, path: &[&'a str]) -> Option<String> {
-        let (name, plan) = self.plan_of(outer, path)?;
-        let plan = &ordered(plan);
+    fn add_subplan_nodes(&mut self, outer: &PlanNode, path: &[&'a str]) -> Option<String> {
+        let (name, plan) = self.resolve_plan(outer, path)?;
+        let plan = &merge_after_into_deps(plan);
         let Some(result) = result_node(plan) else {
             let id = &outer.id;
             let message = format!("`{id}` uses the plan `{name}`, which must end in exactly one node");
-            self.refuse(message, "add a final node that depends on the others");
+            self.report(message, "add a final node that depends on the others");
             return None;
         };
         if result.kind == NodeKind::Map {
             let id = &outer.id;
             let message = format!("`{id}` uses the plan `{name}`, which ends in a map");
-            self.refuse(message, "add a `reduce` to it");
+            self.report(message, "add a `reduce` to it");
             return None;
         }
         let names: BTreeMap<&str, String> = plan
             .iter()
-            .map(|node| (node.id.as_str(), self.free_name(&outer.id, &node.id)))
+            .map(|node| (node.id.as_str(), self.reserve_name(&outer.id, &node.id)))
             .collect();
         let renamed = |name: &String| names.get(name.as_str()).unwrap_or(name).clone();
         let path: Vec<&str> = path.iter().copied().chain([name]).collect();
@@ -196,16 +196,16 @@ impl<'a> Growing<'a> {
                 }
             }
             node.within = Some(outer.id.clone());
-            self.add(node, &path);
+            self.add_node(node, &path);
         }
         Some(renamed(&result.id))
     }
 
-    fn plan_of(&mut self, node: &PlanNode, path: &[&str]) -> Option<(&'a str, &'a Plan)> {
+    fn resolve_plan(&mut self, node: &PlanNode, path: &[&str]) -> Option<(&'a str, &'a Plan)> {
         let id = &node.id;
         let Some(name) = &node.plan else {
             let message = format!("`{id}` is a subplan without `plan`");
-            self.refuse(message, "name a plan of the bundle");
+            self.report(message, "name a plan of the bundle");
             return None;
         };
         let plans = &self.bundle.plans;
@@ -214,7 +214,7 @@ impl<'a> Growing<'a> {
             let hint = hint(name, &known);
             let name: String = name.chars().take(NAME_CHARS_MAX).collect();
             let message = format!("`{id}` uses the plan `{name}`, which the bundle does not have{hint}");
-            self.refuse(message, "add `plans/NAME.toml`, or name another plan");
+            self.report(message, "add `plans/NAME.toml`, or name another plan");
             return None;
         };
         let flaw = if path.contains(&name.as_str()) {
@@ -225,21 +225,21 @@ impl<'a> Growing<'a> {
             return Some((name, plan));
         };
         let message = format!("`{id}` uses the plan `{name}`, {flaw}");
-        self.refuse(message, "inline its nodes, or nest fewer plans");
+        self.report(message, "inline its nodes, or nest fewer plans");
         None
     }
 
     /// Reserves a unique name of the form `OUTER-INNER`.
-    fn free_name(&mut self, outer: &str, inner: &str) -> String {
+    fn reserve_name(&mut self, outer: &str, inner: &str) -> String {
         let name = format!("{outer}-{inner}");
-        let name = free_name(&name, 2, &self.taken);
-        self.taken.insert(name.clone());
+        let name = unique_name(&name, 2, &self.used_names);
+        self.used_names.insert(name.clone());
         name
     }
 }
 
 /// Returns `name` if it is unused and short enough, or else `NAME-N` with the lowest unused `N`, starting at `from`.
-pub fn free_name(name: &str, from: u32, taken: &BTreeSet<String>) -> String {
+pub fn unique_name(name: &str, from: u32, taken: &BTreeSet<String>) -> String {
     if name.len() <= NAME_CHARS_MAX && !taken.contains(name) {
         return name.to_owned();
     }

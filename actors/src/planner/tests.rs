@@ -6,7 +6,7 @@ use anthill_contracts::job::plan::{ITEMS_MAX, NODES_MAX};
 use proptest::prelude::*;
 
 use super::*;
-use crate::step_loop::Asks as _;
+use crate::step_loop::RequestBuilder as _;
 use crate::testing::{self, roles, spec};
 
 fn shaped(shape: Shape) -> JobSpec {
@@ -38,7 +38,7 @@ fn validated(plan: &Plan, spec: &JobSpec, documents: usize) -> Vec<String> {
 }
 
 fn found(spec: &JobSpec, documents: usize) -> Option<(Plan, String)> {
-    plan_of(spec, roles(), documents, None)
+    predefined_plan(spec, roles(), documents, None)
 }
 
 fn reader(id: &str) -> PlanNode {
@@ -115,7 +115,7 @@ fn check_refused(table: Vec<(Plan, &str)>) {
 }
 
 #[test]
-fn names_and_deps_must_make_a_graph() {
+fn names_and_deps_must_form_an_acyclic_graph() {
     check_refused(vec![
         (Plan::default(), "the plan has no nodes"),
         (
@@ -151,7 +151,7 @@ fn names_and_deps_must_make_a_graph() {
 
 /// Whose work a `check` or a `subplan` hands on is looked for along their deps, which must not lead in a circle.
 #[test]
-fn checks_that_need_each_other_are_refused() {
+fn cycles_through_checks_are_rejected() {
     let over = |id: &str, dep: &str| PlanNode {
         role: Some(role("generalist")),
         over: Some(dep.to_owned()),
@@ -256,7 +256,7 @@ fn nodes_must_fit_their_kind() {
 }
 
 #[test]
-fn outputs_must_reach_somebody_who_uses_them() {
+fn invalid_data_flow_and_node_budgets_are_rejected() {
     check_refused(vec![
         (
             changed(|n| n[2].deps = vec!["documents".to_owned()]),
@@ -337,7 +337,7 @@ fn items_are_bounded() {
 }
 
 #[test]
-fn reasons_come_all_at_once_and_bounded() {
+fn all_violations_are_reported_up_to_a_limit() {
     let bad = |index: usize| PlanNode {
         review: true,
         ..node(&format!("N{index}"), NodeKind::Join, &["gone"])
@@ -356,7 +356,7 @@ fn reasons_come_all_at_once_and_bounded() {
 }
 
 #[test]
-fn only_a_written_plan_is_held_against_the_budget_in_advance() {
+fn only_explicit_plans_are_checked_against_the_budget() {
     let plan = map_reduce_verify();
     let mut spec = shaped(Shape::Plan);
     spec.budget.agents = Some(1);
@@ -389,7 +389,7 @@ fn several_readers_may_feed_one_writer() {
 }
 
 #[test]
-fn a_model_is_asked_with_an_example_that_would_do() {
+fn the_planner_prompt_has_a_valid_example() {
     for documents in [1, 5] {
         let refused = ["too many\nnodes".to_owned()];
         let order = plan_order(
@@ -397,14 +397,14 @@ fn a_model_is_asked_with_an_example_that_would_do() {
             roles(),
             PlanContext {
                 documents,
-                refused: &refused,
+                rejections: &refused,
                 ..PlanContext::default()
             },
         );
         let request = order
             .prompts()
             .expect("the templates can be filled")
-            .question(&[]);
+            .build_request(&[]);
         let example: Plan = serde_json::from_value(request.data["example"].clone()).expect("it is a plan");
         assert_eq!(
             validated(&example, &shaped(Shape::Model), documents),
@@ -421,7 +421,7 @@ fn a_model_is_asked_with_an_example_that_would_do() {
 }
 
 #[test]
-fn a_models_plan_is_read_with_patience() {
+fn a_models_plan_is_parsed_leniently() {
     let text = r#"{"nodes": [
         {"id": "a", "kind": "agent", "role": "generalist", "instructions": " "},
         {"id": "v", "kind": "check", "deps": ["a"], "review": true, "instructions": "Check well."}
@@ -533,9 +533,9 @@ proptest! {
 }
 
 #[test]
-fn a_learned_plan_decides_only_where_the_spec_leaves_it_open() {
+fn a_learned_plan_never_overrides_the_spec() {
     let author = |shape, learned| {
-        let found = plan_of(&shaped(shape), roles(), 5, learned);
+        let found = predefined_plan(&shaped(shape), roles(), 5, learned);
         found.map(|(_, author)| author).unwrap_or_default()
     };
     assert_eq!(author(Shape::Auto, None), "template:map_reduce_verify");

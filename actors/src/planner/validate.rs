@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use anthill_bundle::parse_file::{self, hint};
 use anthill_bundle::roles::Roles;
-use anthill_bundle::written::{self, hint};
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::{RoleInput, RoleSpec, TEXT};
 use anthill_contracts::job::plan::{ITEMS_MAX, NODES_MAX, NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 
-use super::{expand, graph, kinds_of, works};
+use super::{expand, graph, is_worker_role, node_kinds_for};
 
 mod calls;
-mod lists;
 mod questions;
+mod references;
 mod shapes;
 
 /// Maximum number of violations reported at once.
-const REASONS_MAX: usize = 32;
+const VIOLATIONS_MAX: usize = 32;
 
 /// Maximum length of a node's instructions.
 const INSTRUCTIONS_BYTES_MAX: usize = 4 * 1024;
@@ -29,7 +29,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 
 /// The kind of output that a node passes to its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Gives<'a> {
+enum NodeOutputKind<'a> {
     Nothing,
     /// A list to map over.
     List,
@@ -43,7 +43,7 @@ enum Gives<'a> {
 
 /// A problem that makes a plan invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlanFlaw {
+pub struct PlanViolation {
     /// The affected node, or `None` for the plan as a whole. A node inside a subplan is reported under the subplan's
     /// name.
     pub node: Option<String>,
@@ -53,19 +53,19 @@ pub struct PlanFlaw {
     pub remedy: &'static str,
 }
 
-impl fmt::Display for PlanFlaw {
+impl fmt::Display for PlanViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.message, self.remedy)
     }
 }
 
-impl PlanFlaw {
+impl PlanViolation {
     /// Formats each violation as one sentence for the plan's author.
     pub fn reasons(flaws: &[Self]) -> Vec<String> {
         flaws.iter().map(ToString::to_string).collect()
     }
 
-    fn of_plan(message: impl Into<String>, remedy: &'static str) -> Self {
+    fn for_plan(message: impl Into<String>, remedy: &'static str) -> Self {
         Self {
             node: None,
             message: message.into(),
@@ -80,7 +80,7 @@ impl PlanFlaw {
 /// plan was written for this job, so that its author can write a smaller one. A bundle's plan with too small a budget
 /// runs until the budget is spent and ends with a partial result. `documents` is the number of documents known to be
 /// available.
-pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) -> Vec<PlanFlaw> {
+pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) -> Vec<PlanViolation> {
     // The plan for a table is generated.
     if spec.rows.is_some() {
         return Vec::new();
@@ -90,12 +90,18 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
         return flaws.clone();
     }
     if plan.nodes.is_empty() {
-        return vec![PlanFlaw::of_plan("the plan has no nodes", "add a `[[nodes]]`")];
+        return vec![PlanViolation::for_plan(
+            "the plan has no nodes",
+            "add a `[[nodes]]`",
+        )];
     }
     if plan.nodes.len() > NODES_MAX {
         let count = plan.nodes.len();
         let message = format!("the plan has {count} nodes; at most {NODES_MAX} are allowed");
-        return vec![PlanFlaw::of_plan(message, "use a `map` to process many items")];
+        return vec![PlanViolation::for_plan(
+            message,
+            "use a `map` to process many items",
+        )];
     }
     let mut tools = plan.iter().filter_map(|node| roles.tool(node.tool.as_ref()?));
     if let Some(tool) = tools.find(|tool| spec.shape == Shape::Model && !tool.only_reads()) {
@@ -103,182 +109,191 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
             "a plan that a model writes cannot call `{}`, which changes things",
             tool.name
         );
-        return vec![PlanFlaw::of_plan(message, "use a role that has this tool")];
+        return vec![PlanViolation::for_plan(message, "use a role that has this tool")];
     }
-    let mut check = Check {
+    let mut check = PlanValidator {
         plan,
         roles,
         nodes: graph::by_name(plan),
-        about: (None, ""),
-        flaws: Vec::new(),
+        current: (None, ""),
+        violations: Vec::new(),
     };
-    check.names();
-    check.each_node("list only nodes of this plan in `deps`, each once", Check::deps);
-    let is_graph = check.flaws.is_empty();
+    check.check_names();
+    check.each_node(
+        "list only nodes of this plan in `deps`, each once",
+        PlanValidator::check_deps,
+    );
+    let is_graph = check.violations.is_empty();
     // These checks follow deps to find the producer behind a `check` node, which would not terminate in a cycle.
-    if !check.cycle() {
-        check.each_node("remove the keys that its kind does not support", Check::kind);
+    if !check.report_cycle() {
+        check.each_node(
+            "remove the keys that its kind does not support",
+            PlanValidator::check_kind,
+        );
         check.each_node(
             "set `items`, or set `over` to a node that produces a list",
-            Check::list,
+            PlanValidator::check_list,
         );
         check.each_node(
             "compare one value produced by a node in its deps",
-            Check::condition,
+            PlanValidator::check_condition,
         );
         check.each_node(
             "set `tool`, and pass its required arguments in `given` or `take`",
-            Check::tool,
+            PlanValidator::check_tool,
         );
         check.each_node(
             "set a comparison in `until`, and a number of rounds",
-            Check::subplan,
+            PlanValidator::check_subplan,
         );
         check.each_node(
             "put the question in `instructions` and the allowed answers in `choices`",
             |check, node| {
-                for flaw in questions::flaws(node) {
-                    check.refuse(format!("{} {flaw}", quoted(&node.id)));
+                for flaw in questions::violations(node) {
+                    check.report(format!("{} {flaw}", quoted(&node.id)));
                 }
             },
         );
-        check.each_node("", |check, node| check.shape(node, spec));
-        check.each_node("shorten or remove `instructions`", Check::texts);
+        check.each_node("", |check, node| check.check_shape(node, spec));
+        check.each_node(
+            "shorten or remove `instructions`",
+            PlanValidator::check_instructions,
+        );
         check.each_node("choose limits within those of the job", |check, node| {
-            check.budget(node, spec);
+            check.check_budget(node, spec);
         });
         if is_graph {
             // With invalid names or deps, these checks would only report follow-up errors.
             check.each_node(
                 "make it depend, directly or indirectly, on a node that produces one",
-                Check::change,
+                PlanValidator::check_proposal,
             );
-            check.flow();
-            check.result();
+            check.check_data_flow();
+            check.check_result();
         }
-        check.least_cost(spec);
-        check.reading(documents);
+        check.check_minimum_cost(spec);
+        check.check_documents(documents);
     }
-    check.flaws.truncate(REASONS_MAX);
-    check.flaws
+    check.violations.truncate(VIOLATIONS_MAX);
+    check.violations
 }
 
-struct Check<'a> {
+struct PlanValidator<'a> {
     plan: &'a Plan,
     roles: &'a Roles,
     nodes: BTreeMap<&'a str, &'a PlanNode>,
     /// The node being checked, and the fix to suggest for its violations.
-    about: (Option<&'a PlanNode>, &'static str),
-    flaws: Vec<PlanFlaw>,
+    current: (Option<&'a PlanNode>, &'static str),
+    violations: Vec<PlanViolation>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> PlanValidator<'a> {
     /// Records a violation for the current node.
-    fn refuse(&mut self, message: impl Into<String>) {
-        let (node, remedy) = self.about;
+    fn report(&mut self, message: impl Into<String>) {
+        let (node, remedy) = self.current;
         let written = node.map(|node| self.plan.subplans_around(node).last().unwrap_or(node));
-        self.flaws.push(PlanFlaw {
+        self.violations.push(PlanViolation {
             node: written.map(|node| node.id.clone()),
             message: message.into(),
             remedy,
         });
     }
 
-    /// Like [`Self::refuse`], but with a specific remedy.
-    fn refuse_with(&mut self, remedy: &'static str, message: impl Into<String>) {
-        let usual = std::mem::replace(&mut self.about.1, remedy);
-        self.refuse(message);
-        self.about.1 = usual;
+    /// Like [`Self::report`], but with a specific remedy.
+    fn report_with(&mut self, remedy: &'static str, message: impl Into<String>) {
+        let usual = std::mem::replace(&mut self.current.1, remedy);
+        self.report(message);
+        self.current.1 = usual;
     }
 
     fn each_node(&mut self, remedy: &'static str, look: impl Fn(&mut Self, &'a PlanNode)) {
         for node in &self.plan.nodes {
-            self.about = (Some(node), remedy);
+            self.current = (Some(node), remedy);
             look(self, node);
         }
     }
 
-    fn names(&mut self) {
+    fn check_names(&mut self) {
         let mut seen = BTreeSet::new();
         for node in &self.plan.nodes {
-            self.about = (Some(node), "choose another name");
+            self.current = (Some(node), "choose another name");
             if !is_name(&node.id) {
                 let id = quoted(&node.id);
-                self.refuse(format!(
+                self.report(format!(
                     "invalid name {id}: expected 1 to 63 characters of a-z, 0-9, - and _"
                 ));
             }
             if !seen.insert(node.id.as_str()) {
-                self.refuse(format!("two nodes have the name {}", quoted(&node.id)));
+                self.report(format!("two nodes have the name {}", quoted(&node.id)));
             }
         }
     }
 
     /// Reports a dependency cycle and returns whether one was found.
-    fn cycle(&mut self) -> bool {
-        let Some(cycle) = graph::cycle(self.plan) else {
+    fn report_cycle(&mut self) -> bool {
+        let Some(cycle) = graph::find_cycle(self.plan) else {
             return false;
         };
         let first = cycle.first().and_then(|name| self.nodes.get(name)).copied();
-        self.about = (first, "remove one of these deps");
+        self.current = (first, "remove one of these deps");
         let names: Vec<String> = cycle.into_iter().map(quoted).collect();
-        self.refuse(format!("the deps form a cycle: {}", names.join(" needs ")));
+        self.report(format!("the deps form a cycle: {}", names.join(" needs ")));
         true
     }
 
-    fn deps(&mut self, node: &PlanNode) {
+    fn check_deps(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         let mut seen = BTreeSet::new();
         for dep in &node.deps {
             if !self.nodes.contains_key(dep.as_str()) {
                 let names: Vec<&str> = self.nodes.keys().copied().collect();
-                let hint = written::nearest(dep, names)
+                let hint = parse_file::nearest(dep, names)
                     .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
                 let dep = quoted(dep);
-                self.refuse(format!("{id} depends on {dep}, which is not in the plan{hint}"));
+                self.report(format!("{id} depends on {dep}, which is not in the plan{hint}"));
             }
             if !seen.insert(dep) {
-                self.refuse(format!("{id} lists {} twice in its deps", quoted(dep)));
+                self.report(format!("{id} lists {} twice in its deps", quoted(dep)));
             }
         }
     }
 
     /// Checks the node's role, and the keys that only some kinds support.
-    fn kind(&mut self, node: &PlanNode) {
+    fn check_kind(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
-        let usual = std::mem::replace(&mut self.about.1, "choose a role that matches the node's kind");
-        self.role(node);
-        self.about.1 = usual;
+        let usual = std::mem::replace(&mut self.current.1, "choose a role that matches the node's kind");
+        self.check_role(node);
+        self.current.1 = usual;
         if !node.has_agent() && !needs_role(node) && node.review {
-            self.refuse(format!("{id} requests a review, but produces nothing to review"));
+            self.report(format!("{id} requests a review, but produces nothing to review"));
         }
-        let is_read = node.kind != NodeKind::Tool && (node.hands_on() || needs_role(node));
+        let is_read = node.kind != NodeKind::Tool && (node.produces_output() || needs_role(node));
         if !is_read && node.instructions.is_some() {
-            self.refuse(format!("{id} has instructions, but no agent reads them"));
+            self.report(format!("{id} has instructions, but no agent reads them"));
         }
     }
 
-    fn shape(&mut self, node: &PlanNode, spec: &JobSpec) {
+    fn check_shape(&mut self, node: &PlanNode, spec: &JobSpec) {
         let id = quoted(&node.id);
-        if let Err((problem, remedy)) = shapes::flaw(node, self.roles, spec) {
-            self.refuse_with(remedy, format!("{id} {problem}"));
+        if let Err((problem, remedy)) = shapes::check(node, self.roles, spec) {
+            self.report_with(remedy, format!("{id} {problem}"));
         }
         let is_its_check = |other: &PlanNode| other.kind == NodeKind::Check && other.deps.contains(&node.id);
         if node.keeps_all() && self.plan.iter().any(is_its_check) {
-            self.refuse_with(
+            self.report_with(
                 "check a node that combines them",
                 format!("{id} keeps all answers, but a `check` takes one"),
             );
         }
         if node.needs.is_some() && spec.shape == Shape::Model && node.role.is_none() {
-            self.refuse_with(
+            self.report_with(
                 "name its role",
                 format!("{id} has `needs`, which a model's plan cannot use"),
             );
         }
     }
 
-    fn role(&mut self, node: &PlanNode) {
+    fn check_role(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         let kind = node.kind.as_str();
         if node.kind == NodeKind::Tool {
@@ -288,8 +303,8 @@ impl<'a> Check<'a> {
         let takes_role = matches!(node.kind, NodeKind::Map | NodeKind::Reduce | NodeKind::Agent);
         let Some(name) = &node.role else {
             if matches!(node.kind, NodeKind::Reduce | NodeKind::Agent) && node.needs.is_none() {
-                let fitting = self.fitting(node.kind);
-                self.refuse(format!(
+                let fitting = self.suitable_roles(node.kind);
+                self.report(format!(
                     "{id} has no role, but a node of kind `{kind}` needs one: {fitting}"
                 ));
             }
@@ -297,31 +312,31 @@ impl<'a> Check<'a> {
         };
         let role = quoted(name);
         if !takes_role {
-            return self.refuse(format!(
+            return self.report(format!(
                 "{id} has role {role}, but a node of kind `{kind}` takes no role"
             ));
         }
         let bundle = self.roles.bundle();
-        let Some(known) = bundle.role(name).filter(|role| works(role)) else {
-            let names = bundle.roles.iter().filter(|(_, role)| works(role));
+        let Some(known) = bundle.role(name).filter(|role| is_worker_role(role)) else {
+            let names = bundle.roles.iter().filter(|(_, role)| is_worker_role(role));
             let names: Vec<&str> = names.map(|(name, _)| name.as_str()).collect();
             let hint = hint(name, &names);
-            return self.refuse(format!(
+            return self.report(format!(
                 "{id} has role {role}, which the bundle does not have{hint}"
             ));
         };
-        if !kinds_of(known.input).contains(&node.kind) {
-            let input = known.input.words();
-            let fitting = self.fitting(node.kind);
-            self.refuse(format!(
+        if !node_kinds_for(known.input).contains(&node.kind) {
+            let input = known.input.description();
+            let fitting = self.suitable_roles(node.kind);
+            self.report(format!(
                 "{id} has role {role}, which works on {input}, but a node of kind `{kind}` takes {fitting}"
             ));
         }
     }
 
     /// Lists the roles that suit a kind of node, for an error message.
-    fn fitting(&self, kind: NodeKind) -> String {
-        let names = super::names(self.roles, |role| kinds_of(role.input).contains(&kind));
+    fn suitable_roles(&self, kind: NodeKind) -> String {
+        let names = super::role_names(self.roles, |role| node_kinds_for(role.input).contains(&kind));
         if names.is_empty() {
             "a role that the bundle does not have".to_owned()
         } else {
@@ -334,11 +349,11 @@ impl<'a> Check<'a> {
         Some(&role.spec)
     }
 
-    fn texts(&mut self, node: &PlanNode) {
+    fn check_instructions(&mut self, node: &PlanNode) {
         let length = node.instructions.as_ref().map_or(0, String::len);
         if length > INSTRUCTIONS_BYTES_MAX {
             let id = quoted(&node.id);
-            self.refuse(format!(
+            self.report(format!(
                 "{id} has {length} bytes of instructions; at most {INSTRUCTIONS_BYTES_MAX} are allowed"
             ));
         }
@@ -347,79 +362,81 @@ impl<'a> Check<'a> {
             .as_ref()
             .is_some_and(|text| text.trim().is_empty())
         {
-            self.refuse(format!("{} has empty instructions", quoted(&node.id)));
+            self.report(format!("{} has empty instructions", quoted(&node.id)));
         }
     }
 
-    fn budget(&mut self, node: &PlanNode, spec: &JobSpec) {
+    fn check_budget(&mut self, node: &PlanNode, spec: &JobSpec) {
         let id = quoted(&node.id);
         for dimension in Dimension::ALL {
             let Some(limit) = node.budget.get(dimension) else {
                 continue;
             };
             if dimension == Dimension::Wall {
-                self.refuse(format!(
+                self.report(format!(
                     "{id} has a wall time budget, which only a job can have; use `seconds_max` for a program"
                 ));
             }
             if limit == 0 {
-                self.refuse(format!("{id} has a budget of zero in {dimension}"));
+                self.report(format!("{id} has a budget of zero in {dimension}"));
             }
             if spec.budget.get(dimension).is_some_and(|whole| limit > whole) {
-                self.refuse(format!("{id} may spend more {dimension} than the whole job"));
+                self.report(format!("{id} may spend more {dimension} than the whole job"));
             }
         }
     }
 
     /// Checks that a role that proposes changes has an artifact to change and a critic to merge them.
-    fn change(&mut self, node: &PlanNode) {
+    fn check_proposal(&mut self, node: &PlanNode) {
         let Some(role) = self.role_of(node).filter(|role| role.proposes) else {
             return;
         };
         let id = quoted(&node.id);
         let output = quoted(&role.output);
         if !node.review {
-            self.refuse_with(
+            self.report_with(
                 "set `review = true`",
                 format!("{id} proposes changes, which apply only after a review"),
             );
         }
-        match self.roles.changed_by(self.plan, node) {
+        match self.roles.proposal_target(self.plan, node) {
             Some(maker) if maker.kind != NodeKind::Map || node.kind == NodeKind::Map => {}
             Some(maker) => {
                 let maker = quoted(&maker.id);
-                self.refuse_with(
+                self.report_with(
                     "make it a `map`, so that each task changes the output for its own item",
                     format!("{id} proposes a change to {output}, but {maker} produces one per item"),
                 );
             }
-            None => self.refuse(format!(
+            None => self.report(format!(
                 "{id} proposes changes to {output}, which no earlier node produces"
             )),
         }
     }
 
     /// Whether `node` proposes changes to the output of `maker`.
-    fn changes(&self, node: &PlanNode, maker: &str) -> bool {
-        let changed = self.roles.changed_by(self.plan, node);
+    fn proposes_changes_to(&self, node: &PlanNode, maker: &str) -> bool {
+        let changed = self.roles.proposal_target(self.plan, node);
         changed.is_some_and(|changed| changed.id == maker)
     }
 
     /// Checks that each node can use the outputs of its deps, and that outputs are consumed.
-    fn flow(&mut self) {
+    fn check_data_flow(&mut self) {
         let plan = self.plan;
         for node in &plan.nodes {
-            self.about = (Some(node), "list it in `after` if it only has to finish first");
+            self.current = (Some(node), "list it in `after` if it only has to finish first");
             let id = quoted(&node.id);
-            let given = self.given(node);
+            let given = self.inputs_of(node);
             for (dep, gives) in &given {
                 let is_map = self.nodes.get(dep).is_some_and(|dep| dep.kind == NodeKind::Map);
                 // A subplan's inputs are deps of all its entry nodes, whether or not they use them.
                 let is_of_subplan = self.nodes.get(dep).is_some_and(|dep| dep.within != node.within);
-                let is_taken = self.takes(node, *gives) || self.changes(node, dep);
+                let is_taken = self.accepts_input(node, *gives) || self.proposes_changes_to(node, dep);
                 // A tool call's arguments are explicit, so its other deps can only be ordering constraints.
-                let is_of_use =
-                    is_taken || self.looks_into(node, dep) || is_of_subplan || node.kind == NodeKind::Tool;
+                let is_of_use = is_taken
+                    || self.only_references(node, dep)
+                    || is_of_subplan
+                    || node.kind == NodeKind::Tool;
                 let is_checked = is_map
                     || self
                         .nodes
@@ -427,7 +444,7 @@ impl<'a> Check<'a> {
                         .is_some_and(|dep| dep.kind == NodeKind::Subplan);
                 if !is_of_use || (is_checked && node.kind == NodeKind::Check) {
                     let kind = node.kind.as_str();
-                    self.refuse(format!(
+                    self.report(format!(
                         "{id} depends on {}, but a node of kind `{kind}` cannot use its output",
                         quoted(dep)
                     ));
@@ -435,23 +452,24 @@ impl<'a> Check<'a> {
             }
             let outputs = given
                 .iter()
-                .filter(|(_, gives)| matches!(gives, Gives::Output(_)));
+                .filter(|(_, gives)| matches!(gives, NodeOutputKind::Output(_)));
             let outputs = outputs.count();
-            let is_known = |(_, gives): &(&str, Gives<'_>)| *gives != Gives::Unknown;
+            let is_known = |(_, gives): &(&str, NodeOutputKind<'_>)| *gives != NodeOutputKind::Unknown;
             let known = given.len() + node.after.len() == node.deps.len() && given.iter().all(is_known);
             let builds = self
                 .role_of(node)
                 .is_some_and(|role| role.input == RoleInput::Outputs);
-            let is_read =
-                |(dep, gives): &(&str, Gives<'_>)| *gives == Gives::Answer && self.is_handed(node, dep);
+            let is_read = |(dep, gives): &(&str, NodeOutputKind<'_>)| {
+                *gives == NodeOutputKind::Answer && self.receives_output(node, dep)
+            };
             let works_on_nothing = outputs == 0 && !given.iter().any(is_read);
             if (node.kind == NodeKind::Reduce || builds) && known && works_on_nothing {
-                self.refuse(format!(
+                self.report(format!(
                     "{id} depends on no node that produces output, so it has no input"
                 ));
             }
             if node.kind == NodeKind::Check && known && outputs != 1 {
-                self.refuse(format!(
+                self.report(format!(
                     "{id} must depend on exactly one node, whose output it checks"
                 ));
             }
@@ -459,56 +477,59 @@ impl<'a> Check<'a> {
         let is_own_check = |node: &&PlanNode| node.kind == NodeKind::Check && node.within.is_none();
         let verifiers = plan.iter().filter(is_own_check).count();
         if verifiers > 1 {
-            self.about = (None, "keep only one of them");
-            self.refuse(format!(
+            self.current = (None, "keep only one of them");
+            self.report(format!(
                 "the plan has {verifiers} nodes of kind `check`; at most one is allowed"
             ));
         }
-        self.each_node("add a `reduce` or a `check` that depends on it", Self::consumer);
+        self.each_node(
+            "add a `reduce` or a `check` that depends on it",
+            Self::check_consumers,
+        );
     }
 
-    fn given(&self, node: &PlanNode) -> Vec<(&'a str, Gives<'a>)> {
+    fn inputs_of(&self, node: &PlanNode) -> Vec<(&'a str, NodeOutputKind<'a>)> {
         let known = node
             .deps
             .iter()
             .filter(|dep| !node.after.contains(dep))
             .filter_map(|dep| self.nodes.get_key_value(dep.as_str()));
-        known.map(|(name, dep)| (*name, self.gives(dep))).collect()
+        known.map(|(name, dep)| (*name, self.output_of(dep))).collect()
     }
 
-    fn gives(&self, node: &PlanNode) -> Gives<'a> {
+    fn output_of(&self, node: &PlanNode) -> NodeOutputKind<'a> {
         match (node.kind, self.role_of(node)) {
-            (NodeKind::List, _) => Gives::List,
-            (NodeKind::Subplan, _) => self.result_of(node),
-            (NodeKind::Ask, _) => Gives::Answer,
-            (NodeKind::Check | NodeKind::Join, _) => Gives::Nothing,
-            (_, Some(role)) => Gives::Output(role),
-            (_, None) if needs_role(node) => Gives::Unknown,
-            (_, None) => Gives::Nothing,
+            (NodeKind::List, _) => NodeOutputKind::List,
+            (NodeKind::Subplan, _) => self.subplan_output(node),
+            (NodeKind::Ask, _) => NodeOutputKind::Answer,
+            (NodeKind::Check | NodeKind::Join, _) => NodeOutputKind::Nothing,
+            (_, Some(role)) => NodeOutputKind::Output(role),
+            (_, None) if needs_role(node) => NodeOutputKind::Unknown,
+            (_, None) => NodeOutputKind::Nothing,
         }
     }
 
     /// Returns a subplan's output: that of its last node or, if that is a `check`, of the node that it checks.
-    fn result_of(&self, node: &PlanNode) -> Gives<'a> {
+    fn subplan_output(&self, node: &PlanNode) -> NodeOutputKind<'a> {
         let result = node
             .deps
             .last()
             .and_then(|result| self.nodes.get(result.as_str()));
-        let maker = result.map(|result| self.maker_behind(result));
+        let maker = result.map(|result| self.producer_of(result));
         if maker.is_some_and(|maker| maker.kind == NodeKind::Ask) {
-            return Gives::Answer;
+            return NodeOutputKind::Answer;
         }
         let role = maker.and_then(|maker| self.role_of(maker));
-        role.map_or(Gives::Unknown, Gives::Output)
+        role.map_or(NodeOutputKind::Unknown, NodeOutputKind::Output)
     }
 
     /// Whether `node` can use this kind of input. Any node may depend on a list or on a node without output, purely for
     /// ordering.
-    fn takes(&self, node: &PlanNode, gives: Gives<'_>) -> bool {
+    fn accepts_input(&self, node: &PlanNode, gives: NodeOutputKind<'_>) -> bool {
         let output = match gives {
-            Gives::Output(maker) => maker.output.as_str(),
-            Gives::Answer => TEXT,
-            Gives::Nothing | Gives::List | Gives::Unknown => return true,
+            NodeOutputKind::Output(maker) => maker.output.as_str(),
+            NodeOutputKind::Answer => TEXT,
+            NodeOutputKind::Nothing | NodeOutputKind::List | NodeOutputKind::Unknown => return true,
         };
         match (node.kind, self.role_of(node)) {
             // A missing role has already been reported.
@@ -523,8 +544,8 @@ impl<'a> Check<'a> {
     }
 
     /// Checks that a map's output is used, and that a node's output is checked if its role requires that.
-    fn consumer(&mut self, node: &PlanNode) {
-        let Gives::Output(role) = self.gives(node) else {
+    fn check_consumers(&mut self, node: &PlanNode) {
+        let NodeOutputKind::Output(role) = self.output_of(node) else {
             return;
         };
         let id = quoted(&node.id);
@@ -541,7 +562,7 @@ impl<'a> Check<'a> {
                 .iter()
                 .any(|user| user.kind == NodeKind::Check && !user.after.contains(&node.id))
         {
-            self.refuse(format!(
+            self.report(format!(
                 "no node of kind `check` depends on {id}, so its output is never checked"
             ));
         }
@@ -557,26 +578,26 @@ impl<'a> Check<'a> {
                 || user.needs.is_some()
                 || is_joined
                 || user.after.contains(&node.id)
-                || self.changes(user, &node.id)
+                || self.proposes_changes_to(user, &node.id)
         };
         if node.kind == NodeKind::Map && !users.iter().any(is_used) {
-            self.refuse(format!("no node uses the per-item output of {id}"));
+            self.report(format!("no node uses the per-item output of {id}"));
         }
     }
 
     /// Checks that exactly one final node produces the job's result, and that no required node is optional.
-    fn result(&mut self) {
+    fn check_result(&mut self) {
         let plan = self.plan;
-        let ends = graph::ends(plan);
-        self.about = (None, "add a final node that depends on the others");
+        let ends = graph::final_nodes(plan);
+        self.current = (None, "add a final node that depends on the others");
         if ends.len() > 1 {
             let names: Vec<String> = ends.iter().map(|node| quoted(&node.id)).collect();
             let reason = "the result must come from exactly one final node, but there are";
-            self.refuse(format!("{reason} {}: {}", names.len(), names.join(", ")));
+            self.report(format!("{reason} {}: {}", names.len(), names.join(", ")));
         }
         for node in ends.iter().copied().filter(|node| node.kind == NodeKind::List) {
-            self.about = (Some(node), "add a `map` over it");
-            self.refuse(format!(
+            self.current = (Some(node), "add a `map` over it");
+            self.report(format!(
                 "{} is the final node, but only lists items for other nodes",
                 quoted(&node.id)
             ));
@@ -598,33 +619,33 @@ impl<'a> Check<'a> {
             } else {
                 continue;
             };
-            self.about = (Some(node), "remove `optional`");
-            self.refuse(format!("{} cannot be optional: {why}", quoted(&node.id)));
+            self.current = (Some(node), "remove `optional`");
+            self.report(format!("{} cannot be optional: {why}", quoted(&node.id)));
         }
     }
 
-    fn least_cost(&mut self, spec: &JobSpec) {
+    fn check_minimum_cost(&mut self, spec: &JobSpec) {
         if !matches!(spec.shape, Shape::Plan | Shape::Model) {
             return;
         }
-        self.about = (None, "raise the job's budget, or use fewer nodes");
+        self.current = (None, "raise the job's budget, or use fewer nodes");
         let least = self.plan.iter().filter(|node| node.has_agent()).count() as u64;
         for dimension in [Dimension::Steps, Dimension::Agents] {
             if let Some(limit) = spec.budget.get(dimension).filter(|limit| *limit < least) {
-                self.refuse(format!(
+                self.report(format!(
                     "the plan needs at least {least} {dimension}, but the job may spend only {limit}"
                 ));
             }
         }
     }
 
-    fn reading(&mut self, documents: usize) {
-        self.about = (None, "set different `inputs` in the job file");
+    fn check_documents(&mut self, documents: usize) {
+        self.current = (None, "set different `inputs` in the job file");
         if documents == 0 && self.plan.iter().any(|node| reads_documents(node, self.roles)) {
-            self.refuse("the plan reads documents, but the job has none");
+            self.report("the plan reads documents, but the job has none");
         }
         if documents > ITEMS_MAX && self.plan.iter().any(PlanNode::lists_inputs) {
-            self.refuse(format!(
+            self.report(format!(
                 "the job has {documents} documents; a map takes at most {ITEMS_MAX}"
             ));
         }

@@ -10,28 +10,28 @@ fn task_id() -> TaskId {
     TaskId::planning(JobId::new(1, 1))
 }
 
-fn model(prompt: &str) -> Wanted {
-    Wanted::Model(Arc::new(ModelRequest {
+fn model(prompt: &str) -> ProgramRequest {
+    ProgramRequest::Model(Arc::new(ModelRequest {
         system: prompt.to_owned(),
         ..ModelRequest::default()
     }))
 }
 
-fn tool(label: &str, argument: &str, writes: bool) -> Wanted {
+fn tool(label: &str, argument: &str, writes: bool) -> ProgramRequest {
     let call = Arc::new(ToolCall {
         call: label.to_owned(),
         tool: if writes { "refund" } else { "search" }.to_owned(),
         args: json!({ "of": argument }),
     });
-    Wanted::Tool { call, writes }
+    ProgramRequest::Tool { call, writes }
 }
 
-fn digest(wanted: &Wanted) -> Digest {
+fn digest(wanted: &ProgramRequest) -> Digest {
     Digest::of(format!("{wanted:?}").as_bytes())
 }
 
-fn said(seq: u32) -> Answer {
-    Answer::Result {
+fn said(seq: u32) -> RuntimeMessage {
+    RuntimeMessage::Result {
         ok: true,
         text: seq.to_string(),
         unknown: false,
@@ -39,23 +39,23 @@ fn said(seq: u32) -> Answer {
     }
 }
 
-fn want(machine: &mut ProgramLoop, wanted: &Wanted) -> Reaction {
-    machine.want(wanted, digest(wanted))
+fn want(machine: &mut ProgramLoop, wanted: &ProgramRequest) -> ReplayDecision {
+    machine.match_request(wanted, digest(wanted))
 }
 
 /// Runs these requests, and returns what a restart finds.
-fn record(requests: &[Wanted]) -> Record {
-    let mut machine = ProgramLoop::new(task_id(), 0, Record::default());
-    let mut record = Record::default();
+fn record(requests: &[ProgramRequest]) -> ReplayLog {
+    let mut machine = ProgramLoop::new(task_id(), 0, ReplayLog::default());
+    let mut record = ReplayLog::default();
     for wanted in requests {
-        let Reaction::Take(action) = want(&mut machine, wanted) else {
+        let ReplayDecision::RunLive(action) = want(&mut machine, wanted) else {
             panic!("nothing is on record");
         };
-        let step_id = machine.begin(action);
-        let (seq, action) = machine.ended(step_id).expect("it is under way");
+        let step_id = machine.start_step(action);
+        let (seq, action) = machine.finish_step(step_id).expect("it is under way");
         let call = match action {
-            Action::Ask(_) => None,
-            Action::Run(call, id) => Some(RecordedCall {
+            StepAction::CallModel(_) => None,
+            StepAction::CallTool(call, id) => Some(RecordedCall {
                 id,
                 tool: call.tool.clone(),
                 label: call.call.clone(),
@@ -69,7 +69,7 @@ fn record(requests: &[Wanted]) -> Record {
             )
         }));
         record.first_seq = Some(0);
-        record.answers.push(Answered {
+        record.answers.push(ReplayEntry {
             seq,
             request: digest(wanted),
             body: digest(wanted),
@@ -80,7 +80,7 @@ fn record(requests: &[Wanted]) -> Record {
     record
 }
 
-fn restarted(record: Record) -> ProgramLoop {
+fn restarted(record: ReplayLog) -> ProgramLoop {
     ProgramLoop::new(
         task_id(),
         u32::try_from(record.answers.len()).expect("a few"),
@@ -88,26 +88,29 @@ fn restarted(record: Record) -> ProgramLoop {
     )
 }
 
-fn stops(reaction: &Reaction) -> bool {
-    matches!(reaction, Reaction::Mismatch(Mismatch { write: Some(_), .. }))
+fn stops(reaction: &ReplayDecision) -> bool {
+    matches!(
+        reaction,
+        ReplayDecision::Mismatch(Mismatch { write: Some(_), .. })
+    )
 }
 
 #[test]
-fn a_step_is_reserved_taken_and_counted() {
-    let mut machine = restarted(Record::default());
-    let Reaction::Take(action) = want(&mut machine, &tool("", "a", false)) else {
+fn a_step_is_reserved_run_and_counted() {
+    let mut machine = restarted(ReplayLog::default());
+    let ReplayDecision::RunLive(action) = want(&mut machine, &tool("", "a", false)) else {
         panic!("nothing is on record");
     };
-    let step_id = machine.begin(action.clone());
-    assert_eq!(machine.granted(StepId::derive(task_id(), 7)), None);
-    assert_eq!(machine.granted(step_id), Some(action.clone()));
-    assert_eq!(machine.ended(step_id), Some((0, action)));
-    assert_eq!(machine.ended(step_id), None, "a late word changes nothing");
+    let step_id = machine.start_step(action.clone());
+    assert_eq!(machine.on_granted(StepId::derive(task_id(), 7)), None);
+    assert_eq!(machine.on_granted(step_id), Some(action.clone()));
+    assert_eq!(machine.finish_step(step_id), Some((0, action)));
+    assert_eq!(machine.finish_step(step_id), None, "a late word changes nothing");
     assert_ne!(machine.next_id(), step_id);
 }
 
 #[test]
-fn requests_replay_in_any_order_and_equal_ones_in_theirs() {
+fn only_equal_requests_replay_in_recorded_order() {
     let requests = [
         model("a"),
         tool("step:1", "x", true),
@@ -116,9 +119,15 @@ fn requests_replay_in_any_order_and_equal_ones_in_theirs() {
     ];
     let mut machine = restarted(record(&requests));
     for (place, seq) in [(2, 2), (3, 0), (1, 1), (0, 3)] {
-        assert_eq!(want(&mut machine, &requests[place]), Reaction::Tell(said(seq)));
+        assert_eq!(
+            want(&mut machine, &requests[place]),
+            ReplayDecision::Replay(said(seq))
+        );
     }
-    assert!(matches!(want(&mut machine, &model("a")), Reaction::Take(_)));
+    assert!(matches!(
+        want(&mut machine, &model("a")),
+        ReplayDecision::RunLive(_)
+    ));
 }
 
 #[test]
@@ -130,10 +139,13 @@ fn a_mismatch_is_reported_once_and_runs_live() {
     };
     assert_eq!(
         want(&mut machine, &model("at 10:05")),
-        Reaction::Mismatch(mismatch)
+        ReplayDecision::Mismatch(mismatch)
     );
     for prompt in ["at 10:05", "c"] {
-        assert!(matches!(want(&mut machine, &model(prompt)), Reaction::Take(_)));
+        assert!(matches!(
+            want(&mut machine, &model(prompt)),
+            ReplayDecision::RunLive(_)
+        ));
     }
 }
 
@@ -151,8 +163,8 @@ fn a_mismatch_stops_the_task_until_its_writes_are_replayed() {
         assert!(stops(&want(&mut machine, other)), "{other:?}");
     }
     let parallel_read = want(&mut machine, &tool("step:3", "x", false));
-    assert!(matches!(parallel_read, Reaction::Take(_)));
-    assert_eq!(want(&mut machine, &write), Reaction::Tell(said(1)));
+    assert!(matches!(parallel_read, ReplayDecision::RunLive(_)));
+    assert_eq!(want(&mut machine, &write), ReplayDecision::Replay(said(1)));
     for other in &others {
         assert!(!stops(&want(&mut machine, other)), "{other:?}");
     }
@@ -160,7 +172,7 @@ fn a_mismatch_stops_the_task_until_its_writes_are_replayed() {
 
 /// A write that was approved, or resolved by a person, has no step yet.
 #[test]
-fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
+fn write_without_a_step_keeps_its_id_on_replay() {
     let write = tool("step:1", "x", true);
     let mut known = record(&[model("a"), write.clone()]);
     let id = known.answers.pop().and_then(|last| last.call).expect("a call").id;
@@ -169,7 +181,7 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
     let mut other = restarted(known);
     assert!(stops(&want(&mut machine, &tool("step:1", "y", true))));
     let id_of = |reaction| match reaction {
-        Reaction::Take(Action::Run(_, id)) => id,
+        ReplayDecision::RunLive(StepAction::CallTool(_, id)) => id,
         other => panic!("{other:?}"),
     };
     assert_eq!(id_of(want(&mut machine, &write)), id);
@@ -181,7 +193,10 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
 
     let renamed = tool("step:9", "x", true);
     assert!(stops(&want(&mut other, &renamed)), "it may be a parallel one");
-    assert!(matches!(want(&mut other, &model("b")), Reaction::Mismatch(_)));
+    assert!(matches!(
+        want(&mut other, &model("b")),
+        ReplayDecision::Mismatch(_)
+    ));
     assert_eq!(
         id_of(want(&mut other, &renamed)),
         id,
@@ -191,8 +206,12 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
 }
 
 #[test]
-fn work_that_is_refused_again_and_again_ends_a_program() {
-    let mut machine = restarted(Record::default());
-    let refused = [(); 3].map(|()| machine.refused(Digest::of(b"work"), "too long").is_some());
+fn repeatedly_rejected_work_ends_a_program() {
+    let mut machine = restarted(ReplayLog::default());
+    let refused = [(); 3].map(|()| {
+        machine
+            .record_rejection(Digest::of(b"work"), "too long")
+            .is_some()
+    });
     assert_eq!(refused, [false, false, true]);
 }

@@ -10,24 +10,24 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::RoleInput;
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::{ModelRequest, ModelSettings, ToolChoice, usual_tokens};
+use anthill_contracts::ports::model::{ModelRequest, ModelSettings, ToolChoice, estimate_tokens};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, ToolSpec, json_bytes};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 
-use super::draft::{Draft, Limits, Opening, first_turn};
-use super::history::History;
-use super::pages::{INPUT_STEP, Pager, is_cut_result, lowered_limit};
-use super::turns::{self, Drafted, FenceNames, TurnWriter};
-use super::{Manifest, WorkOrder, compaction, signals};
-use crate::step_loop::{POST_ARTIFACT, Turn};
+use super::draft::{PromptLimits, PromptPrefix, RequestDraft, first_turn};
+use super::history::ChatHistory;
+use super::pages::{INPUT_STEP, Pager, is_truncated_result, lowered_limit};
+use super::turns::{self, DraftMessage, FenceNames, TurnWriter};
+use super::{PromptManifest, WorkOrder, compaction, signals};
+use crate::step_loop::{ConversationTurn, POST_ARTIFACT};
 
 /// Builds an agent's requests. They all share one prefix, which is rendered once.
 #[derive(Debug)]
 pub struct Prompts {
-    opening: Box<Opening>,
+    prefix: Box<PromptPrefix>,
     /// Estimated tokens of the prefix with nothing omitted.
-    opening_tokens: u64,
+    prefix_tokens: u64,
     fence_names: FenceNames,
 }
 
@@ -39,14 +39,15 @@ impl Prompts {
             detail: error.to_string(),
             concerns_job: true,
         };
-        let signals = signals::lines(&order);
+        let signals = signals::render(&order);
         let first_turn = first_turn(&order, &signals, &order.material.pieces, 0).map_err(refused)?;
-        let system = system(&order, &first_turn).map_err(refused)?;
+        let system = system_prompt(&order, &first_turn).map_err(refused)?;
         let may_page = !order.roles.is_v1() && order.settings.tool_choice != Some(ToolChoice::None);
         let pager = (may_page && Pager::is_needed(&order)).then(|| Pager::offer(&mut order));
-        let opening = Box::new(Opening {
+        let prefix = Box::new(PromptPrefix {
             tools_tokens: order.tools.iter().map(tool_tokens).sum(),
-            history: (order.conversation.as_deref()).map(|context| History::of(context, &order.roles, 0)),
+            history: (order.conversation.as_deref())
+                .map(|context| ChatHistory::new(context, &order.roles, 0)),
             order,
             system,
             first_turn,
@@ -54,8 +55,8 @@ impl Prompts {
             pager,
         });
         let mut prompts = Self {
-            opening_tokens: Draft::new(&opening).manifest().tokens(),
-            opening,
+            prefix_tokens: RequestDraft::new(&prefix).manifest().tokens(),
+            prefix,
             fence_names: FenceNames::default(),
         };
         if may_page && prompts.can_read_omitted_input() && prompts.omits_input() {
@@ -68,19 +69,19 @@ impl Prompts {
     /// thousands of documents, and reading all of it would only exhaust the task's steps. The offline extractor cannot
     /// read pages.
     fn can_read_omitted_input(&self) -> bool {
-        let order = &self.opening.order;
+        let order = &self.prefix.order;
         order.role.spec.compose.is_none()
             || order.model.provider() != ModelName::default().provider()
-                && self.opening_tokens <= 2 * self.limits(&[], 0).material
+                && self.prefix_tokens <= 2 * self.limits(&[], 0).material
     }
 
     fn omits_input(&self) -> bool {
-        self.opening_tokens > self.limits(&[], 0).material && !self.draft(&[]).omitted_input().is_empty()
+        self.prefix_tokens > self.limits(&[], 0).material && !self.draft(&[]).omitted_input().is_empty()
     }
 
     /// Offers the paging tool for the input that does not fit in the first message.
     fn page_input(&mut self) {
-        let opening = &mut *self.opening;
+        let opening = &mut *self.prefix;
         let mut pager = opening
             .pager
             .take()
@@ -91,46 +92,48 @@ impl Prompts {
         pager.input.push('…');
         opening.pager = Some(pager);
         let input = self.draft(&[]).omitted_input();
-        if let Some(pager) = &mut self.opening.pager {
+        if let Some(pager) = &mut self.prefix.pager {
             pager.input = input;
         }
     }
 
     /// Returns the token limit up to which a prompt may grow to deliver content that the model has not read yet.
     fn delivery_tokens(&self, lowered: Option<u64>) -> u64 {
-        let order = &self.opening.order;
+        let order = &self.prefix.order;
         u64::from(order.window_tokens.unwrap_or(order.context_tokens_max)).min(lowered.unwrap_or(u64::MAX))
     }
 
     /// Returns the limits after these turns, for a request with this many tokens of unread results.
-    fn limits(&self, turns: &[Turn], unread_tokens: u64) -> Limits {
-        let order = &self.opening.order;
+    fn limits(&self, turns: &[ConversationTurn], unread_tokens: u64) -> PromptLimits {
+        let order = &self.prefix.order;
         let mut usual = u64::from(order.context_tokens_max);
         if order.role.spec.input == RoleInput::Outputs && order.role.spec.compose.is_none() {
             // The material consists of other tasks' results, which the model has not read yet.
-            usual = usual.max(self.opening_tokens + usual / 2);
+            usual = usual.max(self.prefix_tokens + usual / 2);
         }
         let lowered = lowered_limit(turns);
         // A provider's rejection never drops input that the model has not seen. The task fails instead, with an error
         // that names the fix.
-        let is_seen = turns.iter().any(|turn| matches!(turn, Turn::Reply(_)));
-        Limits {
+        let is_seen = turns
+            .iter()
+            .any(|turn| matches!(turn, ConversationTurn::Reply(_)));
+        PromptLimits {
             seen: usual.min(self.delivery_tokens(lowered)),
             material: (usual + unread_tokens).min(self.delivery_tokens(lowered.filter(|_| is_seen))),
         }
     }
 
-    fn writer(&self, turns: &[Turn]) -> TurnWriter<'_> {
-        let Opening { order, pager, .. } = &*self.opening;
+    fn writer(&self, turns: &[ConversationTurn]) -> TurnWriter<'_> {
+        let PromptPrefix { order, pager, .. } = &*self.prefix;
         let room = |lowered| {
             let limit = self.delivery_tokens(lowered);
             // Use three quarters of the free tokens, at four bytes each. If few are free, the prefix is shortened to
             // make space.
-            usize::try_from((limit.saturating_sub(self.opening_tokens) * 3).max(limit)).unwrap_or(usize::MAX)
+            usize::try_from((limit.saturating_sub(self.prefix_tokens) * 3).max(limit)).unwrap_or(usize::MAX)
         };
         TurnWriter {
             roles: &order.roles,
-            asks_for_lessons: order.takes_lessons && !order.asks_for_lessons_at_once(),
+            asks_for_lessons: order.accepts_lessons && !order.requests_lessons_upfront(),
             names: &self.fence_names,
             pager: pager.as_ref(),
             pages: pager
@@ -140,27 +143,27 @@ impl Prompts {
         }
     }
 
-    fn draft(&self, turns: &[Turn]) -> Draft<'_> {
-        let order = &self.opening.order;
+    fn draft(&self, turns: &[ConversationTurn]) -> RequestDraft<'_> {
+        let order = &self.prefix.order;
         let writer = self.writer(turns);
-        let shown = &*compaction::shown(turns, &order.roles);
-        let start = shown.iter().rposition(|turn| *turn == Turn::NewConversation);
-        let (folded, later) = shown.split_at(start.map_or(0, |start| start + 1));
-        let mut draft = Draft::new(&self.opening);
-        draft.is_revising = order
-            .earlier
+        let shown = &*compaction::visible_turns(turns, &order.roles);
+        let start = shown
             .iter()
-            .chain(turns)
-            .any(|turn| matches!(turn, Turn::Rejected(violations) if turns::can_teach(violations)));
-        draft.later = turns::draft(&order.earlier, &writer);
-        if start.is_some() && self.opening.pins_input() {
+            .rposition(|turn| *turn == ConversationTurn::NewConversation);
+        let (folded, later) = shown.split_at(start.map_or(0, |start| start + 1));
+        let mut draft = RequestDraft::new(&self.prefix);
+        draft.is_revising = order.earlier_turns.iter().chain(turns).any(
+            |turn| matches!(turn, ConversationTurn::Rejected(violations) if turns::can_teach(violations)),
+        );
+        draft.later = turns::draft(&order.earlier_turns, &writer);
+        if start.is_some() && self.prefix.pins_input() {
             draft.shorten(self.limits(&[], 0));
         }
         draft.later.extend(turns::draft(folded, &writer));
         let unread = draft.later.iter().filter(|drafted| drafted.is_unread);
         let limits = self.limits(
             &turns[..turns.len() - later.len()],
-            usual_tokens(unread.map(Drafted::bytes).sum()),
+            estimate_tokens(unread.map(DraftMessage::bytes).sum()),
         );
         if start.is_some() {
             draft.fold(limits);
@@ -171,34 +174,34 @@ impl Prompts {
     }
 
     /// Returns the request that follows these turns, and its manifest.
-    pub fn assemble(&self, turns: &[Turn]) -> (ModelRequest, Manifest) {
+    pub fn assemble(&self, turns: &[ConversationTurn]) -> (ModelRequest, PromptManifest) {
         let draft = self.draft(turns);
         let manifest = draft.manifest();
         (draft.finish(self.settings(turns)), manifest)
     }
 
     /// Returns the requested page if `call` is a call of the paging tool.
-    pub(crate) fn read_on(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
-        self.opening.pager.as_ref()?.read(turns, call)
+    pub(crate) fn read_page(&self, turns: &[ConversationTurn], call: &ToolCall) -> Option<ToolOutput> {
+        self.prefix.pager.as_ref()?.read(turns, call)
     }
 
     /// Returns warnings for the user about input or results that the model did not see during these turns.
-    pub(crate) fn warnings(&self, turns: &[Turn]) -> Vec<TaskWarning> {
-        let pager = self.opening.pager.as_ref();
+    pub(crate) fn warnings(&self, turns: &[ConversationTurn]) -> Vec<TaskWarning> {
+        let pager = self.prefix.pager.as_ref();
         let unread = pager
-            .map(|pager| pager.unread(&self.writer(turns).pages))
+            .map(|pager| pager.unread_steps(&self.writer(turns).pages))
             .unwrap_or_default();
         let lacks_input = match pager.filter(|pager| !pager.input.is_empty()) {
             Some(pager) => unread.contains(&INPUT_STEP) || self.draft(turns).has_lost_page(pager),
             None => self.omits_input(),
         };
-        let may_be_shortened =
-            self.opening_tokens > self.limits(turns, 0).seen || turns.contains(&Turn::NewConversation);
+        let may_be_shortened = self.prefix_tokens > self.limits(turns, 0).seen
+            || turns.contains(&ConversationTurn::NewConversation);
         let warnings = [
             (TaskWarning::InputUnread, lacks_input),
             (
                 TaskWarning::ResultUnread,
-                unread.iter().any(|step| *step != INPUT_STEP) || turns.iter().any(is_cut_result),
+                unread.iter().any(|step| *step != INPUT_STEP) || turns.iter().any(is_truncated_result),
             ),
             (
                 TaskWarning::ContextShortened,
@@ -212,49 +215,52 @@ impl Prompts {
     }
 
     /// Whether the turns since the last summary have outgrown the role's `compact_tokens`.
-    pub(super) fn needs_summary(&self, turns: &[Turn]) -> bool {
+    pub(super) fn needs_summary(&self, turns: &[ConversationTurn]) -> bool {
         let Some(limit) = self
-            .opening
+            .prefix
             .order
             .role
             .spec
             .compact_tokens
-            .filter(|_| matches!(turns.last(), Some(Turn::Tool { .. })))
+            .filter(|_| matches!(turns.last(), Some(ConversationTurn::Tool { .. })))
         else {
             return false;
         };
-        let fresh = compaction::fresh(turns);
+        let fresh = compaction::turns_since_summary(turns);
         // The model must see a result before it is summarized, so the results of the latest reply do not count.
         let seen = &fresh[..fresh
             .iter()
-            .rposition(|turn| matches!(turn, Turn::Reply(_)))
+            .rposition(|turn| matches!(turn, ConversationTurn::Reply(_)))
             .unwrap_or(0)];
         let drafted = turns::draft(seen, &self.writer(turns));
-        usual_tokens(drafted.iter().map(Drafted::bytes).sum()) > u64::from(limit)
+        estimate_tokens(drafted.iter().map(DraftMessage::bytes).sum()) > u64::from(limit)
     }
 
     /// Whether a request of this many tokens exceeds the limit, and a new conversation would fit or be at least 10%
     /// shorter.
-    pub(super) fn needs_new_conversation(&self, turns: &[Turn], tokens: u64) -> bool {
+    pub(super) fn needs_new_conversation(&self, turns: &[ConversationTurn], tokens: u64) -> bool {
         let cap = self.limits(turns, 0).seen;
-        if tokens <= cap || matches!(turns.last(), None | Some(Turn::NewConversation)) {
+        if tokens <= cap || matches!(turns.last(), None | Some(ConversationTurn::NewConversation)) {
             return false;
         }
-        let (_, anew) = self.assemble(&[turns, &[Turn::NewConversation]].concat());
+        let (_, anew) = self.assemble(&[turns, &[ConversationTurn::NewConversation]].concat());
         anew.tokens() <= cap.max(tokens - tokens / 10)
     }
 
     /// Returns the settings for the request after these turns. A forced tool call applies only to the first request, or
     /// the loop would never end.
-    fn settings(&self, turns: &[Turn]) -> ModelSettings {
-        let order = &self.opening.order;
-        let last = turns
-            .iter()
-            .rfind(|turn| !matches!(turn, Turn::NewConversation | Turn::TooLong(_)));
+    fn settings(&self, turns: &[ConversationTurn]) -> ModelSettings {
+        let order = &self.prefix.order;
+        let last = turns.iter().rfind(|turn| {
+            !matches!(
+                turn,
+                ConversationTurn::NewConversation | ConversationTurn::TooLong(_)
+            )
+        });
         let is_offered = |name: &str| self.tools().iter().any(|tool| tool.name == name);
         let tool_choice = match (last, &order.settings.tool_choice) {
             _ if order.tools.is_empty() => None,
-            (Some(Turn::Enough), _) | (_, Some(ToolChoice::None)) => Some(ToolChoice::None),
+            (Some(ConversationTurn::AnswerNow), _) | (_, Some(ToolChoice::None)) => Some(ToolChoice::None),
             (None, Some(ToolChoice::Named(name))) if !is_offered(name) => None,
             (None, choice) => choice.clone(),
             (Some(_), _) => None,
@@ -267,17 +273,17 @@ impl Prompts {
 
     /// Returns the tools that may be called.
     pub(crate) fn tools(&self) -> &[ToolSpec] {
-        self.opening.order.callable_tools()
+        self.prefix.order.callable_tools()
     }
 }
 
 /// Returns the role's system prompt, followed by the runtime's instructions that its templates do not already include.
-fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
+fn system_prompt(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
     let roles = &order.roles;
     let words = context! {
         can_post => order.tools.iter().any(|tool| tool.name == POST_ARTIFACT),
         params => Value::from(Serde(&order.params)),
-        lessons => order.asks_for_lessons_at_once(),
+        lessons => order.requests_lessons_upfront(),
         ..Value::from(Serde(&order.material.words))
     };
     let mut system = roles.system(&order.role, words)?;
@@ -292,7 +298,7 @@ fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
             .contract(false)
             .map(|contract| contract.schema.describe()),
         order
-            .asks_for_lessons_at_once()
+            .requests_lessons_upfront()
             .then(|| roles.fragment("lessons"))
             .transpose()?,
         signals::standing_notes(order),
@@ -308,7 +314,7 @@ fn system(order: &WorkOrder, first_turn: &str) -> Result<String, NotReady> {
 }
 
 fn tool_tokens(tool: &ToolSpec) -> u64 {
-    usual_tokens(tool.name.len())
-        + usual_tokens(tool.description.len())
-        + usual_tokens(json_bytes(&tool.schema))
+    estimate_tokens(tool.name.len())
+        + estimate_tokens(tool.description.len())
+        + estimate_tokens(json_bytes(&tool.schema))
 }

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::native::{Material, Piece, Ranking};
+use anthill_contracts::ports::native::{PromptMaterial, PromptPiece, Ranking};
 
 /// Renders these pieces. A table's header precedes the first row shown, even if that is not the table's first row.
-pub(super) fn of(pieces: &[Piece], ranking: Ranking) -> String {
+pub(super) fn render(pieces: &[PromptPiece], ranking: Ranking) -> String {
     // Only passages have headers. The data of other pieces may have arbitrary fields.
     let header_of = |piece| header(piece).filter(|_| ranking == Ranking::ByQuestion);
     let mut lines = Vec::new();
@@ -33,17 +33,17 @@ pub(super) fn of(pieces: &[Piece], ranking: Ranking) -> String {
 }
 
 /// Returns the header of the table in which a chunk starts.
-pub(crate) fn leading_header(material: &Material) -> Option<&str> {
+pub(crate) fn leading_header(material: &PromptMaterial) -> Option<&str> {
     header(material.pieces.first()?).filter(|_| material.ranking == Ranking::ByQuestion)
 }
 
 /// Returns the text of a passage, with its header if it is a table row.
-pub(super) fn with_header(piece: &Piece) -> Cow<'_, str> {
+pub(super) fn with_header(piece: &PromptPiece) -> Cow<'_, str> {
     header(piece).map_or(Cow::Borrowed(&piece.text), |header| {
         Cow::Owned(format!("{header}\n{}", piece.text))
     })
 }
 
-fn header(piece: &Piece) -> Option<&str> {
+fn header(piece: &PromptPiece) -> Option<&str> {
     piece.data.get("structure")?.get("header")?.as_str()
 }

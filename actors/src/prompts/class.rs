@@ -22,12 +22,12 @@ pub fn bundle_class(model: &ModelName, role: &ReadyRole, tools: &[ToolSpec]) -> 
         .into_iter()
         .chain(tools);
     BundleClass {
-        family: short(Digest::of(model_family(model).as_bytes())),
-        exact: short(Digest::of_parts(exact)),
+        family: short_hash(Digest::of(model_family(model).as_bytes())),
+        exact: short_hash(Digest::of_parts(exact)),
     }
 }
 
-fn short(digest: Digest) -> u16 {
+fn short_hash(digest: Digest) -> u16 {
     let [low, high, ..] = *digest.as_bytes();
     u16::from_le_bytes([low, high])
 }

@@ -8,16 +8,16 @@ use std::borrow::Cow;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::ports::model::{Message, ModelRequest, ToolChoice};
 
-use crate::step_loop::Turn;
+use crate::step_loop::ConversationTurn;
 
 const REQUEST: &str = "Summarize your work so far. The summary will replace the turns above; your instructions stay. State what is \
                        done, what you found, and what remains. Do not call a tool or give the final answer now.";
 
 /// Returns the turns that remain visible after compaction.
-pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
+pub(super) fn visible_turns<'a>(turns: &'a [ConversationTurn], roles: &Roles) -> Cow<'a, [ConversationTurn]> {
     let Some(last) = turns
         .iter()
-        .rposition(|turn| matches!(turn, Turn::Summary(text) if !text.is_empty()))
+        .rposition(|turn| matches!(turn, ConversationTurn::Summary(text) if !text.is_empty()))
     else {
         return Cow::Borrowed(turns);
     };
@@ -30,21 +30,23 @@ pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
             .is_some_and(|tool| tool.effect.writes())
     };
     let effects = replaced.iter().filter_map(|turn| match turn {
-        Turn::Tool { call, output, .. } if output.ok && writes(&call.tool) => Some(Turn::Wrote(call.clone())),
-        Turn::Steered(_) => Some(turn.clone()),
+        ConversationTurn::Tool { call, output, .. } if output.ok && writes(&call.tool) => {
+            Some(ConversationTurn::EarlierWrite(call.clone()))
+        }
+        ConversationTurn::Steered(_) => Some(turn.clone()),
         _ => None,
     });
     let rejection = replaced
         .iter()
-        .rfind(|turn| matches!(turn, Turn::Rejected(_)))
+        .rfind(|turn| matches!(turn, ConversationTurn::Rejected(_)))
         .cloned();
     effects.chain(rejection).chain(rest.iter().cloned()).collect()
 }
 
 /// Returns the turns since the last request for a summary.
-pub(super) fn fresh(turns: &[Turn]) -> &[Turn] {
+pub(super) fn turns_since_summary(turns: &[ConversationTurn]) -> &[ConversationTurn] {
     turns
-        .rsplit(|turn| matches!(turn, Turn::Summary(_)))
+        .rsplit(|turn| matches!(turn, ConversationTurn::Summary(_)))
         .next()
         .unwrap_or_default()
 }

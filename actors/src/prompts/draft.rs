@@ -7,18 +7,18 @@ use anthill_bundle::checks::QUOTES;
 use anthill_bundle::roles::NotReady;
 use anthill_contracts::job::bundle::{CheckSpec, RoleInput};
 use anthill_contracts::job::document::Passage;
-use anthill_contracts::ports::model::{Message, ModelRequest, ModelSettings, RequestHints, usual_tokens};
-use anthill_contracts::ports::native::{Piece, Ranking};
+use anthill_contracts::ports::model::{Message, ModelRequest, ModelSettings, RequestHints, estimate_tokens};
+use anthill_contracts::ports::native::{PromptPiece, Ranking};
 use anthill_text::overlap::{overlap_with, words};
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde_json::Value as Json;
 
-use super::history::History;
+use super::history::ChatHistory;
 use super::pages::{INPUT_STEP, Pager};
-use super::turns::{self, Drafted};
-use super::{Manifest, Part, WorkOrder, body, fence, signals};
-use crate::plain::{DOCUMENT, ROW};
+use super::turns::{self, DraftMessage};
+use super::{PromptManifest, PromptPart, WorkOrder, body, fence, signals};
+use crate::default_composer::{DOCUMENT, ROW};
 
 /// A provider's token overhead per message.
 const MESSAGE_TOKENS: u64 = 4;
@@ -35,7 +35,7 @@ const UNSEEN_DOCUMENTS: &str =
 
 /// The prefix that all of an agent's requests share.
 #[derive(Debug)]
-pub(super) struct Opening {
+pub(super) struct PromptPrefix {
     pub(super) order: WorkOrder,
     /// The system prompt.
     pub(super) system: String,
@@ -45,11 +45,11 @@ pub(super) struct Opening {
     pub(super) signals: String,
     /// Estimated tokens of the tools that may be called.
     pub(super) tools_tokens: u64,
-    pub(super) history: Option<History>,
+    pub(super) history: Option<ChatHistory>,
     pub(super) pager: Option<Pager>,
 }
 
-impl Opening {
+impl PromptPrefix {
     /// Whether later requests must retain all input of the first, because no tool could fetch it again.
     pub(super) fn pins_input(&self) -> bool {
         self.pager.is_none() && !self.order.material.pieces.is_empty() && !self.order.roles.is_v1()
@@ -62,7 +62,7 @@ impl Opening {
         let Some(rest) = self.first_turn.strip_prefix(&order.goal) else {
             return 0;
         };
-        let instructions = order.instructions.as_deref().filter(|_| order.is_of_map);
+        let instructions = order.instructions.as_deref().filter(|_| order.is_map_task);
         let rest = instructions
             .and_then(|text| rest.trim_start().strip_prefix(text))
             .unwrap_or(rest);
@@ -72,7 +72,7 @@ impl Opening {
 
 /// A request's limits, in tokens.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct PromptLimits {
     /// Above this, results and turns that the model has already seen are dropped.
     pub(super) seen: u64,
     /// Above this, pieces of the material are dropped too.
@@ -82,15 +82,15 @@ pub(super) struct Limits {
 pub(super) fn first_turn(
     order: &WorkOrder,
     signals: &str,
-    pieces: &[Piece],
+    pieces: &[PromptPiece],
     left_out: usize,
 ) -> Result<String, NotReady> {
     let row = order.material.data.get(ROW).and_then(Json::as_object);
-    let body = row.map_or_else(|| body::of(pieces, order.material.ranking), fence::cells);
+    let body = row.map_or_else(|| body::render(pieces, order.material.ranking), fence::cells);
     let contract = order.contract(false);
     let about = match order.material.words.get(DOCUMENT) {
         Some(name) if !order.roles.is_v1() => format!("The document {name}"),
-        _ => order.roles.worded("Input to work on"),
+        _ => order.roles.versioned_text("Input to work on"),
     };
     let common = context! {
         goal => order.goal.as_str(),
@@ -101,7 +101,7 @@ pub(super) fn first_turn(
         left_out => left_out,
         signals => signals,
         signals_fence => if order.roles.is_v1() { fence::name(signals) } else { fence::short_name(signals) },
-        lessons => order.asks_for_lessons_at_once(),
+        lessons => order.requests_lessons_upfront(),
         schema => contract.map(|contract| contract.schema.schema.to_string()),
         about => about,
     };
@@ -123,13 +123,13 @@ fn must_find_quotations(order: &WorkOrder) -> bool {
 }
 
 /// A request under construction.
-pub(super) struct Draft<'a> {
-    opening: &'a Opening,
+pub(super) struct RequestDraft<'a> {
+    prefix: &'a PromptPrefix,
     /// The remaining pieces, or `None` until the first one is dropped.
-    kept: Option<Kept>,
+    retained: Option<RetainedPieces>,
     /// The remaining earlier turns of a chat.
-    history: Option<Cow<'a, History>>,
-    pub(super) later: Vec<Drafted>,
+    history: Option<Cow<'a, ChatHistory>>,
+    pub(super) later: Vec<DraftMessage>,
     /// Whether a check has rejected an answer.
     pub(super) is_revising: bool,
     /// The number of entries in `later` that belong to earlier conversations and are recapped in the first message.
@@ -137,31 +137,31 @@ pub(super) struct Draft<'a> {
 }
 
 /// The material's pieces, with dropped ones set to `None`.
-struct Kept {
-    pieces: Vec<Option<Piece>>,
+struct RetainedPieces {
+    pieces: Vec<Option<PromptPiece>>,
     /// The indices of the remaining pieces, most important first.
     ranking: Vec<usize>,
 }
 
-impl Kept {
-    fn of(order: &WorkOrder) -> Self {
+impl RetainedPieces {
+    fn new(order: &WorkOrder) -> Self {
         Self {
             pieces: order.material.pieces.iter().cloned().map(Some).collect(),
-            ranking: ranking(order),
+            ranking: rank_pieces(order),
         }
     }
 
-    fn left(&self) -> Vec<Piece> {
+    fn remaining(&self) -> Vec<PromptPiece> {
         self.pieces.iter().flatten().cloned().collect()
     }
 }
 
-impl<'a> Draft<'a> {
-    pub(super) fn new(opening: &'a Opening) -> Self {
+impl<'a> RequestDraft<'a> {
+    pub(super) fn new(prefix: &'a PromptPrefix) -> Self {
         Self {
-            opening,
-            kept: None,
-            history: opening.history.as_ref().map(Cow::Borrowed),
+            prefix,
+            retained: None,
+            history: prefix.history.as_ref().map(Cow::Borrowed),
             later: Vec::new(),
             is_revising: false,
             folded: 0,
@@ -172,24 +172,24 @@ impl<'a> Draft<'a> {
     ///
     /// To let the new conversation grow, old tool results are dropped down to half the limit. In a tool loop, old chat
     /// turns and material are also dropped, down to three quarters.
-    pub(super) fn fold(&mut self, limits: Limits) {
+    pub(super) fn fold(&mut self, limits: PromptLimits) {
         self.folded = self.later.len();
-        self.later.iter_mut().for_each(Drafted::fold);
+        self.later.iter_mut().for_each(DraftMessage::fold);
         let target = limits.seen / 2;
         let mut excess = self.manifest().tokens().saturating_sub(target);
         while excess > 0 {
-            match self.leave_out_old_result() {
+            match self.drop_old_result() {
                 0 => break,
                 saved => excess = excess.saturating_sub(saved),
             }
         }
-        if self.folded == 0 || self.opening.order.callable_tools().is_empty() {
+        if self.folded == 0 || self.prefix.order.callable_tools().is_empty() {
             return;
         }
         excess = excess.saturating_sub(target / 2 + limits.material - limits.seen);
         while excess > 0 {
-            let saved = match self.leave_out_turn() {
-                0 => self.leave_out_piece(excess),
+            let saved = match self.drop_oldest_turn() {
+                0 => self.drop_piece(excess),
                 saved => saved,
             };
             if saved == 0 {
@@ -200,22 +200,22 @@ impl<'a> Draft<'a> {
     }
 
     /// Drops old tool results, then old chat turns, then pieces of the material, until the draft fits its limits.
-    pub(super) fn shorten(&mut self, limits: Limits) {
+    pub(super) fn shorten(&mut self, limits: PromptLimits) {
         loop {
             let tokens = self.manifest().tokens();
             let mut saved = 0;
             while tokens.saturating_sub(saved) > limits.seen {
                 let before = saved;
                 let material_excess = (tokens - saved).saturating_sub(limits.material);
-                saved += self.leave_out_old_result();
+                saved += self.drop_old_result();
                 if saved == before && (material_excess > 0 || self.folded == 0) {
-                    saved += self.leave_out_turn();
+                    saved += self.drop_oldest_turn();
                 }
                 if saved == before && material_excess > 0 {
-                    saved += self.leave_out_piece(material_excess);
+                    saved += self.drop_piece(material_excess);
                 }
                 if saved == before {
-                    saved += self.leave_out_last_result();
+                    saved += self.drop_last_result();
                 }
                 if saved == before {
                     break;
@@ -228,85 +228,81 @@ impl<'a> Draft<'a> {
     }
 
     /// Drops the oldest tool result, unless it is unread or the only one left. Returns the tokens saved.
-    fn leave_out_old_result(&mut self) -> u64 {
-        let mut results = self
-            .later
-            .iter_mut()
-            .filter(|drafted| is_worth_leaving_out(drafted));
+    fn drop_old_result(&mut self) -> u64 {
+        let mut results = self.later.iter_mut().filter(|drafted| is_worth_dropping(drafted));
         let oldest = results.next().filter(|oldest| !oldest.is_unread);
         match (oldest, results.next()) {
-            (Some(oldest), Some(_)) => marked(oldest),
+            (Some(oldest), Some(_)) => replace_with_marker(oldest),
             _ => 0,
         }
     }
 
-    fn leave_out_last_result(&mut self) -> u64 {
+    fn drop_last_result(&mut self) -> u64 {
         let mut results = self.later.iter_mut();
-        let last = results.find(|drafted| is_worth_leaving_out(drafted) && !drafted.is_unread);
-        last.map_or(0, marked)
+        let last = results.find(|drafted| is_worth_dropping(drafted) && !drafted.is_unread);
+        last.map_or(0, replace_with_marker)
     }
 
     /// Drops the oldest chat turn. Returns the tokens saved.
-    fn leave_out_turn(&mut self) -> u64 {
-        let order = &self.opening.order;
+    fn drop_oldest_turn(&mut self) -> u64 {
+        let order = &self.prefix.order;
         let (Some(history), Some(context)) = (&mut self.history, &order.conversation) else {
             return 0;
         };
         if history.messages.is_empty() || order.roles.is_v1() {
             return 0;
         }
-        let shorter = History::of(context, &order.roles, history.skipped + 1);
-        let saved = usual_tokens(history.bytes.saturating_sub(shorter.bytes)).max(1);
+        let shorter = ChatHistory::new(context, &order.roles, history.skipped + 1);
+        let saved = estimate_tokens(history.bytes.saturating_sub(shorter.bytes)).max(1);
         *history = Cow::Owned(shorter);
         saved
     }
 
     /// Returns the text of the omitted material.
     pub(super) fn omitted_input(&self) -> String {
-        let material = &self.opening.order.material;
-        let kept = self.kept.iter().flat_map(|kept| &kept.pieces);
+        let material = &self.prefix.order.material;
+        let kept = self.retained.iter().flat_map(|kept| &kept.pieces);
         let rests = material.pieces.iter().zip(kept).filter_map(|(piece, kept)| {
             let rest = &piece.text[kept.as_ref().map_or(0, |kept| kept.text.len())..];
-            (!rest.is_empty()).then(|| Piece {
+            (!rest.is_empty()).then(|| PromptPiece {
                 text: rest.to_owned(),
                 ..piece.clone()
             })
         });
-        body::of(&rests.collect::<Vec<_>>(), material.ranking)
+        body::render(&rests.collect::<Vec<_>>(), material.ranking)
     }
 
     /// Whether a result, a chat turn, or input that the first request contained has been dropped.
     pub(super) fn is_shortened(&self) -> bool {
-        let never_shown = self.opening.pager.as_ref().map_or(0, |pager| pager.input.len());
-        self.later.iter().any(|drafted| drafted.left_out)
+        let never_shown = self.prefix.pager.as_ref().map_or(0, |pager| pager.input.len());
+        self.later.iter().any(|drafted| drafted.is_dropped)
             || self.folded > 0 && self.omitted_input().len() > never_shown
             || self.history.as_ref().is_some_and(|history| history.skipped > 0)
     }
 
     /// Whether a page was dropped before the model wrote any notes about it.
     pub(super) fn has_lost_page(&self, pager: &Pager) -> bool {
-        let is_page =
-            |drafted: &Drafted| matches!(&drafted.message, Message::Tool { tool, .. } if tool == pager.name);
-        let is_note = |drafted: &Drafted| matches!(&drafted.message, Message::Assistant { text, tool_calls, .. } if !text.trim().is_empty() && !tool_calls.is_empty());
+        let is_page = |drafted: &DraftMessage| matches!(&drafted.message, Message::Tool { tool, .. } if tool == pager.name);
+        let is_note = |drafted: &DraftMessage| matches!(&drafted.message, Message::Assistant { text, tool_calls, .. } if !text.trim().is_empty() && !tool_calls.is_empty());
         let mut unnoted = self.later.iter().rev().take_while(|drafted| !is_note(drafted));
-        unnoted.any(|drafted| drafted.left_out && is_page(drafted))
+        unnoted.any(|drafted| drafted.is_dropped && is_page(drafted))
     }
 
     /// Drops the least important piece, and returns the tokens saved. The last remaining piece is truncated first, if
     /// possible.
-    fn leave_out_piece(&mut self, excess: u64) -> u64 {
-        if self.folded > 0 && self.opening.pins_input() {
+    fn drop_piece(&mut self, excess: u64) -> u64 {
+        if self.folded > 0 && self.prefix.pins_input() {
             return 0;
         }
-        let order = &self.opening.order;
-        let kept = self.kept.get_or_insert_with(|| Kept::of(order));
+        let order = &self.prefix.order;
+        let kept = self.retained.get_or_insert_with(|| RetainedPieces::new(order));
         let Some(least) = kept.ranking.pop() else {
             return 0;
         };
         let Some(piece) = &mut kept.pieces[least] else {
             return 0;
         };
-        let tokens = usual_tokens(piece.text.len()).max(1);
+        let tokens = estimate_tokens(piece.text.len()).max(1);
         let keep = usize::try_from(tokens.saturating_sub(excess + 1)).unwrap_or(0) * 4;
         let is_cuttable = order.material.ranking == Ranking::ByQuestion;
         if kept.ranking.is_empty() && is_cuttable && keep >= PIECE_BYTES_MIN {
@@ -314,7 +310,7 @@ impl<'a> Draft<'a> {
             if let Some(text) = piece.data.get_mut("text") {
                 *text = piece.text.as_str().into();
             }
-            let left = usual_tokens(piece.text.len());
+            let left = estimate_tokens(piece.text.len());
             kept.ranking.push(least);
             return tokens - left;
         }
@@ -322,52 +318,56 @@ impl<'a> Draft<'a> {
         tokens
     }
 
-    pub(super) fn manifest(&self) -> Manifest {
-        let opening = self.opening;
-        let learned = usual_tokens(opening.signals.len());
-        let matter = usual_tokens(self.first_turn().len()) + MESSAGE_TOKENS;
+    pub(super) fn manifest(&self) -> PromptManifest {
+        let opening = self.prefix;
+        let learned = estimate_tokens(opening.signals.len());
+        let matter = estimate_tokens(self.first_turn().len()) + MESSAGE_TOKENS;
         let schema = opening
             .order
             .contract(self.is_revising)
             .map_or(0, |contract| contract.tokens);
         let mut parts = vec![
-            part("system", usual_tokens(opening.system.len()) + MESSAGE_TOKENS, 0),
+            part(
+                "system",
+                estimate_tokens(opening.system.len()) + MESSAGE_TOKENS,
+                0,
+            ),
             part("tools", opening.tools_tokens, 0),
             part("answer_schema", schema, 0),
-            part("matter", matter - learned.min(matter), self.left_out()),
+            part("matter", matter - learned.min(matter), self.omitted_count()),
         ];
         parts.extend(self.history.iter().map(|history| {
             part(
                 "history",
-                usual_tokens(history.bytes) + MESSAGE_TOKENS * history.messages.len() as u64,
+                estimate_tokens(history.bytes) + MESSAGE_TOKENS * history.messages.len() as u64,
                 0,
             )
         }));
         if self.folded > 0 {
-            parts.push(part("recap", usual_tokens(turns::RECAP.len()), 0));
+            parts.push(part("recap", estimate_tokens(turns::RECAP.len()), 0));
         }
         if !opening.order.signals.is_empty() {
-            parts.push(Part {
-                signals: signals::learned(&opening.order.signals),
+            parts.push(PromptPart {
+                signals: signals::manifest_signals(&opening.order.signals),
                 ..part("signals", learned, 0)
             });
         }
         parts.extend(self.later.iter().map(|drafted| {
-            let tokens = usual_tokens(drafted.bytes()) + MESSAGE_TOKENS;
-            part(&drafted.name, tokens, usize::from(drafted.left_out))
+            let tokens = estimate_tokens(drafted.bytes()) + MESSAGE_TOKENS;
+            part(&drafted.name, tokens, usize::from(drafted.is_dropped))
         }));
-        Manifest { parts }
+        PromptManifest { parts }
     }
 
-    fn left_out(&self) -> usize {
-        let pieces = self.kept.iter().flat_map(|kept| &kept.pieces);
+    fn omitted_count(&self) -> usize {
+        let pieces = self.retained.iter().flat_map(|kept| &kept.pieces);
         pieces.filter(|piece| piece.is_none()).count()
     }
 
     pub(super) fn finish(self, settings: ModelSettings) -> ModelRequest {
         let mut first = self.first_turn().into_owned();
         let data = self.data();
-        let opening = self.opening;
+        let opening = self.prefix;
         let order = &opening.order;
         if self.folded > 0 {
             first.truncate(first.trim_end_matches(UNSEEN_DOCUMENTS).len());
@@ -376,12 +376,12 @@ impl<'a> Draft<'a> {
         let history = self.history.map(Cow::into_owned);
         let shared_bytes = history
             .as_ref()
-            .map_or_else(|| opening.shared_bytes(), History::shared_bytes);
+            .map_or_else(|| opening.shared_bytes(), ChatHistory::shared_bytes);
         let history = history.unwrap_or_default();
         first.insert_str(0, &history.preface);
         let mut later = self.later.into_iter().map(|drafted| drafted.message);
         for message in later.by_ref().take(self.folded) {
-            turns::recount(&message, &mut first);
+            turns::append_recap(&message, &mut first);
         }
         ModelRequest {
             raw: None,
@@ -411,30 +411,30 @@ impl<'a> Draft<'a> {
     }
 
     fn first_turn(&self) -> Cow<'a, str> {
-        let Opening {
+        let PromptPrefix {
             order,
             first_turn: whole,
             signals,
             ..
-        } = self.opening;
-        let Some(kept) = &self.kept else {
+        } = self.prefix;
+        let Some(kept) = &self.retained else {
             return Cow::Borrowed(whole);
         };
         // This should not fail, because the template has already rendered with the same variables.
-        let shorter = first_turn(order, signals, &kept.left(), self.left_out());
+        let shorter = first_turn(order, signals, &kept.remaining(), self.omitted_count());
         let Ok(mut shorter) = shorter else {
             return Cow::Borrowed(whole);
         };
         if !order.roles.is_v1() && !order.material.pieces.is_empty() {
             shorter += "\n\n[Part of the input did not fit here.";
-            if let Some(pager) = &self.opening.pager {
+            if let Some(pager) = &self.prefix.pager {
                 if !pager.input.is_empty() {
-                    shorter.extend([" To read it, ", &pager.call(INPUT_STEP, 0), "."]);
+                    shorter.extend([" To read it, ", &pager.call_hint(INPUT_STEP, 0), "."]);
                 }
                 if self.folded > 0 {
                     shorter.extend([
                         "\nTo see all of the input again, ",
-                        &pager.call(INPUT_STEP, pager.input.len()),
+                        &pager.call_hint(INPUT_STEP, pager.input.len()),
                         ".",
                     ]);
                 }
@@ -446,31 +446,31 @@ impl<'a> Draft<'a> {
 
     /// Returns the prompt's content as structured data, with the same omissions as the text.
     fn data(&self) -> Json {
-        let material = &self.opening.order.material;
+        let material = &self.prefix.order.material;
         let mut data = material.data.clone();
         if data.is_empty() {
             return Json::Null;
         }
-        data.insert("question".to_owned(), question(&self.opening.order).into());
+        data.insert("question".to_owned(), question(&self.prefix.order).into());
         if !material.list.is_empty() {
-            let pieces = match &self.kept {
-                Some(kept) => kept.left().into_iter().map(|piece| piece.data).collect(),
+            let pieces = match &self.retained {
+                Some(kept) => kept.remaining().into_iter().map(|piece| piece.data).collect(),
                 None => material.pieces.iter().map(|piece| piece.data.clone()).collect(),
             };
             data.insert(material.list.to_owned(), Json::Array(pieces));
         }
-        if !self.opening.order.tools.is_empty() {
-            data.insert("found".to_owned(), serde_json::json!(self.found()));
+        if !self.prefix.order.tools.is_empty() {
+            data.insert("found".to_owned(), serde_json::json!(self.found_passages()));
         }
-        let strategies = &self.opening.order.role.spec.strategies;
-        if let Some(strategy) = signals::action(&self.opening.order.signals, strategies) {
+        let strategies = &self.prefix.order.role.spec.strategies;
+        if let Some(strategy) = signals::action_arguments(&self.prefix.order.signals, strategies) {
             data.insert("strategy".to_owned(), strategy.into());
         }
         Json::Object(data)
     }
 
     /// Returns the distinct passages that tools have returned, in order of arrival.
-    fn found(&self) -> Vec<&Passage> {
+    fn found_passages(&self) -> Vec<&Passage> {
         let mut found: Vec<&Passage> = Vec::new();
         for passage in self.later.iter().flat_map(|drafted| &drafted.passages) {
             if !found.contains(&passage) {
@@ -483,7 +483,7 @@ impl<'a> Draft<'a> {
 
 /// Returns the indices of the pieces, most important first: either by word overlap with the question, with ties in list
 /// order, or in list order.
-fn ranking(order: &WorkOrder) -> Vec<usize> {
+fn rank_pieces(order: &WorkOrder) -> Vec<usize> {
     let pieces = &order.material.pieces;
     let mut ranking: Vec<usize> = (0..pieces.len()).collect();
     if order.material.ranking == Ranking::ByQuestion {
@@ -504,21 +504,21 @@ fn question(order: &WorkOrder) -> String {
     }
 }
 
-fn is_worth_leaving_out(drafted: &Drafted) -> bool {
-    drafted.is_result && !drafted.left_out && drafted.bytes() >= RESULT_BYTES_MIN
+fn is_worth_dropping(drafted: &DraftMessage) -> bool {
+    drafted.is_result && !drafted.is_dropped && drafted.bytes() >= RESULT_BYTES_MIN
 }
 
-fn marked(drafted: &mut Drafted) -> u64 {
+fn replace_with_marker(drafted: &mut DraftMessage) -> u64 {
     let before = drafted.bytes();
-    drafted.leave_out();
-    usual_tokens(before.saturating_sub(drafted.bytes())).max(1)
+    drafted.drop_content();
+    estimate_tokens(before.saturating_sub(drafted.bytes())).max(1)
 }
 
-fn part(name: &str, tokens: u64, left_out: usize) -> Part {
-    Part {
+fn part(name: &str, tokens: u64, omitted: usize) -> PromptPart {
+    PromptPart {
         name: name.to_owned(),
         tokens,
-        left_out,
+        omitted,
         signals: Vec::new(),
     }
 }

@@ -10,7 +10,7 @@ use super::fence;
 
 /// The conversation context that precedes the task's first message.
 #[derive(Debug, Clone, Default)]
-pub(super) struct History {
+pub(super) struct ChatHistory {
     pub(super) messages: Vec<Message>,
     /// The text to prepend to the task's first message.
     pub(super) preface: String,
@@ -19,15 +19,15 @@ pub(super) struct History {
     pub(super) skipped: usize,
 }
 
-impl History {
-    pub(super) fn of(context: &TurnContext, roles: &Roles, skipped: usize) -> Self {
+impl ChatHistory {
+    pub(super) fn new(context: &TurnContext, roles: &Roles, skipped: usize) -> Self {
         let mut history = Self {
             skipped,
             ..Self::default()
         };
         for turn in &context.history[skipped..] {
             history.messages.extend([
-                Message::user(turn.message.clone() + &record_of_calls(&turn.calls, roles)),
+                Message::user(turn.message.clone() + &render_calls(&turn.calls, roles)),
                 Message::Assistant {
                     text: turn.reply.clone(),
                     tool_calls: Vec::new(),
@@ -57,7 +57,7 @@ impl History {
 
 /// Renders a turn's tool calls as text. Real tool messages would require the same tools, and the provider's signatures,
 /// in every later turn.
-fn record_of_calls(calls: &[TurnCall], roles: &Roles) -> String {
+fn render_calls(calls: &[TurnCall], roles: &Roles) -> String {
     if calls.is_empty() {
         return String::new();
     }
@@ -78,11 +78,11 @@ fn record_of_calls(calls: &[TurnCall], roles: &Roles) -> String {
 
 /// Returns the conversation as plain messages, for an agent that calls its model itself.
 pub(crate) fn messages(context: &TurnContext, roles: &Roles, new: &str) -> Vec<ChatMessage> {
-    let History {
+    let ChatHistory {
         mut messages,
         preface,
         ..
-    } = History::of(context, roles, 0);
+    } = ChatHistory::new(context, roles, 0);
     messages.push(Message::user(preface + new));
     let plain = |message| match message {
         Message::Assistant { text, .. } => ChatMessage {
@@ -99,7 +99,7 @@ pub(crate) fn messages(context: &TurnContext, roles: &Roles, new: &str) -> Vec<C
 
 /// Inserts the conversation before the messages of a program's model request.
 pub(crate) fn prepend(context: &TurnContext, roles: &Roles, request: &mut ModelRequest) {
-    let history = History::of(context, roles, 0);
+    let history = ChatHistory::new(context, roles, 0);
     if let Some(Message::User { text, .. }) = request.messages.first_mut() {
         text.insert_str(0, &history.preface);
     }

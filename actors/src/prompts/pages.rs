@@ -18,7 +18,7 @@ use anthill_text::share::fair_share;
 use serde_json::json;
 
 use super::{WorkOrder, body};
-use crate::step_loop::{POST_ARTIFACT, Turn};
+use crate::step_loop::{ConversationTurn, POST_ARTIFACT};
 
 /// Maximum size of a page. It does not apply to a subtask's report, which was written for its reader.
 const PAGE_BYTES_MAX: usize = 24 * 1024;
@@ -88,12 +88,12 @@ impl Pager {
             name,
             is_listed,
             input: String::new(),
-            whole_input: body::of(&order.material.pieces, order.material.ranking),
+            whole_input: body::render(&order.material.pieces, order.material.ranking),
         }
     }
 
     /// Returns the prompt text that describes the call to read a step's result from `offset`.
-    pub(super) fn call(&self, step: u64, offset: usize) -> String {
+    pub(super) fn call_hint(&self, step: u64, offset: usize) -> String {
         format!(
             r#"call `{}` with {{"step": {step}, "offset": {offset}}}"#,
             self.name
@@ -101,7 +101,7 @@ impl Pager {
     }
 
     /// Returns the step and offset that a call requests, if it is a paging call.
-    fn wanted(&self, call: &ToolCall) -> Option<(Option<u64>, usize)> {
+    fn parse_call(&self, call: &ToolCall) -> Option<(Option<u64>, usize)> {
         // Small models put numbers in quotes.
         let number = |name: &str| {
             call.args[name]
@@ -114,21 +114,28 @@ impl Pager {
     }
 
     /// Returns the text that contains `offset` of a step, and the offset at which that text starts.
-    fn text<'a>(&'a self, turns: &'a [Turn], step: u64, offset: usize) -> Option<(&'a str, usize)> {
+    fn text_at<'a>(
+        &'a self,
+        turns: &'a [ConversationTurn],
+        step: u64,
+        offset: usize,
+    ) -> Option<(&'a str, usize)> {
         match step {
             INPUT_STEP if offset < self.input.len() => Some((&self.input, 0)),
             INPUT_STEP => (!self.whole_input.is_empty()).then_some((&self.whole_input, self.input.len())),
             _ => turns.iter().find_map(|turn| match turn {
-                Turn::Tool { seq, output, .. } if step_of(*seq) == step => Some((output.text.as_str(), 0)),
+                ConversationTurn::Tool { seq, output, .. } if step_number(*seq) == step => {
+                    Some((output.text.as_str(), 0))
+                }
                 _ => None,
             }),
         }
     }
 
     /// Serves a paging call. It only reads what the agent has already been given, so no policy check is needed.
-    pub(super) fn read(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
-        let (step, offset) = self.wanted(call)?;
-        Some(match step.and_then(|step| self.text(turns, step, offset)) {
+    pub(super) fn read(&self, turns: &[ConversationTurn], call: &ToolCall) -> Option<ToolOutput> {
+        let (step, offset) = self.parse_call(call)?;
+        Some(match step.and_then(|step| self.text_at(turns, step, offset)) {
             None => ToolOutput::failure(
                 "there is no such result; use the `step` and `offset` from the note in a shortened result",
             ),
@@ -147,17 +154,17 @@ impl Pager {
     pub(super) fn pages(
         &self,
         order: &WorkOrder,
-        turns: &[Turn],
+        turns: &[ConversationTurn],
         room: impl Fn(Option<u64>) -> usize,
     ) -> Pages {
         let own = &order.roles.own_tools().tools;
         let mut pages = Pages::new();
         let mut lowered = None;
-        for batch in turns.split(|turn| matches!(turn, Turn::Reply(_))) {
+        for batch in turns.split(|turn| matches!(turn, ConversationTurn::Reply(_))) {
             lowered = lowered_limit(batch).or(lowered);
             let results = || {
                 batch.iter().filter_map(|turn| match turn {
-                    Turn::Tool { seq, call, output } => {
+                    ConversationTurn::Tool { seq, call, output } => {
                         let bytes_max = if own.contains_key(&call.tool) {
                             PAGE_BYTES_MAX
                         } else {
@@ -170,12 +177,13 @@ impl Pager {
             };
             let share = fair_share(results().map(|(.., bytes)| bytes), room(lowered)).max(PAGE_BYTES_MIN);
             for (seq, call, output, bytes) in results() {
-                let continued = self.wanted(call).filter(|_| output.ok);
+                let continued = self.parse_call(call).filter(|_| output.ok);
                 let continued = continued
-                    .and_then(|(step, offset)| Some((step?, self.text(turns, step?, offset)?, offset)));
-                let (step, (text, base), offset) = continued.unwrap_or((step_of(seq), (&output.text, 0), 0));
+                    .and_then(|(step, offset)| Some((step?, self.text_at(turns, step?, offset)?, offset)));
+                let (step, (text, base), offset) =
+                    continued.unwrap_or((step_number(seq), (&output.text, 0), 0));
                 let start = base + text.floor_char_boundary(offset - base);
-                let page = Page {
+                let page = ResultPage {
                     step,
                     shown: start..start + output.text.floor_char_boundary(bytes.min(share)),
                     total: base + text.len(),
@@ -187,8 +195,8 @@ impl Pager {
     }
 
     /// Returns the steps whose results the agent has not seen in full.
-    pub(super) fn unread(&self, pages: &Pages) -> Vec<u64> {
-        let mut pages: Vec<&Page> = pages.values().collect();
+    pub(super) fn unread_steps(&self, pages: &Pages) -> Vec<u64> {
+        let mut pages: Vec<&ResultPage> = pages.values().collect();
         pages.sort_by_key(|page| page.shown.start);
         let mut progress = BTreeMap::from([(INPUT_STEP, (0, self.input.len()))]);
         for page in pages {
@@ -203,11 +211,11 @@ impl Pager {
 }
 
 /// The shown part of each result, by the `seq` of its step.
-pub(super) type Pages = BTreeMap<u32, Page>;
+pub(super) type Pages = BTreeMap<u32, ResultPage>;
 
 /// The part of a step's result that a prompt shows.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct ResultPage {
     pub(super) step: u64,
     pub(super) shown: Range<usize>,
     /// The length of the whole result.
@@ -215,20 +223,20 @@ pub(super) struct Page {
 }
 
 /// Whether a turn is a result that was truncated before it was recorded, so that paging cannot recover the rest.
-pub(super) fn is_cut_result(turn: &Turn) -> bool {
-    matches!(turn, Turn::Tool { call, output, .. }
+pub(super) fn is_truncated_result(turn: &ConversationTurn) -> bool {
+    matches!(turn, ConversationTurn::Tool { call, output, .. }
         if output.text.ends_with("is too long to keep]") || call.tool == BASH && output.text.contains("\n[cut: "))
 }
 
 /// Returns the token limit set after a provider last rejected a prompt as too long.
-pub(super) fn lowered_limit(turns: &[Turn]) -> Option<u64> {
+pub(super) fn lowered_limit(turns: &[ConversationTurn]) -> Option<u64> {
     turns.iter().rev().find_map(|turn| match turn {
-        Turn::TooLong(limit) => Some(*limit),
+        ConversationTurn::TooLong(limit) => Some(*limit),
         _ => None,
     })
 }
 
 /// Models and transcripts count steps from 1.
-fn step_of(seq: u32) -> u64 {
+fn step_number(seq: u32) -> u64 {
     u64::from(seq) + 1
 }

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anthill_brief::brief::{Finding, Findings, Quote};
-use anthill_brief::limits::Limits;
+use anthill_brief::limits::BriefLimits;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::artifact::body_of;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::bundle::{Bundle, Run};
+use anthill_contracts::job::bundle::{Bundle, RoleRunner};
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::document::{DocumentSlice, Passage, Place, Structure};
-use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::document::{DocumentSlice, Passage, SourceRange, Structure};
+use anthill_contracts::job::plan::MapItem;
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
+use anthill_contracts::ports::model::{Message, ModelReply, StopReason, TokenCountSource, Usage};
 use anthill_contracts::ports::native::TaskView;
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::tool::{
-    EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, ToolCall, ToolOutput, ToolRun, WriteOutcome,
+    BundleTool, EffectClass, HttpCall, HttpMethod, Repeats, ToolCall, ToolOutput, ToolRun, WriteOutcome,
 };
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ use crate::planner::{PlanContext, plan_order};
 use crate::testing::{Pages, node, plan, roles, spec};
 
 mod rows;
-mod shown;
+mod signals;
 
 fn passage(index: u64, text: &str, heading: Option<&str>) -> Passage {
     Passage {
@@ -49,10 +49,10 @@ fn passages() -> Vec<Passage> {
 }
 
 /// What a planner knows that may read 12 documents.
-fn ground(refused: &[String]) -> PlanContext<'_> {
+fn ground(rejections: &[String]) -> PlanContext<'_> {
     PlanContext {
         documents: 12,
-        refused,
+        rejections,
         ..PlanContext::default()
     }
 }
@@ -63,7 +63,7 @@ fn finding(text: &str, path: &str) -> Finding {
         quotes: vec![Quote {
             path: path.to_owned(),
             quote: format!("{text} Indeed."),
-            place: Some(Place { start: 0, end: 9 }),
+            place: Some(SourceRange { start: 0, end: 9 }),
         }],
         relevance_milli: 700,
         heading: None,
@@ -88,7 +88,7 @@ fn tools() -> Vec<ToolSpec> {
 }
 
 /// What the composer of a role shows of a task.
-fn material(role: &str, task: &TaskView, pages: Vec<Passage>) -> Material {
+fn material(role: &str, task: &TaskView, pages: Vec<Passage>) -> PromptMaterial {
     let compose = roles().get(role).and_then(|role| role.spec.compose.clone());
     let natives = anthill_brief::natives();
     let composer = natives.composer_named(&compose.expect("it has a composer"));
@@ -98,7 +98,7 @@ fn material(role: &str, task: &TaskView, pages: Vec<Passage>) -> Material {
         .material()
 }
 
-fn task(item: Option<Item>, outputs: Vec<Blob>) -> TaskView {
+fn task(item: Option<MapItem>, outputs: Vec<Blob>) -> TaskView {
     let mut spec = spec();
     if !outputs.is_empty() {
         let name = "claims_per_document_max".to_owned();
@@ -114,20 +114,20 @@ fn task(item: Option<Item>, outputs: Vec<Blob>) -> TaskView {
     }
 }
 
-fn order(role: &str, material: Material) -> WorkOrder {
+fn order(role: &str, material: PromptMaterial) -> WorkOrder {
     let ready = roles().get(role).expect("the bundle has the role");
     WorkOrder::new(&spec(), roles(), ready, material)
 }
 
 fn reading_of(path: &str, pages: Vec<Passage>) -> WorkOrder {
-    let item = Item {
+    let item = MapItem {
         document: Some(DocumentSlice {
             path: path.to_owned(),
             digest: Digest::of(b"food"),
             start: 0,
             end: 4,
         }),
-        ..Item::written(path)
+        ..MapItem::inline(path)
     };
     order("reader", material("reader", &task(Some(item), vec![]), pages))
 }
@@ -160,11 +160,11 @@ fn prompts(order: &WorkOrder) -> Prompts {
     order.clone().prompts().expect("the templates can be filled")
 }
 
-fn request(order: &WorkOrder, turns: &[Turn]) -> ModelRequest {
-    prompts(order).question(turns)
+fn request(order: &WorkOrder, turns: &[ConversationTurn]) -> ModelRequest {
+    prompts(order).build_request(turns)
 }
 
-fn manifest(order: &WorkOrder, turns: &[Turn]) -> Manifest {
+fn manifest(order: &WorkOrder, turns: &[ConversationTurn]) -> PromptManifest {
     prompts(order).assemble(turns).1
 }
 
@@ -176,8 +176,8 @@ fn call(id: &str) -> ToolCall {
     }
 }
 
-fn reply(text: &str, tool_calls: Vec<ToolCall>) -> Turn {
-    Turn::Reply(Arc::new(ModelReply {
+fn reply(text: &str, tool_calls: Vec<ToolCall>) -> ConversationTurn {
+    ConversationTurn::Reply(Arc::new(ModelReply {
         text: text.to_owned(),
         stop: if tool_calls.is_empty() {
             StopReason::End
@@ -188,15 +188,15 @@ fn reply(text: &str, tool_calls: Vec<ToolCall>) -> Turn {
         usage: Usage::default(),
         cost: Amount::ZERO,
         model: "m".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         thought_bytes: 0,
         state: None,
         ..ModelReply::default()
     }))
 }
 
-fn result(id: &str, text: &str) -> Turn {
-    Turn::Tool {
+fn result(id: &str, text: &str) -> ConversationTurn {
+    ConversationTurn::Tool {
         seq: id.bytes().map(u32::from).sum(),
         call: Arc::new(call(id)),
         output: Arc::new(ToolOutput {
@@ -215,8 +215,8 @@ fn result(id: &str, text: &str) -> Turn {
     }
 }
 
-fn rejected() -> Turn {
-    Turn::Rejected(vec![Violation {
+fn rejected() -> ConversationTurn {
+    ConversationTurn::Rejected(vec![Violation {
         reason: ReasonCode::QuoteNotFound,
         detail: "claims[0].quotes[0] does not stand\nword for word in `docs/food.md`".to_owned(),
     }])
@@ -289,16 +289,16 @@ fn check_golden(path: &Path, actual: &str) {
 }
 
 #[test]
-fn every_prompt_reads_as_its_golden_file() {
+fn every_prompt_matches_its_golden_file() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/golden/prompts");
-    for (name, request) in samples().into_iter().chain(shown::samples()) {
+    for (name, request) in samples().into_iter().chain(signals::samples()) {
         check_golden(&folder.join(format!("{name}.txt")), &page(&request));
     }
 }
 
 /// The compatibility tests cover the other roles, by forking the jobs of releases.
 #[test]
-fn the_first_version_of_the_planners_prompt_never_changes() {
+fn planner_prompt_v1_never_changes() {
     let refused = ["`a` needs `b`, which is no node of the plan".to_owned()];
     let order = plan_order(&spec(), &roles().as_of(PromptVersion::V1), ground(&refused));
     assert_eq!(
@@ -308,10 +308,10 @@ fn the_first_version_of_the_planners_prompt_never_changes() {
 }
 
 #[test]
-fn only_the_work_of_models_depends_on_the_version_of_the_prompts() {
+fn only_model_work_depends_on_the_prompt_version() {
     let mut bundle = Bundle::clone(roles().bundle());
     Arc::make_mut(bundle.roles.get_mut("reader").expect("a role")).run =
-        Run::Program(Program::new(vec!["cat".to_owned()]));
+        RoleRunner::Program(Program::new(vec!["cat".to_owned()]));
     let current = Arc::new(roles().with_bundle(bundle).expect("a valid bundle"));
     let first = current.as_of(PromptVersion::V1);
     let is_reused =
@@ -320,7 +320,7 @@ fn only_the_work_of_models_depends_on_the_version_of_the_prompts() {
 }
 
 #[test]
-fn a_failed_write_has_the_wording_of_its_version_and_the_receivers_own_text() {
+fn failed_write_uses_versioned_wording_and_server_text() {
     let failed = |start| WriteOutcome::NoEffect(format!("{start} 404: cannot connect to the server"));
     let current = "the server responded with status";
     for (version, start) in [
@@ -343,7 +343,7 @@ fn a_retry_without_tools_keeps_all_input() {
     let turns = [
         reply(&"Wrong. ".repeat(200), vec![]),
         rejected(),
-        Turn::NewConversation,
+        ConversationTurn::NewConversation,
     ];
     assert_eq!(left(&request(&order, &turns), "passages").len(), passages().len());
 }
@@ -360,7 +360,7 @@ fn the_same_inputs_give_the_same_bytes() {
 }
 
 #[test]
-fn later_turns_leave_the_prefix_as_it_was() {
+fn later_turns_leave_the_prefix_unchanged() {
     let turns = [
         reply("", vec![call("c1")]),
         result("c1", "found"),
@@ -381,7 +381,7 @@ fn later_turns_leave_the_prefix_as_it_was() {
 }
 
 #[test]
-fn the_data_says_what_the_prompt_says() {
+fn request_data_mirrors_the_prompt() {
     let data = request(&reading(), &[]).data;
     assert_eq!(
         data,
@@ -390,7 +390,7 @@ fn the_data_says_what_the_prompt_says() {
             "question": spec().goal,
             "path": "docs/food.md",
             "passages": passages(),
-            "claims_max": Limits::of(&spec()).claims_per_document_max,
+            "claims_max": BriefLimits::from_spec(&spec()).claims_per_document_max,
         })
     );
     let turns = [
@@ -430,7 +430,7 @@ fn a_document_cannot_close_its_fence() {
 }
 
 #[test]
-fn a_fence_never_has_a_name_that_stands_in_the_text() {
+fn a_fence_name_never_occurs_in_its_text() {
     let first = fence::name("text");
     let again = fence::name(&format!("text {first}"));
     assert_ne!(first, again);
@@ -469,9 +469,9 @@ fn every_call_gets_a_result() {
 }
 
 #[test]
-fn an_agent_that_has_enough_keeps_its_tools_but_may_call_none() {
+fn forced_answer_keeps_tools_but_forbids_calls() {
     let searched = [reply("", vec![call("a"), call("b")]), result("a", "found")];
-    let turns = [&searched[..], &[Turn::Enough]].concat();
+    let turns = [&searched[..], &[ConversationTurn::AnswerNow]].concat();
     let last = request(&answering(), &turns);
     assert_eq!(last.tools, request(&answering(), &[]).tools);
     assert!(!last.offers_tools());
@@ -488,12 +488,12 @@ fn an_agent_that_has_enough_keeps_its_tools_but_may_call_none() {
 #[test]
 fn only_offered_tools_that_read_are_searches() {
     let prompts = prompts(&answering());
-    let searches = ["search", "post_artifact", "list_files"].map(|tool| prompts.only_reads(tool));
+    let searches = ["search", "post_artifact", "list_files"].map(|tool| prompts.is_read_only(tool));
     assert_eq!(searches, [true, false, false]);
 }
 
 #[test]
-fn an_agent_is_told_how_earlier_attempts_got_nowhere() {
+fn instructions_explain_why_earlier_attempts_failed() {
     let flaw = |reason, detail: &str| Violation {
         reason,
         detail: detail.to_owned(),
@@ -502,7 +502,7 @@ fn an_agent_is_told_how_earlier_attempts_got_nowhere() {
         instructions: None,
         ..answering()
     };
-    let order = order.called_wrong(&[
+    let order = order.with_objections(&[
         flaw(ReasonCode::Invalidated, "the capital is meant"),
         flaw(ReasonCode::Stalled, "it made the call `search` 4 times"),
     ]);
@@ -516,7 +516,7 @@ fn an_agent_is_told_how_earlier_attempts_got_nowhere() {
 }
 
 #[test]
-fn an_agent_that_changes_something_is_shown_all_of_it() {
+fn an_editing_agent_sees_the_whole_target() {
     let order = WorkOrder {
         instructions: Some("Be brief.".to_owned()),
         ..answering()
@@ -524,7 +524,7 @@ fn an_agent_that_changes_something_is_shown_all_of_it() {
     let target = Blob::new(b"one\ntwo\n".to_vec());
     let told = order
         .clone()
-        .changing(Some(&target))
+        .with_target(Some(&target))
         .instructions
         .unwrap_or_default();
     assert!(
@@ -532,11 +532,11 @@ fn an_agent_that_changes_something_is_shown_all_of_it() {
         "{told}"
     );
     assert!(told.contains(&fence::wrap("one\ntwo")), "{told}");
-    assert_eq!(order.changing(None).instructions.as_deref(), Some("Be brief."));
+    assert_eq!(order.with_target(None).instructions.as_deref(), Some("Be brief."));
 }
 
 /// A generalist under this cap, and its turns with three results of 4000 bytes each.
-fn capped(context_tokens_max: u32) -> (Prompts, Vec<Turn>) {
+fn capped(context_tokens_max: u32) -> (Prompts, Vec<ConversationTurn>) {
     let order = WorkOrder {
         context_tokens_max,
         ..answering()
@@ -546,14 +546,17 @@ fn capped(context_tokens_max: u32) -> (Prompts, Vec<Turn>) {
 }
 
 #[test]
-fn a_conversation_above_its_cap_is_replaced_without_the_oldest_results() {
+fn conversation_over_the_cap_drops_its_oldest_results() {
     let (free, turns) = capped(1_000_000);
     let whole = u32::try_from(free.assemble(&turns).1.tokens()).expect("the prompt is small");
-    assert_eq!(capped(whole).0.continuation(&turns), free.continuation(&turns));
+    assert_eq!(
+        capped(whole).0.try_build_request(&turns),
+        free.try_build_request(&turns)
+    );
     for (cap, kept) in [(whole - 1, "c"), (whole - 2000, "")] {
         let (prompts, mut turns) = capped(cap);
-        assert_eq!(prompts.continuation(&turns), None);
-        turns.push(Turn::NewConversation);
+        assert_eq!(prompts.try_build_request(&turns), None);
+        turns.push(ConversationTurn::NewConversation);
         let (first, manifest) = prompts.assemble(&turns);
         assert!(
             manifest.tokens() <= u64::from(cap),
@@ -571,14 +574,14 @@ fn a_conversation_above_its_cap_is_replaced_without_the_oldest_results() {
 
         turns.extend([reply("", vec![call("d")]), result("d", "short")]);
         let next = prompts
-            .continuation(&turns)
+            .try_build_request(&turns)
             .expect("the new conversation has room");
         assert_eq!((&next.messages[0], next.messages.len()), (&first.messages[0], 3));
     }
 }
 
 #[test]
-fn a_tool_loop_whose_material_fills_the_cap_gets_room_to_grow() {
+fn compaction_leaves_headroom_for_a_tool_loop() {
     let pages = (0..80).map(|index| passage(index, &"Ants find food. ".repeat(25), None));
     let prompts = prompts(&WorkOrder {
         context_tokens_max: 6_000,
@@ -588,14 +591,14 @@ fn a_tool_loop_whose_material_fills_the_cap_gets_room_to_grow() {
     let mut turns = Vec::new();
     for id in ["a", "b", "c", "d"] {
         turns.extend([reply("", vec![call(id)]), result(id, &id.repeat(500))]);
-        if prompts.continuation(&turns).is_none() {
-            turns.push(Turn::NewConversation);
+        if prompts.try_build_request(&turns).is_none() {
+            turns.push(ConversationTurn::NewConversation);
         }
     }
     assert_eq!(
         turns
             .iter()
-            .filter(|turn| **turn == Turn::NewConversation)
+            .filter(|turn| **turn == ConversationTurn::NewConversation)
             .count(),
         1
     );
@@ -610,7 +613,7 @@ fn left(request: &ModelRequest, list: &str) -> Vec<String> {
 }
 
 #[test]
-fn passages_far_from_the_question_go_first() {
+fn least_relevant_passages_are_dropped_first() {
     let tokens = manifest(&reading(), &[]).tokens();
     let mut pages = passages();
     pages.insert(0, passage(9, &"Nothing of interest. ".repeat(20), None));
@@ -633,7 +636,7 @@ fn passages_far_from_the_question_go_first() {
 }
 
 #[test]
-fn the_last_passage_is_cut_rather_than_lost() {
+fn the_last_passage_is_truncated_not_dropped() {
     let long = vec![passage(0, &"é food ".repeat(10_000), None)];
     let order = WorkOrder {
         context_tokens_max: 2_000,
@@ -655,7 +658,7 @@ fn the_last_passage_is_cut_rather_than_lost() {
 }
 
 #[test]
-fn findings_go_from_the_end_so_that_numbers_stay() {
+fn findings_are_dropped_from_the_end() {
     let findings = (0..500).map(|index| finding(&format!("Claim {index}."), "a.md"));
     let order = WorkOrder {
         context_tokens_max: 4_000,
@@ -675,7 +678,7 @@ fn findings_go_from_the_end_so_that_numbers_stay() {
 }
 
 #[test]
-fn a_cap_that_nothing_meets_leaves_the_words_alone() {
+fn an_unreachable_cap_keeps_the_system_prompt() {
     let order = WorkOrder {
         context_tokens_max: 1,
         ..reading()
@@ -686,14 +689,14 @@ fn a_cap_that_nothing_meets_leaves_the_words_alone() {
 }
 
 #[test]
-fn another_role_is_another_address() {
+fn different_roles_have_different_digests() {
     let names = ["reader", "writer", "generalist", "critic"];
     let digests = names.map(|name| roles().get(name).expect("the bundle has the role").digest);
     assert_eq!(digests.into_iter().collect::<BTreeSet<_>>().len(), names.len());
 }
 
 #[test]
-fn an_opinion_is_asked_of_its_own_model() {
+fn an_opinion_uses_the_review_model() {
     let mut spec = spec();
     spec.review.model = Some("other/judge".parse().expect("a model's name"));
     let order = judging(vec![finding("Trails fade.", "a.md")]);
@@ -703,9 +706,9 @@ fn an_opinion_is_asked_of_its_own_model() {
 }
 
 #[test]
-fn work_with_less_has_short_prompts_and_then_no_network() {
+fn degradation_shortens_prompts_then_removes_network_tools() {
     let mut bundle = anthill_brief::bundle();
-    let page = OwnTool {
+    let page = BundleTool {
         description: "Tells the weather.".to_owned(),
         version: String::new(),
         effect: EffectClass::Read,
@@ -732,12 +735,12 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
     let usual = WorkOrder {
         context_tokens_max: 1_000,
         tools: tools().into_iter().chain([weather]).collect(),
-        ..WorkOrder::new(&spec(), &roles, reader, Material::default())
+        ..WorkOrder::new(&spec(), &roles, reader, PromptMaterial::default())
     };
     for (level, tokens, tools) in [
-        (Level::SmallModels, 1_000, 3),
-        (Level::ShortPrompts, 500, 3),
-        (Level::OwnSources, 500, 2),
+        (DegradationLevel::SmallModels, 1_000, 3),
+        (DegradationLevel::ShortPrompts, 500, 3),
+        (DegradationLevel::OwnSources, 500, 2),
     ] {
         let order = usual.clone().degraded(level);
         assert_eq!((order.context_tokens_max, order.tools.len()), (tokens, tools));
@@ -747,7 +750,7 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
 
 /// A role without templates of its own is shown everything, and told how to answer.
 #[test]
-fn a_role_of_a_few_words_has_all_that_it_needs() {
+fn role_without_templates_gets_a_complete_prompt() {
     let mut bundle = anthill_brief::bundle();
     let role = anthill_contracts::job::bundle::RoleSpec {
         system: "You are {{ not a template }}.".to_owned(),
@@ -759,12 +762,12 @@ fn a_role_of_a_few_words_has_all_that_it_needs() {
     bundle.roles.insert("own".to_owned(), Arc::new(role));
     let roles = Arc::new(Roles::new(Arc::new(bundle)).expect("it can be made ready"));
     let own = roles.get("own").expect("it is there");
-    let material = Material {
-        pieces: vec![anthill_contracts::ports::native::Piece {
+    let material = PromptMaterial {
+        pieces: vec![anthill_contracts::ports::native::PromptPiece {
             text: "Ants eat.".to_owned(),
             ..Default::default()
         }],
-        ..Material::default()
+        ..PromptMaterial::default()
     };
     let page = page(&request(&WorkOrder::new(&spec(), &roles, own, material), &[]));
     for part in [

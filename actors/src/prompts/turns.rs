@@ -14,20 +14,20 @@ use anthill_text::line::shortened;
 use minijinja::{Value, context};
 
 use super::pages::{Pager, Pages, TAKE_NOTES};
-use super::{Turn, fence};
-use crate::answer::written_calls;
+use super::{ConversationTurn, fence};
+use crate::answer::text_calls;
 
 /// Maximum number of violations shown to a model at once.
-const FLAWS_MAX: usize = 24;
+const VIOLATIONS_MAX: usize = 24;
 
 /// Maximum length of a listed write's arguments, and of a violation in prompt version 1.
-const FLAW_CHARS_MAX: usize = 500;
+const EXCERPT_CHARS_MAX: usize = 500;
 
 /// Maximum length of a violation's detail.
 const DETAIL_CHARS_MAX: usize = 2000;
 
 /// The message for an agent whose searches find nothing new.
-const ENOUGH: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
+const STOP_SEARCHING: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
 
 /// Replaces the recorded result of a chat tool, after which a small model would not realize that it must still reply.
 const ACCEPTED: &str =
@@ -38,7 +38,7 @@ pub(super) const RECAP: &str =
     "\n\nYou have already worked on this task. A record of that work follows. Continue from where it ends.";
 
 /// A message after the first one in a request under construction.
-pub(super) struct Drafted {
+pub(super) struct DraftMessage {
     pub(super) message: Message,
     /// The message's name in the manifest.
     pub(super) name: String,
@@ -47,33 +47,33 @@ pub(super) struct Drafted {
     /// Whether this is a tool result, which may be dropped.
     pub(super) is_result: bool,
     /// Whether the content was dropped.
-    pub(super) left_out: bool,
+    pub(super) is_dropped: bool,
     /// Whether this is a result that no response has followed yet. Such a result is never dropped.
     pub(super) is_unread: bool,
     /// The note that replaces the content if it is dropped.
-    if_left_out: String,
+    placeholder: String,
 }
 
-impl Drafted {
+impl DraftMessage {
     fn new(name: impl Into<String>, message: Message) -> Self {
         Self {
             message,
             name: name.into(),
             passages: Vec::new(),
             is_result: false,
-            left_out: false,
+            is_dropped: false,
             is_unread: false,
-            if_left_out: String::new(),
+            placeholder: String::new(),
         }
     }
 
     /// Replaces a tool result with its placeholder.
-    pub(super) fn leave_out(&mut self) {
+    pub(super) fn drop_content(&mut self) {
         if let Message::Tool { text, .. } = &mut self.message {
-            *text = std::mem::take(&mut self.if_left_out);
+            *text = std::mem::take(&mut self.placeholder);
         }
         self.passages.clear();
-        self.left_out = true;
+        self.is_dropped = true;
     }
 
     /// Drops the provider's state, which is valid only in the conversation that produced it.
@@ -109,7 +109,7 @@ impl Drafted {
 pub(super) struct FenceNames(Mutex<BTreeMap<usize, (Arc<ToolOutput>, String)>>);
 
 impl FenceNames {
-    fn of(&self, output: &Arc<ToolOutput>) -> String {
+    fn name_for(&self, output: &Arc<ToolOutput>) -> String {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Storing the result with its name prevents another result from reusing its address.
         let (_, name) = names
@@ -130,62 +130,67 @@ pub(super) struct TurnWriter<'a> {
 }
 
 /// Renders turns as messages. Providers reject a tool call without a result, so such a call gets a placeholder.
-pub(super) fn draft(turns: &[Turn], writer: &TurnWriter<'_>) -> Vec<Drafted> {
+pub(super) fn draft(turns: &[ConversationTurn], writer: &TurnWriter<'_>) -> Vec<DraftMessage> {
     let roles = writer.roles;
-    let last_reply = turns.iter().rposition(|turn| matches!(turn, Turn::Reply(_)));
+    let last_reply = turns
+        .iter()
+        .rposition(|turn| matches!(turn, ConversationTurn::Reply(_)));
     let mut drafted = Vec::with_capacity(turns.len());
     let mut open: VecDeque<&ToolCall> = VecDeque::new();
     let mut steering = Vec::new();
     for (position, turn) in turns.iter().enumerate() {
         match turn {
-            Turn::Tool { seq, call, output } => {
+            ConversationTurn::Tool { seq, call, output } => {
                 if let Some(position) = open.iter().position(|waiting| waiting.call == call.call) {
                     open.remove(position);
                 }
-                drafted.push(Drafted {
+                drafted.push(DraftMessage {
                     is_unread: Some(position) > last_reply && !roles.is_v1(),
                     ..writer.result(*seq, call, output)
                 });
             }
-            Turn::Reply(reply) => {
-                close(&mut open, &mut drafted);
+            ConversationTurn::Reply(reply) => {
+                close_open_calls(&mut open, &mut drafted);
                 open.extend(&reply.tool_calls);
-                drafted.push(answer(reply));
+                drafted.push(reply_message(reply));
             }
-            Turn::Rejected(violations) => {
-                close(&mut open, &mut drafted);
-                drafted.push(Drafted::new(
+            ConversationTurn::Rejected(violations) => {
+                close_open_calls(&mut open, &mut drafted);
+                drafted.push(DraftMessage::new(
                     "rejected",
-                    rejection(violations, roles, writer.asks_for_lessons),
+                    rejection_message(violations, roles, writer.asks_for_lessons),
                 ));
             }
-            Turn::Enough => {
-                close(&mut open, &mut drafted);
-                drafted.push(Drafted::new("enough", Message::user(roles.worded(ENOUGH))));
+            ConversationTurn::AnswerNow => {
+                close_open_calls(&mut open, &mut drafted);
+                drafted.push(DraftMessage::new(
+                    "enough",
+                    Message::user(roles.versioned_text(STOP_SEARCHING)),
+                ));
             }
-            Turn::Summary(text) if text.is_empty() => {}
-            Turn::Summary(text) => {
+            ConversationTurn::Summary(text) if text.is_empty() => {}
+            ConversationTurn::Summary(text) => {
                 let summary = format!("Your summary of it:\n{}", fence::wrap(text));
-                drafted.push(Drafted::new("summary", Message::user(summary)));
+                drafted.push(DraftMessage::new("summary", Message::user(summary)));
             }
-            Turn::Wrote(call) => {
-                let args = shortened(&call.args.to_string(), FLAW_CHARS_MAX);
+            ConversationTurn::EarlierWrite(call) => {
+                let args = shortened(&call.args.to_string(), EXCERPT_CHARS_MAX);
                 let text = format!(
                     "You called {} {args}. It took effect, so do not call it again.",
                     call.tool
                 );
-                drafted.push(Drafted::new("wrote", Message::user(text)));
+                drafted.push(DraftMessage::new("wrote", Message::user(text)));
             }
-            Turn::Steered(message) => {
-                steering.push(Drafted::new("steering", Message::user(message.text.clone())));
+            ConversationTurn::Steered(message) => {
+                steering.push(DraftMessage::new("steering", Message::user(message.text.clone())));
             }
-            Turn::NewConversation | Turn::TooLong(_) => {}
+            ConversationTurn::NewConversation | ConversationTurn::TooLong(_) => {}
         }
         if open.is_empty() {
             drafted.append(&mut steering);
         }
     }
-    close(&mut open, &mut drafted);
+    close_open_calls(&mut open, &mut drafted);
     drafted
 }
 
@@ -196,7 +201,7 @@ pub(crate) fn starts_new_conversation(request: &ModelRequest) -> bool {
 }
 
 /// Appends a message of an earlier conversation to the first message of a new one.
-pub(super) fn recount(message: &Message, first: &mut String) {
+pub(super) fn append_recap(message: &Message, first: &mut String) {
     match message {
         Message::User { text, .. } => first.extend(["\n\n", text]),
         Message::Assistant { text, tool_calls, .. } => {
@@ -211,18 +216,18 @@ pub(super) fn recount(message: &Message, first: &mut String) {
     }
 }
 
-fn close(open: &mut VecDeque<&ToolCall>, drafted: &mut Vec<Drafted>) {
+fn close_open_calls(open: &mut VecDeque<&ToolCall>, drafted: &mut Vec<DraftMessage>) {
     for call in open.drain(..) {
         let message = Message::Tool {
             call: call.call.clone(),
             tool: call.tool.clone(),
             text: "this call has no result".to_owned(),
         };
-        drafted.push(Drafted::new(format!("tool:{}", call.tool), message));
+        drafted.push(DraftMessage::new(format!("tool:{}", call.tool), message));
     }
 }
 
-fn answer(reply: &ModelReply) -> Drafted {
+fn reply_message(reply: &ModelReply) -> DraftMessage {
     let silent = reply.text.trim().is_empty() && reply.tool_calls.is_empty();
     let text = if silent {
         "(no answer)"
@@ -234,11 +239,11 @@ fn answer(reply: &ModelReply) -> Drafted {
         tool_calls: reply.tool_calls.clone(),
         state: reply.state.clone(),
     };
-    Drafted::new("reply", message)
+    DraftMessage::new("reply", message)
 }
 
 impl TurnWriter<'_> {
-    fn result(&self, seq: u32, call: &ToolCall, output: &Arc<ToolOutput>) -> Drafted {
+    fn result(&self, seq: u32, call: &ToolCall, output: &Arc<ToolOutput>) -> DraftMessage {
         let is_v1 = self.roles.is_v1();
         let own = self.roles.own_tools().tools.get(&call.tool);
         let page = self.pager.zip(self.pages.get(&seq));
@@ -247,7 +252,7 @@ impl TurnWriter<'_> {
             // A skill's text is instructions from the bundle, so it is not fenced as data.
             Some(ToolRun::SkillText(_)) if !is_v1 => shown.to_owned(),
             None if !is_v1 && shown == DEFERRED => ACCEPTED.to_owned(),
-            _ => fence::wrap_in(&self.names.of(output), shown),
+            _ => fence::wrap_in(&self.names.name_for(output), shown),
         };
         if !output.ok {
             text = format!("The call failed.\n{text}");
@@ -264,7 +269,7 @@ impl TurnWriter<'_> {
             let rest = page.total - end;
             format!(
                 "\n[{rest} more bytes follow. To read them, {}.]",
-                pager.call(page.step, end)
+                pager.call_hint(page.step, end)
             )
         });
         if unfinished.is_some() {
@@ -273,7 +278,10 @@ impl TurnWriter<'_> {
         let has_written = output.ok && own.is_some_and(|tool| tool.effect.writes());
         let advice = match (page, has_written) {
             (Some((pager, page)), _) => {
-                format!("to see it again, {}", pager.call(page.step, page.shown.start))
+                format!(
+                    "to see it again, {}",
+                    pager.call_hint(page.step, page.shown.start)
+                )
             }
             (None, true) => "the call succeeded, so do not make it again".to_owned(),
             (None, false) => "call the tool again if it is needed".to_owned(),
@@ -288,14 +296,14 @@ impl TurnWriter<'_> {
             .passages
             .iter()
             .filter(|passage| is_whole || shown.contains(&passage.text));
-        Drafted {
+        DraftMessage {
             passages: passages.cloned().collect(),
             is_result: true,
-            if_left_out: format!(
+            placeholder: format!(
                 "[a result of {} bytes was left out to keep the prompt short; {outcome}{advice}]{read_on}",
                 text.len()
             ),
-            ..Drafted::new(
+            ..DraftMessage::new(
                 format!("tool:{}", call.tool),
                 Message::Tool {
                     call: call.call.clone(),
@@ -314,20 +322,23 @@ pub(super) fn can_teach(violations: &[Violation]) -> bool {
         .any(|violation| violation.reason != ReasonCode::ContractViolation)
 }
 
-fn rejection(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) -> Message {
+fn rejection_message(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) -> Message {
     // The default note asks for an answer in the same format, so the model would write the call as text again.
     if let [only] = violations
-        && written_calls::failure(only).is_some()
+        && text_calls::failure(only).is_some()
     {
         return Message::user(&only.detail);
     }
     let mut flaws: Vec<String> = violations
         .iter()
-        .take(FLAWS_MAX)
-        .map(|violation| flaw(violation, roles))
+        .take(VIOLATIONS_MAX)
+        .map(|violation| format_violation(violation, roles))
         .collect();
-    if violations.len() > FLAWS_MAX {
-        flaws.push(format!("and {} more of this kind", violations.len() - FLAWS_MAX));
+    if violations.len() > VIOLATIONS_MAX {
+        flaws.push(format!(
+            "and {} more of this kind",
+            violations.len() - VIOLATIONS_MAX
+        ));
     }
     let flaws: Vec<Value> = flaws.into_iter().map(Value::from).collect();
     let told = roles.rejected(context! { flaws => flaws.as_slice() });
@@ -339,7 +350,7 @@ fn rejection(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) ->
 }
 
 /// Formats a violation on one line. Its detail may quote the model, so line breaks are collapsed.
-fn flaw(violation: &Violation, roles: &Roles) -> String {
+fn format_violation(violation: &Violation, roles: &Roles) -> String {
     if !roles.is_v1() {
         return format!(
             "{}: {}",
@@ -348,7 +359,7 @@ fn flaw(violation: &Violation, roles: &Roles) -> String {
         );
     }
     let detail = violation.detail.split_whitespace().collect::<Vec<_>>().join(" ");
-    let detail: String = detail.chars().take(FLAW_CHARS_MAX).collect();
+    let detail: String = detail.chars().take(EXCERPT_CHARS_MAX).collect();
     format!("{}: {detail}", violation.reason)
 }
 

@@ -17,11 +17,11 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
     if !output.ok && is_own {
         restore_failure(roles, text);
     } else if !output.ok {
-        *text = roles.worded(std::mem::take(text));
+        *text = roles.versioned_text(std::mem::take(text));
     } else if !is_own {
         // Only the trailing marker is the runtime's text.
         if let Some(start) = text.rfind("[cut: ") {
-            let marker = roles.worded(text.split_off(start));
+            let marker = roles.versioned_text(text.split_off(start));
             text.push_str(&marker);
         }
     } else if is_for_model && text.len() > READ_BYTES_MAX {
@@ -51,13 +51,13 @@ pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> Write
 fn restore_failure(roles: &Roles, text: &mut String) {
     let failure = text.trim_start_matches("the probe failed: ");
     let end = text.len() - failure.split_once(": ").map_or(0, |(_, own)| own.len());
-    text.replace_range(..end, &roles.worded(&text[..end]));
+    text.replace_range(..end, &roles.versioned_text(&text[..end]));
 }
 
 /// Converts violations to the wording of the job's prompt version.
-pub(crate) fn worded(roles: &Roles, mut violations: Vec<Violation>) -> Vec<Violation> {
+pub(crate) fn reword_violations(roles: &Roles, mut violations: Vec<Violation>) -> Vec<Violation> {
     for violation in &mut violations {
-        violation.detail = roles.worded(std::mem::take(&mut violation.detail));
+        violation.detail = roles.versioned_text(std::mem::take(&mut violation.detail));
     }
     violations
 }

@@ -12,8 +12,10 @@ use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::protocol::{CheckInput, CheckOutput, Objection};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::Verdict;
-use anthill_contracts::ports::program::{Exit, GOAL_VARIABLE, Heard, Process, Program, Speech, Told};
+use anthill_contracts::ports::native::CheckVerdict;
+use anthill_contracts::ports::program::{
+    Exit, GOAL_VARIABLE, Process, ProcessEvent, Program, ProgramInput, ProgramIoFormat,
+};
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_contracts::ports::workspace::Workspace;
 use futures::future::BoxFuture;
@@ -38,13 +40,14 @@ pub(super) async fn check(
     program: &Program,
     input: &CheckInput,
     workspace: Option<Arc<dyn Workspace>>,
-) -> Result<Verdict, AgentFailure> {
-    let (exit, said) = tried(|| Box::pin(run(ports, author, program, input, workspace.clone()))).await?;
-    verdict(&exit, &said).map_err(|detail| failed(author, program, &detail))
+) -> Result<CheckVerdict, AgentFailure> {
+    let (exit, said) =
+        retry_if_killed(|| Box::pin(run(ports, author, program, input, workspace.clone()))).await?;
+    verdict(&exit, &said).map_err(|detail| check_failure(author, program, &detail))
 }
 
 /// Runs a program, and retries if it is killed by a signal, up to [`TRIES_MAX`] runs.
-async fn tried<'a>(
+async fn retry_if_killed<'a>(
     run: impl Fn() -> BoxFuture<'a, Result<(Exit, Vec<u8>), AgentFailure>>,
 ) -> Result<(Exit, Vec<u8>), AgentFailure> {
     for _ in 1..TRIES_MAX {
@@ -56,7 +59,7 @@ async fn tried<'a>(
     run().await
 }
 
-fn failed(author: &ReadyRole, program: &Program, detail: &str) -> AgentFailure {
+fn check_failure(author: &ReadyRole, program: &Program, detail: &str) -> AgentFailure {
     let name = program.argv.join(" ");
     let role = &author.name;
     AgentFailure {
@@ -74,11 +77,11 @@ async fn run(
     input: &CheckInput,
     workspace: Option<Arc<dyn Workspace>>,
 ) -> Result<(Exit, Vec<u8>), AgentFailure> {
-    let failed = |detail: String| failed(author, program, &detail);
+    let failed = |detail: String| check_failure(author, program, &detail);
     let bytes = match (&input.work, program.speaks) {
-        (Value::String(text), Speech::Text) => text.clone().into_bytes(),
-        (work, Speech::Text) => work.to_string().into_bytes(),
-        (_, Speech::Json) => serde_json::to_vec(input).map_err(|error| failed(error.to_string()))?,
+        (Value::String(text), ProgramIoFormat::Text) => text.clone().into_bytes(),
+        (work, ProgramIoFormat::Text) => work.to_string().into_bytes(),
+        (_, ProgramIoFormat::Json) => serde_json::to_vec(input).map_err(|error| failed(error.to_string()))?,
     };
     let programs = Arc::clone(&ports.programs);
     let files = Arc::clone(ports.roles.files());
@@ -90,23 +93,23 @@ async fn run(
     });
     let mut process = process.await.map_err(|error| failed(error.to_string()))??;
     let limit = Duration::from_secs(u64::from(program.seconds_max));
-    let ended = tokio::time::timeout(limit, listen(&mut *process, bytes)).await;
+    let ended = tokio::time::timeout(limit, collect_output(&mut *process, bytes)).await;
     let heard = ended.unwrap_or_else(|_| Err(format!("it timed out after {} s", program.seconds_max)));
     heard.map_err(failed)
 }
 
 /// Sends a check its input, and collects its output until it exits or exceeds the size limit.
-async fn listen(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<u8>), String> {
-    let mut told = Told { bytes, is_last: true };
+async fn collect_output(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<u8>), String> {
+    let mut told = ProgramInput { bytes, is_last: true };
     let mut said = Vec::new();
     loop {
         match process.exchange(std::mem::take(&mut told)).await {
-            Heard::Line(line) => {
+            ProcessEvent::Line(line) => {
                 said.extend_from_slice(&line);
                 said.push(b'\n');
             }
-            Heard::Ended(exit) => return Ok((exit, said)),
-            Heard::TooMuch(_) => return Err("its output is too large".to_owned()),
+            ProcessEvent::Ended(exit) => return Ok((exit, said)),
+            ProcessEvent::TooMuch(_) => return Err("its output is too large".to_owned()),
         }
         if said.len() > OUTPUT_BYTES_MAX {
             return Err(format!("its output exceeds {OUTPUT_BYTES_MAX} bytes"));
@@ -115,18 +118,19 @@ async fn listen(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<
 }
 
 /// Interprets a check's exit status and output. An error means that the check itself failed.
-fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
+fn verdict(exit: &Exit, said: &[u8]) -> Result<CheckVerdict, String> {
     let accepts = match exit.code {
-        _ if exit.is_cut => return Err(exit.words()),
+        _ if exit.is_cut => return Err(exit.describe()),
         Some(0) => true,
         // An interpreter also exits with 1 on an uncaught error, but then writes only to standard error.
         Some(1) if said.trim_ascii().is_empty() && !exit.complaint.trim().is_empty() => {
-            return Err(exit.words());
+            return Err(exit.describe());
         }
         Some(1) => false,
-        _ => return Err(exit.words()),
+        _ => return Err(exit.describe()),
     };
-    let output = serde_json::from_slice(said).unwrap_or_else(|_| CheckOutput::Objections(lines(said)));
+    let output =
+        serde_json::from_slice(said).unwrap_or_else(|_| CheckOutput::Objections(plain_objections(said)));
     let (score, objections) = match output {
         CheckOutput::Objections(objections) => (None, objections),
         // A score outside this range is on a different scale.
@@ -141,14 +145,14 @@ fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
     } else if violations.is_empty() {
         violations.push(violation(&Objection::new("it gave no reason")));
     }
-    Ok(Verdict {
+    Ok(CheckVerdict {
         violations,
         score_milli: score.map(milli),
     })
 }
 
 /// Returns the score in the recorded outcome of an SDK worker's check.
-pub(super) fn score_of_worker(outcome: &Blob) -> Result<u32, AgentFailure> {
+pub(super) fn worker_score(outcome: &Blob) -> Result<u32, AgentFailure> {
     let text = serde_json::from_slice::<ToolOutput>(outcome.bytes()).map(|output| output.text);
     let value: Value = text
         .and_then(|text| serde_json::from_str(&text))
@@ -176,7 +180,7 @@ fn milli(score: f64) -> u32 {
 }
 
 /// Parses non-JSON output as one objection per line.
-fn lines(said: &[u8]) -> Vec<Objection> {
+fn plain_objections(said: &[u8]) -> Vec<Objection> {
     let text = String::from_utf8_lossy(said);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.map(Objection::new).collect()

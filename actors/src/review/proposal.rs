@@ -9,16 +9,16 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::ArtifactId;
-use anthill_contracts::job::artifact::{ArtifactVersion, Change, Violation};
+use anthill_contracts::job::artifact::{ArtifactVersion, ProposedChange, Violation};
 use anthill_contracts::job::task::ReasonCode;
 
-use super::blob;
-use crate::merge::{Bodies, Merge};
+use super::load_blob;
+use crate::merge::{MergeInputs, MergeOutcome};
 use crate::step_agent::AgentPorts;
-use crate::worker::on_sources;
+use crate::worker::with_sources_blocking;
 
 /// The result of merging a proposal.
-pub(super) struct Proposal {
+pub(super) struct ProposalMerge {
     /// The content digest of the version with which the merge was attempted.
     pub(super) merged_with: Digest,
     /// The artifact's next version and its content, or the reason why the merge failed.
@@ -29,20 +29,20 @@ pub(super) struct Proposal {
 pub(super) async fn merge(
     ports: &AgentPorts,
     proposed: &Arc<ArtifactVersion>,
-    change: &Change,
-) -> Result<Proposal, AgentFailure> {
+    change: &ProposedChange,
+) -> Result<ProposalMerge, AgentFailure> {
     let artifact_id = ArtifactId::derive(change.owner, &proposed.name);
     let history = ports.blackboard.history(artifact_id).await;
     let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
     let newest = history.last().cloned();
     // Work that the owner reused from an earlier job has no version.
     let merged_with = newest.as_ref().map_or(change.base, |newest| newest.body);
-    let base = blob(ports, change.base).await?;
-    let present = blob(ports, merged_with).await?;
-    let body = blob(ports, proposed.body).await?;
+    let base = load_blob(ports, change.base).await?;
+    let present = load_blob(ports, merged_with).await?;
+    let body = load_blob(ports, proposed.body).await?;
     let contract = proposed.contract.clone();
-    let merging = on_sources(ports, move |_| {
-        let bodies = Bodies {
+    let merging = with_sources_blocking(ports, move |_| {
+        let bodies = MergeInputs {
             base: base.bytes(),
             newest: present.bytes(),
             proposed: body.bytes(),
@@ -51,27 +51,27 @@ pub(super) async fn merge(
     });
     let refused = |reason: ReasonCode, detail: String| Err(Violation { reason, detail });
     let outcome = match merging.await? {
-        Merge::Merged(body) => {
+        MergeOutcome::Merged(body) => {
             let body = Blob::new(body);
             Ok((
                 Arc::new(next_version(proposed, change, newest.as_deref(), &body)),
                 body,
             ))
         }
-        Merge::Conflict(place) => refused(
+        MergeOutcome::Conflict(place) => refused(
             ReasonCode::MergeConflict,
             format!("the proposal conflicts with a newer change {place}; start from the current version"),
         ),
-        Merge::Stale(why) => refused(ReasonCode::ProposalStale, why),
+        MergeOutcome::Stale(why) => refused(ReasonCode::ProposalStale, why),
     };
-    Ok(Proposal { merged_with, outcome })
+    Ok(ProposalMerge { merged_with, outcome })
 }
 
 /// Builds the version that results from a proposal. It retains the proposal's key, which identifies the call that made
 /// it.
 fn next_version(
     proposed: &ArtifactVersion,
-    change: &Change,
+    change: &ProposedChange,
     newest: Option<&ArtifactVersion>,
     body: &Blob,
 ) -> ArtifactVersion {

@@ -23,7 +23,7 @@ fn opinions_become_violations() {
 }
 
 #[test]
-fn a_long_reason_is_cut_at_the_bound() {
+fn a_long_reason_is_truncated() {
     let whole = "ä".repeat(REASON_CHARS_MAX);
     let opinion = OpinionAnswer {
         accept: false,

@@ -7,17 +7,17 @@ use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::choice::{TrackRecord, WeighedOption};
 
 /// The number of jobs that use the first option before any other is tried.
-const FIRST_JOBS: f64 = 3.0;
+const WARMUP_JOBS: f64 = 3.0;
 
 /// The natural logarithm of the factor by which a cost estimate may be too high.
-const COST_DOUBT: f64 = 0.7;
+const COST_UNCERTAINTY: f64 = 0.7;
 
 /// The squared z-score of the confidence bound on success, per unit of the logarithm of the total job count.
-const SUCCESS_DOUBT: f64 = 0.5;
+const SUCCESS_UNCERTAINTY: f64 = 0.5;
 
 /// An option to choose from. Costs are in millionths of a US dollar.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Candidate {
+pub struct AdvisorOption {
     pub name: String,
     /// The option's outcomes so far.
     pub record: TrackRecord,
@@ -31,15 +31,15 @@ pub struct Candidate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advice {
     /// The index of the chosen option.
-    pub taken: usize,
-    pub why: String,
+    pub chosen: usize,
+    pub reason: String,
     /// All options, with the chosen one first.
     pub options: Vec<WeighedOption>,
 }
 
 /// Chooses among one or more options. During the warm-up the first is chosen, with `at_first` as the reason.
-pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
-    let sum = |of: fn(&Candidate) -> f64| {
+pub fn advise(candidates: &[AdvisorOption], at_first: &str) -> Advice {
+    let sum = |of: fn(&AdvisorOption) -> f64| {
         candidates
             .iter()
             .map(|one| of(one) * one.record.jobs)
@@ -53,7 +53,7 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
     } else {
         1.0
     };
-    let cost = |one: &Candidate| {
+    let cost = |one: &AdvisorOption| {
         if is_measured(one) {
             one.cost
         } else {
@@ -61,25 +61,27 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
         }
         .max(1.0)
     };
-    let hope = |one: &Candidate| {
-        cost(one) * (-COST_DOUBT / (1.0 + one.record.jobs)).exp() / success_at_most(one.record, jobs)
+    let hope = |one: &AdvisorOption| {
+        cost(one) * (-COST_UNCERTAINTY / (1.0 + one.record.jobs)).exp()
+            / success_upper_bound(one.record, jobs)
     };
-    let price = |one: &Candidate| cost(one) * one.record.jobs / one.record.successes.max(f64::MIN_POSITIVE);
-    let least = |rate: &dyn Fn(&Candidate) -> f64, among: fn(&Candidate) -> bool| {
+    let price =
+        |one: &AdvisorOption| cost(one) * one.record.jobs / one.record.successes.max(f64::MIN_POSITIVE);
+    let least = |rate: &dyn Fn(&AdvisorOption) -> f64, among: fn(&AdvisorOption) -> bool| {
         let open = candidates.iter().enumerate().filter(|(_, one)| among(one));
         open.min_by(|left, right| rate(left.1).total_cmp(&rate(right.1)))
             .map(|(position, _)| position)
     };
-    let is_early = jobs.round() < FIRST_JOBS;
-    let taken = least(&hope, |_| true).filter(|_| !is_early).unwrap_or(0);
-    let why = match least(&price, |one| is_measured(one) && one.record.successes > 0.0) {
+    let is_early = jobs.round() < WARMUP_JOBS;
+    let chosen = least(&hope, |_| true).filter(|_| !is_early).unwrap_or(0);
+    let reason = match least(&price, |one| is_measured(one) && one.record.successes > 0.0) {
         _ if candidates.len() == 1 => "it is the only option".to_owned(),
         _ if is_early => {
-            format!("{at_first}, and fewer than {FIRST_JOBS} jobs of this kind have been measured")
+            format!("{at_first}, and fewer than {WARMUP_JOBS} jobs of this kind have been measured")
         }
-        Some(best) if best == taken => format!(
+        Some(best) if best == chosen => format!(
             "it has the lowest measured cost per success, {}",
-            Usd(whole(price(&candidates[taken])))
+            Usd(round_to_u64(price(&candidates[chosen])))
         ),
         _ => "it is worth a try: its cost per success may be the lowest".to_owned(),
     };
@@ -88,12 +90,12 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
         .enumerate()
         .map(|(position, one)| WeighedOption {
             name: one.name.clone(),
-            jobs: u32::try_from(whole(one.record.jobs)).unwrap_or(u32::MAX),
+            jobs: u32::try_from(round_to_u64(one.record.jobs)).unwrap_or(u32::MAX),
             success_milli: is_measured(one).then(|| {
-                u16::try_from(whole(1000.0 * one.record.successes / one.record.jobs)).unwrap_or(1000)
+                u16::try_from(round_to_u64(1000.0 * one.record.successes / one.record.jobs)).unwrap_or(1000)
             }),
-            usd_micro: whole(cost(one)),
-            rejected: (position != taken).then(|| {
+            usd_micro: round_to_u64(cost(one)),
+            rejected: (position != chosen).then(|| {
                 match (is_early, is_measured(one)) {
                     (true, _) => "not tried yet",
                     (false, true) => "not likely to cost less per success",
@@ -104,16 +106,20 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
         });
     let mut options: Vec<WeighedOption> = weighed.collect();
     options.sort_by_key(|option| option.rejected.is_some());
-    Advice { taken, why, options }
+    Advice {
+        chosen,
+        reason,
+        options,
+    }
 }
 
-fn is_measured(candidate: &Candidate) -> bool {
+fn is_measured(candidate: &AdvisorOption) -> bool {
     candidate.record.jobs >= 0.5
 }
 
 /// Returns the upper end of the Wilson score interval, which widens slowly with the total number of jobs.
-fn success_at_most(record: TrackRecord, all_jobs: f64) -> f64 {
-    let square = SUCCESS_DOUBT * (all_jobs + 2.0).ln();
+fn success_upper_bound(record: TrackRecord, all_jobs: f64) -> f64 {
+    let square = SUCCESS_UNCERTAINTY * (all_jobs + 2.0).ln();
     let jobs = record.jobs;
     let variance = record.successes * (jobs - record.successes).max(0.0) / jobs.max(f64::MIN_POSITIVE);
     (record.successes + square / 2.0 + (square * (variance + square / 4.0)).sqrt()) / (jobs + square)
@@ -124,7 +130,7 @@ fn success_at_most(record: TrackRecord, all_jobs: f64) -> f64 {
     clippy::cast_sign_loss,
     reason = "the cast saturates"
 )]
-fn whole(number: f64) -> u64 {
+fn round_to_u64(number: f64) -> u64 {
     number.round() as u64
 }
 

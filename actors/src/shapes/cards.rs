@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{RoleSpec, Run};
+use anthill_contracts::job::bundle::{RoleRunner, RoleSpec};
 use anthill_contracts::job::shape::{Card, Needs};
 use anthill_text::word::Language;
 
@@ -40,7 +40,7 @@ impl RoleCard {
     pub fn new(name: &str, role: &Arc<RoleSpec>, bundle_version: &str) -> Self {
         let card = role.card.clone().unwrap_or_default();
         let of_worker = match &role.run {
-            Run::Worker(worker) => worker.version.as_deref(),
+            RoleRunner::Worker(worker) => worker.version.as_deref(),
             _ => None,
         };
         let label = match card.version.as_deref().or(of_worker).unwrap_or(bundle_version) {
@@ -49,7 +49,7 @@ impl RoleCard {
         };
         let terms = terms_of(&format!("{name} {} {}", role.description, card.tags.join(" ")));
         let mut filter = [0; FILTER_WORDS];
-        for (word, bit) in terms.iter().copied().map(place_in_filter) {
+        for (word, bit) in terms.iter().copied().map(filter_position) {
             filter[word] |= bit;
         }
         Self {
@@ -62,13 +62,13 @@ impl RoleCard {
         }
     }
 
-    fn has(&self, term: u64) -> bool {
-        let (word, bit) = place_in_filter(term);
+    fn has_term(&self, term: u64) -> bool {
+        let (word, bit) = filter_position(term);
         self.filter[word] & bit != 0 && self.terms.binary_search(&term).is_ok()
     }
 
     /// Returns the reason why the card does not meet `needs`, if any.
-    pub fn lacks(&self, needs: &Needs) -> Option<String> {
+    pub fn unmet_need(&self, needs: &Needs) -> Option<String> {
         let has_tag = |tag: &String| self.card.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
         if self.card.sensitivity < needs.sensitivity {
             return Some("policy: its card does not allow data this sensitive".to_owned());
@@ -119,7 +119,7 @@ pub fn shortlist<'a>(
             break;
         }
         let dissimilar = || is_out.then(|| format!("similarity: {similarity:.2}"));
-        match card.lacks(needs).or_else(|| gate(card)).or_else(dissimilar) {
+        match card.unmet_need(needs).or_else(|| gate(card)).or_else(dissimilar) {
             Some(reason) if list.rejected.len() < SHORTLIST_MAX => list.rejected.push((card, reason)),
             Some(_) => {}
             None => {
@@ -135,7 +135,7 @@ fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
     let mut wanted = terms_of(about);
     wanted.truncate(u64::BITS as usize);
     let matches = |card: &RoleCard| {
-        let found = wanted.iter().map(|term| u64::from(card.has(*term)));
+        let found = wanted.iter().map(|term| u64::from(card.has_term(*term)));
         found
             .enumerate()
             .fold(0, |mask, (bit, is_found)| mask | is_found << bit)
@@ -158,7 +158,7 @@ fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
     masks.into_iter().map(share).collect()
 }
 
-const fn place_in_filter(term: u64) -> (usize, u64) {
+const fn filter_position(term: u64) -> (usize, u64) {
     ((term >> 32) as usize % FILTER_WORDS, 1 << (term % 64))
 }
 

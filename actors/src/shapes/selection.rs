@@ -30,7 +30,7 @@ pub enum Attempt {
 
 /// The next action of a plan node with `width` or `debate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Move {
+pub enum EnsembleAction {
     /// Wait for an attempt to end.
     Wait,
     /// Start this many attempts, or statements for another round.
@@ -46,7 +46,7 @@ pub enum Move {
 }
 
 /// Groups the indices of equal answers, largest group first, with ties in order of first appearance.
-pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
+pub fn group_answers(attempts: &[Attempt]) -> Vec<Vec<usize>> {
     let mut groups: Vec<(Digest, Vec<usize>)> = Vec::new();
     for (position, attempt) in attempts.iter().enumerate() {
         let Attempt::Answered { key, .. } = attempt else {
@@ -62,8 +62,8 @@ pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
 }
 
 /// Returns the next action of a node with `width`.
-pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
-    let groups = groups(attempts);
+pub fn next_for_width(width: &Width, attempts: &[Attempt]) -> EnsembleAction {
+    let groups = group_answers(attempts);
     let n = width.n as usize;
     let most = |given: Option<u32>| given.map_or(n / 2 + 1, |given| given as usize);
     let size = |rank: usize| groups.get(rank).map_or(0, Vec::len);
@@ -93,7 +93,7 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
         Selector::All => is_agreed && width.agree.is_some(),
     };
     if !is_settled && open > 0 {
-        return Move::Wait;
+        return EnsembleAction::Wait;
     }
     if !is_settled && left > 0 {
         // Start only as many attempts as an agreement still needs.
@@ -104,18 +104,18 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
         } else {
             left
         };
-        return Move::Start(u32::try_from(most(width.wave).min(wanted).min(left)).unwrap_or(1));
+        return EnsembleAction::Start(u32::try_from(most(width.wave).min(wanted).min(left)).unwrap_or(1));
     }
     let Some((score, Reverse(best))) = best else {
-        return Move::Fail;
+        return EnsembleAction::Fail;
     };
     let ended = attempts.len() - open;
     match width.select {
         Selector::FirstValid => {
             let first = groups.iter().map(|group| group[0]).min().unwrap_or(best);
-            Move::Take(first, format!("attempt {} was the first valid one", first + 1))
+            EnsembleAction::Take(first, format!("attempt {} was the first valid one", first + 1))
         }
-        Selector::Check => Move::Take(
+        Selector::Check => EnsembleAction::Take(
             best,
             format!(
                 "attempt {} of {ended} has the best score, {:.2}",
@@ -123,9 +123,9 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
                 f64::from(score) / 1000.0
             ),
         ),
-        Selector::All => Move::TakeAll,
-        Selector::Judge if !is_agreed && groups.len() > 1 => Move::Judge,
-        Selector::Majority | Selector::Judge => Move::Take(
+        Selector::All => EnsembleAction::TakeAll,
+        Selector::Judge if !is_agreed && groups.len() > 1 => EnsembleAction::Judge,
+        Selector::Majority | Selector::Judge => EnsembleAction::Take(
             groups[0][0],
             match ended - groups.iter().map(Vec::len).sum::<usize>() {
                 0 => format!("{} of {ended} attempts gave this answer", size(0)),
@@ -140,48 +140,48 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
 
 /// Returns the next action of a debate. `statements` lists all rounds' statements in order, and `tokens` the tokens
 /// that each has used.
-pub fn of_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> Move {
+pub fn next_for_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> EnsembleAction {
     let speakers = debate.with.len() + 1;
-    let next_round = Move::Start(u32::try_from(speakers).unwrap_or(1));
+    let next_round = EnsembleAction::Start(u32::try_from(speakers).unwrap_or(1));
     let Some(first) = statements.len().checked_sub(speakers) else {
         return next_round;
     };
     if statements.contains(&Attempt::Open) {
-        return Move::Wait;
+        return EnsembleAction::Wait;
     }
     let round = statements.len() / speakers;
-    if groups(&statements[first..])
+    if group_answers(&statements[first..])
         .first()
         .is_some_and(|group| group.len() == speakers)
     {
-        return Move::Take(first, format!("all {speakers} speakers agreed in round {round}"));
+        return EnsembleAction::Take(first, format!("all {speakers} speakers agreed in round {round}"));
     }
     let expected: u64 = tokens.iter().chain(&tokens[first..]).sum();
     let may_go_on = round < debate.rounds as usize
         && !statements.contains(&Attempt::OutOfBudget)
         && debate.tokens.is_none_or(|limit| expected <= limit);
-    match groups(statements).len() {
+    match group_answers(statements).len() {
         _ if may_go_on => next_round,
-        0 => Move::Fail,
-        _ => Move::Judge,
+        0 => EnsembleAction::Fail,
+        _ => EnsembleAction::Judge,
     }
 }
 
 /// Returns the key by which an answer is compared. Case, spacing, a final period and number formatting are ignored.
-pub fn key_of(answer: &Value, compare: Option<&str>) -> Digest {
+pub fn comparison_key(answer: &Value, compare: Option<&str>) -> Digest {
     let parsed = answer
         .as_str()
-        .and_then(|text| serde_json::from_str::<Value>(&content(text).join("\n")).ok());
+        .and_then(|text| serde_json::from_str::<Value>(&content_lines(text).join("\n")).ok());
     let part = match (compare, answer) {
         (Some(LAST_LINE), Value::String(text)) => last_line(text).map(Value::from),
         (Some(pointer), _) => parsed.as_ref().unwrap_or(answer).pointer(pointer).cloned(),
         (None, _) => parsed.filter(|parsed| parsed.is_object() || parsed.is_array()),
     };
-    Digest::of(canonical_json(&normal(part.as_ref().unwrap_or(answer))).as_bytes())
+    Digest::of(canonical_json(&normalize_value(part.as_ref().unwrap_or(answer))).as_bytes())
 }
 
 /// Returns the lines of `text` that are neither blank nor code fences.
-fn content(text: &str) -> Vec<&str> {
+fn content_lines(text: &str) -> Vec<&str> {
     let is_fence = |line: &str| {
         let rest = line.trim_start_matches(['`', '~']);
         line.len() - rest.len() >= 3
@@ -200,7 +200,7 @@ fn content(text: &str) -> Vec<&str> {
 
 /// Returns the last line that is not a horizontal rule, closing brackets or a closing tag.
 fn last_line(text: &str) -> Option<&str> {
-    content(text).into_iter().rfind(|line| {
+    content_lines(text).into_iter().rfind(|line| {
         let is_rule = line.len() > 1 && line.chars().all(|letter| "-=_*$".contains(letter));
         let is_end = line.chars().all(|letter| "}])\\;,".contains(letter));
         let is_tag = line.starts_with("</") && line.find('>') == Some(line.len() - 1);
@@ -210,7 +210,7 @@ fn last_line(text: &str) -> Option<&str> {
 
 /// Normalizes text: lowercases it and strips Markdown, quotes, a label and a final period. A number loses its thousands
 /// separators and an all-zero fraction.
-fn plain(text: &str) -> String {
+fn normalize_text(text: &str) -> String {
     const AROUND: [(&str, &str); 14] = [
         ("`", "`"),
         ("*", "*"),
@@ -227,7 +227,7 @@ fn plain(text: &str) -> String {
         ("# ", ""),
         ("", "."),
     ];
-    let words = content(text).join(" ").to_lowercase();
+    let words = content_lines(text).join(" ").to_lowercase();
     // An unpaired `**` is exponentiation.
     let words = if words.matches("**").count().is_multiple_of(2) {
         words.replace("**", "")
@@ -265,16 +265,16 @@ fn plain(text: &str) -> String {
     }
 }
 
-fn normal(value: &Value) -> Value {
+fn normalize_value(value: &Value) -> Value {
     match value {
-        Value::String(text) => plain(text).into(),
+        Value::String(text) => normalize_text(text).into(),
         // `4.0` prints as `4`.
         Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string().into(),
         Value::Number(number) => number.to_string().into(),
-        Value::Array(items) => items.iter().map(normal).collect(),
+        Value::Array(items) => items.iter().map(normalize_value).collect(),
         Value::Object(fields) => fields
             .iter()
-            .map(|(name, field)| (name.clone(), normal(field)))
+            .map(|(name, field)| (name.clone(), normalize_value(field)))
             .collect(),
         Value::Null | Value::Bool(_) => value.clone(),
     }

@@ -18,17 +18,17 @@ fn strike(done: &[&str]) -> Option<(usize, String)> {
     let mut done = (1..).zip(done);
     done.find_map(|(number, done)| {
         let (tool, result) = done.split_once(' ').expect("a tool and its result");
-        let seen = detector.called(&call(tool, json!({ "n": 1 })), result)?;
+        let seen = detector.record_call(&call(tool, json!({ "n": 1 })), result)?;
         Some((number, seen))
     })
 }
 
 #[test]
-fn the_same_calls_with_the_same_results_are_a_circle() {
+fn repeated_calls_with_equal_results_are_a_stall() {
     let check = |done: &[&str], expected: Option<usize>| {
         assert_eq!(strike(done).map(|(number, _)| number), expected, "{done:?}");
     };
-    let most = LOOKS_MAX as usize + FRUITLESS_MAX;
+    let most = SAME_RESULTS_MAX as usize + FRUITLESS_MAX;
     check(&vec!["a x"; most], None);
     check(&vec!["a x"; most + 1], Some(most + 1));
     check(&["a x", "b y"].repeat(3), Some(6));
@@ -38,7 +38,7 @@ fn the_same_calls_with_the_same_results_are_a_circle() {
 }
 
 #[test]
-fn what_gets_on_is_no_circle() {
+fn progress_is_not_a_stall() {
     let check = |done: &[&str]| assert_eq!(strike(done), None, "{done:?}");
     let polls: Vec<String> = (0..12).map(|percent| format!("status {percent}")).collect();
     check(&polls.iter().map(String::as_str).collect::<Vec<_>>());
@@ -60,7 +60,7 @@ fn arguments_in_another_order_are_the_same_call() {
     let orders = [r#"{"a": 1, "b": 2}"#, r#"{ "b": 2, "a": 1 }"#];
     let seen = orders.iter().cycle().take(4).filter_map(|args| {
         let args = serde_json::from_str(args).expect("JSON");
-        detector.called(&call("search", args), "nothing")
+        detector.record_call(&call("search", args), "nothing")
     });
     assert_eq!(
         seen.collect::<Vec<_>>(),
@@ -78,25 +78,27 @@ fn several_calls_are_named_once_each() {
 }
 
 #[test]
-fn an_answer_may_be_refused_for_the_same_reasons_up_to_the_bound() {
+fn identical_rejections_are_limited() {
     let mut detector = StallDetector::default();
-    for _ in 0..REFUSALS_MAX {
-        assert_eq!(detector.refused("the moon", "too_long: 9 words"), None);
-        assert_eq!(detector.refused("the moon", "claim_uncited: 1"), None);
-        assert_eq!(detector.refused("the sun", "too_long: 9 words"), None);
+    for _ in 0..REJECTIONS_MAX {
+        assert_eq!(detector.record_rejection("the moon", "too_long: 9 words"), None);
+        assert_eq!(detector.record_rejection("the moon", "claim_uncited: 1"), None);
+        assert_eq!(detector.record_rejection("the sun", "too_long: 9 words"), None);
     }
     assert_eq!(
-        detector.refused(" the moon\n", "too_long: 9 words").as_deref(),
+        detector
+            .record_rejection(" the moon\n", "too_long: 9 words")
+            .as_deref(),
         Some("it gave the same answer 3 times, and it was rejected each time: too_long: 9 words")
     );
 }
 
 #[test]
-fn reasons_are_shown_up_to_the_bound() {
+fn long_reasons_are_truncated() {
     let whole = "é".repeat(SHOWN_CHARS_MAX);
     let check = |reasons: &str, expected: &str| {
         let mut detector = StallDetector::default();
-        let told = (0..=REFUSALS_MAX).find_map(|_| detector.refused("the moon", reasons));
+        let told = (0..=REJECTIONS_MAX).find_map(|_| detector.record_rejection("the moon", reasons));
         let told = told.expect("it has stalled");
         assert!(
             told.ends_with(&format!(" rejected each time: {expected}")),

@@ -5,11 +5,11 @@
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::{Amount, Millis};
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{CacheUse, ModelReply, ModelRequest, StopReason};
 
-use super::transcript::body;
+use super::transcript::load_blob;
 use super::{AgentArguments, AgentPorts};
 
 /// One request's entry in the answer cache.
@@ -23,7 +23,7 @@ pub(super) struct CacheSlot {
 
 impl CacheSlot {
     /// Returns the slot for a request, if its job uses the cache and its tenant may use the model.
-    pub(super) fn of(arguments: &AgentArguments, request: &ModelRequest) -> Option<Self> {
+    pub(super) fn for_request(arguments: &AgentArguments, request: &ModelRequest) -> Option<Self> {
         let ports = &arguments.ports;
         let tenant = &arguments.spec.tenant;
         let lifetime = arguments
@@ -31,7 +31,7 @@ impl CacheSlot {
             .work
             .cache
             .filter(|lifetime| lifetime.0 > 0 && ports.gate.allows(tenant, &request.model))?;
-        let asked = KeptRequest::body(request, None).ok()?;
+        let asked = JournaledRequest::encode(request, None).ok()?;
         let sample = arguments.sample.to_le_bytes();
         let data = request.data.to_string();
         Some(Self {
@@ -51,7 +51,7 @@ impl CacheSlot {
             .memo(self.job_id, self.tenant.clone(), self.key)
             .await
             .ok()??;
-        let stored: ModelReply = body(&self.ports, entry.output).await.ok()?;
+        let stored: ModelReply = load_blob(&self.ports, entry.output).await.ok()?;
         let CacheUse::Stored { at, until, .. } = **stored.cache.as_ref()? else {
             return None;
         };
@@ -60,7 +60,7 @@ impl CacheSlot {
             && !knowledge
                 .is_reply_rejected(&self.tenant, stored.content_digest(), at)
                 .await;
-        is_valid.then(|| served(stored))
+        is_valid.then(|| cached_reply(stored))
     }
 
     /// Marks a complete answer as cacheable, so that recording it fills the slot.
@@ -81,7 +81,7 @@ impl CacheSlot {
 }
 
 /// Converts a recorded reply into one served from the cache, which costs only a step.
-pub(super) fn served(stored: ModelReply) -> ModelReply {
+pub(super) fn cached_reply(stored: ModelReply) -> ModelReply {
     ModelReply {
         text: stored.text,
         tool_calls: stored.tool_calls,

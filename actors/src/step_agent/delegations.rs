@@ -9,22 +9,22 @@ use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::tool::ToolCall;
 
-use super::own_steps::call_of_tool;
-use super::state::Running;
-use crate::inbox::Inbox;
+use super::program_steps::recorded_tool_call;
+use super::state::RunningProgram;
+use crate::inbox::TaskInbox;
 
 /// Maximum gap between requests that count as concurrent.
-const GAP: Duration = Duration::from_millis(100);
+const BATCH_GAP: Duration = Duration::from_millis(100);
 
 /// The delegations in a task's inbox.
 pub(super) struct QueuedDelegations {
-    inbox: Arc<Inbox>,
+    inbox: Arc<TaskInbox>,
     /// The requests that replay will answer.
     recorded: BTreeSet<Digest>,
 }
 
 impl QueuedDelegations {
-    pub(super) fn of(running: &Running) -> Option<Self> {
+    pub(super) fn for_program(running: &RunningProgram) -> Option<Self> {
         Some(Self {
             inbox: running.inbox.clone()?,
             recorded: running.machine.recorded_requests(),
@@ -36,14 +36,14 @@ impl QueuedDelegations {
     pub(super) async fn gather(self, step_id: StepId) -> Vec<(ToolCallId, ToolCall)> {
         let mut calls = Vec::new();
         loop {
-            tokio::time::sleep(GAP).await;
+            tokio::time::sleep(BATCH_GAP).await;
             let queued = self.inbox.calls_of(DELEGATE);
             if queued.len() <= calls.len() {
                 break;
             }
             calls = queued;
         }
-        let new = calls.into_iter().map(call_of_tool).filter_map(|call| {
+        let new = calls.into_iter().map(recorded_tool_call).filter_map(|call| {
             let request = Digest::of(&serde_json::to_vec(&call).ok()?);
             (!self.recorded.contains(&request))
                 .then(|| (ToolCallId::derive(step_id, DELEGATE, &request.to_string()), call))

@@ -4,26 +4,29 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelRequest};
 use ractor::ActorProcessingErr;
 use serde_json::Value;
 
-use super::history::RequestReader;
-use super::state::{AgentMessage, AgentState, Compared, Stage, json_blob};
-use super::volatile;
+use super::references::RequestReader;
+use super::state::{AgentMessage, AgentStage, AgentState, MismatchReport, json_blob};
+use super::timestamp_match;
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::program_loop::{Mismatch, Wanted};
+use crate::program_loop::{Mismatch, ProgramRequest};
 
 /// The number of characters shown on each side of a difference.
 const CONTEXT_CHARS: usize = 30;
 
 /// Returns the full encoding of a request, whose digest identifies it for replay.
-pub(super) fn body_of(wanted: &Wanted) -> Result<Blob, ActorProcessingErr> {
+pub(super) fn request_blob(wanted: &ProgramRequest) -> Result<Blob, ActorProcessingErr> {
     match wanted {
-        Wanted::Model(request) => Ok(Blob::new(KeptRequest::body(&without_state(request), None)?)),
-        Wanted::Tool { call, .. } => json_blob(&**call),
+        ProgramRequest::Model(request) => Ok(Blob::new(JournaledRequest::encode(
+            &without_state(request),
+            None,
+        )?)),
+        ProgramRequest::Tool { call, .. } => json_blob(&**call),
     }
 }
 
@@ -45,12 +48,12 @@ pub(super) fn without_state(request: &Arc<ModelRequest>) -> Arc<ModelRequest> {
 impl AgentState {
     pub(super) fn on_mismatch(
         &mut self,
-        wanted: Wanted,
+        wanted: ProgramRequest,
         request: Blob,
         Mismatch { expected, write }: Mismatch,
     ) {
         let candidates = match (&self.stage, &wanted) {
-            (Stage::Running(running), Wanted::Model(request)) if request.raw.is_some() => {
+            (AgentStage::Program(running), ProgramRequest::Model(request)) if request.raw.is_some() => {
                 running.machine.calls_before_write()
             }
             _ => Vec::new(),
@@ -58,7 +61,8 @@ impl AgentState {
         let now = self.arguments.ports.clock.now();
         let store = Arc::clone(&self.arguments.ports.store);
         self.spawn(self.arguments.span.clone(), async move {
-            let similar = volatile::find_similar(Arc::clone(&store), request.bytes(), now, candidates).await;
+            let similar =
+                timestamp_match::find_similar(Arc::clone(&store), request.bytes(), now, candidates).await;
             let difference = match expected {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
@@ -73,15 +77,15 @@ impl AgentState {
                             .read(digest)
                             .await
                             .ok()
-                            .and_then(|old| KeptRequest::body(old, None).ok());
+                            .and_then(|old| JournaledRequest::encode(old, None).ok());
                         old = whole.map(|whole| parse(&Blob::new(whole)));
                     }
-                    let place = old.map(|old| difference("", &old, &parse(&request)));
+                    let place = old.map(|old| describe_difference("", &old, &parse(&request)));
                     format!("the request differs from step {seq}{}", place.unwrap_or_default())
                 }
             };
-            AgentMessage::Compared(Box::new(Compared {
-                wanted,
+            AgentMessage::Compared(Box::new(MismatchReport {
+                request: wanted,
                 difference,
                 write,
                 similar,
@@ -89,29 +93,36 @@ impl AgentState {
         });
     }
 
-    pub(super) fn on_compared(&mut self, compared: Compared) -> Result<(), ActorProcessingErr> {
+    pub(super) fn on_compared(&mut self, compared: MismatchReport) -> Result<(), ActorProcessingErr> {
         let Some(tool) = compared.write else {
-            if let Stage::Running(running) = &mut self.stage {
+            if let AgentStage::Program(running) = &mut self.stage {
                 running.mismatch = Some(compared.difference);
             }
-            return self.want(compared.wanted);
+            return self.handle_request(compared.request);
         };
-        let Stage::Running(running) = &mut self.stage else {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        if let Some(known) = compared.similar.and_then(|seq| running.machine.take(seq)) {
-            running.note(&known.answer);
-            return self.tell(Some(&known.answer));
+        if let Some(known) = compared
+            .similar
+            .and_then(|seq| running.machine.mark_replayed(seq))
+        {
+            running.remember_reply(&known.answer);
+            return self.send_to_program(Some(&known.answer));
         }
         // The request for that write may be concurrent with this one and not have arrived yet.
         if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
-            return self.tell::<()>(None);
+            return self.send_to_program::<()>(None);
         }
-        self.diverge(&tool, &compared.difference)
+        self.report_divergence(&tool, &compared.difference)
     }
 
     /// Pauses the job because its task did not repeat a recorded write.
-    pub(super) fn diverge(&mut self, tool: &str, difference: &str) -> Result<(), ActorProcessingErr> {
+    pub(super) fn report_divergence(
+        &mut self,
+        tool: &str,
+        difference: &str,
+    ) -> Result<(), ActorProcessingErr> {
         let detail = format!(
             "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
              that asked for it, or cancel the job, and read the time, random values and data that can change inside steps"
@@ -121,12 +132,12 @@ impl AgentState {
             detail,
             concerns_job: true,
         };
-        self.say_last(AgentEvent::Failed { failure })
+        self.report_final(AgentEvent::Failed { failure })
     }
 }
 
 /// Describes the first difference between two unequal values at or below the JSON pointer `at`.
-fn difference(at: &str, old: &Value, new: &Value) -> String {
+fn describe_difference(at: &str, old: &Value, new: &Value) -> String {
     let unequal = match (old, new) {
         (Value::Object(one), Value::Object(other))
             if at.is_empty() && one.contains_key("tool") != other.contains_key("tool") =>
@@ -151,7 +162,7 @@ fn difference(at: &str, old: &Value, new: &Value) -> String {
         _ => None,
     };
     if let Some((name, old, new)) = unequal {
-        return difference(&format!("{at}/{name}"), old, new);
+        return describe_difference(&format!("{at}/{name}"), old, new);
     }
     let old = old.to_string();
     let new = new.to_string();

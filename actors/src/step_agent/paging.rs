@@ -7,7 +7,7 @@ use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 
 use super::AgentPorts;
-use super::transcript::body;
+use super::transcript::load_blob;
 use crate::lead_tools::LeadCall;
 
 /// Maximum size of a page.
@@ -24,14 +24,14 @@ pub(super) async fn page(
 ) -> Result<ToolOutput, AgentFailure> {
     let Ok(LeadCall::Expand {
         step: first, find, ..
-    }) = LeadCall::read(call)
+    }) = LeadCall::parse(call)
     else {
         return Ok(ToolOutput::failure("invalid arguments"));
     };
     let find = find.unwrap_or_default().to_ascii_lowercase();
     let mut page = String::new();
     for step in steps.iter().filter(|step| step.seq + 1 >= first.unwrap_or(1)) {
-        let Some(text) = text_of(ports, step).await? else {
+        let Some(text) = render_step(ports, step).await? else {
             continue;
         };
         let Some(found) = text.to_ascii_lowercase().find(&find) else {
@@ -62,17 +62,16 @@ pub(super) async fn page(
 }
 
 /// Renders a step as text. Returns `None` for a reply without text and for an earlier `expand` call.
-async fn text_of(ports: &AgentPorts, step: &StepRecord) -> Result<Option<String>, AgentFailure> {
+async fn render_step(ports: &AgentPorts, step: &StepRecord) -> Result<Option<String>, AgentFailure> {
     Ok(match &step.kind {
         StepKind::Tool { tool, .. } if tool == EXPAND => None,
         StepKind::Tool { tool, .. } => {
-            let call: ToolCall = body(ports, step.request).await?;
-            let output: ToolOutput = body(ports, step.answer).await?;
+            let call: ToolCall = load_blob(ports, step.request).await?;
+            let output: ToolOutput = load_blob(ports, step.answer).await?;
             let note = output.note.map(|note| note + "\n").unwrap_or_default();
             Some(format!("{tool} {}\n{note}{}", call.args, output.text))
         }
-        StepKind::Model { .. } => {
-            Some(body::<ModelReply>(ports, step.answer).await?.text).filter(|text| !text.trim().is_empty())
-        }
+        StepKind::Model { .. } => Some(load_blob::<ModelReply>(ports, step.answer).await?.text)
+            .filter(|text| !text.trim().is_empty()),
     })
 }

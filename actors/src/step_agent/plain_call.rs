@@ -8,13 +8,13 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, StepId, TaskId};
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Question, Reply};
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::protocol::{AskReply, AskRequest};
+use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::step::{StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{
     AfterFailure, DeltaSink, ModelError, ModelReply, ModelRequest, ModelSettings, Models, Retry,
@@ -25,15 +25,15 @@ use futures::future::{BoxFuture, try_join};
 use ractor::ActorProcessingErr;
 use tokio::sync::SetOnce;
 
-use super::asking::{details_of, failure_of, fallback_of, stored_reply};
-use super::conversations::chained;
-use super::history::{History, Unresolved};
-use super::question::{flaw_of, request_of};
-use super::raw_calls::translated;
-use super::sending::{Sending, Step};
+use super::endpoint_calls::translate_to_question;
+use super::model_attempt::{ModelAttempt, ModelAttemptContext};
+use super::model_calls::{call_details, model_failure, resolve_fallback, stored_reply};
+use super::question::{question_error, request_from_question};
+use super::references::{ReferenceResolver, ResolveRejection};
+use super::stored_requests::encode_chained;
 use crate::agent::AgentFailure;
-use crate::gate::{Gate, Origin};
-use crate::step_loop::Ending;
+use crate::gate::{CallOrigin, Gate};
+use crate::step_loop::ReplyEnding;
 
 /// The journal of a call's job.
 pub trait CallJournal: Send {
@@ -45,31 +45,31 @@ pub trait CallJournal: Send {
 }
 
 /// The reason why a call has no reply.
-pub enum Unanswered {
+pub enum PlainCallError {
     /// The call is invalid, or its provider failed.
     Failed(AgentFailure),
     /// The gate blocked the call.
-    Held(Box<Obstacle>),
+    Blocked(Box<Blocker>),
     /// The call was cancelled, or its node is stopping.
     Stopped,
     /// The journal cannot be written, or another internal error occurred.
-    Broken(UserError),
+    Internal(UserError),
 }
 
-impl From<ActorProcessingErr> for Unanswered {
+impl From<ActorProcessingErr> for PlainCallError {
     fn from(error: ActorProcessingErr) -> Self {
-        Self::Broken(UserError::new(&codes::DEFECT, error))
+        Self::Internal(UserError::new(&codes::DEFECT, error))
     }
 }
 
-impl From<&ModelError> for Unanswered {
+impl From<&ModelError> for PlainCallError {
     fn from(error: &ModelError) -> Self {
-        Self::Failed(failure_of(error))
+        Self::Failed(model_failure(error))
     }
 }
 
-fn invalid(detail: &str) -> Unanswered {
-    Unanswered::Failed(AgentFailure {
+fn invalid(detail: &str) -> PlainCallError {
+    PlainCallError::Failed(AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail: format!("{}: {detail}", codes::REQUEST_INVALID.id),
         concerns_job: false,
@@ -81,7 +81,7 @@ pub struct CallTask<'a> {
     pub spec: &'a JobSpec,
     pub task_id: TaskId,
     /// The call's identity at the gate.
-    pub origin: Arc<Origin>,
+    pub origin: Arc<CallOrigin>,
     /// Holds the earlier responses that the call may reference.
     pub store: &'a Arc<dyn Store>,
     /// Resolves models to providers.
@@ -100,32 +100,35 @@ pub struct CallTask<'a> {
 
 impl CallTask<'_> {
     /// Runs the call and returns its reply, which may be a refusal. Leaves no reservation open.
-    pub async fn make(mut self, mut question: Box<Question>) -> Result<Reply, Unanswered> {
+    pub async fn run(mut self, mut question: Box<AskRequest>) -> Result<AskReply, PlainCallError> {
         let _turn = tokio::select! {
-            begun = Box::pin(self.gate.begin(&self.origin, false)) => begun.map_err(Unanswered::Held)?,
-            () = &mut self.stopped => return Err(Unanswered::Stopped),
+            begun = Box::pin(self.gate.acquire_agent_slot(&self.origin, false)) => begun.map_err(PlainCallError::Blocked)?,
+            () = &mut self.stopped => return Err(PlainCallError::Stopped),
         };
         let mut raw = question
             .raw
             .take()
             .ok_or_else(|| invalid("the call has no request"))?;
         raw.resolved.is_plain_call = true;
-        let history = History {
+        let history = ReferenceResolver {
             store: Arc::clone(self.store),
             tenant: self.spec.tenant.clone(),
-            own_states: BTreeMap::new(),
+            task_states: BTreeMap::new(),
         };
-        if let Err(Unresolved(reply)) = Box::pin(history.resolve(&mut raw)).await {
-            return Ok(Reply::from(&*reply));
+        if let Err(ResolveRejection(reply)) = Box::pin(history.resolve(&mut raw)).await {
+            return Ok(AskReply::from(&*reply));
         }
         let mut request = Arc::new(ModelRequest {
             raw: Some(raw.into()),
-            ..request_of(*question, self.spec, ModelSettings::default(), &[])
+            ..request_from_question(*question, self.spec, ModelSettings::default(), &[])
         });
-        let mut fallback = fallback_of(self.models, self.gate, self.spec, &request.model);
+        let mut fallback = resolve_fallback(self.models, self.gate, self.spec, &request.model);
         loop {
             let usable = fallback.clone().and_then(Result::ok);
-            match self.ask(self.for_provider(&request)?, usable).await? {
+            match self
+                .call_with_retries(self.for_provider(&request)?, usable)
+                .await?
+            {
                 Ok(reply) => return Ok(reply),
                 Err(ModelError::FallBack { from, to }) => {
                     Arc::make_mut(&mut request).model = to.clone();
@@ -142,57 +145,61 @@ impl CallTask<'_> {
                     );
                 }
                 Err(error) => {
-                    let mut failure = failure_of(&error);
+                    let mut failure = model_failure(&error);
                     if let (ModelError::Unavailable { .. }, Some(Err(why))) = (error, fallback) {
                         failure.detail = format!("{}; {why}", failure.detail);
                     }
-                    return Err(Unanswered::Failed(failure));
+                    return Err(PlainCallError::Failed(failure));
                 }
             }
         }
     }
 
     /// Converts a request to the form that its provider accepts.
-    fn for_provider(&self, request: &Arc<ModelRequest>) -> Result<Arc<ModelRequest>, Unanswered> {
-        let Some(question) = translated(request, self.models).map_err(|detail| invalid(&detail))? else {
+    fn for_provider(&self, request: &Arc<ModelRequest>) -> Result<Arc<ModelRequest>, PlainCallError> {
+        let Some(question) =
+            translate_to_question(request, self.models).map_err(|detail| invalid(&detail))?
+        else {
             return Ok(Arc::clone(request));
         };
-        if let Some(detail) = flaw_of(&question, &request.model, self.models) {
+        if let Some(detail) = question_error(&question, &request.model, self.models) {
             return Err(invalid(&detail));
         }
         Ok(Arc::new(ModelRequest {
             model: request.model.clone(),
-            ..request_of(question, self.spec, ModelSettings::default(), &[])
+            ..request_from_question(question, self.spec, ModelSettings::default(), &[])
         }))
     }
 
     /// Calls one model, retrying each failed try that may be repeated.
-    async fn ask(
+    async fn call_with_retries(
         &mut self,
         request: Arc<ModelRequest>,
         fallback: Option<ModelName>,
-    ) -> Result<Result<Reply, ModelError>, Unanswered> {
+    ) -> Result<Result<AskReply, ModelError>, PlainCallError> {
         let provider = self
             .models
             .provider(&request.model)
-            .map_err(|error| Unanswered::from(&error))?;
+            .map_err(|error| PlainCallError::from(&error))?;
         let mut full = provider.worst_case(&request);
         let mut retry = Retry::default();
         loop {
             let announced = Arc::new(SetOnce::new());
             let announcing = Arc::clone(&announced);
             let step_id = StepId::derive(self.task_id, self.steps);
-            let sending = Sending {
+            let sending = ModelAttempt {
                 provider: Arc::clone(&provider),
                 request: Arc::clone(&request),
                 full,
                 granted: full.amount,
-                step: Step {
+                step: ModelAttemptContext {
                     is_for_row: false,
                     span: JobTrace::new(self.origin.job_id, self.spec.trace.as_ref()).step(step_id),
                     retry,
                     fallback: fallback.clone(),
-                    tell: Box::new(move |lowered| drop(announcing.set(Some(lowered.unwrap_or(full.amount))))),
+                    on_sending: Box::new(move |lowered| {
+                        drop(announcing.set(Some(lowered.unwrap_or(full.amount))));
+                    }),
                     recorded: Arc::default(),
                 },
                 deltas: Arc::clone(&self.deltas),
@@ -209,14 +216,14 @@ impl CallTask<'_> {
                 }
                 Some(AfterFailure::Stop(error)) => return Ok(Err(error.clone())),
                 None => {
-                    let failure = Ending::of(&reply).failure(request.answer_tokens_max);
+                    let failure = ReplyEnding::from_reply(&reply).failure(request.answer_tokens_max);
                     return match failure.filter(|_| reply.is_lost()) {
-                        Some(failure) => Err(Unanswered::Failed(failure)),
-                        None => Ok(Ok(Reply::from(&*reply))),
+                        Some(failure) => Err(PlainCallError::Failed(failure)),
+                        None => Ok(Ok(AskReply::from(&*reply))),
                     };
                 }
             };
-            self.journal.flush().await.map_err(Unanswered::Broken)?;
+            self.journal.flush().await.map_err(PlainCallError::Internal)?;
         }
     }
 
@@ -224,9 +231,9 @@ impl CallTask<'_> {
     /// amount, or `None` if the try ends before it is sent.
     async fn try_once(
         &mut self,
-        sending: Box<Sending>,
+        sending: Box<ModelAttempt>,
         announced: &SetOnce<Option<Amount>>,
-    ) -> Result<Result<Box<ModelReply>, ModelError>, Unanswered> {
+    ) -> Result<Result<Box<ModelReply>, ModelError>, PlainCallError> {
         let task_id = self.task_id;
         let step_id = StepId::derive(task_id, self.steps);
         let request = Arc::clone(&sending.request);
@@ -264,7 +271,9 @@ impl CallTask<'_> {
             }
             Ok(reserved)
         };
-        let (outcome, reserved) = try_join(sending, recording).await.map_err(Unanswered::Broken)?;
+        let (outcome, reserved) = try_join(sending, recording)
+            .await
+            .map_err(PlainCallError::Internal)?;
         let lost = admitted.get().and_then(|turns| turns.lost());
         let paid = match &outcome {
             Some(Ok(reply)) => reply.as_ref().ok(),
@@ -287,24 +296,24 @@ impl CallTask<'_> {
                 .add(JobEvent::BudgetReleased { task_id, step_id }, Vec::new());
         }
         outcome
-            .ok_or(Unanswered::Stopped)?
-            .map_err(|broken| Unanswered::Held(broken.obstacle))
+            .ok_or(PlainCallError::Stopped)?
+            .map_err(|broken| PlainCallError::Blocked(broken.blocker))
     }
 
     fn record(&mut self, request: &ModelRequest, reply: &ModelReply) -> Result<(), ActorProcessingErr> {
-        let asked = match chained(request, &self.spec.tenant)? {
+        let asked = match encode_chained(request, &self.spec.tenant)? {
             Some(stored) => stored,
-            None => Blob::new(KeptRequest::body(request, None)?).into(),
+            None => Blob::new(JournaledRequest::encode(request, None)?).into(),
         };
         let (kind, answer) = stored_reply(request, asked.body.digest(), reply, String::new())?;
-        let mut details = details_of(request, reply);
+        let mut details = call_details(request, reply);
         if !asked.chains.is_empty() {
             details.get_or_insert_default().chains = asked.chains;
         }
         let step = StepRecord {
             step_id: StepId::derive(self.task_id, self.steps),
             seq: self.steps,
-            phase: Phase::Work,
+            phase: StepPhase::Work,
             round: 0,
             kind,
             request: asked.body.digest(),

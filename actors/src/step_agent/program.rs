@@ -9,32 +9,35 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::StepId;
-use anthill_contracts::job::bundle::Run;
-use anthill_contracts::job::protocol::{Answer, Begin, Call, Word, is_within};
+use anthill_contracts::job::bundle::RoleRunner;
+use anthill_contracts::job::protocol::{Begin, ProgramMessage, RuntimeMessage, ToolCallRequest, is_within};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{CHECK_SOURCE, PROPOSALS_PER_RUN_MAX, Proposal};
 use anthill_contracts::ports::model::ModelDelta;
-use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
+use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput, summarize_stderr};
 use anthill_contracts::ports::tool::ToolOutput;
-use anthill_endpoint::references::name_of_call;
-use anthill_otp::mailbox::Mail;
+use anthill_endpoint::references::tool_call_key;
+use anthill_otp::mailbox::Envelope;
 use ractor::ActorProcessingErr;
 use serde::Serialize;
 
-use super::mismatch::{body_of, without_state};
-use super::own_steps::call_of_tool;
-use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
-use super::{Composed, MORE_TIME, StartedProgram};
+use super::mismatch::{request_blob, without_state};
+use super::program_steps::recorded_tool_call;
+use super::state::{
+    AgentMessage, AgentStage, AgentState, OpenModelCalls, ProgramOutput, ProgramSteps, RunningProgram,
+    json_blob,
+};
+use super::{ComposeResult, StartedProgram, TIMEOUT_PAUSE_SUFFIX};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::DeclaredStep;
-use crate::inbox::{Loss, NOT_UTF8, filtered};
-use crate::program_loop::{ProgramLoop, Reaction, Wanted};
+use crate::inbox::{NOT_UTF8, WorkerLoss, run_filter};
+use crate::program_loop::{ProgramLoop, ProgramRequest, ReplayDecision};
 use crate::review::CHECK_STEP;
-use crate::step_loop::{Action, Outcome};
-use crate::worker::program::result;
+use crate::step_loop::{StepAction, StepExchange};
+use crate::worker::program::result_message;
 
 /// Time that a program has to exit after its work is done.
-const FAREWELL: Duration = Duration::from_secs(2);
+const EXIT_GRACE: Duration = Duration::from_secs(2);
 
 /// Maximum length of a program's failure message.
 const DETAIL_CHARS_MAX: usize = 2000;
@@ -43,33 +46,35 @@ const DETAIL_CHARS_MAX: usize = 2000;
 const LINE_CHARS_MAX: usize = 120;
 
 /// A hint on the most common reasons why a program produces no output.
-const SAYS_NOTHING: &str = "if it printed something, flush its stdout; if it waits for end of input, \
+const NO_OUTPUT_HINT: &str = "if it printed something, flush its stdout; if it waits for end of input, \
                             read one line instead, because stdin stays open for responses";
 
-impl Running {
+impl RunningProgram {
     /// Remembers the parts of a model's reply that later requests need.
-    pub(super) fn note(&mut self, answer: &Answer) {
-        let Answer::Reply(reply) = answer else { return };
+    pub(super) fn remember_reply(&mut self, answer: &RuntimeMessage) {
+        let RuntimeMessage::Reply(reply) = answer else {
+            return;
+        };
         self.has_reply = true;
         let call = reply.calls.first().filter(|_| reply.state.is_none());
         self.stateless
-            .extend(call.map(|call| name_of_call(&call.id, &call.name, &call.args)));
+            .extend(call.map(|call| tool_call_key(&call.id, &call.name, &call.args)));
         self.states
             .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
     }
 
     /// Appends the program's standard error to a failure detail.
-    fn told(&mut self, detail: String) -> String {
+    fn detail_with_stderr(&mut self, detail: String) -> String {
         match &mut self.process {
-            Some(process) => with_complaint(detail, &process.complaint()),
-            None => with_complaint(detail, &self.complaint),
+            Some(process) => with_stderr(detail, &process.complaint()),
+            None => with_stderr(detail, &self.stderr),
         }
     }
 }
 
 impl AgentState {
     /// Sends a newly started program its task.
-    pub(super) fn begin_program(&mut self, started: StartedProgram) -> Result<(), ActorProcessingErr> {
+    pub(super) fn start_program(&mut self, started: StartedProgram) -> Result<(), ActorProcessingErr> {
         let StartedProgram {
             process,
             inbox,
@@ -83,19 +88,19 @@ impl AgentState {
             let agent = self.myself.clone();
             // If the agent has stopped, it takes no more requests.
             inbox.on_ask(Box::new(move || {
-                drop(agent.send_message(Mail::own(AgentMessage::AskQueued)));
+                drop(agent.send_message(Envelope::internal(AgentMessage::AskQueued)));
             }));
         }
-        self.stage = Stage::Running(Box::new(Running {
+        self.stage = AgentStage::Program(Box::new(RunningProgram {
             machine: ProgramLoop::new(self.arguments.key.task_id, self.arguments.next_seq, past),
             process: Some(process),
             inbox,
-            told_lessons: begin.lessons.clone(),
-            told_objections: self.objections(&begin),
+            given_lessons: begin.lessons.clone(),
+            objections: self.objections(&begin),
             states: Vec::new(),
             stateless: Vec::new(),
-            calls: OpenCalls::default(),
-            own: OwnSteps::default(),
+            calls: OpenModelCalls::default(),
+            steps: ProgramSteps::default(),
             mismatch: None,
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
             reason: String::new(),
@@ -104,17 +109,17 @@ impl AgentState {
             seconds_max,
             silence_max,
             has_reply: false,
-            lessons: Vec::new(),
-            is_checked: false,
+            proposed_lessons: Vec::new(),
+            has_started_check: false,
             rejected: (0, Vec::new()),
-            complaint: String::new(),
+            stderr: String::new(),
         }));
         match text {
             Some(text) => {
-                self.filter(text);
+                self.start_text_filter(text);
                 Ok(())
             }
-            None => self.tell::<Begin>(Some(&begin)),
+            None => self.send_to_program::<Begin>(Some(&begin)),
         }
     }
 
@@ -133,8 +138,8 @@ impl AgentState {
     }
 
     /// Sends a text filter its whole input and waits for its whole output.
-    fn filter(&mut self, text: String) {
-        let Stage::Running(running) = &mut self.stage else {
+    fn start_text_filter(&mut self, text: String) {
+        let AgentStage::Program(running) = &mut self.stage else {
             return;
         };
         let Some(mut process) = running.process.take() else {
@@ -146,20 +151,20 @@ impl AgentState {
         let origin = Arc::clone(&self.arguments.origin);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
-            let filtering = filtered(&mut *process, text);
+            let filtering = run_filter(&mut *process, text);
             match gate
-                .go_on(&origin, tokio::time::timeout(time_left, filtering))
+                .run_unless_killed(&origin, tokio::time::timeout(time_left, filtering))
                 .await
             {
-                Err(obstacle) => AgentMessage::held(obstacle),
+                Err(obstacle) => AgentMessage::blocked(obstacle),
                 Ok(Ok((written, heard))) => AgentMessage::Filtered {
                     written,
                     heard,
                     complaint: process.complaint(),
                 },
-                Ok(Err(_)) => AgentMessage::OutOfTime {
+                Ok(Err(_)) => AgentMessage::TimedOut {
                     reason: ReasonCode::ProgramFailed,
-                    detail: with_complaint(out_of_time(seconds), &process.complaint()),
+                    detail: with_stderr(timeout_message(seconds), &process.complaint()),
                     process,
                 },
             }
@@ -169,27 +174,27 @@ impl AgentState {
     pub(super) fn on_filtered(
         &mut self,
         written: Vec<u8>,
-        heard: Heard,
+        heard: ProcessEvent,
         complaint: String,
     ) -> Result<(), ActorProcessingErr> {
         let is_told_with_its_end =
-            matches!(&heard, Heard::Ended(exit) if exit.code != Some(0) || exit.is_cut);
-        if let Stage::Running(running) = &mut self.stage
+            matches!(&heard, ProcessEvent::Ended(exit) if exit.code != Some(0) || exit.is_cut);
+        if let AgentStage::Program(running) = &mut self.stage
             && !is_told_with_its_end
         {
-            running.complaint = complaint;
+            running.stderr = complaint;
         }
         match heard {
-            Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut => {}
+            ProcessEvent::Ended(exit) if exit.code == Some(0) && !exit.is_cut => {}
             // The signal may have been meant for something else, so treat this as a crash.
-            Heard::Ended(exit) if exit.signal.is_some() => return Err(died(&exit)),
-            Heard::Ended(exit) => return self.fail(&format!("it exited with {}", exit.words())),
-            Heard::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
-            Heard::Line(_) => return Ok(()),
+            ProcessEvent::Ended(exit) if exit.signal.is_some() => return Err(killed_error(&exit)),
+            ProcessEvent::Ended(exit) => return self.fail(&format!("it exited with {}", exit.describe())),
+            ProcessEvent::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
+            ProcessEvent::Line(_) => return Ok(()),
         }
         match String::from_utf8(written) {
             Ok(text) => {
-                self.judge(serde_json::Value::String(text));
+                self.validate_work(serde_json::Value::String(text));
                 Ok(())
             }
             Err(_) => self.fail(NOT_UTF8),
@@ -197,8 +202,11 @@ impl AgentState {
     }
 
     /// Sends the program a message, if any, and waits for its next line in a background task.
-    pub(super) fn tell<T: Serialize>(&mut self, word: Option<&T>) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &mut self.stage else {
+    pub(super) fn send_to_program<T: Serialize>(
+        &mut self,
+        word: Option<&T>,
+    ) -> Result<(), ActorProcessingErr> {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         let mut bytes = Vec::new();
@@ -223,19 +231,19 @@ impl AgentState {
         let origin = Arc::clone(&self.arguments.origin);
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
-            let told = Told {
+            let told = ProgramInput {
                 bytes,
                 is_last: false,
             };
             let began = clock.mono();
             let listening = tokio::time::timeout(silence_max.unwrap_or(time_left), process.exchange(told));
-            match gate.go_on(&origin, listening).await {
-                Err(obstacle) => return AgentMessage::held(obstacle),
-                Ok(Ok(heard)) => {
-                    return AgentMessage::Listened(Box::new(Listened {
+            match gate.run_unless_killed(&origin, listening).await {
+                Err(obstacle) => return AgentMessage::blocked(obstacle),
+                Ok(Ok(output)) => {
+                    return AgentMessage::ProgramOutput(Box::new(ProgramOutput {
                         process,
-                        heard,
-                        took: clock.mono().saturating_sub(began),
+                        output,
+                        elapsed: clock.mono().saturating_sub(began),
                     }));
                 }
                 Ok(Err(_)) => {}
@@ -247,116 +255,133 @@ impl AgentState {
                 ),
                 None if is_first => (
                     ReasonCode::ProgramFailed,
-                    format!("{} without any output: {SAYS_NOTHING}", out_of_time(seconds)),
+                    format!(
+                        "{} without any output: {NO_OUTPUT_HINT}",
+                        timeout_message(seconds)
+                    ),
                 ),
-                None => (ReasonCode::ProgramFailed, out_of_time(seconds)),
+                None => (ReasonCode::ProgramFailed, timeout_message(seconds)),
             };
-            AgentMessage::OutOfTime {
+            AgentMessage::TimedOut {
                 reason,
-                detail: with_complaint(detail, &process.complaint()),
+                detail: with_stderr(detail, &process.complaint()),
                 process,
             }
         });
         Ok(())
     }
 
-    pub(super) fn on_listened(&mut self, listened: Listened) -> Result<(), ActorProcessingErr> {
-        let Listened { process, heard, took } = listened;
-        let Stage::Running(running) = &mut self.stage else {
+    pub(super) fn on_program_output(&mut self, listened: ProgramOutput) -> Result<(), ActorProcessingErr> {
+        let ProgramOutput {
+            process,
+            output,
+            elapsed,
+        } = listened;
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         // Drop a process that has exited. Its exit status already includes its standard error.
-        running.process = (!matches!(heard, Heard::Ended(_))).then_some(process);
-        running.time_left = running.time_left.saturating_sub(took);
+        running.process = (!matches!(output, ProcessEvent::Ended(_))).then_some(process);
+        running.time_left = running.time_left.saturating_sub(elapsed);
         let has_steps =
             running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
-        let line = match (heard, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
+        let line = match (output, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
             // Count a lost worker as a crash only if the task made no progress, because only then may the task be what
             // kills its workers.
-            (_, Some(Loss::AtWork)) if !has_steps => return Err("its worker died or went silent".into()),
-            (_, Some(_)) => return self.say_last(AgentEvent::Stopped),
+            (_, Some(WorkerLoss::Started)) if !has_steps => {
+                return Err("its worker died or went silent".into());
+            }
+            (_, Some(_)) => return self.report_final(AgentEvent::Stopped),
             (heard, None) => heard,
         };
         let line = match line {
-            Heard::Line(line) => line,
-            Heard::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
-            Heard::Ended(exit) if exit.signal.is_some() && running.rejected.0 == 0 => {
-                return Err(died(&exit));
+            ProcessEvent::Line(line) => line,
+            ProcessEvent::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
+            ProcessEvent::Ended(exit) if exit.signal.is_some() && running.rejected.0 == 0 => {
+                return Err(killed_error(&exit));
             }
-            Heard::Ended(exit) => {
+            ProcessEvent::Ended(exit) => {
                 let flaw = running.rejected.1.first();
                 let why = flaw.map_or_else(String::new, |flaw| {
                     format!("; its output was rejected: {}", flaw.detail)
                 });
-                return self.fail(&format!("it exited before finishing, with {}{why}", exit.words()));
+                return self.fail(&format!(
+                    "it exited before finishing, with {}{why}",
+                    exit.describe()
+                ));
             }
         };
         self.on_line(&line)
     }
 
     pub(super) fn on_line(&mut self, line: &[u8]) -> Result<(), ActorProcessingErr> {
-        match serde_json::from_slice::<Word>(line) {
-            Ok(word) => self.on_word(word),
-            Err(error) => self.fail(&no_word(line, &error)),
+        match serde_json::from_slice::<ProgramMessage>(line) {
+            Ok(word) => self.on_program_message(word),
+            Err(error) => self.fail(&invalid_line_message(line, &error)),
         }
     }
 
-    fn on_word(&mut self, word: Word) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &mut self.stage else {
+    fn on_program_message(&mut self, word: ProgramMessage) -> Result<(), ActorProcessingErr> {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        let may_interrupt = matches!(word, Word::Done(_) | Word::Progress(_) | Word::Fail(_));
-        if let Some(open) = running.own.exclusive.last_mut().filter(|_| !may_interrupt) {
+        let may_interrupt = matches!(
+            word,
+            ProgramMessage::Done(_) | ProgramMessage::Progress(_) | ProgramMessage::Fail(_)
+        );
+        if let Some(open) = running.steps.exclusive.last_mut().filter(|_| !may_interrupt) {
             if !is_within(word.path(), &open.id) {
                 return self.fail("it sent another request before the `done` of an exclusive step");
             }
             open.has_inner_requests = true;
         }
-        running.own.declared = None;
+        running.steps.declared = None;
         if is_check(&word) {
-            running.is_checked = true;
+            running.has_started_check = true;
             // The check must not see the lessons that its score evaluates.
-            running.told_lessons.clear();
-            running.told_objections.clear();
+            running.given_lessons.clear();
+            running.objections.clear();
         }
         match word {
-            Word::Ask(question) => {
-                running.own.within.clone_from(&question.within);
+            ProgramMessage::Ask(question) => {
+                running.steps.within.clone_from(&question.within);
                 self.on_question(*question)
             }
-            Word::Tool(call) => {
+            ProgramMessage::Tool(call) => {
                 running.reason.clone_from(&call.reason);
                 self.on_call(call)
             }
-            Word::Step(step) => {
+            ProgramMessage::Step(step) => {
                 running.reason.clone_from(&step.reason);
-                running.own.started.clone_from(&step.started);
-                running.own.declared = Some(DeclaredStep {
+                running.steps.started.clone_from(&step.started);
+                running.steps.declared = Some(DeclaredStep {
                     effect: step.effect,
                     is_idempotent: step.idempotent,
                     is_started: false,
                 });
                 self.on_step(step)
             }
-            Word::Resume(answered) => self.on_resume(answered),
-            Word::Done(outcome) => self.on_done(outcome),
-            Word::Propose(lesson) => {
-                match crate::answer::proposal_of(&lesson) {
-                    Some(proposal) if running.is_checked => {
+            ProgramMessage::Resume(answered) => self.on_resume(answered),
+            ProgramMessage::Done(outcome) => self.on_done(outcome),
+            ProgramMessage::Propose(lesson) => {
+                match crate::answer::lesson_proposal(&lesson) {
+                    Some(proposal) if running.has_started_check => {
                         let source = CHECK_SOURCE.to_owned();
-                        running.lessons.insert(0, Proposal { source, ..proposal });
+                        running
+                            .proposed_lessons
+                            .insert(0, Proposal { source, ..proposal });
                     }
-                    proposal => running.lessons.extend(proposal),
+                    proposal => running.proposed_lessons.extend(proposal),
                 }
-                running.lessons.truncate(PROPOSALS_PER_RUN_MAX);
-                self.tell::<()>(None)
+                running.proposed_lessons.truncate(PROPOSALS_PER_RUN_MAX);
+                self.send_to_program::<()>(None)
             }
-            Word::Progress(text) => {
+            ProgramMessage::Progress(text) => {
                 let delta = ModelDelta::Text(format!("{text}\n"));
                 (self.arguments.ports.live)(self.arguments.key.task_id, delta);
-                self.tell::<()>(None)
+                self.send_to_program::<()>(None)
             }
-            Word::Finish(value) => {
+            ProgramMessage::Finish(value) => {
                 // A program or SDK worker may skip a write that it finds already done, and the lead checks that none
                 // remains unsent. A Rust agent must repeat its calls.
                 let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
@@ -366,20 +391,20 @@ impl AgentState {
                     .filter(|_| is_local)
                     .map(str::to_owned)
                 {
-                    return self.diverge(&tool, "it finished without it");
+                    return self.report_divergence(&tool, "it finished without it");
                 }
-                self.judge(value);
+                self.validate_work(value);
                 Ok(())
             }
-            Word::Fail(failure) if failure.pause => self.say_last(AgentEvent::Failed {
+            ProgramMessage::Fail(failure) if failure.pause => self.report_final(AgentEvent::Failed {
                 failure: AgentFailure {
                     reason: ReasonCode::Diverged,
                     detail: shortened(&failure.message),
                     concerns_job: true,
                 },
             }),
-            Word::Fail(failure) if failure.again => Err(shortened(&failure.message).into()),
-            Word::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
+            ProgramMessage::Fail(failure) if failure.again => Err(shortened(&failure.message).into()),
+            ProgramMessage::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
         }
     }
 
@@ -387,52 +412,56 @@ impl AgentState {
     /// never the hint.
     fn with_hint(&self, message: &str) -> String {
         let hint = match &self.stage {
-            Stage::Running(running) => running.process.as_ref().and_then(|process| process.hint(message)),
-            Stage::Preparing | Stage::Working(_) => None,
+            AgentStage::Program(running) => {
+                running.process.as_ref().and_then(|process| process.hint(message))
+            }
+            AgentStage::Preparing | AgentStage::Model(_) => None,
         };
         let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
         let message = message.chars().take(DETAIL_CHARS_MAX.saturating_sub(hint.len()));
         message.chain(hint.chars()).collect()
     }
 
-    fn on_call(&mut self, call: Call) -> Result<(), ActorProcessingErr> {
-        if let Some(refusal) = self.refusal(&call.name) {
-            return self.tell(Some(&result(&refusal)));
+    fn on_call(&mut self, call: ToolCallRequest) -> Result<(), ActorProcessingErr> {
+        if let Some(refusal) = self.reject_if_not_offered(&call.name) {
+            return self.send_to_program(Some(&result_message(&refusal)));
         }
         let tool = self.arguments.ports.roles.own_tools().tools.get(&call.name);
-        self.want(Wanted::Tool {
+        self.handle_request(ProgramRequest::Tool {
             writes: tool.is_some_and(|tool| tool.effect.writes()),
-            call: Arc::new(call_of_tool(call)),
+            call: Arc::new(recorded_tool_call(call)),
         })
     }
 
     /// Replays a request from the journal, or starts it.
-    pub(super) fn want(&mut self, wanted: Wanted) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &mut self.stage else {
+    pub(super) fn handle_request(&mut self, wanted: ProgramRequest) -> Result<(), ActorProcessingErr> {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         // Hashing a long conversation is expensive, and only replay needs the digest.
         let request = match wanted {
-            Wanted::Model(_) if !running.machine.has_past() => Digest::of(&[]),
-            _ => body_of(&wanted)?.digest(),
+            ProgramRequest::Model(_) if !running.machine.has_unreplayed() => Digest::of(&[]),
+            _ => request_blob(&wanted)?.digest(),
         };
         let recorded = running.machine.recorded_body(request);
-        match running.machine.want(&wanted, request) {
-            Reaction::Tell(answer) => {
-                running.note(&answer);
-                if let (Wanted::Model(request), Some(body)) = (&wanted, recorded) {
-                    self.note_recorded(body, without_state(request));
+        match running.machine.match_request(&wanted, request) {
+            ReplayDecision::Replay(answer) => {
+                running.remember_reply(&answer);
+                if let (ProgramRequest::Model(request), Some(body)) = (&wanted, recorded) {
+                    self.remember_request(body, without_state(request));
                 }
-                self.tell(Some(&answer))
+                self.send_to_program(Some(&answer))
             }
-            Reaction::Take(Action::Ask(request)) => self.open_call(request),
-            Reaction::Take(action) if running.own.declared.is_some() => self.begin_step(action),
-            Reaction::Take(action) => {
+            ReplayDecision::RunLive(StepAction::CallModel(request)) => self.open_call(request),
+            ReplayDecision::RunLive(action) if running.steps.declared.is_some() => {
+                self.start_program_step(action)
+            }
+            ReplayDecision::RunLive(action) => {
                 let is_free = self.is_local_read(&action);
                 self.reserve(&action, is_free)
             }
-            Reaction::Mismatch(mismatch) => {
-                let request = body_of(&wanted)?;
+            ReplayDecision::Mismatch(mismatch) => {
+                let request = request_blob(&wanted)?;
                 self.on_mismatch(wanted, request, mismatch);
                 Ok(())
             }
@@ -441,32 +470,32 @@ impl AgentState {
 
     /// Starts a step for `action` and requests its reservation. A free step need not wait until the reservation is
     /// durable.
-    pub(super) fn reserve(&mut self, action: &Action, is_free: bool) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &mut self.stage else {
+    pub(super) fn reserve(&mut self, action: &StepAction, is_free: bool) -> Result<(), ActorProcessingErr> {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        let step_id = running.machine.begin(action.clone());
-        match self.worst_case(step_id, action) {
-            Ok(wanted) if is_free => self.say(AgentEvent::ReserveRead(wanted)),
-            Ok(wanted) => self.say(AgentEvent::Reserve(wanted)),
-            Err(failure) => self.say_last(AgentEvent::Failed { failure }),
+        let step_id = running.machine.start_step(action.clone());
+        match self.reservation_for(step_id, action) {
+            Ok(wanted) if is_free => self.report(AgentEvent::ReserveRead(wanted)),
+            Ok(wanted) => self.report(AgentEvent::Reserve(wanted)),
+            Err(failure) => self.report_final(AgentEvent::Failed { failure }),
         }
     }
 
     /// Runs a step whose reservation was granted.
     pub(super) fn on_program_granted(&mut self, step_id: StepId) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &mut self.stage else {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
-        match running.machine.granted(step_id) {
-            Some(Action::Ask(_)) if running.calls.is_ending() => {
+        match running.machine.on_granted(step_id) {
+            Some(StepAction::CallModel(_)) if running.calls.is_ending() => {
                 self.withdraw_call(step_id);
-                self.go_on()
+                self.advance_program()
             }
-            Some(Action::Ask(request)) => self.take_ask(step_id, request),
-            Some(Action::Run(call, call_id)) => match running.own.outcome.take() {
+            Some(StepAction::CallModel(request)) => self.send_model_request(step_id, request),
+            Some(StepAction::CallTool(call, call_id)) => match running.steps.outcome.take() {
                 Some(output) => self.on_program_tool(step_id, &Arc::new(output)),
-                None => self.take_tool(step_id, call, call_id),
+                None => self.start_tool_call(step_id, call, call_id),
             },
             None => Ok(()),
         }
@@ -477,26 +506,26 @@ impl AgentState {
         step_id: StepId,
         output: &Arc<ToolOutput>,
     ) -> Result<(), ActorProcessingErr> {
-        let Some((seq, Action::Run(call, call_id))) = self.step_ended(step_id) else {
+        let Some((seq, StepAction::CallTool(call, call_id))) = self.step_ended(step_id) else {
             return Ok(());
         };
         let mut recorded = Arc::clone(output);
-        if let Stage::Running(running) = &mut self.stage
+        if let AgentStage::Program(running) = &mut self.stage
             && running
                 .machine
                 .take_repeat(|| Some(json_blob(&*call).ok()?.digest()))
         {
             Arc::make_mut(&mut recorded).is_repeat = true;
         }
-        let outcome = Outcome::Returned(call, call_id, recorded);
-        self.keep(step_id, seq, &outcome, None)?;
-        self.answer_when_durable(step_id, result(output));
+        let outcome = StepExchange::Tool(call, call_id, recorded);
+        self.report_step(step_id, seq, &outcome, None)?;
+        self.answer_when_durable(step_id, result_message(output));
         Ok(())
     }
 
-    fn answer_when_durable(&mut self, step_id: StepId, answer: Answer) {
-        if let Stage::Running(running) = &mut self.stage {
-            running.note(&answer);
+    fn answer_when_durable(&mut self, step_id: StepId, answer: RuntimeMessage) {
+        if let AgentStage::Program(running) = &mut self.stage {
+            running.remember_reply(&answer);
             running.answer = Some((step_id, answer));
         }
     }
@@ -507,41 +536,41 @@ impl AgentState {
         if self.on_call_durable(step_id)? {
             return Ok(());
         }
-        let Stage::Running(running) = &mut self.stage else {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         match running.answer.take_if(|(wanted, _)| *wanted == step_id) {
-            Some((_, answer)) => self.tell(Some(&answer)),
+            Some((_, answer)) => self.send_to_program(Some(&answer)),
             None => Ok(()),
         }
     }
 
-    fn step_ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
+    fn step_ended(&mut self, step_id: StepId) -> Option<(u32, StepAction)> {
         match &mut self.stage {
-            Stage::Running(running) => running.machine.ended(step_id),
-            Stage::Preparing | Stage::Working(_) => None,
+            AgentStage::Program(running) => running.machine.finish_step(step_id),
+            AgentStage::Preparing | AgentStage::Model(_) => None,
         }
     }
 
     /// Validates the program's output in a background task, and builds the agent's final report from it.
-    fn judge(&mut self, value: serde_json::Value) {
-        let Stage::Running(running) = &mut self.stage else {
+    fn validate_work(&mut self, value: serde_json::Value) {
+        let AgentStage::Program(running) = &mut self.stage else {
             return;
         };
         let step_id = running.machine.next_id();
-        let lessons = running.lessons.clone();
+        let lessons = running.proposed_lessons.clone();
         let process = running.process.take();
-        let craft = Arc::clone(&self.arguments.craft);
+        let craft = Arc::clone(&self.arguments.behavior);
         let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
             let work = Digest::of(value.to_string().as_bytes());
-            let composed = match craft.take_work(&ports, value, (step_id, lessons)).await {
+            let composed = match craft.compose_work(&ports, value, (step_id, lessons)).await {
                 Ok(news) => {
                     if let Some(process) = process {
-                        say_farewell(process).await;
+                        shut_down(process).await;
                     }
-                    return AgentMessage::Judged {
+                    return AgentMessage::WorkValidated {
                         composed: Box::new(Ok(craft.deliver(&ports, news).await)),
                         process: None,
                         work,
@@ -549,7 +578,7 @@ impl AgentState {
                 }
                 Err(violations) => Err(violations),
             };
-            AgentMessage::Judged {
+            AgentMessage::WorkValidated {
                 composed: Box::new(composed),
                 process,
                 work,
@@ -558,18 +587,18 @@ impl AgentState {
     }
 
     /// Handles the validation result. A program may resubmit invalid work as many times as a model may.
-    pub(super) fn on_judged(
+    pub(super) fn on_work_validated(
         &mut self,
-        composed: Composed,
+        composed: ComposeResult,
         process: Option<Box<dyn Process>>,
         work: Digest,
     ) -> Result<(), ActorProcessingErr> {
         let violations = match composed {
-            Ok(news) => return self.say_last(news),
+            Ok(news) => return self.report_final(news),
             Err(violations) => violations,
         };
         let rounds = self.arguments.rounds_max;
-        let Stage::Running(running) = &mut self.stage else {
+        let AgentStage::Program(running) = &mut self.stage else {
             return Ok(());
         };
         // A text filter has already exited, so it cannot revise its output.
@@ -580,8 +609,8 @@ impl AgentState {
         if has_ended || running.rejected.0 > rounds {
             let detail = violations.first().map(|flaw| flaw.detail.clone());
             let detail = detail.unwrap_or_default();
-            let detail = running.told(detail);
-            return self.say_last(AgentEvent::Failed {
+            let detail = running.detail_with_stderr(detail);
+            return self.report_final(AgentEvent::Failed {
                 failure: AgentFailure {
                     reason: ReasonCode::ContractViolation,
                     detail,
@@ -590,46 +619,46 @@ impl AgentState {
             });
         }
         let reasons: Vec<String> = violations.iter().map(|flaw| flaw.detail.clone()).collect();
-        if let Some(seen) = running.machine.refused(work, &reasons.join("; ")) {
-            return self.end(ReasonCode::Stalled, &seen);
+        if let Some(seen) = running.machine.record_rejection(work, &reasons.join("; ")) {
+            return self.fail_with_reason(ReasonCode::Stalled, &seen);
         }
-        self.tell(Some(&Answer::Rejected(violations)))
+        self.send_to_program(Some(&RuntimeMessage::Rejected(violations)))
     }
 
     /// Handles a program's timeout. An SDK worker's task that has progress to lose pauses its job instead of failing.
-    pub(super) fn on_out_of_time(
-        &mut self,
-        reason: ReasonCode,
-        detail: &str,
-    ) -> Result<(), ActorProcessingErr> {
+    pub(super) fn on_timeout(&mut self, reason: ReasonCode, detail: &str) -> Result<(), ActorProcessingErr> {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
-        let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
-        let has_work = matches!(&self.stage, Stage::Running(running)
-            if running.machine.next_seq() > 0 || !running.own.exclusive.is_empty() || !running.own.reads.is_empty());
+        let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, RoleRunner::Worker(_)));
+        let has_work = matches!(&self.stage, AgentStage::Program(running)
+            if running.machine.next_seq() > 0 || !running.steps.exclusive.is_empty() || !running.steps.reads.is_empty());
         if !is_of_worker || !has_work {
-            return self.end(reason, detail);
+            return self.fail_with_reason(reason, detail);
         }
         let failure = AgentFailure {
             reason,
-            detail: format!("{detail}{MORE_TIME}"),
+            detail: format!("{detail}{TIMEOUT_PAUSE_SUFFIX}"),
             concerns_job: true,
         };
-        self.say_last(AgentEvent::Failed { failure })
+        self.report_final(AgentEvent::Failed { failure })
     }
 
     /// Fails the task because of an error in its program.
     pub(super) fn fail(&mut self, detail: &str) -> Result<(), ActorProcessingErr> {
-        self.end(ReasonCode::ProgramFailed, detail)
+        self.fail_with_reason(ReasonCode::ProgramFailed, detail)
     }
 
     /// Fails the attempt with this reason, appending the program's standard error.
-    pub(super) fn end(&mut self, reason: ReasonCode, detail: &str) -> Result<(), ActorProcessingErr> {
+    pub(super) fn fail_with_reason(
+        &mut self,
+        reason: ReasonCode,
+        detail: &str,
+    ) -> Result<(), ActorProcessingErr> {
         let detail = match &mut self.stage {
-            Stage::Running(running) => running.told(shortened(detail)),
-            Stage::Preparing | Stage::Working(_) => shortened(detail),
+            AgentStage::Program(running) => running.detail_with_stderr(shortened(detail)),
+            AgentStage::Preparing | AgentStage::Model(_) => shortened(detail),
         };
-        self.say_last(AgentEvent::Failed {
+        self.report_final(AgentEvent::Failed {
             failure: AgentFailure {
                 reason,
                 detail,
@@ -640,25 +669,25 @@ impl AgentState {
 }
 
 /// Whether a request starts an SDK worker's check step, or resumes a run that has started it.
-fn is_check(word: &Word) -> bool {
+fn is_check(word: &ProgramMessage) -> bool {
     match word {
-        Word::Step(step) => step.name == CHECK_STEP,
-        Word::Resume(answered) => answered.requests.iter().any(is_check),
+        ProgramMessage::Step(step) => step.name == CHECK_STEP,
+        ProgramMessage::Resume(answered) => answered.requests.iter().any(is_check),
         _ => false,
     }
 }
 
 /// Returns the error for a program killed by a signal. The agent then crashes, and the lead starts another attempt.
-fn died(exit: &Exit) -> ActorProcessingErr {
-    format!("its program exited before finishing, with {}", exit.words()).into()
+fn killed_error(exit: &Exit) -> ActorProcessingErr {
+    format!("its program exited before finishing, with {}", exit.describe()).into()
 }
 
-fn out_of_time(seconds: u32) -> String {
+fn timeout_message(seconds: u32) -> String {
     format!("it timed out after {seconds} s")
 }
 
 /// Describes an invalid protocol line and how to fix it.
-fn no_word(line: &[u8], error: &serde_json::Error) -> String {
+fn invalid_line_message(line: &[u8], error: &serde_json::Error) -> String {
     let text = String::from_utf8_lossy(line);
     let shown: String = text.chars().take(LINE_CHARS_MAX).collect();
     let why = match serde_json::from_slice(line) {
@@ -674,8 +703,8 @@ fn no_word(line: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// Appends an excerpt of the program's standard error to `detail`.
-fn with_complaint(detail: String, complaint: &str) -> String {
-    match essence(complaint) {
+fn with_stderr(detail: String, complaint: &str) -> String {
+    match summarize_stderr(complaint) {
         complaint if complaint.is_empty() => detail,
         complaint => format!("{detail}; stderr: {complaint}"),
     }
@@ -686,16 +715,16 @@ fn shortened(detail: &str) -> String {
 }
 
 /// Closes a finished program's input and gives it time to clean up and exit.
-async fn say_farewell(mut process: Box<dyn Process>) {
+async fn shut_down(mut process: Box<dyn Process>) {
     let leaving = async {
-        let told = Told {
+        let told = ProgramInput {
             bytes: Vec::new(),
             is_last: true,
         };
-        while let Heard::Line(_) = process.exchange(told.clone()).await {}
+        while let ProcessEvent::Line(_) = process.exchange(told.clone()).await {}
     };
     // A program that does not exit in time is killed when `process` is dropped.
-    let _ = tokio::time::timeout(FAREWELL, leaving).await;
+    let _ = tokio::time::timeout(EXIT_GRACE, leaving).await;
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::conversation::TurnContext;
-use anthill_contracts::job::protocol::{Answer, Earlier, Question, RequestedCall};
+use anthill_contracts::job::protocol::{AskRequest, HistoryMessage, RequestedCall, RuntimeMessage};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{
@@ -16,9 +16,9 @@ use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
 use serde_json::json;
 
-use super::mismatch::body_of;
-use super::state::{AgentState, Running, Stage};
-use crate::program_loop::Wanted;
+use super::mismatch::request_blob;
+use super::state::{AgentStage, AgentState, RunningProgram};
+use crate::program_loop::ProgramRequest;
 use crate::prompts::history;
 
 /// Maximum size of the passthrough fields, which a request's worst-case cost does not include.
@@ -32,7 +32,7 @@ pub(super) fn quoted_objection(objection: &str) -> String {
 }
 
 impl AgentState {
-    pub(super) fn on_question(&mut self, mut question: Question) -> Result<(), ActorProcessingErr> {
+    pub(super) fn on_question(&mut self, mut question: AskRequest) -> Result<(), ActorProcessingErr> {
         let names_model = question
             .raw
             .as_ref()
@@ -50,65 +50,68 @@ impl AgentState {
 
     pub(super) fn ask_model(
         &mut self,
-        question: &Question,
+        question: &AskRequest,
         conversation: Option<&TurnContext>,
     ) -> Result<(), ActorProcessingErr> {
         if question.prompt.is_none() && question.before.is_empty() {
             return self.fail("invalid `ask`: missing field `prompt`");
         }
-        if let Some(detail) = flaw_of(
+        if let Some(detail) = question_error(
             question,
             &self.arguments.spec.model,
             &*self.arguments.ports.models,
         ) {
             return self.reject_question(detail);
         }
-        let Stage::Running(running) = &self.stage else {
+        let AgentStage::Program(running) = &self.stage else {
             return Ok(());
         };
         let form = |lessons: bool| {
-            let mut question = Question {
+            let mut question = AskRequest {
                 lessons,
                 ..question.clone()
             };
-            for objection in running.told_objections.iter().filter(|_| lessons) {
+            for objection in running.objections.iter().filter(|_| lessons) {
                 // A Rust agent's context adds the objection itself.
                 if !question.system.contains(&format!("{REJECTED}: {objection}")) {
                     let gap = if question.system.is_empty() { "" } else { "\n\n" };
                     question.system.extend([gap, &quoted_objection(objection)]);
                 }
             }
-            let mut request = self.request(question, running);
+            let mut request = self.build_request(question, running);
             if let Some(context) = conversation {
                 history::prepend(context, &self.arguments.ports.roles, &mut request);
             }
-            Wanted::Model(Arc::new(request))
+            ProgramRequest::Model(Arc::new(request))
         };
         let wanted = form(question.lessons);
         // The task may have started under another SDK version, and older versions do not request lessons, so also try
         // the other form.
-        let other = running.machine.has_past().then(|| form(!question.lessons));
-        let is_recorded = |form: &Wanted| {
-            body_of(form).is_ok_and(|body| running.machine.recorded_body(body.digest()).is_some())
+        let other = running.machine.has_unreplayed().then(|| form(!question.lessons));
+        let is_recorded = |form: &ProgramRequest| {
+            request_blob(form).is_ok_and(|body| running.machine.recorded_body(body.digest()).is_some())
         };
         let other = other.filter(|other| is_recorded(other) && !is_recorded(&wanted));
-        self.want(other.unwrap_or(wanted))
+        self.handle_request(other.unwrap_or(wanted))
     }
 
     pub(super) fn reject_question(&mut self, detail: String) -> Result<(), ActorProcessingErr> {
         let reason = ReasonCode::ContractViolation;
-        self.tell(Some(&Answer::Rejected(vec![Violation { reason, detail }])))
+        self.send_to_program(Some(&RuntimeMessage::Rejected(vec![Violation {
+            reason,
+            detail,
+        }])))
     }
 
-    pub(super) fn request(&self, mut question: Question, running: &Running) -> ModelRequest {
+    pub(super) fn build_request(&self, mut question: AskRequest, running: &RunningProgram) -> ModelRequest {
         let spec = &self.arguments.spec;
         if question.lessons {
-            question.add_lessons(&running.told_lessons.join("\n"));
+            question.add_lessons(&running.given_lessons.join("\n"));
         }
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let usual = role.map(|role| role.spec.settings.or(spec.work.settings()));
-        let mut request = request_of(question, spec, usual.unwrap_or_default(), &running.states);
+        let mut request = request_from_question(question, spec, usual.unwrap_or_default(), &running.states);
         if let Some(schema) = request
             .answer_schema
             .as_ref()
@@ -122,7 +125,11 @@ impl AgentState {
 }
 
 /// Returns the reason why a question cannot be sent to `model`, if any.
-pub(super) fn flaw_of(question: &Question, model: &ModelName, models: &dyn Models) -> Option<String> {
+pub(super) fn question_error(
+    question: &AskRequest,
+    model: &ModelName,
+    models: &dyn Models,
+) -> Option<String> {
     if let Some(tool) = question.tools.iter().find(|tool| !is_tool_name(&tool.name)) {
         let name: String = tool.name.chars().take(80).collect();
         return Some(format!(
@@ -143,8 +150,8 @@ pub(super) fn flaw_of(question: &Question, model: &ModelName, models: &dyn Model
 }
 
 /// Converts a question into a request to the job's model. `usual` supplies the settings that the question leaves unset.
-pub(super) fn request_of(
-    mut question: Question,
+pub(super) fn request_from_question(
+    mut question: AskRequest,
     spec: &JobSpec,
     mut usual: ModelSettings,
     states: &[(Vec<RequestedCall>, ProviderState)],
@@ -159,7 +166,7 @@ pub(super) fn request_of(
     if question.prompt.is_some() || !question.images.is_empty() {
         let text = question.prompt.unwrap_or_default();
         let images = question.images;
-        question.before.push(Earlier::Shown { text, images });
+        question.before.push(HistoryMessage::Shown { text, images });
     }
     // A tool choice that the role forces would otherwise apply in every turn of the program's loop.
     usual.tool_choice.take_if(|_| !question.tools.is_empty());
@@ -197,17 +204,19 @@ pub(super) fn request_of(
 
 /// Converts a program's turns to messages. Providers receive state verbatim, so a turn gets only the state that the
 /// runtime recorded for it.
-fn messages(turns: Vec<Earlier>, states: &[(Vec<RequestedCall>, ProviderState)]) -> Vec<Message> {
+fn messages(turns: Vec<HistoryMessage>, states: &[(Vec<RequestedCall>, ProviderState)]) -> Vec<Message> {
     let mut names = BTreeMap::new();
-    let message = |turn: Earlier| {
+    let message = |turn: HistoryMessage| {
         let mut known = None;
-        if let Earlier::Called { calls, .. } = &turn {
+        if let HistoryMessage::Called { calls, .. } = &turn {
             names.extend(calls.iter().map(|call| (call.id.clone(), call.name.clone())));
             known = states.iter().rfind(|(known, _)| known == calls);
         }
         let mut message = Message::from(turn);
         match &mut message {
-            Message::User { images, .. } => *images = std::mem::take(images).into_iter().map(bare).collect(),
+            Message::User { images, .. } => {
+                *images = std::mem::take(images).into_iter().map(normalize_image).collect();
+            }
             Message::Assistant { state, .. } => *state = known.map(|(_, state)| state.clone()),
             Message::Tool { call, tool, .. } => *tool = names.get(call).cloned().unwrap_or_default(),
         }
@@ -217,7 +226,7 @@ fn messages(turns: Vec<Earlier>, states: &[(Vec<RequestedCall>, ProviderState)])
 }
 
 /// Strips a `data:` prefix and the line breaks that the `base64` command adds, because providers reject them.
-fn bare(mut image: Image) -> Image {
+fn normalize_image(mut image: Image) -> Image {
     if let Some((_, data)) = image.data.split_once(";base64,") {
         image.data = data.to_owned();
     }

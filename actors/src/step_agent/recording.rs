@@ -6,25 +6,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
-use anthill_endpoint::references::filled_in;
+use anthill_endpoint::references::with_references_inlined;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
-use super::cache::served;
-use super::history::RequestReader;
+use super::cache::cached_reply;
 use super::mismatch::without_state;
+use super::references::RequestReader;
 
 /// A parent job's recorded steps, indexed by the fork's task IDs.
 pub struct Recording {
     store: Arc<dyn Store>,
     tasks: BTreeMap<TaskId, RecordedTask>,
     /// The bundle tools whose definitions are unchanged from the parent.
-    same_tools: BTreeSet<String>,
+    unchanged_tools: BTreeSet<String>,
 }
 
 struct RecordedTask {
@@ -32,16 +32,16 @@ struct RecordedTask {
     /// The digest of each step's full request.
     requests: OnceCell<Vec<Option<Digest>>>,
     /// The indices of the steps that may still be served. Empty once a request has diverged.
-    open: Mutex<BTreeSet<usize>>,
+    remaining: Mutex<BTreeSet<usize>>,
 }
 
 impl Recording {
     /// Creates an empty recording.
-    pub fn new(store: Arc<dyn Store>, same_tools: BTreeSet<String>) -> Self {
+    pub fn new(store: Arc<dyn Store>, unchanged_tools: BTreeSet<String>) -> Self {
         Self {
             store,
             tasks: BTreeMap::new(),
-            same_tools,
+            unchanged_tools,
         }
     }
 
@@ -52,13 +52,13 @@ impl Recording {
             is_model(step) && !step.details.as_ref().is_some_and(|details| details.cached)
         };
         if !taken.iter().any(is_live) {
-            let open = Mutex::new((taken.len()..steps.len()).collect());
+            let remaining = Mutex::new((taken.len()..steps.len()).collect());
             self.tasks.insert(
                 task_id,
                 RecordedTask {
                     steps: steps.to_vec(),
                     requests: OnceCell::new(),
-                    open,
+                    remaining,
                 },
             );
         }
@@ -66,11 +66,11 @@ impl Recording {
 
     /// Returns the recorded answer to a request, which costs only a step.
     pub(super) async fn reply(&self, task_id: TaskId, request: &Arc<ModelRequest>) -> Option<ModelReply> {
-        let asked = hash(request)?;
+        let asked = request_digest(request)?;
         loop {
             let reply: ModelReply = self.take(task_id, asked).await?;
             if !reply.is_lost() {
-                return Some(served(reply));
+                return Some(cached_reply(reply));
             }
         }
     }
@@ -83,7 +83,7 @@ impl Recording {
         call: &ToolCall,
         is_own_step: bool,
     ) -> Option<ToolOutput> {
-        if !is_own_step && !self.same_tools.contains(&call.tool) {
+        if !is_own_step && !self.unchanged_tools.contains(&call.tool) {
             return None;
         }
         self.take(task_id, Digest::of(&serde_json::to_vec(call).ok()?))
@@ -93,10 +93,16 @@ impl Recording {
     /// Consumes the earliest remaining step with this request. If none matches, discards all of the task's remaining
     /// steps.
     async fn take<T: DeserializeOwned>(&self, task_id: TaskId, asked: Digest) -> Option<T> {
-        let task = self.tasks.get(&task_id).filter(|task| !task.open().is_empty())?;
-        let requests = task.requests.get_or_init(|| self.requests(&task.steps)).await;
+        let task = self
+            .tasks
+            .get(&task_id)
+            .filter(|task| !task.remaining().is_empty())?;
+        let requests = task
+            .requests
+            .get_or_init(|| self.request_digests(&task.steps))
+            .await;
         let position = {
-            let mut open = task.open();
+            let mut open = task.remaining();
             let found = open
                 .iter()
                 .copied()
@@ -105,16 +111,16 @@ impl Recording {
             open.retain(|position| found.is_some_and(|found| found != *position));
             found?
         };
-        self.body(task.steps[position].answer).await
+        self.load_json(task.steps[position].answer).await
     }
 
-    async fn requests(&self, steps: &[StepRecord]) -> Vec<Option<Digest>> {
+    async fn request_digests(&self, steps: &[StepRecord]) -> Vec<Option<Digest>> {
         let mut reader = RequestReader::new(Arc::clone(&self.store));
         let mut hashes = Vec::new();
         for step in steps {
             hashes.push(if is_model(step) {
                 let request = reader.read(step.request).await.ok();
-                request.and_then(|request| hash(&Arc::new(request.clone())))
+                request.and_then(|request| request_digest(&Arc::new(request.clone())))
             } else {
                 Some(step.request)
             });
@@ -123,14 +129,14 @@ impl Recording {
     }
 
     /// Loads and parses a blob. A missing one counts as not recorded.
-    async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Option<T> {
+    async fn load_json<T: DeserializeOwned>(&self, digest: Digest) -> Option<T> {
         serde_json::from_slice(self.store.blob(digest).await.ok()?.bytes()).ok()
     }
 }
 
 impl RecordedTask {
-    fn open(&self) -> MutexGuard<'_, BTreeSet<usize>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn remaining(&self) -> MutexGuard<'_, BTreeSet<usize>> {
+        self.remaining.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -138,10 +144,10 @@ const fn is_model(step: &StepRecord) -> bool {
     matches!(step.kind, StepKind::Model { .. })
 }
 
-fn hash(request: &Arc<ModelRequest>) -> Option<Digest> {
+fn request_digest(request: &Arc<ModelRequest>) -> Option<Digest> {
     let mut request = without_state(request);
-    if let Some(filled) = request.raw.as_deref().and_then(filled_in) {
+    if let Some(filled) = request.raw.as_deref().and_then(with_references_inlined) {
         Arc::make_mut(&mut request).raw = Some(Arc::new(filled));
     }
-    Some(Digest::of(&KeptRequest::body(&request, None).ok()?))
+    Some(Digest::of(&JournaledRequest::encode(&request, None).ok()?))
 }

@@ -8,27 +8,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::step::{CallDetails, Phase, StepKind, StepRecord};
+use anthill_contracts::job::failures::FailureSummary;
+use anthill_contracts::job::step::{CallDetails, StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::tool::{EffectClass, ToolOutput};
 use anthill_contracts::trace::JobTrace;
-use anthill_otp::mailbox::Mail;
+use anthill_otp::mailbox::Envelope;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 
-use super::asking::{details_of, stored_reply};
-use super::state::{AgentMessage, AgentState, Stage, json_blob};
-use super::{AgentArguments, Answer, Composed, Prepared};
+use super::model_calls::{call_details, stored_reply};
+use super::state::{AgentMessage, AgentStage, AgentState, json_blob};
+use super::{AgentAnswer, AgentArguments, ComposeResult, PreparedWork};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
-use crate::answer::written_calls;
-use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
+use crate::answer::text_calls;
+use crate::step_loop::{
+    CompletedStep, LoopAction, LoopInput, NextAction, ReplyEnding, StepAction, StepExchange,
+};
 use crate::{claims, metrics, stall};
 
 /// The cost of a tool call, regardless of its outcome. A read-only call also counts as a search step.
@@ -41,7 +43,7 @@ const TOOL_COST: Amount = Amount {
 pub(super) struct StepAgent;
 
 impl Actor for StepAgent {
-    type Msg = Mail<AgentMessage>;
+    type Msg = Envelope<AgentMessage>;
     type State = AgentState;
     type Arguments = AgentArguments;
 
@@ -54,18 +56,18 @@ impl Actor for StepAgent {
         let mut state = AgentState {
             myself,
             arguments,
-            stage: Stage::Preparing,
+            stage: AgentStage::Preparing,
             recorded: Vec::new(),
             outputs: Vec::new(),
             calls: BTreeMap::new(),
             previous_try: None,
             tasks: JoinSet::new(),
-            turn: None,
+            permit: None,
             steering: Vec::new(),
             call_orders: None,
             stop_waiting: Some(stop_waiting),
         };
-        let craft = Arc::clone(&state.arguments.craft);
+        let craft = Arc::clone(&state.arguments.behavior);
         let ports = state.arguments.ports.clone();
         let span = state.arguments.span.clone();
         let origin = Arc::clone(&state.arguments.origin);
@@ -74,25 +76,28 @@ impl Actor for StepAgent {
                 if let Some(waiting) = craft.wait_for_worker(&ports, &origin) {
                     waiting.await?;
                 }
-                ports.gate.begin(&origin, craft.needs_slot(&ports)).await
+                ports
+                    .gate
+                    .acquire_agent_slot(&origin, craft.needs_slot(&ports))
+                    .await
             };
             let begun = tokio::select! {
                 biased;
                 begun = beginning => begun,
                 // The sender lives as long as this task.
-                _ = stopped => return AgentMessage::NotBegun,
+                _ = stopped => return AgentMessage::NotStarted,
             };
             let turn = match begun {
                 Ok(turn) => turn,
-                Err(obstacle) => return AgentMessage::held(obstacle),
+                Err(obstacle) => return AgentMessage::blocked(obstacle),
             };
             // Preparation must be killable, because it can run programs, such as checks and a plan's tools.
-            match ports.gate.go_on(&origin, craft.prepare(&ports)).await {
+            match ports.gate.run_unless_killed(&origin, craft.prepare(&ports)).await {
                 Ok(prepared) => AgentMessage::Prepared {
                     prepared: Box::new(prepared),
                     turn,
                 },
-                Err(obstacle) => AgentMessage::held(obstacle),
+                Err(obstacle) => AgentMessage::blocked(obstacle),
             }
         });
         Ok(state)
@@ -106,7 +111,7 @@ impl Actor for StepAgent {
     ) -> Result<(), ActorProcessingErr> {
         for (message, _permit) in mail.open() {
             let step = match message {
-                AgentMessage::Ordered { order } => state.on_ordered(order)?,
+                AgentMessage::Command { order } => state.on_command(order)?,
                 AgentMessage::StopWaiting => {
                     if let Some(stop) = state.stop_waiting.take() {
                         // The receiver is gone if the agent has already acquired its slot.
@@ -115,16 +120,22 @@ impl Actor for StepAgent {
                     None
                 }
                 AgentMessage::Prepared { prepared, turn } => {
-                    state.turn = turn;
+                    state.permit = turn;
                     state.on_prepared(*prepared)?
                 }
-                AgentMessage::Held { obstacle, lost } => state.on_held(obstacle, lost).map(|()| None)?,
-                AgentMessage::NotBegun => {
-                    let failure = not_begun();
-                    state.say_last(AgentEvent::Failed { failure }).map(|()| None)?
+                AgentMessage::Blocked { obstacle, lost } => {
+                    state.on_blocked(obstacle, lost).map(|()| None)?
                 }
-                AgentMessage::Stop => state.say_last(AgentEvent::Stopped).map(|()| None)?,
-                AgentMessage::Asks { step_id, lowered } => state.announce(step_id, lowered).map(|()| None)?,
+                AgentMessage::NotStarted => {
+                    let failure = not_started_failure();
+                    state
+                        .report_final(AgentEvent::Failed { failure })
+                        .map(|()| None)?
+                }
+                AgentMessage::Stop => state.report_final(AgentEvent::Stopped).map(|()| None)?,
+                AgentMessage::SendingRequest { step_id, lowered } => {
+                    state.report_sending(step_id, lowered).map(|()| None)?
+                }
                 AgentMessage::Replied { step_id, reply } => state.on_replied(step_id, *reply)?,
                 AgentMessage::ToolEnded { step_id, output } => match state.fetch_steering(step_id, output) {
                     Some(output) => state.on_tool_ended(step_id, output.into())?,
@@ -135,27 +146,27 @@ impl Actor for StepAgent {
                     state.on_tool_ended(step_id, output.into())?
                 }
                 AgentMessage::Concluded { composed, ending } => state.on_concluded(*composed, &ending)?,
-                AgentMessage::Listened(listened) => state.on_listened(*listened).map(|()| None)?,
-                AgentMessage::AskQueued => state.go_on().map(|()| None)?,
+                AgentMessage::ProgramOutput(listened) => state.on_program_output(*listened).map(|()| None)?,
+                AgentMessage::AskQueued => state.advance_program().map(|()| None)?,
                 AgentMessage::Resolved(resolved) => state.on_resolved(*resolved).map(|()| None)?,
                 AgentMessage::Filtered {
                     written,
                     heard,
                     complaint,
                 } => state.on_filtered(written, heard, complaint).map(|()| None)?,
-                AgentMessage::Judged {
+                AgentMessage::WorkValidated {
                     composed,
                     process,
                     work,
-                } => state.on_judged(*composed, process, work).map(|()| None)?,
+                } => state.on_work_validated(*composed, process, work).map(|()| None)?,
                 AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
-                AgentMessage::RunsStep(order) => state.on_runs_step(*order).map(|()| None)?,
-                AgentMessage::OutOfTime {
+                AgentMessage::RunStep(order) => state.on_run_step(*order).map(|()| None)?,
+                AgentMessage::TimedOut {
                     reason,
                     detail,
                     process,
                 } => {
-                    state.on_out_of_time(reason, &detail)?;
+                    state.on_timeout(reason, &detail)?;
                     drop(process);
                     None
                 }
@@ -171,20 +182,20 @@ impl Actor for StepAgent {
 
 impl AgentState {
     /// Feeds an input to the step loop. No input can arrive before the loop exists.
-    pub(super) fn advance(&mut self, input: LoopInput) -> Option<LoopStep> {
+    pub(super) fn advance(&mut self, input: LoopInput) -> Option<LoopAction> {
         match &mut self.stage {
-            Stage::Preparing | Stage::Running(_) => None,
-            Stage::Working(machine) => machine.step(input),
+            AgentStage::Preparing | AgentStage::Program(_) => None,
+            AgentStage::Model(machine) => machine.step(input),
         }
     }
 
-    fn on_ordered(&mut self, order: AgentCommand) -> Result<Option<LoopStep>, ActorProcessingErr> {
-        let runs_program = matches!(self.stage, Stage::Running(_));
+    fn on_command(&mut self, order: AgentCommand) -> Result<Option<LoopAction>, ActorProcessingErr> {
+        let runs_program = matches!(self.stage, AgentStage::Program(_));
         let input = match order {
-            AgentCommand::MayAsk(step_id) => {
+            AgentCommand::MaySend(step_id) => {
                 if let Some(call) = self.calls.get(&step_id) {
                     // This is the only code that sets it.
-                    let _ = call.is_on_record.set(());
+                    let _ = call.journaled.set(());
                 }
                 return Ok(None);
             }
@@ -197,7 +208,7 @@ impl AgentState {
                 if let Some(call) = self.calls.get_mut(&step_id) {
                     call.lowered = Some(amount);
                 }
-                return self.on_ordered(AgentCommand::Granted(step_id));
+                return self.on_command(AgentCommand::Granted(step_id));
             }
             AgentCommand::Claimed(step_id, is_won) => {
                 return self.on_tool_ended(step_id, Arc::new(claims::output(is_won)));
@@ -212,7 +223,7 @@ impl AgentState {
                 return self.on_program_durable(step_id).map(|()| None);
             }
             AgentCommand::Granted(step_id) => LoopInput::Granted(step_id),
-            AgentCommand::Refused(step_id, dimension) => LoopInput::Refused(step_id, dimension),
+            AgentCommand::Refused(step_id, dimension) => LoopInput::Denied(step_id, dimension),
             AgentCommand::Durable(step_id) => LoopInput::Durable(step_id),
         };
         Ok(self.advance(input))
@@ -222,16 +233,16 @@ impl AgentState {
         &mut self,
         step_id: StepId,
         output: Arc<ToolOutput>,
-    ) -> Result<Option<LoopStep>, ActorProcessingErr> {
+    ) -> Result<Option<LoopAction>, ActorProcessingErr> {
         if let Some(reason) = output.hindrance {
             let failure = AgentFailure {
                 reason,
                 detail: output.text.clone(),
                 concerns_job: true,
             };
-            return self.say_last(AgentEvent::Failed { failure }).map(|()| None);
+            return self.report_final(AgentEvent::Failed { failure }).map(|()| None);
         }
-        if let Stage::Running(_) = self.stage {
+        if let AgentStage::Program(_) = self.stage {
             return self.on_program_tool(step_id, &output).map(|()| None);
         }
         Ok(self.advance(LoopInput::ToolEnded(step_id, output)))
@@ -239,41 +250,41 @@ impl AgentState {
 
     fn on_prepared(
         &mut self,
-        prepared: Result<Prepared, AgentFailure>,
-    ) -> Result<Option<LoopStep>, ActorProcessingErr> {
+        prepared: Result<PreparedWork, AgentFailure>,
+    ) -> Result<Option<LoopAction>, ActorProcessingErr> {
         match prepared {
-            Err(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
-            Ok(Prepared::Done(news)) => self.say_last(news).map(|()| None),
-            Ok(Prepared::Run(started)) => self.begin_program(*started).map(|()| None),
-            Ok(Prepared::Ask { replay }) => {
-                let (machine, first) = replay.begin(self.arguments.next_seq);
-                self.stage = Stage::Working(Box::new(machine));
+            Err(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
+            Ok(PreparedWork::Done(news)) => self.report_final(news).map(|()| None),
+            Ok(PreparedWork::RunProgram(started)) => self.start_program(*started).map(|()| None),
+            Ok(PreparedWork::CallModel { replay }) => {
+                let (machine, first) = replay.resume(self.arguments.next_seq);
+                self.stage = AgentStage::Model(Box::new(machine));
                 Ok(Some(first))
             }
         }
     }
 
     /// Ends the agent because its job is blocked. First records the aborted request, if it may be billed.
-    fn on_held(
+    fn on_blocked(
         &mut self,
-        obstacle: Box<Obstacle>,
+        obstacle: Box<Blocker>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,
     ) -> Result<(), ActorProcessingErr> {
         match lost {
-            Some((step_id, Some(reply))) => self.record_lost(step_id, Arc::new(*reply))?,
+            Some((step_id, Some(reply))) => self.record_failed_try(step_id, Arc::new(*reply))?,
             Some((step_id, None)) => self.withdraw_call(step_id),
             None => {}
         }
-        self.say_last(AgentEvent::Held(obstacle))
+        self.report_final(AgentEvent::Blocked(obstacle))
     }
 
     fn on_concluded(
         &mut self,
-        composed: Composed,
-        ending: &Ending,
-    ) -> Result<Option<LoopStep>, ActorProcessingErr> {
+        composed: ComposeResult,
+        ending: &ReplyEnding,
+    ) -> Result<Option<LoopAction>, ActorProcessingErr> {
         let flaws = match composed {
-            Ok(news) => return self.say_last(news).map(|()| None),
+            Ok(news) => return self.report_final(news).map(|()| None),
             Err(flaws) => flaws,
         };
         // A valid answer counts regardless of why the response ended. An invalid one is requested again only if that
@@ -281,14 +292,14 @@ impl AgentState {
         let spec = &self.arguments.spec;
         let cut_off = ending.failure(spec.work.answer_tokens_max);
         let (misfits, written) = match &self.stage {
-            Stage::Preparing | Stage::Running(_) => (0, 0),
-            Stage::Working(machine) => (machine.misfits(), machine.written_calls()),
+            AgentStage::Preparing | AgentStage::Program(_) => (0, 0),
+            AgentStage::Model(machine) => (machine.invalid_answers(), machine.text_calls()),
         };
-        if let Some(failure) = flaws.first().and_then(written_calls::failure) {
+        if let Some(failure) = flaws.first().and_then(text_calls::failure) {
             // Retry even if the role allows no revisions, because the model has not answered yet.
             return match cut_off.or((written >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
-                Some(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
-                None => Ok(self.advance(LoopInput::Misfit(flaws))),
+                Some(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
+                None => Ok(self.advance(LoopInput::InvalidAnswer(flaws))),
             };
         }
         let failure = cut_off.or_else(|| {
@@ -299,43 +310,47 @@ impl AgentState {
             })
         });
         match failure {
-            Some(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
-            None => Ok(self.advance(LoopInput::Misfit(flaws))),
+            Some(failure) => self.report_final(AgentEvent::Failed { failure }).map(|()| None),
+            None => Ok(self.advance(LoopInput::InvalidAnswer(flaws))),
         }
     }
 
-    fn perform(&mut self, step: LoopStep) -> Result<(), ActorProcessingErr> {
+    fn perform(&mut self, step: LoopAction) -> Result<(), ActorProcessingErr> {
         match step {
-            LoopStep::Reserve(step_id, action) => match self.worst_case(step_id, &action) {
-                Ok(wanted) => self.say(AgentEvent::Reserve(wanted)),
-                Err(failure) => self.say_last(AgentEvent::Failed { failure }),
+            LoopAction::Reserve(step_id, action) => match self.reservation_for(step_id, &action) {
+                Ok(wanted) => self.report(AgentEvent::Reserve(wanted)),
+                Err(failure) => self.report_final(AgentEvent::Failed { failure }),
             },
-            LoopStep::Take(step_id, Action::Ask(request)) => self.take_ask(step_id, request),
-            LoopStep::Take(step_id, Action::Run(call, call_id)) => self.take_tool(step_id, call, call_id),
-            LoopStep::Record(taken) => self.record(*taken),
-            LoopStep::Conclude(answer) => {
+            LoopAction::Execute(step_id, StepAction::CallModel(request)) => {
+                self.send_model_request(step_id, request)
+            }
+            LoopAction::Execute(step_id, StepAction::CallTool(call, call_id)) => {
+                self.start_tool_call(step_id, call, call_id)
+            }
+            LoopAction::Record(taken) => self.record(*taken),
+            LoopAction::Conclude(answer) => {
                 self.conclude(answer);
                 Ok(())
             }
-            LoopStep::Exhausted(_, dimension) => self.say_last(AgentEvent::Failed {
-                failure: self.exhausted(dimension),
+            LoopAction::Exhausted(_, dimension) => self.report_final(AgentEvent::Failed {
+                failure: self.budget_failure(dimension),
             }),
-            LoopStep::Stalled(seen) => self.say_last(AgentEvent::Failed {
+            LoopAction::Stalled(seen) => self.report_final(AgentEvent::Failed {
                 failure: stall::failure(seen),
             }),
         }
     }
 
-    pub(super) fn exhausted(&self, dimension: Dimension) -> AgentFailure {
+    pub(super) fn budget_failure(&self, dimension: Dimension) -> AgentFailure {
         AgentFailure {
             reason: ReasonCode::BudgetExhausted(dimension),
-            detail: self.task_limit(dimension),
+            detail: self.describe_task_limit(dimension),
             concerns_job: false,
         }
     }
 
     /// Describes the task limit that was reached. For a job limit, the lead has already paused and reports that itself.
-    fn task_limit(&self, dimension: Dimension) -> String {
+    fn describe_task_limit(&self, dimension: Dimension) -> String {
         match dimension {
             Dimension::Steps => format!(
                 "the task reached its step limit: `work.steps_per_task_max` is {}, and its plan node may \
@@ -347,17 +362,17 @@ impl AgentState {
     }
 
     /// Returns the reservation for a step's worst-case cost.
-    pub(super) fn worst_case(
+    pub(super) fn reservation_for(
         &mut self,
         step_id: StepId,
-        action: &Action,
+        action: &StepAction,
     ) -> Result<Reservation, AgentFailure> {
         let (amount, floor) = match action {
-            Action::Ask(request) => {
-                let worst = self.worst_case_of_asking(step_id, request)?;
+            StepAction::CallModel(request) => {
+                let worst = self.register_model_call(step_id, request)?;
                 (worst.amount, worst.floor)
             }
-            Action::Run(call, _) => (self.cost_of_calling(&call.tool), None),
+            StepAction::CallTool(call, _) => (self.tool_call_cost(&call.tool), None),
         };
         Ok(Reservation {
             step_id,
@@ -367,15 +382,15 @@ impl AgentState {
     }
 
     /// Whether an action calls a read-only built-in tool.
-    pub(super) fn is_local_read(&self, action: &Action) -> bool {
-        let Action::Run(call, _) = action else {
+    pub(super) fn is_local_read(&self, action: &StepAction) -> bool {
+        let StepAction::CallTool(call, _) = action else {
             return false;
         };
         let own = self.arguments.ports.roles.own_tools();
-        !own.tools.contains_key(&call.tool) && self.cost_of_calling(&call.tool).search_steps > 0
+        !own.tools.contains_key(&call.tool) && self.tool_call_cost(&call.tool).search_steps > 0
     }
 
-    fn cost_of_calling(&self, tool: &str) -> Amount {
+    fn tool_call_cost(&self, tool: &str) -> Amount {
         let mut there = self.arguments.ports.tools.iter();
         let only_reads = there.any(|known| known.name == tool && known.effect == EffectClass::Read);
         Amount {
@@ -388,8 +403,8 @@ impl AgentState {
         JobTrace::new(self.arguments.job_id, self.arguments.spec.trace.as_ref())
     }
 
-    fn conclude(&mut self, answer: Answer) {
-        let craft = Arc::clone(&self.arguments.craft);
+    fn conclude(&mut self, answer: AgentAnswer) {
+        let craft = Arc::clone(&self.arguments.behavior);
         let ports = self.arguments.ports.clone();
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
@@ -405,74 +420,74 @@ impl AgentState {
     }
 
     /// Reports a completed step to the lead, together with the reservation for the next one.
-    fn record(&mut self, taken: Taken) -> Result<(), ActorProcessingErr> {
+    fn record(&mut self, taken: CompletedStep) -> Result<(), ActorProcessingErr> {
         let (next, answer_given, failure) = match taken.next {
-            Next::Step(next_id, action) => match self.worst_case(next_id, &action) {
+            NextAction::Step(next_id, action) => match self.reservation_for(next_id, &action) {
                 Ok(wanted) => (Some(wanted), None, None),
                 Err(failure) => (None, None, Some(failure)),
             },
-            Next::Conclude(answer) => (None, Some(answer), None),
-            Next::Stalled(seen) => (None, None, Some(stall::failure(seen))),
+            NextAction::Conclude(answer) => (None, Some(answer), None),
+            NextAction::Stalled(seen) => (None, None, Some(stall::failure(seen))),
         };
-        self.keep(taken.step_id, taken.seq, &taken.outcome, next)?;
+        self.report_step(taken.step_id, taken.seq, &taken.outcome, next)?;
         if let Some(answer) = answer_given {
             self.conclude(answer);
         }
         match failure {
-            Some(failure) => self.say_last(AgentEvent::Failed { failure }),
+            Some(failure) => self.report_final(AgentEvent::Failed { failure }),
             None => Ok(()),
         }
     }
 
     /// Reports a completed step to the lead, with the next step's reservation if it is known.
-    pub(super) fn keep(
+    pub(super) fn report_step(
         &mut self,
         step_id: StepId,
         seq: u32,
-        outcome: &Outcome,
+        outcome: &StepExchange,
         next: Option<Reservation>,
     ) -> Result<(), ActorProcessingErr> {
         let mismatch = match &mut self.stage {
-            Stage::Running(running) => running.mismatch.take(),
-            Stage::Preparing | Stage::Working(_) => None,
+            AgentStage::Program(running) => running.mismatch.take(),
+            AgentStage::Preparing | AgentStage::Model(_) => None,
         };
-        self.keep_with(step_id, seq, outcome, next, mismatch, None, String::new())
+        self.report_step_with(step_id, seq, outcome, next, mismatch, None, String::new())
     }
 
-    /// Like [`Self::keep`], with the details of a program's request: its difference from the one that replay expected,
+    /// Like [`Self::report_step`], with the details of a program's request: its difference from the one that replay expected,
     /// its arrival order, and the steps that enclose a model call.
-    pub(super) fn keep_with(
+    pub(super) fn report_step_with(
         &mut self,
         step_id: StepId,
         seq: u32,
-        outcome: &Outcome,
+        outcome: &StepExchange,
         next: Option<Reservation>,
         mismatch: Option<String>,
         arrival: Option<(u32, u32)>,
         within: String,
     ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
-            Outcome::Replied(request, reply) => {
+            StepExchange::Model(request, reply) => {
                 let asked = self.stored_request(request)?;
                 let (kind, answer) = stored_reply(request, asked.body.digest(), reply, within)?;
                 (kind, asked, answer, reply.cost)
             }
-            Outcome::Returned(call, call_id, output) => {
-                self.arguments.craft.observe(call, output);
+            StepExchange::Tool(call, call_id, output) => {
+                self.arguments.behavior.observe(call, output);
                 let kind = StepKind::Tool {
                     call_id: *call_id,
                     tool: call.tool.clone(),
                     ok: output.ok,
                 };
-                let cost = self.cost_of_calling(&call.tool);
+                let cost = self.tool_call_cost(&call.tool);
                 let answer = json_blob(&**output)?;
-                self.note_output(answer.digest(), output);
+                self.remember_output(answer.digest(), output);
                 (kind, json_blob(&**call)?.into(), answer, cost)
             }
         };
         let (mut details, edit) = match outcome {
-            Outcome::Replied(request, reply) => (details_of(request, reply), None),
-            Outcome::Returned(call, _, output) => {
+            StepExchange::Model(request, reply) => (call_details(request, reply), None),
+            StepExchange::Tool(call, _, output) => {
                 // A built-in tool's failure is not noted, because it is routine, as when a test fails or a file is
                 // missing.
                 let roles = &self.arguments.ports.roles;
@@ -481,14 +496,14 @@ impl AgentState {
                         || roles.own_tools().tools.contains_key(&call.tool)
                         || CONVERSATION_TOOLS.contains(&&*call.tool));
                 let details = has_failed.then(|| CallDetails {
-                    failure: Some(Trouble::message(&output.text)),
+                    failure: Some(FailureSummary::message(&output.text)),
                     ..CallDetails::default()
                 });
                 (details.map(Box::new), output.edit.clone())
             }
         };
         if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
-            details.of_program = matches!(self.stage, Stage::Running(_));
+            details.of_program = matches!(self.stage, AgentStage::Program(_));
         }
         if mismatch.is_some() || arrival.is_some() || !request.chains.is_empty() {
             let details = details.get_or_insert_default();
@@ -510,51 +525,51 @@ impl AgentState {
             cost,
             details,
         };
-        self.say(AgentEvent::StepTaken {
+        self.report(AgentEvent::StepTaken {
             step: Box::new(step),
-            bodies: [request.body, answer].into_iter().chain(request.links).collect(),
+            blobs: [request.body, answer].into_iter().chain(request.links).collect(),
             edit,
             next,
         })
     }
 
-    pub(super) fn say(&self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
+    pub(super) fn report(&self, event: AgentEvent) -> Result<(), ActorProcessingErr> {
         (self.arguments.report)(AgentReport {
             from: self.arguments.key,
-            news,
+            event,
         })
         .map_err(Into::into)
     }
 
     /// Sends the final report and stops the agent. If a program has model calls in flight, this is deferred until they
     /// end.
-    pub(super) fn say_last(&mut self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
+    pub(super) fn report_final(&mut self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
         let news = match &mut self.stage {
-            Stage::Running(running) => running.calls.defer(news),
-            Stage::Preparing | Stage::Working(_) => Some(news),
+            AgentStage::Program(running) => running.calls.defer(news),
+            AgentStage::Preparing | AgentStage::Model(_) => Some(news),
         };
         let Some(news) = news else { return Ok(()) };
         let outcome = match &news {
             AgentEvent::Failed { failure } if failure.reason == ReasonCode::Stalled => "stalled",
-            AgentEvent::Failed { .. } | AgentEvent::Held(_) => "failed",
+            AgentEvent::Failed { .. } | AgentEvent::Blocked(_) => "failed",
             _ => "done",
         };
         metrics::agent(self.arguments.key.kind.as_str(), outcome);
         if outcome == "done" && news != AgentEvent::Stopped && !self.arguments.ports.roles.is_v1() {
-            let mut warnings = Vec::from_iter(self.arguments.craft.warning());
-            if let Stage::Working(machine) = &self.stage {
+            let mut warnings = Vec::from_iter(self.arguments.behavior.warning());
+            if let AgentStage::Model(machine) = &self.stage {
                 warnings.extend(machine.prompts().warnings(machine.turns()));
             }
             for warning in warnings {
-                self.say(AgentEvent::Warned(warning))?;
+                self.report(AgentEvent::Warning(warning))?;
             }
         }
-        if let Stage::Running(running) = &self.stage
+        if let AgentStage::Program(running) = &self.stage
             && let Some(inbox) = &running.inbox
         {
             inbox.close_after(&news);
         }
-        self.say(news)?;
+        self.report(news)?;
         self.myself.stop(None);
         Ok(())
     }
@@ -569,10 +584,10 @@ impl AgentState {
             let outcome = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work)).await;
             // A panic outside the handler must not leave the agent waiting forever.
             let message = outcome.unwrap_or_else(|panic| AgentMessage::Panicked {
-                detail: words_of(&*panic),
+                detail: panic_message(&*panic),
             });
             // If the agent has stopped, the result is not needed.
-            let _ = myself.send_message(Mail::own(message));
+            let _ = myself.send_message(Envelope::internal(message));
         };
         self.tasks.spawn(running.instrument(span));
     }
@@ -582,7 +597,7 @@ impl AgentState {
 const PANIC_CHARS_MAX: usize = 500;
 
 /// Returns a panic's message, truncated.
-fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let literal = panic.downcast_ref::<&str>().copied();
     let words = literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     let words = words.unwrap_or("no message");
@@ -593,7 +608,7 @@ fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 /// Returns the failure of an agent whose job paused before the agent started.
-fn not_begun() -> AgentFailure {
+fn not_started_failure() -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::Held,
         detail: "the job was paused while the call was queued".to_owned(),
@@ -602,10 +617,10 @@ fn not_begun() -> AgentFailure {
 }
 
 /// Returns the phase in which an agent's steps are recorded.
-const fn phase_of(kind: AgentKind) -> Phase {
+const fn phase_of(kind: AgentKind) -> StepPhase {
     match kind {
-        AgentKind::Worker | AgentKind::Planner => Phase::Work,
-        AgentKind::Critic => Phase::Review,
+        AgentKind::Worker | AgentKind::Planner => StepPhase::Work,
+        AgentKind::Critic => StepPhase::Review,
     }
 }
 

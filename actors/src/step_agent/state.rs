@@ -7,55 +7,55 @@ use std::time::Duration;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::conversation::Steering;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Answer, RequestedCall};
+use anthill_contracts::job::conversation::SteeringMessage;
+use anthill_contracts::job::protocol::{RequestedCall, RuntimeMessage};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::model::{
-    AfterFailure, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ProviderState, Relayed,
+    AfterFailure, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ProviderState, RelayedChunk,
     WorstCase,
 };
-use anthill_contracts::ports::program::{Heard, Process};
+use anthill_contracts::ports::program::{Process, ProcessEvent};
 use anthill_contracts::ports::tool::ToolOutput;
-use anthill_otp::mailbox::Mail;
+use anthill_otp::mailbox::Envelope;
 use ractor::{ActorProcessingErr, ActorRef};
 use serde_json::Value;
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::history::Unresolved;
+use super::references::ResolveRejection;
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::{CallOrder, DeclaredStep};
-use crate::gate::AgentTurn;
-use crate::inbox::{Detached, Inbox};
-use crate::program_loop::{ProgramLoop, Wanted};
-use crate::step_agent::{AgentArguments, AgentCommand, Arc, Composed, Prepared, Prompts};
-use crate::step_loop::{Action, Ending, StepLoop};
+use crate::gate::AgentPermit;
+use crate::inbox::{DetachedModelCall, TaskInbox};
+use crate::program_loop::{ProgramLoop, ProgramRequest};
+use crate::step_agent::{AgentArguments, AgentCommand, Arc, ComposeResult, PreparedWork, Prompts};
+use crate::step_loop::{ReplyEnding, StepAction, StepLoop};
 
 /// A message to a step agent. The first two variants come from the lead, and the agent sends the others to itself.
 pub(super) enum AgentMessage {
     /// The lead's response to a report.
-    Ordered { order: AgentCommand },
+    Command { order: AgentCommand },
     /// The job is pausing, so the agent must end if it is still waiting to start.
     StopWaiting,
     /// Preparation has finished. Also carries the agent's permit.
     Prepared {
-        prepared: Box<Result<Prepared, AgentFailure>>,
-        turn: Option<AgentTurn>,
+        prepared: Box<Result<PreparedWork, AgentFailure>>,
+        turn: Option<AgentPermit>,
     },
     /// The agent is blocked. `lost` identifies an aborted model request, with its reply if it may be billed.
-    Held {
-        obstacle: Box<Obstacle>,
+    Blocked {
+        obstacle: Box<Blocker>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,
     },
     /// The job paused before the agent started.
-    NotBegun,
+    NotStarted,
     /// The lead has ordered the agent to stop.
     Stop,
     /// The step's request is about to be sent. `lowered` is its worst-case cost, if the gate has lowered it.
-    Asks {
+    SendingRequest {
         step_id: StepId,
         lowered: Option<Amount>,
     },
@@ -70,32 +70,35 @@ pub(super) enum AgentMessage {
         output: Box<ToolOutput>,
     },
     /// A model's answer has been validated. `ending` is the reason why its response ended.
-    Concluded { composed: Box<Composed>, ending: Ending },
+    Concluded {
+        composed: Box<ComposeResult>,
+        ending: ReplyEnding,
+    },
     /// The program has written a line or exited.
-    Listened(Box<Listened>),
+    ProgramOutput(Box<ProgramOutput>),
     /// A model call is queued in the inbox while others are open.
     AskQueued,
     /// The references in a model endpoint call have been resolved.
-    Resolved(Box<Result<ModelRequest, Unresolved>>),
+    Resolved(Box<Result<ModelRequest, ResolveRejection>>),
     /// A text filter has ended, with this output.
     Filtered {
         written: Vec<u8>,
-        heard: Heard,
+        heard: ProcessEvent,
         complaint: String,
     },
     /// A program's output, whose digest is `work`, has been validated.
-    Judged {
-        composed: Box<Composed>,
+    WorkValidated {
+        composed: Box<ComposeResult>,
         process: Option<Box<dyn Process>>,
         work: Digest,
     },
     /// A program's request has been compared with the journal.
-    Compared(Box<Compared>),
+    Compared(Box<MismatchReport>),
     /// The lead allows the program to run its step.
-    RunsStep(Box<StepOrder>),
+    RunStep(Box<StepOrder>),
     /// The program has exceeded its run time or silence limit. `process` is dropped only after the agent's final
     /// report, which decides whether an SDK worker may retain its handler.
-    OutOfTime {
+    TimedOut {
         reason: ReasonCode,
         detail: String,
         process: Box<dyn Process>,
@@ -103,13 +106,13 @@ pub(super) enum AgentMessage {
     /// A background task has panicked.
     Panicked { detail: String },
     /// A tool call has ended, and the conversation has these steering messages for the turn.
-    Steered(StepId, Box<ToolOutput>, Vec<Steering>),
+    Steered(StepId, Box<ToolOutput>, Vec<SteeringMessage>),
 }
 
 impl AgentMessage {
     /// Creates the message for a blocked agent that has no aborted request.
-    pub(super) const fn held(obstacle: Box<Obstacle>) -> Self {
-        Self::Held { obstacle, lost: None }
+    pub(super) const fn blocked(obstacle: Box<Blocker>) -> Self {
+        Self::Blocked { obstacle, lost: None }
     }
 }
 
@@ -123,14 +126,14 @@ pub(super) struct ModelCall {
     /// The retry decision from the previous try of this request.
     pub(super) previous: Option<Box<AfterFailure>>,
     /// Set once the journal records that the request is being sent.
-    pub(super) is_on_record: Arc<SetOnce<()>>,
+    pub(super) journaled: Arc<SetOnce<()>>,
 }
 
 /// The state of a step agent.
 pub(super) struct AgentState {
-    pub(super) myself: ActorRef<Mail<AgentMessage>>,
+    pub(super) myself: ActorRef<Envelope<AgentMessage>>,
     pub(super) arguments: AgentArguments,
-    pub(super) stage: Stage,
+    pub(super) stage: AgentStage,
     /// The latest recorded request of each conversation, with the digest of its blob.
     pub(super) recorded: Vec<(Digest, Arc<ModelRequest>)>,
     /// The program's tool results since the last recorded request, with the digests of their blobs.
@@ -143,43 +146,43 @@ pub(super) struct AgentState {
     pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
     pub(super) tasks: JoinSet<()>,
     /// The agent's slot, which is released when the agent ends.
-    pub(super) turn: Option<AgentTurn>,
+    pub(super) permit: Option<AgentPermit>,
     /// Cancels the wait for the slot. Has no effect once the slot is acquired.
     pub(super) stop_waiting: Option<oneshot::Sender<()>>,
     /// The steering messages to record with the current tool call.
-    pub(super) steering: Vec<Steering>,
+    pub(super) steering: Vec<SteeringMessage>,
 }
 
 /// The stage of an agent's lifecycle.
-pub(super) enum Stage {
+pub(super) enum AgentStage {
     /// Waiting to start, or loading inputs.
     Preparing,
     /// Running the step loop with a model.
-    Working(Box<StepLoop<Prompts>>),
+    Model(Box<StepLoop<Prompts>>),
     /// Driving a program.
-    Running(Box<Running>),
+    Program(Box<RunningProgram>),
 }
 
 /// The state of a running program.
-pub(super) struct Running {
+pub(super) struct RunningProgram {
     pub(super) machine: ProgramLoop,
     /// The name of the first tool call of each reply that has no reasoning state.
     pub(super) stateless: Vec<Digest>,
     /// Whether the program's check has started. Lessons proposed after that are attributed to the check.
-    pub(super) is_checked: bool,
+    pub(super) has_started_check: bool,
     /// The process, or `None` while a background task is reading from it.
     pub(super) process: Option<Box<dyn Process>>,
     /// The program's request queue, if it can make concurrent requests.
-    pub(super) inbox: Option<Arc<Inbox>>,
+    pub(super) inbox: Option<Arc<TaskInbox>>,
     /// The lessons that the program was given.
-    pub(super) told_lessons: Vec<String>,
+    pub(super) given_lessons: Vec<String>,
     /// The reasons why a check or critic rejected the previous round.
-    pub(super) told_objections: Vec<String>,
+    pub(super) objections: Vec<String>,
     /// The provider state to send back with each response, keyed by the response's tool calls, because call IDs alone
     /// may repeat.
     pub(super) states: Vec<(Vec<RequestedCall>, ProviderState)>,
-    pub(super) calls: OpenCalls,
-    pub(super) own: OwnSteps,
+    pub(super) calls: OpenModelCalls,
+    pub(super) steps: ProgramSteps,
     /// A replay mismatch to record with the next step.
     pub(super) mismatch: Option<String>,
     /// The tools that the program may call.
@@ -187,7 +190,7 @@ pub(super) struct Running {
     /// The program's reason for its latest tool call.
     pub(super) reason: String,
     /// A tool result to deliver once its step is durable.
-    pub(super) answer: Option<(StepId, Answer)>,
+    pub(super) answer: Option<(StepId, RuntimeMessage)>,
     /// The remaining run time. Time spent waiting for the runtime's responses does not count.
     pub(super) time_left: Duration,
     pub(super) seconds_max: u32,
@@ -196,16 +199,16 @@ pub(super) struct Running {
     /// Whether the program has received a model's reply.
     pub(super) has_reply: bool,
     /// The lessons that the program has proposed.
-    pub(super) lessons: Vec<Proposal>,
+    pub(super) proposed_lessons: Vec<Proposal>,
     /// The number of times that the program's output was rejected, and the latest violations.
     pub(super) rejected: (u32, Vec<Violation>),
     /// The program's standard error, once it has exited.
-    pub(super) complaint: String,
+    pub(super) stderr: String,
 }
 
 /// The state of the steps that a program runs itself.
 #[derive(Default)]
-pub(super) struct OwnSteps {
+pub(super) struct ProgramSteps {
     /// The declaration of the latest request, if it is a program step.
     pub(super) declared: Option<DeclaredStep>,
     /// The ID under which the program has already started that step.
@@ -213,7 +216,7 @@ pub(super) struct OwnSteps {
     /// The path of the steps that enclose the latest model call.
     pub(super) within: String,
     /// The running reads, by ID.
-    pub(super) reads: BTreeMap<String, Action>,
+    pub(super) reads: BTreeMap<String, StepAction>,
     /// The outcome of a read that is about to be recorded.
     pub(super) outcome: Option<ToolOutput>,
     /// The open exclusive steps, each nested in the previous one.
@@ -241,8 +244,8 @@ pub(super) struct StepOrder {
 }
 
 /// A request that is not in the journal, and its difference from the expected one.
-pub(super) struct Compared {
-    pub(super) wanted: Wanted,
+pub(super) struct MismatchReport {
+    pub(super) request: ProgramRequest,
     pub(super) difference: String,
     /// The tool of the unreplayed write that prevents the request from running.
     pub(super) write: Option<String>,
@@ -251,10 +254,10 @@ pub(super) struct Compared {
 }
 
 /// The result of one exchange with a program, together with its process.
-pub(super) struct Listened {
+pub(super) struct ProgramOutput {
     pub(super) process: Box<dyn Process>,
-    pub(super) heard: Heard,
-    pub(super) took: Duration,
+    pub(super) output: ProcessEvent,
+    pub(super) elapsed: Duration,
 }
 
 pub(super) fn json_blob(value: &impl serde::Serialize) -> Result<Blob, ActorProcessingErr> {
@@ -266,23 +269,23 @@ pub(super) const OPEN_CALLS_MAX: usize = 64;
 
 /// A program's open model calls.
 #[derive(Default)]
-pub(super) struct OpenCalls {
+pub(super) struct OpenModelCalls {
     /// The calls that are being reserved or are in flight.
-    pub(super) reserved: BTreeMap<StepId, OpenCall>,
+    pub(super) reserved: BTreeMap<StepId, OpenModelCall>,
     /// The calls that do not fit the budget until another has ended.
-    pub(super) waiting: VecDeque<OpenCall>,
+    pub(super) waiting: VecDeque<OpenModelCall>,
     /// The answers that are waiting for their steps to become durable.
-    pub(super) recorded: BTreeMap<StepId, (Option<Detached>, Answer)>,
+    pub(super) recorded: BTreeMap<StepId, (Option<DetachedModelCall>, RuntimeMessage)>,
     /// The number of calls opened so far.
     pub(super) count: u32,
     /// The agent's final report, deferred until the calls in flight end.
-    pub(super) last: Option<AgentEvent>,
+    pub(super) final_report: Option<AgentEvent>,
 }
 
-pub(super) struct OpenCall {
+pub(super) struct OpenModelCall {
     pub(super) request: Arc<ModelRequest>,
     /// The call's detached inbox request, or `None` if the program has no inbox and blocks on the answer.
-    pub(super) asker: Option<Detached>,
+    pub(super) requester: Option<DetachedModelCall>,
     /// The retry decision from the previous try.
     pub(super) previous: Option<Box<AfterFailure>>,
     /// The call's difference from the journaled request, if any.
@@ -293,14 +296,14 @@ pub(super) struct OpenCall {
     /// Set once part of a try's stream has been forwarded to the client.
     pub(super) is_relayed: Arc<AtomicBool>,
     /// Whether a partly forwarded try has failed, so that the client cannot receive the reply.
-    pub(super) is_broken: bool,
+    pub(super) is_stream_broken: bool,
     /// Whether another call was open when this one requested its reservation.
-    pub(super) is_beside: bool,
+    pub(super) is_concurrent: bool,
     /// The path of the steps that enclose the call.
     pub(super) within: String,
 }
 
-impl OpenCalls {
+impl OpenModelCalls {
     pub(super) fn is_empty(&self) -> bool {
         self.reserved.is_empty() && self.waiting.is_empty() && self.recorded.is_empty()
     }
@@ -309,25 +312,25 @@ impl OpenCalls {
     /// now.
     pub(super) fn defer(&mut self, news: AgentEvent) -> Option<AgentEvent> {
         if self.reserved.is_empty() {
-            return Some(self.last.take().unwrap_or(news));
+            return Some(self.final_report.take().unwrap_or(news));
         }
-        self.last.get_or_insert(news);
+        self.final_report.get_or_insert(news);
         None
     }
 
     /// Whether a final report is pending.
     pub(super) const fn is_ending(&self) -> bool {
-        self.last.is_some()
+        self.final_report.is_some()
     }
 
     /// Returns the sink for the stream of a step's response.
     pub(super) fn deltas(&self, step_id: StepId) -> Option<DeltaSink> {
         let call = self.reserved.get(&step_id)?;
-        let client = call.asker.as_ref()?.deltas.clone()?;
+        let client = call.requester.as_ref()?.deltas.clone()?;
         let is_relayed = Arc::clone(&call.is_relayed);
         Some(Arc::new(move |delta| {
             is_relayed.fetch_or(
-                matches!(delta, ModelDelta::Relayed(Relayed::Events(_))),
+                matches!(delta, ModelDelta::Relayed(RelayedChunk::Events(_))),
                 Ordering::Relaxed,
             );
             client(delta);

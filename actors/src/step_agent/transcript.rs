@@ -8,33 +8,33 @@ use std::collections::BTreeSet;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::Violation;
-use anthill_contracts::job::conversation::{Steering, TurnStep};
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::conversation::{SteeringMessage, TurnStep};
+use anthill_contracts::job::request::JournaledRequest;
 use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::ModelRequest;
 use anthill_contracts::ports::tool::ToolOutput;
 use serde::de::DeserializeOwned;
 
-use super::{AgentPorts, Answer, Behavior};
+use super::{AgentAnswer, AgentPorts, Behavior};
 use crate::agent::AgentFailure;
 use crate::prompts::Prompts;
-use crate::step_loop::{Recorded, Replay};
+use crate::step_loop::{RecordedEvent, StepReplay};
 
 /// The recorded history of one agent.
 #[derive(Debug, Clone)]
-pub struct Past {
+pub struct AgentHistory {
     pub task_id: TaskId,
     /// The agent's steps, in order.
     pub steps: Vec<StepRecord>,
     /// The violations that the critic reported, indexed by round.
-    pub rejected: Vec<Vec<Violation>>,
+    pub rejections: Vec<Vec<Violation>>,
     /// Steering messages inherited from earlier work on the task, such as a smaller model's.
-    pub steering: Vec<Steering>,
+    pub steering: Vec<SteeringMessage>,
 }
 
 /// Returns the steering messages recorded in `steps`.
-fn steering_of(steps: &[StepRecord]) -> impl Iterator<Item = &Steering> {
+fn steering_messages(steps: &[StepRecord]) -> impl Iterator<Item = &SteeringMessage> {
     steps.iter().flat_map(
         |step| match step.details.as_ref().and_then(|details| details.turn.as_ref()) {
             Some(TurnStep::Steered(messages)) => messages.as_slice(),
@@ -43,12 +43,12 @@ fn steering_of(steps: &[StepRecord]) -> impl Iterator<Item = &Steering> {
     )
 }
 
-impl Past {
+impl AgentHistory {
     /// Returns the steering messages in `earlier`, without duplicates. Skips messages that also appear in `own`, as
     /// they do in older journals.
-    pub fn inherited_steering(earlier: &[StepRecord], own: &[StepRecord]) -> Vec<Steering> {
-        let mut known: BTreeSet<u64> = steering_of(own).map(|message| message.seq).collect();
-        steering_of(earlier)
+    pub fn inherited_steering(earlier: &[StepRecord], own: &[StepRecord]) -> Vec<SteeringMessage> {
+        let mut known: BTreeSet<u64> = steering_messages(own).map(|message| message.seq).collect();
+        steering_messages(earlier)
             .filter(|message| known.insert(message.seq))
             .cloned()
             .collect()
@@ -56,23 +56,23 @@ impl Past {
 
     /// Returns the violations of the round before the first step. A restarted attempt has no conversation turn that
     /// contains them.
-    pub fn untold(&self) -> &[Violation] {
+    pub fn prior_violations(&self) -> &[Violation] {
         let first = self.steps.first();
-        let round = first.map_or(self.rejected.len(), |step| step.round as usize);
-        let before = self.rejected.get(..round).unwrap_or_default();
+        let round = first.map_or(self.rejections.len(), |step| step.round as usize);
+        let before = self.rejections.get(..round).unwrap_or_default();
         before.last().map_or(&[], Vec::as_slice)
     }
 
     /// Returns the history from the last step whose request was `question`. The result has no steps if none matches.
-    pub fn since(&self, question: &ModelRequest) -> Result<Self, AgentFailure> {
-        let asked = KeptRequest::body(question, None);
+    pub fn since_request(&self, question: &ModelRequest) -> Result<Self, AgentFailure> {
+        let asked = JournaledRequest::encode(question, None);
         let asked = asked.map_err(|error| AgentFailure::defect(error.to_string()))?;
         let asked = Digest::of(&asked);
         let begin = self.steps.iter().rposition(|step| step.request == asked);
         Ok(Self {
             task_id: self.task_id,
             steps: begin.map_or_else(Vec::new, |begin| self.steps[begin..].to_vec()),
-            rejected: self.rejected.clone(),
+            rejections: self.rejections.clone(),
             steering: self.steering.clone(),
         })
     }
@@ -82,51 +82,54 @@ impl Past {
 pub async fn replay(
     craft: &dyn Behavior,
     ports: &AgentPorts,
-    past: &Past,
+    past: &AgentHistory,
     prompts: Prompts,
-) -> Result<Box<Replay<Prompts>>, AgentFailure> {
-    let mut replay = Replay::new(past.task_id, prompts);
-    replay.take(Recorded::Steered(past.steering.clone()));
+) -> Result<Box<StepReplay<Prompts>>, AgentFailure> {
+    let mut replay = StepReplay::new(past.task_id, prompts);
+    replay.apply(RecordedEvent::Steered(past.steering.clone()));
     for (position, step) in past.steps.iter().enumerate() {
         let following = past.steps.get(position + 1);
         let round_ends =
-            following.map_or(past.rejected.len(), |next| next.round as usize) > step.round as usize;
+            following.map_or(past.rejections.len(), |next| next.round as usize) > step.round as usize;
         if step.starts_new_conversation() {
-            replay.take(Recorded::NewConversation);
+            replay.apply(RecordedEvent::NewConversation);
         }
         if let Some(TurnStep::Steered(messages)) =
             step.details.as_ref().and_then(|details| details.turn.clone())
         {
-            replay.take(Recorded::Steered(messages));
+            replay.apply(RecordedEvent::Steered(messages));
         }
-        let recorded = recorded(ports, step).await?;
-        if let Recorded::Tool(_, _, call, output) = &recorded {
+        let recorded = load_event(ports, step).await?;
+        if let RecordedEvent::Tool(_, _, call, output) = &recorded {
             craft.observe(call, output);
         }
-        replay.take(recorded);
+        replay.apply(recorded);
         if round_ends {
-            let flaws = past.rejected.get(step.round as usize).cloned();
-            replay.take(Recorded::Rejected(flaws.unwrap_or_default()));
+            let flaws = past.rejections.get(step.round as usize).cloned();
+            replay.apply(RecordedEvent::Rejected(flaws.unwrap_or_default()));
         } else if let (Some(answer), true) = (replay.answer(), following.is_some()) {
             // More steps follow this answer in the same round, so it must have violated its contract.
             let flaws = craft.compose(ports, answer).await.err();
-            replay.take(Recorded::Misfit(flaws.unwrap_or_default()));
+            replay.apply(RecordedEvent::InvalidAnswer(flaws.unwrap_or_default()));
         }
     }
     Ok(Box::new(replay))
 }
 
-async fn recorded(ports: &AgentPorts, step: &StepRecord) -> Result<Recorded, AgentFailure> {
+async fn load_event(ports: &AgentPorts, step: &StepRecord) -> Result<RecordedEvent, AgentFailure> {
     Ok(match &step.kind {
-        StepKind::Model { .. } => Recorded::Reply(step.step_id, body(ports, step.answer).await?),
+        StepKind::Model { .. } => RecordedEvent::Reply(step.step_id, load_blob(ports, step.answer).await?),
         StepKind::Tool { .. } => {
-            let call = body(ports, step.request).await?;
-            Recorded::Tool(step.step_id, step.seq, call, body(ports, step.answer).await?)
+            let call = load_blob(ports, step.request).await?;
+            RecordedEvent::Tool(step.step_id, step.seq, call, load_blob(ports, step.answer).await?)
         }
     })
 }
 
-pub(super) async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest) -> Result<T, AgentFailure> {
+pub(super) async fn load_blob<T: DeserializeOwned>(
+    ports: &AgentPorts,
+    digest: Digest,
+) -> Result<T, AgentFailure> {
     let failure = |detail: String| AgentFailure {
         reason: ReasonCode::Defect,
         detail,
@@ -141,9 +144,13 @@ pub(super) async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest
 }
 
 /// Validates an answer posted by a tool call against its contract, and returns the tool output for the model.
-pub(super) async fn try_answer(craft: &dyn Behavior, ports: &AgentPorts, answer: &Answer) -> ToolOutput {
+pub(super) async fn validate_answer(
+    craft: &dyn Behavior,
+    ports: &AgentPorts,
+    answer: &AgentAnswer,
+) -> ToolOutput {
     match craft.compose(ports, answer).await {
-        Ok(_) => ToolOutput::success(ports.roles.worded("accepted for review")),
+        Ok(_) => ToolOutput::success(ports.roles.versioned_text("accepted for review")),
         Err(violations) => {
             let lines: Vec<String> = violations
                 .iter()

@@ -13,7 +13,7 @@ use anthill_text::line::shortened;
 use crate::agent::AgentFailure;
 
 /// Maximum number of characters shown from a refusal.
-const WORDS_CHARS_MAX: usize = 200;
+const REFUSAL_CHARS_MAX: usize = 200;
 
 /// A truncated reply that used at least this percentage of its token limit is attributed to that limit, not to a server
 /// limit.
@@ -21,11 +21,11 @@ const LIMIT_PERCENT_MIN: u64 = 90;
 
 /// The reason why a model reply ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
+pub enum ReplyEnding {
     /// The reply completed normally.
-    Whole,
+    Complete,
     /// The reply hit a token limit.
-    Cut {
+    Truncated {
         /// The number of output tokens, if the provider counted them.
         tokens_out: Option<u64>,
         /// Whether reasoning consumed all the tokens, leaving no text.
@@ -36,7 +36,7 @@ pub enum Ending {
     /// The model refused to answer.
     Refused {
         /// The shortened text of the refusal. May be empty.
-        words: String,
+        message: String,
     },
     /// The provider's content filter blocked the reply.
     Filtered,
@@ -45,34 +45,34 @@ pub enum Ending {
     /// The provider failed after incurring a cost.
     Failed {
         /// The provider's error message.
-        words: String,
+        message: String,
     },
 }
 
-impl Ending {
+impl ReplyEnding {
     /// Returns the text to parse as an answer. It is empty if the reply only contains a provider error.
-    pub(super) fn answer_of(reply: &ModelReply) -> String {
+    pub(super) fn answer_text(reply: &ModelReply) -> String {
         match reply.stop {
             StopReason::Failed | StopReason::SchemaFailure => String::new(),
             _ => reply.text.clone(),
         }
     }
 
-    pub fn of(reply: &ModelReply) -> Self {
+    pub fn from_reply(reply: &ModelReply) -> Self {
         match reply.stop {
-            StopReason::End | StopReason::ToolCalls => Self::Whole,
-            StopReason::Length => Self::Cut {
+            StopReason::End | StopReason::ToolCalls => Self::Complete,
+            StopReason::Length => Self::Truncated {
                 tokens_out: reply.counted.is_whole().then_some(reply.usage.tokens_out),
                 thoughts_only: reply.thought_bytes > 0 && reply.text.trim().is_empty(),
             },
             StopReason::Context => Self::ContextFull,
             StopReason::Refusal => Self::Refused {
-                words: shortened(&reply.text, WORDS_CHARS_MAX),
+                message: shortened(&reply.text, REFUSAL_CHARS_MAX),
             },
             StopReason::Filtered => Self::Filtered,
             StopReason::SchemaFailure => Self::Discarded,
             StopReason::Failed => Self::Failed {
-                words: reply.text.clone(),
+                message: reply.text.clone(),
             },
         }
     }
@@ -81,14 +81,14 @@ impl Ending {
     /// `answer_tokens_max` is the request's output limit.
     pub fn failure(&self, answer_tokens_max: u32) -> Option<AgentFailure> {
         let (reason, code, detail): (ReasonCode, &Code, String) = match self {
-            Self::Whole | Self::Discarded => return None,
-            Self::Cut {
+            Self::Complete | Self::Discarded => return None,
+            Self::Truncated {
                 tokens_out,
                 thoughts_only,
             } => (
                 ReasonCode::AnswerCut,
                 &codes::ANSWER_CUT,
-                cut(*tokens_out, *thoughts_only, answer_tokens_max),
+                truncation_message(*tokens_out, *thoughts_only, answer_tokens_max),
             ),
             Self::ContextFull => (
                 ReasonCode::PromptTooLong,
@@ -97,17 +97,19 @@ impl Ending {
                  shorten prompts"
                     .to_owned(),
             ),
-            Self::Refused { words } if words.is_empty() => (
+            Self::Refused { message: words } if words.is_empty() => (
                 ReasonCode::AnswerRefused,
                 &codes::ANSWER_REFUSED,
                 "the model refused to answer".to_owned(),
             ),
-            Self::Refused { words } => (
+            Self::Refused { message: words } => (
                 ReasonCode::AnswerRefused,
                 &codes::ANSWER_REFUSED,
                 format!("the model refused to answer: {words}"),
             ),
-            Self::Failed { words } => (ReasonCode::ModelError, &codes::MODEL_UNAVAILABLE, words.clone()),
+            Self::Failed { message: words } => {
+                (ReasonCode::ModelError, &codes::MODEL_UNAVAILABLE, words.clone())
+            }
             Self::Filtered => (
                 ReasonCode::AnswerRefused,
                 &codes::MODEL_FILTERED,
@@ -129,7 +131,7 @@ pub(crate) fn is_at_limit(tokens_out: u64, limit: u32) -> bool {
 }
 
 /// Describes a truncated answer. Suggests raising `work.answer_tokens_max` unless a lower limit was hit.
-fn cut(tokens_out: Option<u64>, thoughts_only: bool, answer_tokens_max: u32) -> String {
+fn truncation_message(tokens_out: Option<u64>, thoughts_only: bool, answer_tokens_max: u32) -> String {
     let what = if thoughts_only {
         "the model spent all response tokens on reasoning and returned no text"
     } else {

@@ -9,20 +9,20 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::tool::ToolOutput;
 
 /// The number of consecutive fruitless searches after which the agent is instructed, once, to answer.
-pub const BARREN_SEARCHES_MAX: u32 = 3;
+pub const FRUITLESS_SEARCHES_MAX: u32 = 3;
 
 /// Tracks the results of an agent's searches.
 #[derive(Debug, Default)]
-pub(super) struct Searches {
+pub(super) struct SearchTracker {
     seen: BTreeSet<Digest>,
     /// The number of consecutive searches that found nothing new.
-    barren: u32,
-    is_told: bool,
+    fruitless: u32,
+    answer_demanded: bool,
 }
 
-impl Searches {
+impl SearchTracker {
     /// Records the result of a search.
-    pub(super) fn take(&mut self, output: &ToolOutput) {
+    pub(super) fn record(&mut self, output: &ToolOutput) {
         if !output.ok {
             return;
         }
@@ -36,27 +36,27 @@ impl Searches {
         }
         let known = self.seen.len();
         self.seen.extend(found);
-        self.barren = if self.seen.len() > known {
+        self.fruitless = if self.seen.len() > known {
             0
         } else {
-            self.barren + 1
+            self.fruitless + 1
         };
     }
 
     /// Resets the count of fruitless searches.
-    pub(super) const fn interrupt(&mut self) {
-        self.barren = 0;
+    pub(super) const fn reset_streak(&mut self) {
+        self.fruitless = 0;
     }
 
     /// Whether the agent must now be instructed to answer.
-    pub(super) const fn are_over(&self) -> bool {
-        self.barren >= BARREN_SEARCHES_MAX && !self.is_told
+    pub(super) const fn is_answer_due(&self) -> bool {
+        self.fruitless >= FRUITLESS_SEARCHES_MAX && !self.answer_demanded
     }
 
     /// Returns `true` if the caller must now instruct the agent to answer, which happens at most once.
-    pub(super) const fn end(&mut self) -> bool {
-        let are_over = self.are_over();
-        self.is_told |= are_over;
+    pub(super) const fn take_answer_due(&mut self) -> bool {
+        let are_over = self.is_answer_due();
+        self.answer_demanded |= are_over;
         are_over
     }
 }

@@ -10,22 +10,22 @@ use std::time::Duration;
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::{ArgumentSource, PlanNode};
-use anthill_contracts::job::protocol::{Answer, Call, Failure, Word};
+use anthill_contracts::job::protocol::{ProgramFailure, ProgramMessage, RuntimeMessage, ToolCallRequest};
 use anthill_contracts::job::state::{APPLYING, UNDOING};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::Material;
-use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
+use anthill_contracts::ports::native::PromptMaterial;
+use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput};
 use anthill_contracts::ports::tool::ToolSpec;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use super::program::{begin, past};
-use super::{Made, WorkerBehavior, missing, read_back};
+use super::program::{begin_message, load_replay_log};
+use super::{NodeOutput, WorkerBehavior, load_outputs, missing_component};
 use crate::dispatch::DRAFT_RESULT;
-use crate::step_agent::{AgentPorts, Prepared, StartedProgram};
+use crate::step_agent::{AgentPorts, PreparedWork, StartedProgram};
 
 /// The delays before each retry of a call whose outcome is unknown, such as a request to a busy server.
-const PAUSES: [Duration; 3] = [
+const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_secs(1),
     Duration::from_secs(4),
     Duration::from_secs(16),
@@ -40,12 +40,12 @@ pub(super) async fn start(
     craft: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     name: &str,
-    material: &Material,
-) -> Result<Prepared, AgentFailure> {
+    material: &PromptMaterial,
+) -> Result<PreparedWork, AgentFailure> {
     let task = &craft.task;
     let tool = ports.tools.iter().find(|tool| tool.name == name);
-    let tool = tool.ok_or_else(|| missing(role, Some(name)))?;
-    let mut made = values(ports, &task.made).await?;
+    let tool = tool.ok_or_else(|| missing_component(role, Some(name)))?;
+    let mut made = load_values(ports, &task.node_outputs).await?;
     if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLYING) {
         // Approvers see a list with one element per line.
         made.insert("patch".to_owned(), patch.split('\n').collect());
@@ -53,31 +53,31 @@ pub(super) async fn start(
     if task.spec.draft {
         fill_in_drafts(&task.node, &mut made);
     }
-    let args = arguments(&task.node, tool, &made, &task.spec.all_params().into());
+    let args = resolve_arguments(&task.node, tool, &made, &task.spec.all_params().into());
     let args = args.map_err(|detail| AgentFailure {
         reason: ReasonCode::ContractViolation,
         detail,
         concerns_job: false,
     })?;
-    let mut past = past(ports, task, craft).await?;
+    let mut past = load_replay_log(ports, task, craft).await?;
     // Repeat calls whose outcome is unknown. This is safe because only reads can end that way.
     past.answers
-        .retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
+        .retain(|known| !matches!(known.answer, RuntimeMessage::Result { unknown: true, .. }));
     let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
         Some(undone) => format!("it undoes the call with the arguments {undone}"),
         None if task.node.id == APPLYING => "the job asks for its patch to be applied".to_owned(),
         None => format!("the plan calls it in node `{}`", task.node.id),
     };
-    let call = Call {
+    let call = ToolCallRequest {
         name: name.to_owned(),
         key: String::new(),
         args,
         reason,
     };
-    Ok(Prepared::Run(Box::new(StartedProgram {
-        process: Box::new(OneCall::new(call, role.makes_data())),
+    Ok(PreparedWork::RunProgram(Box::new(StartedProgram {
+        process: Box::new(SingleCallProgram::new(call, role.makes_data())),
         // The tool has its own time limit; this one covers the retry delays.
-        begin: begin(ports, task, role, SECONDS_MAX, material),
+        begin: begin_message(ports, task, role, SECONDS_MAX, material),
         inbox: None,
         text: None,
         silence_max: None,
@@ -86,11 +86,11 @@ pub(super) async fn start(
 }
 
 /// Loads node outputs as JSON values. A text output becomes a string.
-async fn values(
+async fn load_values(
     ports: &AgentPorts,
-    made: &BTreeMap<String, Made>,
+    made: &BTreeMap<String, NodeOutput>,
 ) -> Result<BTreeMap<String, Value>, AgentFailure> {
-    let bodies = read_back(ports, made.values().map(|made| made.body)).await?;
+    let bodies = load_outputs(ports, made.values().map(|made| made.body)).await?;
     let values = made.iter().zip(bodies).map(|((node, made), body)| {
         let read = serde_json::from_slice(body.bytes())
             .ok()
@@ -123,7 +123,7 @@ fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
 
 /// Builds a call's arguments from the plan's literal values and its references to parameters and node outputs. A
 /// missing value is omitted, or is an error if the tool requires it.
-fn arguments(
+fn resolve_arguments(
     node: &PlanNode,
     tool: &ToolSpec,
     made: &BTreeMap<String, Value>,
@@ -145,41 +145,41 @@ fn arguments(
 }
 
 /// A program that makes one tool call, and retries it after a delay if the outcome is unknown.
-struct OneCall {
-    call: Call,
+struct SingleCallProgram {
+    call: ToolCallRequest,
     /// The number of times that the call has been requested.
-    times: usize,
+    tries: usize,
     /// Whether to parse the result as JSON. Otherwise it stays text, even if it looks like JSON.
-    makes_data: bool,
+    returns_json: bool,
 }
 
-impl OneCall {
-    const fn new(call: Call, makes_data: bool) -> Self {
+impl SingleCallProgram {
+    const fn new(call: ToolCallRequest, returns_json: bool) -> Self {
         Self {
             call,
-            times: 0,
-            makes_data,
+            tries: 0,
+            returns_json,
         }
     }
 
     /// Returns the program's response to a runtime message, and the delay before sending it.
-    fn word(&mut self, told: &[u8]) -> (Duration, Word) {
+    fn respond(&mut self, told: &[u8]) -> (Duration, ProgramMessage) {
         let answer = serde_json::from_slice(told);
         let pause = match &answer {
-            _ if self.times == 0 => Some(Duration::ZERO),
-            Ok(Answer::Result { unknown: true, .. }) => PAUSES.get(self.times - 1).copied(),
+            _ if self.tries == 0 => Some(Duration::ZERO),
+            Ok(RuntimeMessage::Result { unknown: true, .. }) => RETRY_DELAYS.get(self.tries - 1).copied(),
             _ => None,
         };
         if let Some(pause) = pause {
-            self.times += 1;
-            return (pause, Word::Tool(self.call.clone()));
+            self.tries += 1;
+            return (pause, ProgramMessage::Tool(self.call.clone()));
         }
-        (Duration::ZERO, self.last_word(answer))
+        (Duration::ZERO, self.final_message(answer))
     }
 
-    fn last_word(&self, answer: serde_json::Result<Answer>) -> Word {
+    fn final_message(&self, answer: serde_json::Result<RuntimeMessage>) -> ProgramMessage {
         let failed = |message: String| {
-            Word::Fail(Failure {
+            ProgramMessage::Fail(ProgramFailure {
                 again: false,
                 pause: false,
                 message,
@@ -187,35 +187,37 @@ impl OneCall {
         };
         match answer {
             // Only a write can return invalid JSON here, and a write must not fail for that reason.
-            Ok(Answer::Result { ok: true, text, .. }) if self.makes_data => {
-                Word::Finish(serde_json::from_str(&text).unwrap_or_else(|_| text.into()))
+            Ok(RuntimeMessage::Result { ok: true, text, .. }) if self.returns_json => {
+                ProgramMessage::Finish(serde_json::from_str(&text).unwrap_or_else(|_| text.into()))
             }
-            Ok(Answer::Result { ok: true, text, .. }) => Word::Finish(text.into()),
-            Ok(Answer::Result { text, .. }) => failed(text),
-            Ok(Answer::Rejected(flaws)) => {
+            Ok(RuntimeMessage::Result { ok: true, text, .. }) => ProgramMessage::Finish(text.into()),
+            Ok(RuntimeMessage::Result { text, .. }) => failed(text),
+            Ok(RuntimeMessage::Rejected(flaws)) => {
                 let detail = flaws.into_iter().next().map(|flaw| flaw.detail);
                 failed(detail.unwrap_or_default())
             }
-            Ok(Answer::Reply(_) | Answer::Run { .. }) => failed("it asked for no such answer".to_owned()),
+            Ok(RuntimeMessage::Reply(_) | RuntimeMessage::Run { .. }) => {
+                failed("it asked for no such answer".to_owned())
+            }
             Err(error) => failed(error.to_string()),
         }
     }
 }
 
-impl Process for OneCall {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
+impl Process for SingleCallProgram {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         if told.is_last {
             let exit = Exit {
                 code: Some(0),
                 ..Exit::default()
             };
-            return Box::pin(std::future::ready(Heard::Ended(exit)));
+            return Box::pin(std::future::ready(ProcessEvent::Ended(exit)));
         }
-        let (pause, word) = self.word(&told.bytes);
+        let (pause, word) = self.respond(&told.bytes);
         let line = serde_json::to_vec(&word).expect("words of the protocol are JSON");
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            Heard::Line(line)
+            ProcessEvent::Line(line)
         })
     }
 

@@ -8,7 +8,7 @@ use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::bundle::RoleSpec;
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_text::line::shortened;
 
@@ -20,11 +20,11 @@ use crate::step_agent::AgentPorts;
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
 /// The line that separates a collapsed debate from its result.
-const FINAL: &str = "FINAL ANSWER:";
+const FINAL_MARKER: &str = "FINAL ANSWER:";
 
 /// The debate context that a speaker or a judge receives in addition to its task.
 #[derive(Debug, Clone, Default)]
-pub struct Peers {
+pub struct PeerContext {
     pub statements: Vec<Statement>,
     /// For a collapsed debate: the roles to play, and the number of rounds.
     pub personas: (Vec<String>, u32),
@@ -39,11 +39,11 @@ pub struct Statement {
     pub author: String,
     pub body: Digest,
     /// A description of the check results, for the prompt.
-    pub standing: String,
+    pub verification: String,
 }
 
 /// Describes whether a check has verified an artifact version. A model's review does not count as a check.
-pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
+pub fn describe_verification(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
     match review {
         Some(review) if !review.accepted() => {
             format!("rejected in review: {}", shortened(&review.summary(), 300))
@@ -54,30 +54,30 @@ pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
 }
 
 /// Returns the node with the instructions for its part in the debate, and whether any statement was truncated.
-pub(super) async fn instruct(
+pub(super) async fn add_instructions(
     ports: &AgentPorts,
     node: &Arc<PlanNode>,
-    peers: &Peers,
+    peers: &PeerContext,
     spec: &JobSpec,
 ) -> Result<(Arc<PlanNode>, bool), AgentFailure> {
     let params = &spec.all_params();
     let selects = node.role.as_ref().is_some_and(|role| ports.roles.selects(role));
     let task = match node.part.as_deref() {
-        Some(Part::Collapsed) => {
+        Some(NodePurpose::Collapsed) => {
             let (names, rounds) = &peers.personas;
             let roles = names.iter().filter_map(|name| ports.roles.get(name));
             let personas: Vec<String> = roles.map(|role| format!("- {}: {}", role.name, ports.roles.persona(role, params))).collect();
             format!(
                 "Before you answer, write a debate of at most {rounds} rounds between these speakers:\n{}\nIn each round, every speaker \
-                 criticizes the others' answers and gives its own. Stop when they agree. Then write `{FINAL}` on a new line, followed by \
+                 criticizes the others' answers and gives its own. Stop when they agree. Then write `{FINAL_MARKER}` on a new line, followed by \
                  only the best answer, in the form that is asked for.",
                 personas.join("\n")
             )
         }
         _ if peers.statements.is_empty() => return Ok((Arc::clone(node), false)),
-        Some(Part::Judge) if selects => "Select the best of these statements by its number.".to_owned(),
-        Some(Part::Judge) => "Weigh these statements. Then give the best answer: take one, or merge what is right in them.".to_owned(),
-        _ => ports.roles.worded("Look for errors in these statements, and name them if your answer format allows it. Then give your own best answer."),
+        Some(NodePurpose::Judge) if selects => "Select the best of these statements by its number.".to_owned(),
+        Some(NodePurpose::Judge) => "Weigh these statements. Then give the best answer: take one, or merge what is right in them.".to_owned(),
+        _ => ports.roles.versioned_text("Look for errors in these statements, and name them if your answer format allows it. Then give your own best answer."),
     };
     // The statements share three quarters of the prompt, at four bytes per token.
     let window = prompt_tokens_max(&*ports.models, &spec.model, spec.work.answer_tokens_max);
@@ -96,7 +96,7 @@ pub(super) async fn instruct(
         number,
         author,
         body,
-        standing,
+        verification: standing,
     } in &peers.statements
     {
         let body = ports
@@ -123,10 +123,10 @@ pub(super) async fn instruct(
 
 /// Returns the result of a collapsed debate: the text after its last marker, or all of it.
 pub(super) fn conclusion(text: &str) -> &str {
-    let marker = text.to_ascii_uppercase().rfind(FINAL);
+    let marker = text.to_ascii_uppercase().rfind(FINAL_MARKER);
     // Models often set the marker in bold or in backticks.
     marker.map_or(text, |start| {
-        let rest = &text[start + FINAL.len()..];
+        let rest = &text[start + FINAL_MARKER.len()..];
         rest.strip_prefix("**")
             .or_else(|| rest.strip_prefix("`\n"))
             .unwrap_or(rest)

@@ -8,27 +8,27 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::job::protocol::{Answer, Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL};
+use anthill_contracts::job::protocol::{Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL, RuntimeMessage};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::SUBTASK_HEADING;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::native::Material;
+use anthill_contracts::ports::native::PromptMaterial;
 use anthill_contracts::ports::program::{
-    GOAL_VARIABLE, ITEM_VARIABLE, Program, Speech, TASK_VARIABLE, Variables,
+    GOAL_VARIABLE, ITEM_VARIABLE, Program, ProgramIoFormat, TASK_VARIABLE, Variables,
 };
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::{Map, Value};
 
-use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
+use super::{WorkerBehavior, WorkerTask, earlier_effects, load_json};
+use crate::default_composer::{ROW, TARGET};
 use crate::inbox::Listener;
-use crate::plain::{ROW, TARGET};
-use crate::program_loop::{Answered, Record, RecordedCall, StoredReply};
+use crate::program_loop::{RecordedCall, ReplayEntry, ReplayLog, StoredReply};
 use crate::prompts::history;
-use crate::prompts::{leading_header, lines_of, ways_of};
-use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, StartedProgram};
+use crate::prompts::{chosen_strategies, leading_header, signal_lines};
+use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, PreparedWork, StartedProgram};
 
 /// Starts the program of a role.
 pub(super) async fn start(
@@ -36,30 +36,30 @@ pub(super) async fn start(
     craft: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     program: &Program,
-    material: &Material,
-) -> Result<Prepared, AgentFailure> {
+    material: &PromptMaterial,
+) -> Result<PreparedWork, AgentFailure> {
     let task = &craft.task;
-    let past = past(ports, task, craft).await?;
+    let past = load_replay_log(ports, task, craft).await?;
     let begin = Begin {
         effects: earlier_effects(ports, &task.effects).await?,
-        ..begin(ports, task, role, program.seconds_max, material)
+        ..begin_message(ports, task, role, program.seconds_max, material)
     };
     let programs = Arc::clone(&ports.programs);
     let files = Arc::clone(ports.roles.files());
     let starting = program.clone();
-    let variables = variables(task);
+    let variables = environment_variables(task);
     let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
     let mut process = process
         .await
         .map_err(|error| AgentFailure::defect(error.to_string()))??;
-    let mut text = (program.speaks == Speech::Text).then(|| text(material));
+    let mut text = (program.speaks == ProgramIoFormat::Text).then(|| input_text(material));
     let mut inbox = None;
     if program.may.network.has_endpoint() {
-        let listener = Listener::of_program(process, text.take(), Arc::clone(&ports.clock));
+        let listener = Listener::for_program(process, text.take(), Arc::clone(&ports.clock));
         inbox = Some(listener.inbox());
         process = Box::new(listener);
     }
-    Ok(Prepared::Run(Box::new(StartedProgram {
+    Ok(PreparedWork::RunProgram(Box::new(StartedProgram {
         process,
         inbox,
         begin,
@@ -77,8 +77,8 @@ pub(super) async fn hand_to_worker(
     craft: &WorkerBehavior,
     role: &Arc<ReadyRole>,
     seconds_max: u32,
-    material: &Material,
-) -> Result<Prepared, AgentFailure> {
+    material: &PromptMaterial,
+) -> Result<PreparedWork, AgentFailure> {
     let task = &craft.task;
     let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
     let is_call = ports.roles.bundle().name == CALL_BUNDLE;
@@ -99,20 +99,20 @@ pub(super) async fn hand_to_worker(
         },
         concerns_job: can_wait,
     })?;
-    Ok(Prepared::Run(Box::new(StartedProgram {
+    Ok(PreparedWork::RunProgram(Box::new(StartedProgram {
         inbox: Some(listener.inbox()),
         process: Box::new(listener),
         begin: Begin {
             effects: earlier_effects(ports, &task.effects).await?,
-            ..begin(ports, task, role, seconds_max, material)
+            ..begin_message(ports, task, role, seconds_max, material)
         },
         text: None,
-        past: past(ports, task, craft).await?,
+        past: load_replay_log(ports, task, craft).await?,
         silence_max: None,
     })))
 }
 
-fn variables(task: &WorkerTask) -> Variables {
+fn environment_variables(task: &WorkerTask) -> Variables {
     let item = task.item.as_ref().map(|item| (ITEM_VARIABLE, item.label.clone()));
     let known = [
         (TASK_VARIABLE, task.task_id.to_string()),
@@ -124,7 +124,7 @@ fn variables(task: &WorkerTask) -> Variables {
 }
 
 /// Renders the task's input for a plain-text program. The artifact to change, or the table row, comes first.
-fn text(material: &Material) -> String {
+fn input_text(material: &PromptMaterial) -> String {
     let target = material
         .data
         .get(TARGET)
@@ -145,12 +145,12 @@ fn text(material: &Material) -> String {
 }
 
 /// Builds the `Begin` message for a program that may run for `seconds_max` seconds.
-pub(super) fn begin(
+pub(super) fn begin_message(
     ports: &AgentPorts,
     task: &WorkerTask,
     role: &ReadyRole,
     seconds_max: u32,
-    material: &Material,
+    material: &PromptMaterial,
 ) -> Begin {
     let WorkerTask { spec, node, .. } = task;
     let tools = role.tools(&ports.tools).filter(|tool| tool.name != POST_ARTIFACT);
@@ -158,7 +158,7 @@ pub(super) fn begin(
         protocol: PROTOCOL,
         task: BeginTask {
             id: task.task_id.to_string(),
-            round: round(task),
+            round: current_round(task),
             messages: spec.conversation.as_ref().map_or_else(Vec::new, |context| {
                 history::messages(
                     context,
@@ -169,14 +169,14 @@ pub(super) fn begin(
                         .unwrap_or(&spec.goal),
                 )
             }),
-            ..begin_task(spec, node, role)
+            ..task_description(spec, node, role)
         },
-        input: input(material),
-        lessons: lines_of(task.receipt.as_ref(), &ports.roles),
-        strategies: ways_of(ports.roles.bundle(), role, task.receipt.as_ref()),
+        input: input_json(material),
+        lessons: signal_lines(task.receipt.as_ref(), &ports.roles),
+        strategies: chosen_strategies(ports.roles.bundle(), role, task.receipt.as_ref()),
         rejected: {
-            let refused = || task.refused.as_ref().map(|refused| &refused.violations);
-            let last = task.past.rejected.last().or_else(refused);
+            let refused = || task.rejected_work.as_ref().map(|refused| &refused.violations);
+            let last = task.history.rejections.last().or_else(refused);
             let last = last.into_iter().flatten();
             task.objections.iter().chain(last).cloned().collect()
         },
@@ -198,7 +198,7 @@ pub(super) fn begin(
 }
 
 /// Builds the task description for a program. The caller fills in the id, round and messages.
-pub(crate) fn begin_task(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> BeginTask {
+pub(crate) fn task_description(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> BeginTask {
     BeginTask {
         id: String::new(),
         node: node.id.clone(),
@@ -218,7 +218,7 @@ pub(crate) fn begin_task(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> B
 }
 
 /// Renders the task's input as JSON.
-pub(crate) fn input(material: &Material) -> Value {
+pub(crate) fn input_json(material: &PromptMaterial) -> Value {
     let mut input: Map<String, Value> = material.data.clone();
     if !material.list.is_empty() {
         let pieces = material.pieces.iter().map(|piece| piece.data.clone());
@@ -227,29 +227,29 @@ pub(crate) fn input(material: &Material) -> Value {
     Value::Object(input)
 }
 
-fn round(task: &WorkerTask) -> u32 {
-    u32::try_from(task.past.rejected.len()).unwrap_or(u32::MAX)
+fn current_round(task: &WorkerTask) -> u32 {
+    u32::try_from(task.history.rejections.len()).unwrap_or(u32::MAX)
 }
 
 /// The replay key of a request that is stored as an extension of another. `whole` is the digest of the complete
 /// request.
 #[derive(serde::Deserialize)]
-struct Replayed {
+struct ReplayKey {
     whole: Option<Digest>,
 }
 
 /// Loads the current round's steps for replay. Earlier rounds are skipped, because the program had different input and
 /// made different requests.
-pub(super) async fn past(
+pub(super) async fn load_replay_log(
     ports: &AgentPorts,
     task: &WorkerTask,
     craft: &WorkerBehavior,
-) -> Result<Record, AgentFailure> {
+) -> Result<ReplayLog, AgentFailure> {
     let mut steps: Vec<_> = task
-        .past
+        .history
         .steps
         .iter()
-        .filter(|step| step.round == round(task))
+        .filter(|step| step.round == current_round(task))
         .collect();
     let first_seq = steps.first().map(|step| step.seq);
     let mut answers = Vec::new();
@@ -259,22 +259,22 @@ pub(super) async fn past(
         let mut request = step.request;
         let (answer, call) = match step.kind {
             StepKind::Model { .. } => {
-                let StoredReply { reply, within } = load(ports, step.answer).await?;
+                let StoredReply { reply, within } = load_json(ports, step.answer).await?;
                 if reply.is_lost() {
                     continue;
                 }
                 paths.extend((!within.is_empty()).then_some((step.seq, within)));
-                request = load::<Replayed>(ports, step.request)
+                request = load_json::<ReplayKey>(ports, step.request)
                     .await?
                     .whole
                     .unwrap_or(request);
-                (Answer::from(&*reply), None)
+                (RuntimeMessage::from(&*reply), None)
             }
             StepKind::Tool { call_id: id, .. } => {
-                let output: ToolOutput = load(ports, step.answer).await?;
-                let call: ToolCall = load(ports, step.request).await?;
+                let output: ToolOutput = load_json(ports, step.answer).await?;
+                let call: ToolCall = load_json(ports, step.request).await?;
                 craft.observe(&call, &output);
-                let is_replaced = |known: &Answered| known.request == step.request && is_unknown(known);
+                let is_replaced = |known: &ReplayEntry| known.request == step.request && is_unknown(known);
                 if output.is_repeat
                     && let Some(place) = answers.iter().rposition(is_replaced)
                 {
@@ -282,10 +282,10 @@ pub(super) async fn past(
                 }
                 let tool = call.tool;
                 let label = call.call;
-                (result(&output), Some(RecordedCall { id, tool, label }))
+                (result_message(&output), Some(RecordedCall { id, tool, label }))
             }
         };
-        answers.push(Answered {
+        answers.push(ReplayEntry {
             seq: step.seq,
             request,
             body: step.request,
@@ -296,7 +296,7 @@ pub(super) async fn past(
     // The program exited after these unknown outcomes, so repeat the calls. This is safe because only reads can end as
     // unknown.
     let unknown = std::iter::from_fn(|| answers.pop_if(|last| is_unknown(last)));
-    Ok(Record {
+    Ok(ReplayLog {
         first_seq,
         repeats: unknown.map(|known| known.request).collect(),
         answers,
@@ -306,13 +306,13 @@ pub(super) async fn past(
     })
 }
 
-const fn is_unknown(known: &Answered) -> bool {
-    matches!(known.answer, Answer::Result { unknown: true, .. })
+const fn is_unknown(known: &ReplayEntry) -> bool {
+    matches!(known.answer, RuntimeMessage::Result { unknown: true, .. })
 }
 
 /// Converts a tool's output into the message that a program receives.
-pub(crate) fn result(output: &ToolOutput) -> Answer {
-    Answer::Result {
+pub(crate) fn result_message(output: &ToolOutput) -> RuntimeMessage {
+    RuntimeMessage::Result {
         ok: output.ok,
         text: output.text.clone(),
         unknown: output.is_unknown,

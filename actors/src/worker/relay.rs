@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::child::RelayedCall;
-use anthill_contracts::job::protocol::{Call, Word};
+use anthill_contracts::job::protocol::{ProgramMessage, ToolCallRequest};
 use anthill_contracts::knowledge::signal::Proposal;
-use anthill_contracts::ports::native::Material;
-use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
+use anthill_contracts::ports::native::PromptMaterial;
+use anthill_contracts::ports::program::{Exit, Process, ProcessEvent, ProgramInput};
 use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::WorkerTask;
-use super::program::begin;
+use super::program::begin_message;
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::program_loop::Record;
-use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Prepared, StartedProgram};
+use crate::program_loop::ReplayLog;
+use crate::step_agent::{AgentAnswer, AgentPorts, Behavior, ComposeResult, PreparedWork, StartedProgram};
 
 /// The time limit of the relay itself. The tool has a separate limit.
 const SECONDS_MAX: u32 = 3600;
@@ -24,37 +24,40 @@ const SECONDS_MAX: u32 = 3600;
 pub struct RelayBehavior(pub WorkerTask, pub Arc<RelayedCall>);
 
 impl Behavior for RelayBehavior {
-    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {
+    fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<PreparedWork, AgentFailure>> {
         Box::pin(async move {
             let Self(task, relayed) = self;
             let role = ports.role(&relayed.role)?;
-            let call = Call {
+            let call = ToolCallRequest {
                 name: relayed.tool.clone(),
                 key: String::new(),
                 args: relayed.args.clone(),
                 reason: relayed.reason.clone(),
             };
-            Ok(Prepared::Run(Box::new(StartedProgram {
-                process: Box::new(Requests(vec![Word::Finish(Value::Null), Word::Tool(call)])),
-                begin: begin(ports, task, &role, SECONDS_MAX, &Material::default()),
+            Ok(PreparedWork::RunProgram(Box::new(StartedProgram {
+                process: Box::new(ScriptedProgram(vec![
+                    ProgramMessage::Finish(Value::Null),
+                    ProgramMessage::Tool(call),
+                ])),
+                begin: begin_message(ports, task, &role, SECONDS_MAX, &PromptMaterial::default()),
                 inbox: None,
                 text: None,
                 silence_max: None,
-                past: Record::default(),
+                past: ReplayLog::default(),
             })))
         })
     }
 
-    fn compose<'a>(&'a self, _: &'a AgentPorts, _: &'a Answer) -> BoxFuture<'a, Composed> {
+    fn compose<'a>(&'a self, _: &'a AgentPorts, _: &'a AgentAnswer) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async { Ok(AgentEvent::Stopped) })
     }
 
-    fn take_work<'a>(
+    fn compose_work<'a>(
         &'a self,
         _: &'a AgentPorts,
         _: Value,
         _: (StepId, Vec<Proposal>),
-    ) -> BoxFuture<'a, Composed> {
+    ) -> BoxFuture<'a, ComposeResult> {
         Box::pin(async { Ok(AgentEvent::Stopped) })
     }
 
@@ -64,14 +67,15 @@ impl Behavior for RelayBehavior {
 }
 
 /// A program that sends a fixed list of messages, in reverse order.
-struct Requests(Vec<Word>);
+struct ScriptedProgram(Vec<ProgramMessage>);
 
-impl Process for Requests {
-    fn exchange(&mut self, _: Told) -> BoxFuture<'_, Heard> {
+impl Process for ScriptedProgram {
+    fn exchange(&mut self, _: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         let line = self.0.pop().and_then(|word| serde_json::to_vec(&word).ok());
-        Box::pin(std::future::ready(
-            line.map_or_else(|| Heard::Ended(Exit::default()), Heard::Line),
-        ))
+        Box::pin(std::future::ready(line.map_or_else(
+            || ProcessEvent::Ended(Exit::default()),
+            ProcessEvent::Line,
+        )))
     }
 
     fn complaint(&mut self) -> String {

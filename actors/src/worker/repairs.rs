@@ -48,20 +48,20 @@ const UNREPAIRABLE: &[&str] = &[
 
 /// A task's failed tool calls, one per distinct error, each paired with the next successful call to the same tool.
 #[derive(Default)]
-pub(super) struct ToolRepairs(Vec<Repair>);
+pub(super) struct ToolRepairs(Vec<ToolRepair>);
 
-struct Repair {
+struct ToolRepair {
     tool: String,
-    failed: Value,
+    failed_args: Value,
     error: String,
-    working: Option<Value>,
+    working_args: Option<Value>,
 }
 
 impl ToolRepairs {
     pub(super) fn observe(&mut self, call: &ToolCall, output: &ToolOutput) {
         if output.ok {
             for repair in self.0.iter_mut().filter(|repair| repair.tool == call.tool) {
-                repair.working.get_or_insert_with(|| call.args.clone());
+                repair.working_args.get_or_insert_with(|| call.args.clone());
             }
             return;
         }
@@ -78,11 +78,11 @@ impl ToolRepairs {
             .iter()
             .any(|known| known.tool == call.tool && known.error == error)
         {
-            self.0.push(Repair {
+            self.0.push(ToolRepair {
                 tool: call.tool.clone(),
-                failed: call.args.clone(),
+                failed_args: call.args.clone(),
                 error,
-                working: None,
+                working_args: None,
             });
         }
     }
@@ -100,7 +100,7 @@ impl ToolRepairs {
             Some(Proposal {
                 polarity: Polarity::Do,
                 body: SignalBody::Text {
-                    text: repair.text(tool, error)?,
+                    text: repair.lesson_text(tool, error)?,
                 },
                 trigger: Trigger {
                     require: [tool.attribute()].into(),
@@ -114,16 +114,16 @@ impl ToolRepairs {
     }
 }
 
-impl Repair {
+impl ToolRepair {
     /// Returns the lesson's text, or `None` if there is no successful call or no change to report.
-    fn text(&self, tool: &ToolSpec, error: Option<&str>) -> Option<String> {
-        let working = self.working.as_ref()?;
+    fn lesson_text(&self, tool: &ToolSpec, error: Option<&str>) -> Option<String> {
+        let working = self.working_args.as_ref()?;
         // Use only names from the schema. Others were invented by the model and could contain data.
         let names = tool.schema["properties"].as_object()?.keys();
-        let edited = names.filter(|name| self.failed[name] != working[name]);
+        let edited = names.filter(|name| self.failed_args[name] != working[name]);
         let changes =
             edited.filter_map(
-                |name| match [&self.failed, working].map(|args| shape(&args[name])) {
+                |name| match [&self.failed_args, working].map(|args| shape(&args[name])) {
                     [before, after] if before == after => error.map(|_| format!("`{name}`")),
                     [before, after] => Some(format!("`{name}` from {before} to {after}")),
                 },
@@ -153,10 +153,10 @@ fn masked_error(error: &str, arguments: &Value) -> String {
     let is_value =
         |word: &str| given.contains(&word.to_lowercase()) || word.matches(char::is_numeric).count() > 3;
     // Mask an address as a whole, because its remainder would no longer be recognized as an address.
-    let is_gap = |c: char| !is_in_word(c) && !matches!(c, '.' | '@' | '/');
+    let is_gap = |c: char| !is_word_char(c) && !matches!(c, '.' | '@' | '/');
     let pieces = start.split_inclusive(is_gap).map(|piece| {
-        let token = piece.trim_end_matches(|c| !is_in_word(c));
-        if token.split(|c| !is_in_word(c)).any(is_value) {
+        let token = piece.trim_end_matches(|c| !is_word_char(c));
+        if token.split(|c| !is_word_char(c)).any(is_value) {
             piece.replacen(token, "*", 1)
         } else {
             piece.to_owned()
@@ -165,7 +165,7 @@ fn masked_error(error: &str, arguments: &Value) -> String {
     pieces.collect()
 }
 
-fn is_in_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-')
 }
 
@@ -178,7 +178,7 @@ fn add_words(value: &Value, words: &mut BTreeSet<String>) {
         other => other.to_string(),
     };
     words.extend(
-        text.split(|c| !is_in_word(c))
+        text.split(|c| !is_word_char(c))
             .filter(|word| !word.is_empty())
             .map(str::to_owned),
     );
@@ -196,7 +196,7 @@ fn shape(value: &Value) -> String {
         Value::Object(_) => "an object",
         Value::String(text) if text.chars().nth(SHAPE_CHARS_MAX).is_some() => "a long text",
         Value::String(text) => {
-            let mut form: Vec<char> = text.chars().map(class_of).collect();
+            let mut form: Vec<char> = text.chars().map(char_class).collect();
             form.dedup_by(|next, last| next == last && *next != '9');
             return format!("text of the form \"{}\"", String::from_iter(form));
         }
@@ -204,7 +204,7 @@ fn shape(value: &Value) -> String {
     kind.to_owned()
 }
 
-fn class_of(c: char) -> char {
+fn char_class(c: char) -> char {
     match c {
         _ if c.is_numeric() => '9',
         _ if c.is_uppercase() => 'A',

@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn work_is_kept_up_to_the_bound() {
+fn oversized_work_is_a_contract_violation() {
     let event = |bytes: usize| {
-        event_of(Ok(vec![0; bytes]), crate::testing::roles(), |_| {
+        final_event(Ok(vec![0; bytes]), crate::testing::roles(), |_| {
             AgentEvent::Finished
         })
     };
@@ -15,7 +15,7 @@ fn work_is_kept_up_to_the_bound() {
 }
 
 #[test]
-fn a_text_is_short_up_to_the_bound() {
+fn text_counts_as_short_up_to_the_limit() {
     let text = |bytes: usize| Value::String("x".repeat(bytes));
     assert!(is_short(&text(SHORT_BYTES_MAX)));
     assert!(!is_short(&text(SHORT_BYTES_MAX + 1)));

@@ -3,12 +3,12 @@
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::extract::{InBody, InPath, InQuery, Session};
+use crate::extract::{CallerSession, InBody, InPath, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::JobPath;
@@ -33,40 +33,46 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/tree",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Show the live supervisors and actors of each node",
             tree,
         )
         .query::<ActorsQuery>()
-        .answers::<ActorTree>(),
+        .returns::<ActorTree>(),
         Route::post(
             "/v1/tree/crash",
-            Role::Operator,
+            CallerRole::Operator,
             "Crash one actor, which its supervisor then restarts",
             crash,
         )
         .takes::<ActorChoice>()
-        .answers::<ActorRow>(),
+        .returns::<ActorRow>(),
         Route::get(
             "/v1/jobs/{job_id}/restarts",
-            Role::Viewer,
+            CallerRole::Viewer,
             "List the restarted tasks of a job, with their last causes",
             restarts,
         )
-        .answers::<JobRestarts>(),
+        .returns::<JobRestarts>(),
     ]
 }
 
-async fn tree(session: Session, InQuery(query): InQuery<ActorsQuery>) -> Result<Json<ActorTree>, Problem> {
-    Ok(Json(session.colony.jobs.actor_tree(query.job).await?))
+async fn tree(
+    session: CallerSession,
+    InQuery(query): InQuery<ActorsQuery>,
+) -> Result<Json<ActorTree>, Problem> {
+    Ok(Json(session.services.jobs.actor_tree(query.job).await?))
 }
 
-async fn crash(session: Session, InBody(choice): InBody<ActorChoice>) -> Result<Json<ActorRow>, Problem> {
-    Ok(Json(session.colony.control.crash(choice.actor).await?))
+async fn crash(
+    session: CallerSession,
+    InBody(choice): InBody<ActorChoice>,
+) -> Result<Json<ActorRow>, Problem> {
+    Ok(Json(session.services.control.crash(choice.actor).await?))
 }
 
-async fn restarts(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<JobRestarts>, Problem> {
-    Ok(Json(session.colony.jobs.restarts(at.job_id).await?))
+async fn restarts(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<Json<JobRestarts>, Problem> {
+    Ok(Json(session.services.jobs.restarts(at.job_id).await?))
 }
 
 /// Returns the branch characters that precede each row's name.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::posted::{Cursor, Posted};
+use anthill_contracts::job::posted_versions::{JournalCursor, PostedVersion};
 use anthill_contracts::job::run::JobUpdate;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt as _, stream};
@@ -20,33 +20,33 @@ use similar::TextDiff;
 use tokio::sync::Semaphore;
 
 use crate::events;
-use crate::extract::{InPath, InQuery, Session};
+use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::{ARTIFACT_EVENT, BodyPath, DiffQuery, EVENT_STREAM, JobPath, LAST_EVENT_ID};
+use crate::wire::{ARTIFACT_EVENT, BlobPath, DiffQuery, EVENT_STREAM, JobPath, LAST_EVENT_ID};
 
 /// The maximum size of a blob to diff. A diff needs many times as much memory.
 const DIFF_BYTES_MAX: usize = 1024 * 1024;
 
 /// The time limit of a diff. Lines that are not matched by then count as replaced.
-const DIFF_TIME: Duration = Duration::from_secs(1);
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits the number of concurrent diffs. Further requests wait.
-static COMPARING: Semaphore = Semaphore::const_new(2);
+static DIFF_PERMITS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/jobs/{job_id}/bodies/{digest}/diff",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Diff a body against an older one line by line, such as two versions of an artifact",
             diff,
         )
         .query::<DiffQuery>()
-        .answers_bytes("text/plain"),
+        .returns_bytes("text/plain"),
         Route::get(
             "/v1/jobs/{job_id}/artifacts/events",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Stream a job's artifacts: each version as it is posted, and the outcome of the run",
             follow,
         )
@@ -54,8 +54,8 @@ pub(crate) fn routes() -> Vec<Route> {
             LAST_EVENT_ID,
             "The ID of the last event received, or a journal position as `FRAME.EVENT`. The stream resumes after it.",
         )
-        .answers_bytes(EVENT_STREAM)
-        .answers_bare(
+        .returns_bytes(EVENT_STREAM)
+        .returns_empty(
             StatusCode::NO_CONTENT,
             "The job has ended and there are no more events.",
         ),
@@ -63,18 +63,18 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn diff(
-    session: Session,
-    InPath(BodyPath { job_id, digest }): InPath<BodyPath>,
+    session: CallerSession,
+    InPath(BlobPath { job_id, digest }): InPath<BlobPath>,
     InQuery(query): InQuery<DiffQuery>,
 ) -> Result<Response, Problem> {
-    let jobs = session.colony.jobs;
-    let older = comparable(jobs.body(job_id, query.from).await?)?;
-    let newer = comparable(jobs.body(job_id, digest).await?)?;
+    let jobs = session.services.jobs;
+    let older = check_diff_size(jobs.body(job_id, query.from).await?)?;
+    let newer = check_diff_size(jobs.body(job_id, digest).await?)?;
     // The semaphore is never closed.
-    let permit = COMPARING.acquire().await;
+    let permit = DIFF_PERMITS.acquire().await;
     let comparing = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        compared(query.from, &older, digest, &newer)
+        unified_diff(query.from, &older, digest, &newer)
     });
     let told = comparing
         .await
@@ -84,7 +84,7 @@ async fn diff(
 }
 
 /// Returns the blob if it is small enough to diff.
-fn comparable(body: Blob) -> Result<Blob, UserError> {
+fn check_diff_size(body: Blob) -> Result<Blob, UserError> {
     if body.bytes().len() <= DIFF_BYTES_MAX {
         return Ok(body);
     }
@@ -96,10 +96,10 @@ fn comparable(body: Blob) -> Result<Blob, UserError> {
 }
 
 /// Returns the difference between two blobs in the format of `diff -u`, or an empty string if they are equal.
-fn compared(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
+fn unified_diff(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
     let [older, newer] = [older, newer].map(|body| String::from_utf8_lossy(body.bytes()));
     let lines = TextDiff::configure()
-        .timeout(DIFF_TIME)
+        .timeout(DIFF_TIMEOUT)
         .diff_lines(&*older, &*newer);
     lines
         .unified_diff()
@@ -110,12 +110,12 @@ fn compared(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
 /// Streams every artifact version after the client's cursor, and then the outcome of the run. A client that reconnects
 /// after the end of a finished job gets 204, which stops browsers from reconnecting.
 async fn follow(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let jobs = session.colony.jobs;
-    let seen: Option<Cursor> = events::last_seen(&headers)?;
+    let jobs = session.services.jobs;
+    let seen: Option<JournalCursor> = events::last_event_id(&headers)?;
     if let Some(seen) = seen {
         let job = jobs.show(at.job_id).await?.row;
         if job.status.is_terminal() && job.seq < seen.frame {
@@ -130,27 +130,27 @@ async fn follow(
         stream::iter(match update {
             Ok(JobUpdate::Events(frame)) => {
                 next_frame = frame.seq.saturating_add(1);
-                let posted = Posted::all_in(&frame).filter(|posted| posted.cursor > after);
+                let posted = PostedVersion::all_in(&frame).filter(|posted| posted.cursor > after);
                 posted.map(|posted| event(&posted)).collect::<Vec<_>>()
             }
             Ok(JobUpdate::Live { .. }) => Vec::new(),
             last => {
                 // The last event's ID is after everything that was read, so that a client need not read it again. If
                 // nothing was read, it is the client's own cursor.
-                let behind_read = Cursor {
+                let behind_read = JournalCursor {
                     frame: next_frame,
                     event: 0,
                 };
-                let last = events::told_to(&caller, last);
-                vec![events::event(last, Some(&behind_read.max(after)))]
+                let last = events::redact_for(&caller, last);
+                vec![events::encode_update(last, Some(&behind_read.max(after)))]
             }
         })
     });
-    Ok(events::streamed(told))
+    Ok(events::sse_response(told))
 }
 
-fn event(posted: &Posted) -> Result<Bytes, axum::Error> {
-    events::written(ARTIFACT_EVENT, Some(&posted.cursor), &*posted.version).map(Bytes::from)
+fn event(posted: &PostedVersion) -> Result<Bytes, axum::Error> {
+    events::encode_event(ARTIFACT_EVENT, Some(&posted.cursor), &*posted.version).map(Bytes::from)
 }
 
 #[cfg(test)]

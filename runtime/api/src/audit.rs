@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::PAGE_ROWS_MAX;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::services::PAGE_ROWS_MAX;
 use anthill_contracts::ports::store::AuditReport;
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -24,79 +24,79 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use tokio::time;
 
-use crate::extract::{InQuery, Session};
+use crate::extract::{CallerSession, InQuery};
 use crate::pages;
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::shares::Shares;
-use crate::wire::{AuditQuery, Page, WalkQuery};
+use crate::tenant_limits::TenantSemaphores;
+use crate::wire::{AuditQuery, Page, VerifyJournalsQuery};
 
 /// The time to wait for a report before starting a streamed response. Until then, an error still gets its own status
 /// code.
-const AT_ONCE: Duration = Duration::from_secs(10);
+const STREAM_AFTER: Duration = Duration::from_secs(10);
 
 /// The interval between the spaces that keep a streamed response alive.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The maximum number of queued or running audits per tenant.
-const AUDITS_OF_TENANT_MAX: usize = 1;
+const AUDITS_PER_TENANT_MAX: usize = 1;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let under_way = Arc::new(Shares::new(AUDITS_OF_TENANT_MAX));
+    let under_way = Arc::new(TenantSemaphores::new(AUDITS_PER_TENANT_MAX));
     vec![
         Route::get(
             "/v1/audit",
-            Role::Operator,
+            CallerRole::Operator,
             "List the daemon's audit log, newest first; single-tenant callers see only their tenant's entries",
-            trail,
+            audit_log,
         )
         .query::<AuditQuery>()
-        .answers::<Page<AuditEntry>>(),
+        .returns::<Page<AuditEntry>>(),
         Route::get(
             "/v1/audit/journals",
-            Role::Operator,
+            CallerRole::Operator,
             "Verify journal hash chains and the bodies they reference; for all-tenant callers, also the chain over all journals",
-            move |session: Session, query: InQuery<WalkQuery>| verify(Arc::clone(&under_way), session, query),
+            move |session: CallerSession, query: InQuery<VerifyJournalsQuery>| verify(Arc::clone(&under_way), session, query),
         )
-        .query::<WalkQuery>()
-        .answers::<AuditReport>(),
+        .query::<VerifyJournalsQuery>()
+        .returns::<AuditReport>(),
     ]
 }
 
-async fn trail(
-    session: Session,
+async fn audit_log(
+    session: CallerSession,
     InQuery(query): InQuery<AuditQuery>,
 ) -> Result<Json<Page<AuditEntry>>, Problem> {
-    let rows_max = pages::length(query.limit, PAGE_ROWS_MAX)?;
-    let rows = session.colony.upkeep.audit(query.before, rows_max).await?;
+    let rows_max = pages::page_size(query.limit, PAGE_ROWS_MAX)?;
+    let rows = session.services.upkeep.audit(query.before, rows_max).await?;
     let last = rows.last().filter(|_| rows.len() >= rows_max);
     let next = last.map(|entry| entry.number.to_string());
     Ok(Json(Page { rows, next }))
 }
 
 async fn verify(
-    under_way: Arc<Shares>,
-    session: Session,
-    InQuery(query): InQuery<WalkQuery>,
+    under_way: Arc<TenantSemaphores>,
+    session: CallerSession,
+    InQuery(query): InQuery<VerifyJournalsQuery>,
 ) -> Result<Response, Problem> {
-    let room = under_way.of(session.caller.tenant.as_ref());
+    let room = under_way.semaphore(session.caller.tenant.as_ref());
     let Ok(permit) = room.try_acquire_owned() else {
         let message = "you already have an audit in progress; retry when it has finished";
         let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));
         return Ok(busy.with_status(StatusCode::TOO_MANY_REQUESTS));
     };
-    let jobs = session.colony.jobs;
+    let jobs = session.services.jobs;
     let mut walking = Box::pin(async move {
         let _permit = permit;
         jobs.verify(query.job_id).await
     });
-    if let Ok(report) = time::timeout(AT_ONCE, &mut walking).await {
+    if let Ok(report) = time::timeout(STREAM_AFTER, &mut walking).await {
         return Ok(Json(report?).into_response());
     }
     let pieces = stream::unfold(Some(walking), |walking| async move {
         let mut walking = walking?;
-        Some(match time::timeout(SILENCE_MAX, &mut walking).await {
-            Ok(report) => (written(report), None),
+        Some(match time::timeout(KEEP_ALIVE_INTERVAL, &mut walking).await {
+            Ok(report) => (encode_report(report), None),
             Err(_) => (Ok(Bytes::from_static(b" ")), Some(walking)),
         })
     });
@@ -106,7 +106,7 @@ async fn verify(
 
 /// Encodes the report that ends a streamed response. The status has already been sent, so an error aborts the
 /// connection.
-fn written(report: Result<AuditReport, UserError>) -> Result<Bytes, axum::Error> {
+fn encode_report(report: Result<AuditReport, UserError>) -> Result<Bytes, axum::Error> {
     let json = serde_json::to_vec(&report.map_err(axum::Error::new)?);
     json.map(Bytes::from).map_err(axum::Error::new)
 }

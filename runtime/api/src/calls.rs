@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::call::{CallState, Resolution, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, Resolution};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallCursor, CallFilter, CallView};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::Json;
 use http::StatusCode;
 use serde_json::Value;
 
-use crate::extract::{InBody, InPath, InQuery, Session};
-use crate::pages::length;
+use crate::extract::{CallerSession, InBody, InPath, InQuery};
+use crate::pages::page_size;
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::{ApprovalPath, Approving, CallPath, CallsQuery, Denial, JobPath, Page};
+use crate::wire::{ApprovalPath, ApproveBody, CallPath, CallsQuery, Denial, JobPath, Page};
 
 /// Default number of calls on a page.
 const CALLS_DEFAULT: usize = 100;
@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 fn approvals() -> [Route; 4] {
-    let viewer = Role::Viewer;
+    let viewer = CallerRole::Viewer;
     [
         Route::get(
             "/v1/approvals",
@@ -40,14 +40,14 @@ fn approvals() -> [Route; 4] {
             list_approvals,
         )
         .query::<CallsQuery>()
-        .answers::<Page<CallView>>(),
+        .returns::<Page<CallView>>(),
         Route::get(
             "/v1/approvals/{approval_id}",
             viewer,
             "Show the call that an approval covers",
             show_approval,
         )
-        .answers::<CallView>(),
+        .returns::<CallView>(),
         Route::post(
             "/v1/approvals/{approval_id}/approve",
             viewer,
@@ -55,8 +55,8 @@ fn approvals() -> [Route; 4] {
             approve,
         )
         .requires(APPROVER)
-        .takes::<Approving>()
-        .answers::<CallView>(),
+        .takes::<ApproveBody>()
+        .returns::<CallView>(),
         Route::post(
             "/v1/approvals/{approval_id}/deny",
             viewer,
@@ -65,12 +65,12 @@ fn approvals() -> [Route; 4] {
         )
         .requires(APPROVER)
         .takes::<Denial>()
-        .answers::<CallView>(),
+        .returns::<CallView>(),
     ]
 }
 
 fn effects() -> [Route; 5] {
-    let viewer = Role::Viewer;
+    let viewer = CallerRole::Viewer;
     [
         Route::get(
             "/v1/effects",
@@ -79,14 +79,14 @@ fn effects() -> [Route; 5] {
             list_effects,
         )
         .query::<CallsQuery>()
-        .answers::<Page<CallView>>(),
+        .returns::<Page<CallView>>(),
         Route::get(
             "/v1/effects/{call_id}",
             viewer,
             "Show one call with its complete result",
             show_effect,
         )
-        .answers::<CallView>(),
+        .returns::<CallView>(),
         Route::post(
             "/v1/effects/{call_id}/resolve",
             viewer,
@@ -95,26 +95,26 @@ fn effects() -> [Route; 5] {
         )
         .requires("the permission `approver`, or the role `operator` or higher")
         .takes::<Resolution>()
-        .answers::<CallView>(),
+        .returns::<CallView>(),
         Route::post(
             "/v1/jobs/{job_id}/compensate",
-            Role::Developer,
+            CallerRole::Developer,
             "Start undoing the writes of a job that has ended, latest first",
             compensate,
         ),
         Route::get(
             "/v1/audit/calls",
-            Role::Operator,
+            CallerRole::Operator,
             "List every tool call with its decision, approvers, key and outcome",
             audit,
         )
         .query::<CallAuditQuery>()
-        .answers::<CallAudit>(),
+        .returns::<CallAudit>(),
     ]
 }
 
 async fn list_approvals(
-    session: Session,
+    session: CallerSession,
     InQuery(mut query): InQuery<CallsQuery>,
 ) -> Result<Json<Page<CallView>>, Problem> {
     query.state.get_or_insert(CallState::Waiting);
@@ -124,7 +124,7 @@ async fn list_approvals(
 }
 
 async fn list_effects(
-    session: Session,
+    session: CallerSession,
     InQuery(query): InQuery<CallsQuery>,
 ) -> Result<Json<Page<CallView>>, Problem> {
     let after = query.after.as_deref().map(str::parse).transpose();
@@ -133,10 +133,10 @@ async fn list_effects(
         job_id: query.job_id,
         state: query.state,
         id_prefix: query.id,
-        after: after.map_err(|error: String| Problem::refused(StatusCode::BAD_REQUEST, &error))?,
-        rows_max: length(query.limit, CALLS_DEFAULT)?,
+        after: after.map_err(|error: String| Problem::rejected(StatusCode::BAD_REQUEST, &error))?,
+        rows_max: page_size(query.limit, CALLS_DEFAULT)?,
     };
-    let jobs = session.colony.jobs;
+    let jobs = session.services.jobs;
     let rows = jobs.calls(filter.clone()).await?;
     let Some(last) = rows.last() else {
         return Ok(Json(Page { rows, next: None }));
@@ -156,69 +156,72 @@ async fn list_effects(
 }
 
 async fn show_approval(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<ApprovalPath>,
 ) -> Result<Json<CallView>, Problem> {
     show(&session, "approval", at.approval_id.to_string()).await
 }
 
-async fn show_effect(session: Session, InPath(at): InPath<CallPath>) -> Result<Json<CallView>, Problem> {
+async fn show_effect(
+    session: CallerSession,
+    InPath(at): InPath<CallPath>,
+) -> Result<Json<CallView>, Problem> {
     show(&session, "effect", at.call_id.to_string()).await
 }
 
-async fn show(session: &Session, noun: &str, id: String) -> Result<Json<CallView>, Problem> {
+async fn show(session: &CallerSession, noun: &str, id: String) -> Result<Json<CallView>, Problem> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),
         rows_max: 1,
         ..CallFilter::default()
     };
-    let found = session.colony.jobs.calls(filter).await?.pop();
+    let found = session.services.jobs.calls(filter).await?.pop();
     Ok(Json(found.ok_or(missing)?))
 }
 
 async fn approve(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<ApprovalPath>,
-    InBody(body): InBody<Approving>,
+    InBody(body): InBody<ApproveBody>,
 ) -> Result<Json<CallView>, Problem> {
     let edited = body.arguments.map(|fields| Arc::new(Value::Object(fields)));
-    let verdict = edited.map_or(Verdict::Approve, Verdict::Edit);
+    let verdict = edited.map_or(ApprovalVerdict::Approve, ApprovalVerdict::Edit);
     Ok(Json(
-        session.colony.control.approve(at.approval_id, verdict).await?,
+        session.services.control.approve(at.approval_id, verdict).await?,
     ))
 }
 
 async fn deny(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<ApprovalPath>,
     InBody(body): InBody<Denial>,
 ) -> Result<Json<CallView>, Problem> {
-    let verdict = Verdict::Deny(body.because);
+    let verdict = ApprovalVerdict::Deny(body.because);
     Ok(Json(
-        session.colony.control.approve(at.approval_id, verdict).await?,
+        session.services.control.approve(at.approval_id, verdict).await?,
     ))
 }
 
 async fn resolve(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<CallPath>,
     InBody(resolution): InBody<Resolution>,
 ) -> Result<Json<CallView>, Problem> {
     Ok(Json(
-        session.colony.control.resolve(at.call_id, resolution).await?,
+        session.services.control.resolve(at.call_id, resolution).await?,
     ))
 }
 
-async fn compensate(session: Session, InPath(at): InPath<JobPath>) -> Result<(), Problem> {
-    Ok(session.colony.control.compensate(at.job_id).await?)
+async fn compensate(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<(), Problem> {
+    Ok(session.services.control.compensate(at.job_id).await?)
 }
 
 async fn audit(
-    session: Session,
+    session: CallerSession,
     InQuery(query): InQuery<CallAuditQuery>,
 ) -> Result<Json<CallAudit>, Problem> {
-    Ok(Json(session.colony.jobs.audit_calls(query).await?))
+    Ok(Json(session.services.jobs.audit_calls(query).await?))
 }
 
 #[cfg(test)]

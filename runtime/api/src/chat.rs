@@ -78,7 +78,7 @@ fn invalid(message: &str) -> Problem {
 }
 
 /// Hides the cause of an error, which may name the operator's budget, bundle or model, and logs it instead.
-fn concealed(problem: UserError) -> UserError {
+fn conceal_cause(problem: UserError) -> UserError {
     if problem.code == &codes::SUBMISSION_DIFFERS {
         return problem;
     }
@@ -91,7 +91,7 @@ fn concealed(problem: UserError) -> UserError {
     UserError::new(problem.code, "the chat cannot take this request now")
 }
 
-fn not_regenerated() -> Problem {
+fn cannot_regenerate() -> Problem {
     invalid("a reply cannot be regenerated, because its calls may have had effects: send a new message")
 }
 
@@ -104,13 +104,17 @@ impl EndUser {
                 &codes::CALLER_REFUSED,
                 "the chat belongs to another user",
             )),
-            row => row.map(Some).map_err(concealed),
+            row => row.map(Some).map_err(conceal_cause),
         }
     }
 
     /// If `message` has the ID generated for an earlier message that was sent without one, returns that message's
     /// `seq`. Fails if their texts differ.
-    async fn shown_as(&self, row: &ConversationRow, message: &NewMessage) -> Result<Option<u64>, UserError> {
+    async fn seq_of_generated_id(
+        &self,
+        row: &ConversationRow,
+        message: &NewMessage,
+    ) -> Result<Option<u64>, UserError> {
         let seq = message
             .id
             .as_deref()
@@ -126,7 +130,7 @@ impl EndUser {
             .conversations
             .entries(row.key.clone(), query)
             .await
-            .map_err(concealed)?;
+            .map_err(conceal_cause)?;
         match entries.first().map(|entry| &entry.event) {
             Some(ConversationEvent::Message {
                 text,
@@ -146,7 +150,7 @@ impl EndUser {
     async fn reply(&self, key: String, to: u64, stopping: Stopping) -> Result<Response, Problem> {
         let can_withdraw = self.terms.ai_sdk.is_none_or(|version| version >= 7);
         Ok(chunks::response(
-            self.conversations.watch(key, to).await.map_err(concealed)?,
+            self.conversations.watch(key, to).await.map_err(conceal_cause)?,
             to,
             can_withdraw,
             stopping,
@@ -191,12 +195,12 @@ async fn send(
     // A client also uses regeneration to retry a message that never arrived. Only an ID can distinguish the two cases.
     let regenerates = request.trigger == "regenerate-message";
     if regenerates && message.id.is_none() {
-        return Err(not_regenerated());
+        return Err(cannot_regenerate());
     }
     let key = user.terms.key_of(&request.id)?;
     let before = user.find(&request.id).await?;
     let known = match &before {
-        Some(row) => user.shown_as(row, &message).await?,
+        Some(row) => user.seq_of_generated_id(row, &message).await?,
         None => None,
     };
     let seq = match known {
@@ -205,12 +209,12 @@ async fn send(
             user.conversations
                 .send(key.clone(), message)
                 .await
-                .map_err(concealed)?
+                .map_err(conceal_cause)?
                 .seq
         }
     };
     if regenerates && before.is_some_and(|row| seq < row.current.unwrap_or(row.seq)) {
-        return Err(not_regenerated());
+        return Err(cannot_regenerate());
     }
     user.reply(key, seq, stopping).await
 }
@@ -245,13 +249,13 @@ async fn history(
             .conversations
             .entries(row.key.clone(), EntryQuery { after, wait_ms: 0 })
             .await
-            .map_err(concealed)?;
+            .map_err(conceal_cause)?;
         after = entries.last().map_or(last, |entry| entry.seq);
         messages.extend(
             entries
                 .into_iter()
                 .filter(|entry| entry.seq <= last)
-                .filter_map(shown),
+                .filter_map(ui_message),
         );
     }
     messages.sort_by_key(|(position, _)| *position);
@@ -262,7 +266,7 @@ async fn history(
 }
 
 /// Converts an entry into a UI message and its sort position. A reply follows the last message that it answers.
-fn shown(entry: ConversationEntry) -> Option<(u64, Value)> {
+fn ui_message(entry: ConversationEntry) -> Option<(u64, Value)> {
     let parts = |text: &str| json!([{ "type": "text", "text": text }]);
     match entry.event {
         ConversationEvent::Message {
@@ -288,7 +292,7 @@ fn shown(entry: ConversationEntry) -> Option<(u64, Value)> {
 
 async fn stop(user: User, InPath(chat): InPath<String>) -> Result<(), Problem> {
     if let Some(row) = user.find(&chat).await? {
-        user.conversations.stop(row.key).await.map_err(concealed)?;
+        user.conversations.stop(row.key).await.map_err(conceal_cause)?;
     }
     Ok(())
 }
@@ -309,6 +313,6 @@ async fn feedback(
     match user.as_viewer.feedback(row.key, feedback).await {
         Ok(_) => Ok(()),
         Err(problem) if problem.code == &codes::REQUEST_INVALID => Err(problem.into()),
-        Err(problem) => Err(concealed(problem).into()),
+        Err(problem) => Err(conceal_cause(problem).into()),
     }
 }

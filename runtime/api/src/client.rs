@@ -8,12 +8,12 @@
 mod bundles;
 mod conversation;
 mod events;
-mod exchange;
 mod issuer;
 mod jobs;
 mod keys;
 mod knowledge;
 mod operations;
+mod transport;
 mod uploads;
 mod watch;
 
@@ -24,26 +24,26 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use reqwest::Method;
 
-use bundles::Bundles;
-use exchange::{Exchange, base_of};
-use jobs::Jobs;
-use keys::Keys;
-use knowledge::Knowledge;
-use operations::Operations;
-use uploads::Archives;
+use bundles::BundlesClient;
+use jobs::JobsClient;
+use keys::KeysClient;
+use knowledge::KnowledgeClient;
+use operations::OperationsClient;
+use transport::{DaemonTransport, base_url};
+use uploads::UploadsClient;
 
 pub use conversation::ConversationClient;
-pub use exchange::{cause_of, is_loopback};
 pub use issuer::{
-    SignInEndpoints, Tokens, check_issuer, oauth_error, sign_in_endpoints, signing_keys, userinfo,
+    OAuthTokens, SignInEndpoints, check_issuer, oauth_error, sign_in_endpoints, signing_keys, userinfo,
 };
+pub use transport::{is_loopback, root_cause};
 
 /// The timeout for checking that a daemon is reachable. It is generous because a busy daemon can be slow, while a
 /// missing one fails at once.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl FromStr for Address {
         } else {
             Self::Socket(text.into())
         };
-        let base = base_of(&address)?;
+        let base = base_url(&address)?;
         // A remote host needs an explicit scheme, because that decides whether the key is sent unencrypted.
         if is_place && !is_loopback(&base) {
             let message =
@@ -82,40 +82,42 @@ impl FromStr for Address {
 
 /// A client of one daemon, with one API key. Clones share their connections.
 #[derive(Clone)]
-pub struct Client {
-    exchange: Exchange,
+pub struct DaemonClient {
+    transport: DaemonTransport,
 }
 
-impl Client {
+impl DaemonClient {
     /// Creates a client without connecting. A socket needs no key.
     pub fn new(address: &Address, key: Option<&str>) -> Result<Self, UserError> {
-        let exchange = Exchange::new(address, key)?;
-        Ok(Self { exchange })
+        let transport = DaemonTransport::new(address, key)?;
+        Ok(Self { transport })
     }
 
     /// Checks that the address responds within 10 seconds. Any response counts, even one that rejects the key.
-    pub async fn reach(&self) -> Result<(), UserError> {
-        let asking = self.exchange.request(Method::GET, "/v1").send();
-        match tokio::time::timeout(ANSWERS_WITHIN, asking).await {
-            Ok(answer) => answer.map(drop).map_err(|error| self.exchange.broken(&error)),
-            Err(_) => Err(self.exchange.away("the request timed out")),
+    pub async fn ping(&self) -> Result<(), UserError> {
+        let asking = self.transport.request(Method::GET, "/v1").send();
+        match tokio::time::timeout(REACH_TIMEOUT, asking).await {
+            Ok(answer) => answer
+                .map(drop)
+                .map_err(|error| self.transport.connection_error(&error)),
+            Err(_) => Err(self.transport.unavailable_error("the request timed out")),
         }
     }
 
     /// Creates a link that signs a browser in to the console once.
     pub async fn console_link(&self) -> Result<String, UserError> {
-        self.exchange
-            .answer(self.exchange.request(Method::POST, "/console/links"))
+        self.transport
+            .fetch_json(self.transport.request(Method::POST, "/console/links"))
             .await
     }
 
     /// Returns the services that the key may use, restricted to `tenant` if one is given for a multi-tenant key.
-    pub fn colony(&self, tenant: Option<TenantId>) -> Colony {
-        let exchange = self.exchange.of_tenant(tenant);
-        let jobs = Arc::new(Jobs(exchange.clone()));
-        let knowledge = Arc::new(Knowledge(exchange.clone()));
-        let operations = Arc::new(Operations(exchange.clone()));
-        Colony {
+    pub fn services(&self, tenant: Option<TenantId>) -> CallerServices {
+        let exchange = self.transport.for_tenant(tenant);
+        let jobs = Arc::new(JobsClient(exchange.clone()));
+        let knowledge = Arc::new(KnowledgeClient(exchange.clone()));
+        let operations = Arc::new(OperationsClient(exchange.clone()));
+        CallerServices {
             holds: Arc::clone(&operations) as _,
             tenants: Arc::clone(&operations) as _,
             fleet: Arc::clone(&operations) as _,
@@ -124,10 +126,10 @@ impl Client {
             control: jobs,
             knowledge: Arc::clone(&knowledge) as _,
             teaching: knowledge,
-            uploads: Arc::new(Archives(exchange.clone())),
-            bundles: Arc::new(Bundles(exchange.clone())),
-            rollouts: Arc::new(Bundles(exchange.clone())),
-            keys: Arc::new(Keys(exchange)),
+            uploads: Arc::new(UploadsClient(exchange.clone())),
+            bundles: Arc::new(BundlesClient(exchange.clone())),
+            rollouts: Arc::new(BundlesClient(exchange.clone())),
+            keys: Arc::new(KeysClient(exchange)),
             private_paths: Arc::default(),
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::conversations::{
     ChatToken, ChatTokenRequest, ConversationEntry, ConversationRow, ConversationUpdate, EntryQuery,
     Feedback, NewMessage,
 };
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::ServiceProvider;
 use anthill_contracts::ports::store::JobFilter;
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -18,18 +18,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::events::{Stopping, last_seen, stopped, streamed, written};
-use crate::extract::{InBody, InPath, InQuery, Session};
+use crate::events::{Stopping, encode_event, last_event_id, sse_response, stopped};
+use crate::extract::{CallerSession, InBody, InPath, InQuery};
 use crate::pages;
-use crate::problem::{Problem, outwards};
+use crate::problem::{Problem, redact_error};
 use crate::route::Route;
 use crate::wire::{EVENT_STREAM, LAST_EVENT_ID, Page};
 
-type Gate = Extension<Arc<dyn ColonyGate>>;
+type ConversationProvider = Extension<Arc<dyn ServiceProvider>>;
 /// The maximum number of conversations that one filtered request scans.
 const SEARCHED_MAX: usize = 2000;
 
-type Answer<T> = Result<Json<T>, Problem>;
+type ConversationResponse<T> = Result<Json<T>, Problem>;
 
 /// The entry that a request has added.
 #[derive(Serialize, JsonSchema)]
@@ -44,7 +44,8 @@ struct NewEntry {
 /// The start of a conversation's stream.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct Cursor {
+#[schemars(rename = "Cursor")]
+struct ConversationEventsQuery {
     /// The `seq` of the last entry that the caller has.
     after: u64,
 }
@@ -67,64 +68,64 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/conversations",
-            Role::Viewer,
+            CallerRole::Viewer,
             "List the tenant's conversations",
             list,
         )
         .query::<ConversationsQuery>()
-        .answers::<Page<ConversationRow>>(),
+        .returns::<Page<ConversationRow>>(),
         Route::get(
             "/v1/conversations/{key}",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Show a conversation",
             show,
         )
-        .answers::<ConversationRow>(),
+        .returns::<ConversationRow>(),
         Route::delete(
             "/v1/conversations/{key}",
-            Role::Developer,
+            CallerRole::Developer,
             "Cancel a conversation's turn, and delete its log",
             delete,
         ),
         Route::post(
             "/v1/conversations/{key}/messages",
-            Role::Developer,
+            CallerRole::Developer,
             "Send a message to a conversation, or start one",
             send,
         )
         .takes::<NewMessage>()
-        .answers::<NewEntry>(),
+        .returns::<NewEntry>(),
         Route::get(
             "/v1/conversations/{key}/entries",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Read or wait for the next entries of a conversation",
             entries,
         )
         .query::<EntryQuery>()
-        .answers::<Page<ConversationEntry>>(),
+        .returns::<Page<ConversationEntry>>(),
         Route::post(
             "/v1/conversations/{key}/stop",
-            Role::Developer,
+            CallerRole::Developer,
             "Cancel a conversation's current turn",
             stop,
         ),
         Route::get(
             "/v1/conversations/{key}/events",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Stream a conversation's entries and live text",
             events,
         )
-        .query::<Cursor>()
+        .query::<ConversationEventsQuery>()
         .header(LAST_EVENT_ID, "The `seq` of the last entry that the client has.")
-        .answers_bytes(EVENT_STREAM),
+        .returns_bytes(EVENT_STREAM),
         Route::post(
             "/v1/conversations/{key}/feedback",
-            Role::Developer,
+            CallerRole::Developer,
             "Record feedback on a reply",
             feedback,
         )
         .takes::<Feedback>()
-        .answers::<NewEntry>(),
+        .returns::<NewEntry>(),
     ]
 }
 
@@ -132,22 +133,22 @@ pub(crate) fn user_routes() -> Vec<Route> {
     vec![
         Route::post(
             "/v1/chat-tokens",
-            Role::Developer,
+            CallerRole::Developer,
             "Create a token with which an end user's browser can use `/v1/chat`",
             token,
         )
         .takes::<ChatTokenRequest>()
-        .answers::<ChatToken>(),
+        .returns::<ChatToken>(),
         Route::get(
             "/v1/users/{user}/notes",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Show the agents' notes on an end user",
             notes,
         )
-        .answers::<BTreeMap<String, String>>(),
+        .returns::<BTreeMap<String, String>>(),
         Route::delete(
             "/v1/users/{user}/notes",
-            Role::Developer,
+            CallerRole::Developer,
             "Delete the agents' notes on an end user",
             forget,
         ),
@@ -155,11 +156,11 @@ pub(crate) fn user_routes() -> Vec<Route> {
 }
 
 async fn list(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     InQuery(query): InQuery<ConversationsQuery>,
-) -> Answer<Page<ConversationRow>> {
-    let rows_max = pages::length(query.limit, 100)?;
+) -> ConversationResponse<Page<ConversationRow>> {
+    let rows_max = pages::page_size(query.limit, 100)?;
     let filter = JobFilter {
         user: query.user,
         label: query.label,
@@ -176,26 +177,34 @@ async fn list(
         .list(query.after, searched)
         .await?;
     let end = rows.get(searched - 1).map(|last| last.key.clone());
-    rows.retain(|row| filter.has_marks(row.user.as_ref(), &row.labels));
+    rows.retain(|row| filter.matches_user_and_label(row.user.as_ref(), &row.labels));
     let next = rows.get(rows_max - 1).map(|last| last.key.clone()).or(end);
     rows.truncate(rows_max);
     Ok(Json(Page { rows, next }))
 }
 
-async fn show(session: Session, gate: Gate, InPath(key): InPath<String>) -> Answer<ConversationRow> {
+async fn show(
+    session: CallerSession,
+    gate: ConversationProvider,
+    InPath(key): InPath<String>,
+) -> ConversationResponse<ConversationRow> {
     Ok(Json(gate.conversations(&session.caller)?.show(key).await?))
 }
 
-async fn delete(session: Session, gate: Gate, InPath(key): InPath<String>) -> Result<(), Problem> {
+async fn delete(
+    session: CallerSession,
+    gate: ConversationProvider,
+    InPath(key): InPath<String>,
+) -> Result<(), Problem> {
     Ok(gate.conversations(&session.caller)?.delete(key).await?)
 }
 
 async fn send(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     InPath(key): InPath<String>,
     InBody(message): InBody<NewMessage>,
-) -> Answer<NewEntry> {
+) -> ConversationResponse<NewEntry> {
     let entry = gate
         .conversations(&session.caller)?
         .send(key.clone(), message)
@@ -204,52 +213,54 @@ async fn send(
 }
 
 async fn entries(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     InPath(key): InPath<String>,
     InQuery(query): InQuery<EntryQuery>,
-) -> Answer<Page<ConversationEntry>> {
+) -> ConversationResponse<Page<ConversationEntry>> {
     let rows = gate.conversations(&session.caller)?.entries(key, query).await?;
     let next = rows.last().map(|last| last.seq.to_string());
     Ok(Json(Page { rows, next }))
 }
 
 async fn events(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     stopping: Stopping,
     InPath(key): InPath<String>,
-    InQuery(cursor): InQuery<Cursor>,
+    InQuery(cursor): InQuery<ConversationEventsQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let updates = gate
         .conversations(&session.caller)?
-        .watch(key, last_seen(&headers)?.unwrap_or(cursor.after))
+        .watch(key, last_event_id(&headers)?.unwrap_or(cursor.after))
         .await?;
-    Ok(streamed(updates.take_until(stopped(stopping)).map(|update| {
-        let event = match update.map_err(|problem| outwards(&problem)) {
-            Ok(ConversationUpdate::Entry(entry)) => written("entry", Some(&entry.seq), &entry),
-            Ok(ConversationUpdate::Text(to, change)) => written(
-                "text",
-                None,
-                &json!({ "kind": "text", "to": to, "text": change.text, "replaces": change.replaces }),
-            ),
-            Err(problem) => written(
-                "problem",
-                None,
-                &json!({ "code": problem.code.id, "detail": problem.message }),
-            ),
-        };
-        event.map(Into::into)
-    })))
+    Ok(sse_response(updates.take_until(stopped(stopping)).map(
+        |update| {
+            let event = match update.map_err(|problem| redact_error(&problem)) {
+                Ok(ConversationUpdate::Entry(entry)) => encode_event("entry", Some(&entry.seq), &entry),
+                Ok(ConversationUpdate::Text(to, change)) => encode_event(
+                    "text",
+                    None,
+                    &json!({ "kind": "text", "to": to, "text": change.text, "replaces": change.replaces }),
+                ),
+                Err(problem) => encode_event(
+                    "problem",
+                    None,
+                    &json!({ "code": problem.code.id, "detail": problem.message }),
+                ),
+            };
+            event.map(Into::into)
+        },
+    )))
 }
 
 async fn feedback(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     InPath(key): InPath<String>,
     InBody(feedback): InBody<Feedback>,
-) -> Answer<NewEntry> {
+) -> ConversationResponse<NewEntry> {
     let entry = gate
         .conversations(&session.caller)?
         .feedback(key.clone(), feedback)
@@ -257,22 +268,34 @@ async fn feedback(
     Ok(Json(NewEntry { key, entry }))
 }
 
-async fn token(session: Session, gate: Gate, InBody(request): InBody<ChatTokenRequest>) -> Answer<ChatToken> {
+async fn token(
+    session: CallerSession,
+    gate: ConversationProvider,
+    InBody(request): InBody<ChatTokenRequest>,
+) -> ConversationResponse<ChatToken> {
     Ok(Json(gate.conversations(&session.caller)?.token(request).await?))
 }
 
-async fn stop(session: Session, gate: Gate, InPath(key): InPath<String>) -> Result<(), Problem> {
+async fn stop(
+    session: CallerSession,
+    gate: ConversationProvider,
+    InPath(key): InPath<String>,
+) -> Result<(), Problem> {
     Ok(gate.conversations(&session.caller)?.stop(key).await?)
 }
 
 async fn notes(
-    session: Session,
-    gate: Gate,
+    session: CallerSession,
+    gate: ConversationProvider,
     InPath(user): InPath<String>,
-) -> Answer<BTreeMap<String, String>> {
+) -> ConversationResponse<BTreeMap<String, String>> {
     Ok(Json(gate.conversations(&session.caller)?.notes(user).await?))
 }
 
-async fn forget(session: Session, gate: Gate, InPath(user): InPath<String>) -> Result<(), Problem> {
+async fn forget(
+    session: CallerSession,
+    gate: ConversationProvider,
+    InPath(user): InPath<String>,
+) -> Result<(), Problem> {
     Ok(gate.conversations(&session.caller)?.forget(user).await?)
 }

@@ -3,26 +3,26 @@
 //! A generic parser is compiled again in each crate that uses it. These are compiled here, beside the typed client's, so that the
 //! console needs no copies.
 
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::comparison::JobComparison;
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::rows::BatchResults;
-use anthill_contracts::job::why::Why;
-use anthill_contracts::knowledge::report::{KnowledgeStats, Reach, SignalLife, SignalRow};
+use anthill_contracts::knowledge::report::{KnowledgeStats, RevocationImpact, SignalDetails, SignalRow};
 use anthill_contracts::ports::actor_tree::ActorTree;
 use anthill_contracts::ports::calls::CallView;
-use anthill_contracts::ports::colony::{BundleRow, JobView};
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationRow};
 use anthill_contracts::ports::fleet::FleetNode;
-use anthill_contracts::ports::inspection::{Activity, CitedSource, Spending};
-use anthill_contracts::ports::operations::{Degradation, Health, Hold, TenantRow};
+use anthill_contracts::ports::inspection::{CitedSource, DaemonActivity, SpendingReport};
+use anthill_contracts::ports::operations::{DaemonHealth, Degradation, Hold, TenantRow};
 use anthill_contracts::ports::rollouts::{Rollout, ShadowReport};
+use anthill_contracts::ports::services::{BundleRow, JobView};
 use anthill_contracts::ports::store::{ArtifactRow, TaskRow};
 use serde_json::Value;
 
 use crate::inspection::Identity;
 use crate::team::TeamMember;
 use crate::transcript::Transcript;
-use crate::tree::Tree;
+use crate::tree::JobTaskTree;
 use crate::trend::Trend;
 use crate::wire::Page;
 
@@ -44,27 +44,33 @@ macro_rules! decode {
 }
 
 decode!(
-    Activity,
+    DaemonActivity,
     CallView,
     CitedSource,
-    Comparison,
-    Health,
+    JobComparison,
+    DaemonHealth,
     Identity,
     JobView,
     KnowledgeStats
 );
 decode!(ConversationRow, Page<ConversationEntry>, Page<ConversationRow>);
-decode!(ActorTree, BatchResults, Page<Rollout>, ShadowReport, Spending);
+decode!(
+    ActorTree,
+    BatchResults,
+    Page<Rollout>,
+    ShadowReport,
+    SpendingReport
+);
 decode!(
     Plan,
-    Reach,
-    SignalLife,
+    RevocationImpact,
+    SignalDetails,
     Transcript,
-    Tree,
+    JobTaskTree,
     Vec<TeamMember>,
     Trend,
     Value,
-    Why
+    JobExplanation
 );
 decode!(
     Page<ArtifactRow>,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::Question;
+use anthill_contracts::job::protocol::AskRequest;
 use anthill_contracts::knowledge::external::{RecallQuery, TEXT_BYTES_MAX};
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::gateway::{PlainCall, TASK_HEADER, WITHIN_HEADER};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::model::{DeltaSink, ModelApi, RawRequest};
 use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse};
+use anthill_contracts::ports::services::ServiceProvider;
 use anthill_contracts::trace::TRACEPARENT;
 use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
 use axum::body::{Body, Bytes};
@@ -24,9 +24,9 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::{Map, Value, json};
 
-use crate::extract::{BodyShare, InBytes, Session, header};
-use crate::jobs::asked_by;
-use crate::problem::{PROBLEM_JSON, Problem, outwards};
+use crate::extract::{BodyPermit, CallerSession, InBytes, header};
+use crate::jobs::trace_parent;
+use crate::problem::{PROBLEM_JSON, Problem, redact_error};
 use crate::route::Route;
 use crate::wire::{EVENT_STREAM, IDEMPOTENCY_KEY};
 
@@ -52,8 +52,8 @@ pub(crate) const MODELS_PATH: &str = "/v1/models";
 
 /// The handlers' shared state, which the server adds to each request.
 #[derive(Clone)]
-pub(crate) struct Endpoint {
-    pub(crate) gate: Arc<dyn ColonyGate>,
+pub(crate) struct ModelEndpointState {
+    pub(crate) services: Arc<dyn ServiceProvider>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn routes() -> Vec<Route> {
             ModelApi::TokenCount => "Count the tokens of a request in the format of Anthropic's messages",
             ModelApi::Embeddings => "Get embeddings in OpenAI's format",
         };
-        Route::post(path, Role::Developer, summary, respond)
+        Route::post(path, CallerRole::Developer, summary, respond)
             .header(
                 TASK_HEADER,
                 "The token of a leased task, of which the call is then a step.",
@@ -86,23 +86,26 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .header(TRACEPARENT, "The caller's span, in whose trace the call's job appears.")
             .takes_bytes("application/json", ENDPOINT_BYTES_MAX)
-            .answers::<Map<String, Value>>()
+            .returns::<Map<String, Value>>()
     });
     let models = Route::get(
         MODELS_PATH,
-        Role::Developer,
+        CallerRole::Developer,
         "List the models that the caller may use",
         models,
     );
     calls
         .into_iter()
-        .chain([models.answers::<Map<String, Value>>()])
+        .chain([models.returns::<Map<String, Value>>()])
         .collect()
 }
 
 /// Lists models with the fields that the clients of `OpenAI` and of Anthropic each read.
-async fn models(session: Session, Extension(endpoint): Extension<Endpoint>) -> Result<Json<Value>, Problem> {
-    let names = endpoint.gate.gateway(&session.caller)?.models();
+async fn models(
+    session: CallerSession,
+    Extension(endpoint): Extension<ModelEndpointState>,
+) -> Result<Json<Value>, Problem> {
+    let names = endpoint.services.gateway(&session.caller)?.models();
     let models = names.iter().map(|name| {
         json!({
             "id": name, "object": "model", "created": 0, "owned_by": name.provider(),
@@ -116,26 +119,26 @@ async fn models(session: Session, Extension(endpoint): Extension<Endpoint>) -> R
 }
 
 async fn respond(
-    session: Session,
-    Extension(endpoint): Extension<Endpoint>,
-    (uri, headers, share): (Uri, HeaderMap, BodyShare),
+    session: CallerSession,
+    Extension(endpoint): Extension<ModelEndpointState>,
+    (uri, headers, share): (Uri, HeaderMap, BodyPermit),
     InBytes(body): InBytes,
 ) -> Response {
     let api = api_at(uri.path()).unwrap_or(ModelApi::Chat);
     let called = call(&session, &endpoint, api, &headers, body, share).await;
-    called.unwrap_or_else(|error| in_http(CallError::from(outwards(&error)).response(api)))
+    called.unwrap_or_else(|error| http_response(CallError::from(redact_error(&error)).response(api)))
 }
 
 async fn call(
-    session: &Session,
-    endpoint: &Endpoint,
+    session: &CallerSession,
+    endpoint: &ModelEndpointState,
     api: ModelApi,
     headers: &HeaderMap,
     body: Bytes,
-    share: BodyShare,
+    share: BodyPermit,
 ) -> Result<Response, UserError> {
     let header = |name| header(headers, name).map_err(|problem| problem.0);
-    let mut call = anthill_endpoint::read(api, &body, endpoint.clock.now())?;
+    let mut call = anthill_endpoint::parse_call(api, &body, endpoint.clock.now())?;
     let key = header(IDEMPOTENCY_KEY)?.map(|key| {
         (
             key.to_owned(),
@@ -148,7 +151,7 @@ async fn call(
         .iter()
         .filter_map(|value| value.to_str().ok());
     call.request.betas = betas.collect::<Vec<_>>().join(",");
-    let gateway = endpoint.gate.gateway(&session.caller)?;
+    let gateway = endpoint.services.gateway(&session.caller)?;
     let (events, deltas) = LiveEvents::new();
     // The sink lives as long as the call, which may outlive this request.
     let deltas: DeltaSink = Arc::new(move |delta| {
@@ -162,7 +165,7 @@ async fn call(
         let addressee = header(PROVIDER_HEADER)?.filter(|address| Some(*address) != own);
         call.request.delivery.addressee = addressee.unwrap_or_default().to_ascii_lowercase();
         let responder = call.responder();
-        let question = Question {
+        let question = AskRequest {
             within: header(WITHIN_HEADER)?.unwrap_or_default().to_owned(),
             ..call.into()
         };
@@ -182,14 +185,14 @@ async fn call(
             prompt,
             question: call.into(),
             key,
-            trace: asked_by(headers),
+            trace: trace_parent(headers),
         };
         let (job_id, reply) = gateway.ask(plain, deltas).await?;
         (responder, Some(job_id), reply)
     };
-    let reply = Box::pin(async { reply.await.map_err(|error| outwards(&error)) });
+    let reply = Box::pin(async { reply.await.map_err(|error| redact_error(&error)) });
     let (response, ignored) = responder.respond(reply, events).await;
-    let mut response = in_http(response);
+    let mut response = http_response(response);
     let ignored = ignored
         .iter()
         .take(IGNORED_NAMES_MAX)
@@ -208,7 +211,7 @@ async fn call(
 
 /// Appends the lessons for a prompt to a request's system prompt, and makes their receipt the id of its response.
 async fn add_lessons(
-    session: &Session,
+    session: &CallerSession,
     kind: &str,
     task: &str,
     request: &mut RawRequest,
@@ -224,9 +227,9 @@ async fn add_lessons(
         kind: Some(kind.parse().map_err(invalid)?),
         ..RecallQuery::default()
     };
-    let teaching = &session.colony.teaching;
+    let teaching = &session.services.teaching;
     // A change to the system prompt would invalidate the provider's cache, and the signatures of earlier reasoning.
-    let continued = anthill_endpoint::lineage::continued(request);
+    let continued = anthill_endpoint::lineage::continued_response_key(request);
     let recalled = teaching
         .recall_for_call(query, continued, anthill_endpoint::end_users(request))
         .await?;
@@ -260,7 +263,7 @@ pub(crate) async fn for_openai_clients(response: Response) -> Response {
     Response::from_parts(head, Value::from(problem).to_string().into())
 }
 
-fn in_http(response: EndpointResponse) -> Response {
+fn http_response(response: EndpointResponse) -> Response {
     match response {
         EndpointResponse::Json(status, json) => {
             let status = StatusCode::from_u16(status).unwrap_or_default();

@@ -12,11 +12,11 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::{Condition, Constant, NodeKind, PlanNode};
+use anthill_contracts::job::plan::{Constant, NodeKind, PlanCondition, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Quality, WorkSpec};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::WorkspaceSpec;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ pub struct Expect {
     /// Minimum score from the job's checks, from 0 to 1.
     pub score_min: Option<Quality>,
     /// Conditions that the result must meet, in the syntax of plan conditions: `{at = "/total", above = 0}`.
-    pub result: Vec<Condition>,
+    pub result: Vec<PlanCondition>,
 }
 
 impl Default for Expect {
@@ -52,8 +52,8 @@ impl Default for Expect {
 
 impl Expect {
     /// Returns a description of the first invalid condition, if any.
-    pub fn flaw(&self) -> Option<String> {
-        let flaw = |condition: &Condition| {
+    pub fn validation_error(&self) -> Option<String> {
+        let flaw = |condition: &PlanCondition| {
             let at = condition.at.as_deref().unwrap_or_default();
             if condition.comparisons() != 1 {
                 Some("specify exactly one of `is`, `not`, `above` and `below`")
@@ -107,7 +107,7 @@ impl RecordedJob {
             );
             return Err(UserError::new(&codes::USAGE, message));
         }
-        let told = told(jobs, job_id).await?;
+        let told = scan_journal(jobs, job_id).await?;
         let spec = told.spec.as_ref().ok_or_else(|| {
             UserError::new(
                 &codes::DATA_CORRUPT,
@@ -126,12 +126,12 @@ impl RecordedJob {
             spec.work.omits_answer_limit = WorkSpec::default().omits_answer_limit;
         }
         let result = match row.output {
-            Some(digest) => value_of(jobs.body(job_id, digest).await?.bytes()),
+            Some(digest) => result_value(jobs.body(job_id, digest).await?.bytes()),
             None => Value::Null,
         };
         Ok(Self {
-            expect: expected(&spec, &row, &result, &told),
-            documents: told.read,
+            expect: expectations(&spec, &row, &result, &told),
+            documents: told.documents,
             row,
             spec,
         })
@@ -155,7 +155,7 @@ impl RecordedJob {
     }
 
     /// Like [`Self::into_file`], but fails if the eval needs input documents.
-    pub(crate) fn into_lone_file(self) -> Result<String, UserError> {
+    pub(crate) fn into_standalone_file(self) -> Result<String, UserError> {
         if !self.spec.inputs.is_empty() {
             let message = format!(
                 "the eval needs the job's documents: run `anthill eval record {}` in its bundle",
@@ -169,15 +169,15 @@ impl RecordedJob {
 
 /// The information that an eval needs from a job's journal.
 #[derive(Default)]
-struct Told {
+struct EvalJournalScan {
     spec: Option<Arc<JobSpec>>,
     /// The hashes, by path, of the documents that the job's tasks were given.
-    read: BTreeMap<String, Digest>,
-    was_shown: bool,
+    documents: BTreeMap<String, Digest>,
+    was_shown_knowledge: bool,
 }
 
-async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, UserError> {
-    let mut told = Told::default();
+async fn scan_journal(jobs: &dyn JobReads, job_id: JobId) -> Result<EvalJournalScan, UserError> {
+    let mut told = EvalJournalScan::default();
     let mut next = 1;
     loop {
         let frames = jobs.frames(job_id, next, PAGE_FRAMES).await?;
@@ -190,11 +190,11 @@ async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, UserError> {
                 JobEvent::JobSubmitted { spec } => told.spec = Some(Arc::clone(spec)),
                 JobEvent::NodeExpanded { items, .. } | JobEvent::NodeGrown { items, .. } => {
                     let documents = items.iter().filter_map(|item| item.document.as_ref());
-                    told.read
+                    told.documents
                         .extend(documents.map(|slice| (slice.path.clone(), slice.digest)));
                 }
                 JobEvent::SignalExposed { receipt, .. } => {
-                    told.was_shown |= receipt.exposures.iter().any(|exposure| exposure.kept);
+                    told.was_shown_knowledge |= receipt.exposures.iter().any(|exposure| exposure.kept);
                 }
                 _ => {}
             }
@@ -203,7 +203,7 @@ async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, UserError> {
 }
 
 /// Parses a result for conditions: a JSON object or array, or else trimmed text.
-pub fn value_of(body: &[u8]) -> Value {
+pub fn result_value(body: &[u8]) -> Value {
     // Text such as `12` is valid JSON too, but must remain a string.
     let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
     let data = begins_data.then(|| serde_json::from_slice(body).ok()).flatten();
@@ -211,7 +211,7 @@ pub fn value_of(body: &[u8]) -> Value {
 }
 
 /// Returns the expectations that another run of the job should meet.
-fn expected(spec: &JobSpec, job: &JobRow, result: &Value, told: &Told) -> Expect {
+fn expectations(spec: &JobSpec, job: &JobRow, result: &Value, told: &EvalJournalScan) -> Expect {
     // An eval runs without the knowledge that the job had, and may score lower as a result.
     let score = job.score.as_ref().filter(|_| !spec.knowledge.used);
     let milli = score.map(|sums| {
@@ -223,13 +223,13 @@ fn expected(spec: &JobSpec, job: &JobRow, result: &Value, told: &Told) -> Expect
         score_min: milli
             .and_then(|milli| u16::try_from(milli / 10 * 10).ok())
             .map(Quality),
-        result: conditions(result, job.spent.tokens_out > 0 || told.was_shown),
+        result: conditions(result, job.spent.tokens_out > 0 || told.was_shown_knowledge),
     }
 }
 
 /// Returns conditions on the top level of a result. If it `varies` between runs, because models or lessons contributed
 /// to it, only booleans get conditions.
-fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
+fn conditions(result: &Value, varies: bool) -> Vec<PlanCondition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),
         Value::Number(number) if !varies => Some(Constant::Number(number.clone())),
@@ -237,10 +237,10 @@ fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
         _ => None,
     };
     let holds = |at: Option<String>, value: &Value| {
-        Some(Condition {
+        Some(PlanCondition {
             at,
             is: Some(constant(value)?),
-            ..Condition::default()
+            ..PlanCondition::default()
         })
     };
     match result {
@@ -266,17 +266,17 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
         let nothing = serde_json::json!({ "name": "", "goal": "" });
         let usual: JobSpec =
             serde_json::from_value(nothing).expect("a job needs no more than a name and a goal");
-        let mut job = without(toml::Value::try_from(spec)?, &toml::Value::try_from(usual)?);
+        let mut job = strip_defaults(toml::Value::try_from(spec)?, &toml::Value::try_from(usual)?);
         let mut node = toml::Table::try_from(PlanNode::new("", NodeKind::Join))?;
         // Every node must state its `kind`, so it has no default.
         node.remove("kind");
-        each(
+        strip_defaults_in_list(
             job.get_mut("plan").and_then(|plan| plan.get_mut("nodes")),
             &node.into(),
         );
         let mut expect = toml::Value::try_from(expect)?;
-        let condition = toml::Value::try_from(Condition::default())?;
-        each(expect.get_mut("result"), &condition);
+        let condition = toml::Value::try_from(PlanCondition::default())?;
+        strip_defaults_in_list(expect.get_mut("result"), &condition);
         toml::to_string_pretty(&File { job, expect })
     };
     let text = written().map_err(|error| {
@@ -289,15 +289,15 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
 }
 
 /// Removes the default values from each element of a list.
-fn each(list: Option<&mut toml::Value>, usual: &toml::Value) {
+fn strip_defaults_in_list(list: Option<&mut toml::Value>, usual: &toml::Value) {
     for element in list.and_then(toml::Value::as_array_mut).into_iter().flatten() {
         let whole = std::mem::replace(element, toml::Value::Boolean(false));
-        *element = without(whole, usual);
+        *element = strip_defaults(whole, usual);
     }
 }
 
 /// Recursively removes the entries of a table that equal their counterparts in `usual`.
-fn without(value: toml::Value, usual: &toml::Value) -> toml::Value {
+fn strip_defaults(value: toml::Value, usual: &toml::Value) -> toml::Value {
     let table = match value {
         toml::Value::Table(table) => table,
         other => return other,
@@ -307,9 +307,17 @@ fn without(value: toml::Value, usual: &toml::Value) -> toml::Value {
         .filter_map(|(name, value)| match usual.get(&name) {
             None => Some((name, value)),
             Some(usual) if *usual == value => None,
-            Some(usual) => Some((name, without(value, usual))),
+            Some(usual) => Some((name, strip_defaults(value, usual))),
         });
     toml::Value::Table(shorter.collect())
+}
+
+// Released names.
+#[doc(hidden)]
+impl Expect {
+    pub fn flaw(&self) -> Option<String> {
+        self.validation_error()
+    }
 }
 
 #[cfg(test)]

@@ -23,19 +23,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time;
 
-use crate::extract::{InPath, InQuery, Session, header};
-use crate::problem::{Problem, outwards};
+use crate::extract::{CallerSession, InPath, InQuery, header};
+use crate::problem::{Problem, redact_error};
 use crate::wire::{
-    DELAY_EVENT, Delay, END_EVENT, EVENT_STREAM, FRAME_EVENT, JobPath, LAST_EVENT_ID, LIVE_EVENT, LivePiece,
+    DELAY_EVENT, Delay, END_EVENT, EVENT_STREAM, FRAME_EVENT, JobPath, LAST_EVENT_ID, LIVE_EVENT, LiveChunk,
 };
 
 /// The idle time after which a comment is sent, so that a client can distinguish a quiet job from a lost connection.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-const COMMENT: &[u8] = b":\n\n";
+const KEEP_ALIVE_COMMENT: &[u8] = b":\n\n";
 
 /// The header that disables buffering in proxies.
-const AT_ONCE: (&str, &str) = ("x-accel-buffering", "no");
+const NO_BUFFERING: (&str, &str) = ("x-accel-buffering", "no");
 
 /// Start position of an event stream.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -48,13 +48,13 @@ pub(crate) struct EventsQuery {
 /// Streams a job's frames and live updates until its run ends. A client that reconnects after the end of a finished job
 /// gets 204, which stops browsers from reconnecting.
 pub(crate) async fn follow(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<EventsQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let jobs = session.colony.jobs;
-    let seen: Option<u64> = last_seen(&headers)?;
+    let jobs = session.services.jobs;
+    let seen: Option<u64> = last_event_id(&headers)?;
     if let Some(seen) = seen {
         let job = jobs.show(at.job_id).await?.row;
         if job.status.is_terminal() && job.seq <= seen {
@@ -64,33 +64,38 @@ pub(crate) async fn follow(
     let from_seq = seen.map_or(query.from.unwrap_or(1), |seen| seen.saturating_add(1));
     let updates = jobs.watch(at.job_id, from_seq).await?;
     let caller = session.caller;
-    Ok(streamed(
-        updates.map(move |update| event(told_to(&caller, update), None)),
-    ))
+    Ok(sse_response(updates.map(move |update| {
+        encode_update(redact_for(&caller, update), None)
+    })))
 }
 
 /// Redacts an update for a caller. Only the owner sees the details of problems with the machine.
-pub(crate) fn told_to(caller: &Caller, update: Result<JobUpdate, UserError>) -> Result<JobUpdate, UserError> {
+pub(crate) fn redact_for(
+    caller: &Caller,
+    update: Result<JobUpdate, UserError>,
+) -> Result<JobUpdate, UserError> {
     match update {
         update if caller.is_owner => update,
         Ok(JobUpdate::Ended(end)) => Ok(JobUpdate::Ended(end.for_callers())),
-        update => update.map_err(|problem| outwards(&problem)),
+        update => update.map_err(|problem| redact_error(&problem)),
     }
 }
 
 /// Builds an event stream response, with keep-alive comments while it is idle.
-pub(crate) fn streamed(events: impl Stream<Item = Result<Bytes, axum::Error>> + Send + 'static) -> Response {
+pub(crate) fn sse_response(
+    events: impl Stream<Item = Result<Bytes, axum::Error>> + Send + 'static,
+) -> Response {
     let events = stream::unfold(Box::pin(events), |mut events| async move {
-        let sent = match time::timeout(SILENCE_MAX, events.next()).await {
+        let sent = match time::timeout(KEEP_ALIVE_INTERVAL, events.next()).await {
             Ok(event) => event?,
-            Err(_) => Ok(Bytes::from_static(COMMENT)),
+            Err(_) => Ok(Bytes::from_static(KEEP_ALIVE_COMMENT)),
         };
         Some((sent, events))
     });
     let about = [
         ("content-type", EVENT_STREAM),
         ("cache-control", "no-cache"),
-        AT_ONCE,
+        NO_BUFFERING,
     ];
     (about, Body::from_stream(events)).into_response()
 }
@@ -107,44 +112,46 @@ pub(crate) async fn stopped(stopping: Stopping) {
 }
 
 /// Returns the `Last-Event-ID` of a reconnecting client.
-pub(crate) fn last_seen<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>, Problem> {
+pub(crate) fn last_event_id<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>, Problem> {
     let Some(text) = header(headers, LAST_EVENT_ID)? else {
         return Ok(None);
     };
     let seen = text.trim().parse();
     seen.map(Some).map_err(|_| {
         let message = format!("invalid header `{LAST_EVENT_ID}`: expected the id of an event of this stream");
-        Problem::refused(StatusCode::BAD_REQUEST, &message)
+        Problem::rejected(StatusCode::BAD_REQUEST, &message)
     })
 }
 
 /// Encodes an update as an event. If the job will continue by itself after an error, a delay notice replaces the end
 /// event, and the client reconnects after its last frame. `end_id`, if given, is the ID of the stream's last event.
-pub(crate) fn event(
+pub(crate) fn encode_update(
     update: Result<JobUpdate, UserError>,
     end_id: Option<&dyn Display>,
 ) -> Result<Bytes, axum::Error> {
-    let update = match delay_of(&update) {
+    let update = match delay_reason(&update) {
         Some(why) => Ok(JobUpdate::Delayed { why }),
         None => update,
     };
     let text = match update {
         Ok(JobUpdate::Events(frame)) => {
-            let shared = frame.encoded(|frame| written(FRAME_EVENT, Some(&frame.seq), frame))?;
+            let shared = frame.encoded(|frame| encode_event(FRAME_EVENT, Some(&frame.seq), frame))?;
             return Ok(Bytes::from_owner(shared));
         }
-        Ok(JobUpdate::Live { task_id, delta }) => written(LIVE_EVENT, None, &LivePiece { task_id, delta }),
-        Ok(JobUpdate::Delayed { why }) => written(DELAY_EVENT, end_id, &Delay { why }),
-        Ok(JobUpdate::Ended(end)) => written(END_EVENT, end_id, &end),
+        Ok(JobUpdate::Live { task_id, delta }) => {
+            encode_event(LIVE_EVENT, None, &LiveChunk { task_id, delta })
+        }
+        Ok(JobUpdate::Delayed { why }) => encode_event(DELAY_EVENT, end_id, &Delay { why }),
+        Ok(JobUpdate::Ended(end)) => encode_event(END_EVENT, end_id, &end),
         // The response's status has already been sent, so the last event reports the error.
-        Err(problem) => written(END_EVENT, end_id, &JobEnd::broken(problem)),
+        Err(problem) => encode_event(END_EVENT, end_id, &JobEnd::from_error(problem)),
     };
     text.map(Bytes::from)
 }
 
 /// Encodes an event, with an ID if a client can resume after it. The data is one line, because compact JSON has no line
 /// breaks.
-pub(crate) fn written(
+pub(crate) fn encode_event(
     name: &str,
     id: Option<&dyn Display>,
     data: &impl Serialize,
@@ -158,7 +165,7 @@ pub(crate) fn written(
 
 /// Returns the message of an error after which the job continues by itself, because the daemon reopens its stores as
 /// soon as it can, or another node of the cluster continues the stream.
-fn delay_of(update: &Result<JobUpdate, UserError>) -> Option<String> {
+fn delay_reason(update: &Result<JobUpdate, UserError>) -> Option<String> {
     let problem = match update {
         Ok(JobUpdate::Ended(end)) => end.problem.as_ref()?,
         Ok(_) => return None,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::CallerServices;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -21,12 +21,12 @@ use crate::problem::Problem;
 /// The caller of a request, and the services that it may use. The server adds it to a request after authentication, and
 /// no handler runs without it.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub(crate) struct CallerSession {
     pub(crate) caller: Caller,
-    pub(crate) colony: Colony,
+    pub(crate) services: CallerServices,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Session {
+impl<S: Send + Sync> FromRequestParts<S> for CallerSession {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
@@ -37,11 +37,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Session {
 
 /// The memory reserved for a large body, which is released on drop. A small body needs none.
 #[derive(Clone, Default)]
-pub(crate) struct BodyShare(
+pub(crate) struct BodyPermit(
     #[expect(dead_code, reason = "it is only held")] pub(crate) Option<Arc<OwnedSemaphorePermit>>,
 );
 
-impl<S: Send + Sync> FromRequestParts<S> for BodyShare {
+impl<S: Send + Sync> FromRequestParts<S> for BodyPermit {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
@@ -58,7 +58,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::<T>::from_request_parts(parts, state).await;
         path.map(|Path(value)| Self(value))
-            .map_err(|rejection| Problem::refused(rejection.status(), &rejection.body_text()))
+            .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
     }
 }
 
@@ -72,7 +72,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for InQuery<T> {
         let query = Query::<T>::from_request_parts(parts, state).await;
         query
             .map(|Query(value)| Self(value))
-            .map_err(|rejection| Problem::refused(rejection.status(), &rejection.body_text()))
+            .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
     }
 }
 
@@ -87,7 +87,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
         let json: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
         Json::<T>::from_bytes(json)
             .map(|Json(value)| Self(value))
-            .map_err(|rejection| Problem::refused(rejection.status(), &rejection.body_text()))
+            .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
     }
 }
 
@@ -101,7 +101,7 @@ impl<S: Send + Sync> FromRequest<S> for InBytes {
         let bytes = Bytes::from_request(request, state).await;
         bytes
             .map(Self)
-            .map_err(|rejection| Problem::refused(rejection.status(), &rejection.body_text()))
+            .map_err(|rejection| Problem::rejected(rejection.status(), &rejection.body_text()))
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     let value = headers.get(name).map(HeaderValue::to_str).transpose();
     value.map_err(|_| {
         let message = format!("invalid header `{name}`: expected visible ASCII characters");
-        Problem::refused(StatusCode::BAD_REQUEST, &message)
+        Problem::rejected(StatusCode::BAD_REQUEST, &message)
     })
 }
 

@@ -13,17 +13,17 @@ use tokio::sync::watch;
 use tower_service::Service as _;
 
 /// A handler that serves some paths in front of the API.
-pub trait Front: Send + Sync {
+pub trait FrontHandler: Send + Sync {
     /// Returns whether this handler serves `request`.
     fn handles(&self, request: &Request) -> bool;
 
     /// Responds to a request for which [`Self::handles`] returned true.
-    fn respond(self: Arc<Self>, request: Request, api: InProcess) -> BoxFuture<'static, Response>;
+    fn respond(self: Arc<Self>, request: Request, api: InProcessApi) -> BoxFuture<'static, Response>;
 }
 
 /// In-process access to the API, on behalf of one connection.
 #[derive(Clone)]
-pub struct InProcess {
+pub struct InProcessApi {
     pub(crate) api: Router,
     /// The extensions that the connection gives its requests.
     pub(crate) connection: http::Extensions,
@@ -35,9 +35,9 @@ pub struct InProcess {
 
 /// The credential of an in-process request. It never has the owner's access to paths, because a browser may hold it.
 #[derive(Clone)]
-pub(crate) struct Delegated(pub(crate) Credential);
+pub(crate) struct DelegatedCredential(pub(crate) Credential);
 
-impl InProcess {
+impl InProcessApi {
     /// Waits until the server stops, so that a stream can end.
     pub async fn stopped(&self) {
         match self.stopping.clone() {
@@ -49,7 +49,7 @@ impl InProcess {
     /// Sends a request with a credential.
     pub fn send(&self, credential: Credential, mut request: Request) -> BoxFuture<'static, Response> {
         request.extensions_mut().extend(self.connection.clone());
-        request.extensions_mut().insert(Delegated(credential));
+        request.extensions_mut().insert(DelegatedCredential(credential));
         let responding = self.api.clone().call(request);
         Box::pin(async move {
             let Ok(response) = responding.await;

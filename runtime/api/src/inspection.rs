@@ -5,10 +5,10 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use anthill_contracts::id::{JobId, TaskId, TenantId};
-use anthill_contracts::knowledge::report::Reach;
-use anthill_contracts::ports::colony::ColonyGate;
-use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::inspection::{Activity, CitedSource, Spending};
+use anthill_contracts::knowledge::report::RevocationImpact;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::inspection::{CitedSource, DaemonActivity, SpendingReport};
+use anthill_contracts::ports::services::ServiceProvider;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
@@ -16,18 +16,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::eval::RecordedJob;
-use crate::extract::{InPath, InQuery, Session};
+use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::team::TeamMember;
 use crate::transcript::{self, Transcript, TranscriptQuery};
-use crate::tree::{Tree, TreeQuery};
+use crate::tree::{JobTaskTree, TreeQuery};
 use crate::trend::{self, Trend};
 use crate::wire::{JobPath, SignalPath, TaskPath};
 
-type Gate = Extension<Arc<dyn ColonyGate>>;
+type InspectionProvider = Extension<Arc<dyn ServiceProvider>>;
 
-type Answer<T> = Result<Json<T>, Problem>;
+type InspectionResponse<T> = Result<Json<T>, Problem>;
 
 /// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -35,7 +35,7 @@ pub struct Identity {
     /// The name that the audit log records.
     pub name: String,
     /// The caller's role.
-    pub role: Role,
+    pub role: CallerRole,
     /// The caller's tenant; null for access to all tenants.
     pub tenant: Option<TenantId>,
     /// Whether the caller may approve tool calls.
@@ -62,16 +62,16 @@ struct SpendingQuery {
 const TOML: &str = "application/toml";
 
 pub(crate) fn routes() -> Vec<Route> {
-    let viewer = Role::Viewer;
+    let viewer = CallerRole::Viewer;
     vec![
-        Route::get("/v1/me", viewer, "Show the caller's name, role and tenant", me).answers::<Identity>(),
+        Route::get("/v1/me", viewer, "Show the caller's name, role and tenant", me).returns::<Identity>(),
         Route::get(
             "/v1/activity",
             viewer,
             "Show leases, workers, providers, triggers and webhooks",
             activity,
         )
-        .answers::<Activity>(),
+        .returns::<DaemonActivity>(),
         Route::get(
             "/v1/spending",
             viewer,
@@ -79,14 +79,14 @@ pub(crate) fn routes() -> Vec<Route> {
             spending,
         )
         .query::<SpendingQuery>()
-        .answers::<Spending>(),
+        .returns::<SpendingReport>(),
         Route::get(
             "/v1/jobs/{job_id}/eval",
             viewer,
             "Turn a finished job without documents into an eval's file",
             eval,
         )
-        .answers_bytes(TOML),
+        .returns_bytes(TOML),
         Route::get(
             "/v1/jobs/{job_id}/tree",
             viewer,
@@ -94,14 +94,14 @@ pub(crate) fn routes() -> Vec<Route> {
             tree,
         )
         .query::<TreeQuery>()
-        .answers::<Tree>(),
+        .returns::<JobTaskTree>(),
         Route::get(
             "/v1/jobs/{job_id}/team",
             viewer,
             "List a job's first 2,000 tasks by who delegated to whom, with those of its first 200 child jobs",
             team,
         )
-        .answers::<Vec<TeamMember>>(),
+        .returns::<Vec<TeamMember>>(),
         Route::get(
             "/v1/jobs/{job_id}/tasks/{task_id}/transcript",
             viewer,
@@ -109,34 +109,34 @@ pub(crate) fn routes() -> Vec<Route> {
             transcript,
         )
         .query::<TranscriptQuery>()
-        .answers::<Transcript>(),
+        .returns::<Transcript>(),
         Route::get(
             "/v1/jobs/{job_id}/citations/{number}",
             viewer,
             "Show a citation of a brief in its source document",
             citation,
         )
-        .answers::<CitedSource>(),
+        .returns::<CitedSource>(),
         Route::get(
             "/v1/knowledge/trend",
             viewer,
             "Show the scores and costs of recent tasks over time, beside the control group",
             trend,
         )
-        .answers::<Trend>(),
+        .returns::<Trend>(),
         Route::get(
             "/v1/knowledge/signals/{signal}/reach",
-            Role::Operator,
+            CallerRole::Operator,
             "Preview the impact of revoking a signal",
-            reach,
+            revocation_impact,
         )
-        .answers::<Reach>(),
+        .returns::<RevocationImpact>(),
     ]
 }
 
-async fn me(Session { caller, colony }: Session) -> Json<Identity> {
+async fn me(CallerSession { caller, services }: CallerSession) -> Json<Identity> {
     Json(Identity {
-        self_approval: colony.control.allows_self_approval() == Some(true),
+        self_approval: services.control.allows_self_approval() == Some(true),
         approver: caller.may_approve(),
         name: caller.name,
         role: caller.role,
@@ -144,31 +144,37 @@ async fn me(Session { caller, colony }: Session) -> Json<Identity> {
     })
 }
 
-async fn activity(session: Session, gate: Gate) -> Answer<Activity> {
+async fn activity(session: CallerSession, gate: InspectionProvider) -> InspectionResponse<DaemonActivity> {
     Ok(Json(gate.inspection(&session.caller)?.activity().await?))
 }
 
-async fn spending(session: Session, gate: Gate, InQuery(query): InQuery<SpendingQuery>) -> Answer<Spending> {
+async fn spending(
+    session: CallerSession,
+    gate: InspectionProvider,
+    InQuery(query): InQuery<SpendingQuery>,
+) -> InspectionResponse<SpendingReport> {
     let days = query.days.map_or(30, NonZeroU16::get);
     Ok(Json(gate.inspection(&session.caller)?.spending(days).await?))
 }
 
-async fn eval(session: Session, InPath(at): InPath<JobPath>) -> Result<impl IntoResponse, Problem> {
-    let job = RecordedJob::read(&*session.colony.jobs, at.job_id).await?;
-    Ok(([(CONTENT_TYPE, TOML)], job.into_lone_file()?))
+async fn eval(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<impl IntoResponse, Problem> {
+    let job = RecordedJob::read(&*session.services.jobs, at.job_id).await?;
+    Ok(([(CONTENT_TYPE, TOML)], job.into_standalone_file()?))
 }
 
 async fn tree(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<TreeQuery>,
-) -> Answer<Tree> {
-    Ok(Json(Tree::read(&*session.colony.jobs, at.job_id, &query).await?))
+) -> InspectionResponse<JobTaskTree> {
+    Ok(Json(
+        JobTaskTree::read(&*session.services.jobs, at.job_id, &query).await?,
+    ))
 }
 
-async fn team(session: Session, InPath(at): InPath<JobPath>) -> Answer<Vec<TeamMember>> {
+async fn team(session: CallerSession, InPath(at): InPath<JobPath>) -> InspectionResponse<Vec<TeamMember>> {
     const TASKS_MAX: u64 = 2000;
-    let jobs = &*session.colony.jobs;
+    let jobs = &*session.services.jobs;
     let mut tasks = jobs.tasks_at(at.job_id, 0..TASKS_MAX).await?;
     // Sort by plan order, because the tasks of a `map` node are created after the tasks of later nodes.
     let plan = jobs.plan(at.job_id).await?;
@@ -190,16 +196,20 @@ async fn team(session: Session, InPath(at): InPath<JobPath>) -> Answer<Vec<TeamM
 }
 
 async fn transcript(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<TaskPath>,
     InQuery(query): InQuery<TranscriptQuery>,
-) -> Answer<Transcript> {
+) -> InspectionResponse<Transcript> {
     Ok(Json(
-        transcript::read(&*session.colony.jobs, at.job_id, at.task_id, query.from).await?,
+        transcript::read(&*session.services.jobs, at.job_id, at.task_id, query.from).await?,
     ))
 }
 
-async fn citation(session: Session, gate: Gate, InPath(at): InPath<CitationPath>) -> Answer<CitedSource> {
+async fn citation(
+    session: CallerSession,
+    gate: InspectionProvider,
+    InPath(at): InPath<CitationPath>,
+) -> InspectionResponse<CitedSource> {
     Ok(Json(
         gate.inspection(&session.caller)?
             .citation(at.job_id, at.number)
@@ -207,13 +217,17 @@ async fn citation(session: Session, gate: Gate, InPath(at): InPath<CitationPath>
     ))
 }
 
-async fn trend(session: Session) -> Answer<Trend> {
+async fn trend(session: CallerSession) -> InspectionResponse<Trend> {
     Ok(Json(Trend {
-        periods: trend::read(&*session.colony.jobs).await?,
-        benefit: session.colony.knowledge.benefit().await?.periods,
+        periods: trend::read(&*session.services.jobs).await?,
+        benefit: session.services.knowledge.benefit().await?.periods,
     }))
 }
 
-async fn reach(session: Session, gate: Gate, InPath(at): InPath<SignalPath>) -> Answer<Reach> {
+async fn revocation_impact(
+    session: CallerSession,
+    gate: InspectionProvider,
+    InPath(at): InPath<SignalPath>,
+) -> InspectionResponse<RevocationImpact> {
     Ok(Json(gate.inspection(&session.caller)?.reach(at.signal).await?))
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::JobId;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
-use anthill_contracts::ports::colony::{JobView, PAGE_ROWS_MAX, Resumption, Submission};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
+use anthill_contracts::ports::services::{JobView, PAGE_ROWS_MAX, Resumption, Submission};
 use anthill_contracts::ports::store::{ArtifactRow, JobFilter, JobRow, JobStatus, StepRow, TaskRow};
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use axum::Json;
@@ -28,28 +28,28 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::events;
-use crate::extract::{InBody, InPath, InQuery, Session, header};
-use crate::pages::{Part, length};
+use crate::extract::{CallerSession, InBody, InPath, InQuery, header};
+use crate::pages::{PageRange, page_size};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{
-    BodyPath, EVENT_STREAM, IDEMPOTENCY_KEY, JobPath, JobsQuery, Judgement, LAST_EVENT_ID, OCTETS, Page,
-    Reply, RowsQuery, Submitted, TaskPath,
+    BlobPath, EVENT_STREAM, IDEMPOTENCY_KEY, JobPath, JobsQuery, Judgement, LAST_EVENT_ID, OCTET_STREAM,
+    Page, RowsQuery, SubmitResponse, TaskPath, TaskReplyBody,
 };
 
 /// The default number of jobs on a page.
-const JOBS_USUAL: usize = 100;
+const JOBS_DEFAULT: usize = 100;
 
 /// Maximum number of jobs that one request searches.
 const SEARCHED_JOBS_MAX: usize = 10_000;
 
-const FRAMES_AT_ONCE: usize = 64;
+const FRAMES_PER_READ: usize = 64;
 
 /// The size at which a page of frames is full, whatever its limit, because some frames contain long lists.
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The `Cache-Control` value for a blob, which never changes and is private to its reader.
-const KEPT: &str = "private, max-age=31536000, immutable";
+const BLOB_CACHE_CONTROL: &str = "private, max-age=31536000, immutable";
 
 /// The maximum time that a request waits for the end of a job's run.
 const WAIT_MS_MAX: u64 = 10_000;
@@ -63,25 +63,25 @@ struct ShowQuery {
 }
 
 pub(crate) fn routes() -> Vec<Route> {
-    reading().into_iter().chain(changing()).collect()
+    read_routes().into_iter().chain(write_routes()).collect()
 }
 
-fn reading() -> [Route; 9] {
-    let viewer = Role::Viewer;
+fn read_routes() -> [Route; 9] {
+    let viewer = CallerRole::Viewer;
     [
         Route::get("/v1/jobs", viewer, "List jobs, newest first", list)
             .query::<JobsQuery>()
-            .answers::<Page<JobView>>(),
+            .returns::<Page<JobView>>(),
         Route::get("/v1/jobs/{job_id}", viewer, "Show one job", show)
             .query::<ShowQuery>()
-            .answers::<JobView>(),
+            .returns::<JobView>(),
         Route::get(
             "/v1/jobs/{job_id}/plan",
             viewer,
             "Show a job's plan, which has no nodes until the job is planned",
             plan,
         )
-        .answers::<Plan>(),
+        .returns::<Plan>(),
         Route::get(
             "/v1/jobs/{job_id}/tasks",
             viewer,
@@ -89,7 +89,7 @@ fn reading() -> [Route; 9] {
             tasks,
         )
         .query::<RowsQuery>()
-        .answers::<Page<TaskRow>>(),
+        .returns::<Page<TaskRow>>(),
         Route::get(
             "/v1/jobs/{job_id}/steps",
             viewer,
@@ -97,7 +97,7 @@ fn reading() -> [Route; 9] {
             steps,
         )
         .query::<RowsQuery>()
-        .answers::<Page<StepRow>>(),
+        .returns::<Page<StepRow>>(),
         Route::get(
             "/v1/jobs/{job_id}/artifacts",
             viewer,
@@ -105,7 +105,7 @@ fn reading() -> [Route; 9] {
             artifacts,
         )
         .query::<RowsQuery>()
-        .answers::<Page<ArtifactRow>>(),
+        .returns::<Page<ArtifactRow>>(),
         Route::get(
             "/v1/jobs/{job_id}/frames",
             viewer,
@@ -113,7 +113,7 @@ fn reading() -> [Route; 9] {
             frames,
         )
         .query::<RowsQuery>()
-        .answers::<Page<Frame>>(),
+        .returns::<Page<Frame>>(),
         Route::get(
             "/v1/jobs/{job_id}/events",
             viewer,
@@ -125,8 +125,8 @@ fn reading() -> [Route; 9] {
             LAST_EVENT_ID,
             "The ID of the last event received. The stream resumes after it.",
         )
-        .answers_bytes(EVENT_STREAM)
-        .answers_bare(
+        .returns_bytes(EVENT_STREAM)
+        .returns_empty(
             StatusCode::NO_CONTENT,
             "The job has ended and there are no more events.",
         ),
@@ -140,13 +140,13 @@ fn reading() -> [Route; 9] {
             "if-none-match",
             "The quoted hash, if the client has the body cached.",
         )
-        .answers_bytes(OCTETS)
-        .answers_bare(StatusCode::NOT_MODIFIED, "The cached body is current."),
+        .returns_bytes(OCTET_STREAM)
+        .returns_empty(StatusCode::NOT_MODIFIED, "The cached body is current."),
     ]
 }
 
-fn changing() -> [Route; 8] {
-    let developer = Role::Developer;
+fn write_routes() -> [Route; 8] {
+    let developer = CallerRole::Developer;
     [
         Route::post("/v1/jobs", developer, "Submit a job", submit)
             .header(
@@ -158,7 +158,7 @@ fn changing() -> [Route; 8] {
                 "The parent span, in W3C Trace Context format. The job's spans become its children.",
             )
             .takes::<JobSpec>()
-            .answers::<Submitted>(),
+            .returns::<SubmitResponse>(),
         Route::post(
             "/v1/forecasts",
             developer,
@@ -166,14 +166,14 @@ fn changing() -> [Route; 8] {
             forecast,
         )
         .takes::<JobSpec>()
-        .answers::<Forecast>(),
+        .returns::<Forecast>(),
         Route::post(
             "/v1/jobs/{job_id}/cancel",
             developer,
             "Cancel a job permanently",
             cancel,
         )
-        .answers::<JobEnd>(),
+        .returns::<JobEnd>(),
         Route::post(
             "/v1/jobs/{job_id}/resume",
             developer,
@@ -188,7 +188,7 @@ fn changing() -> [Route; 8] {
             judge_job,
         )
         .takes::<JobVerdict>()
-        .answers::<VerdictResponse>(),
+        .returns::<VerdictResponse>(),
         Route::post(
             "/v1/jobs/{job_id}/tasks/{task_id}/verdict",
             developer,
@@ -202,19 +202,22 @@ fn changing() -> [Route; 8] {
             "Answer the question of a task that is waiting for human input",
             reply,
         )
-        .takes::<Reply>(),
+        .takes::<TaskReplyBody>(),
         Route::post(
             "/v1/jobs/{job_id}/budget",
             developer,
             "Raise a job's limits, whether or not it is running",
             top_up,
         )
-        .takes::<Limits>(),
+        .takes::<BudgetLimits>(),
     ]
 }
 
-async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Json<Page<JobView>>, Problem> {
-    let rows_max = length(query.limit, JOBS_USUAL)?;
+async fn list(
+    session: CallerSession,
+    InQuery(query): InQuery<JobsQuery>,
+) -> Result<Json<Page<JobView>>, Problem> {
+    let rows_max = page_size(query.limit, JOBS_DEFAULT)?;
     let search = query.search.as_deref().map(str::to_lowercase);
     let matches = |job: &JobRow| {
         let has = |text: &str| {
@@ -246,7 +249,7 @@ async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Js
     };
     let mut rows = Vec::new();
     'search: for _ in 0..SEARCHED_JOBS_MAX / PAGE_ROWS_MAX {
-        let read = session.colony.jobs.list(filter.clone()).await?;
+        let read = session.services.jobs.list(filter.clone()).await?;
         let is_last = read.len() < filter.rows_max;
         for job in read {
             if Some(job.row.job_id) < query.since.map(first_id_at) {
@@ -269,65 +272,65 @@ async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Js
 }
 
 async fn show(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<ShowQuery>,
 ) -> Result<Json<JobView>, Problem> {
     if query.wait_ms > 0 {
-        let updates = session.colony.jobs.watch(at.job_id, u64::MAX).await?;
+        let updates = session.services.jobs.watch(at.job_id, u64::MAX).await?;
         let wait = Duration::from_millis(query.wait_ms.min(WAIT_MS_MAX));
         // After a timeout, the response shows a running job.
         let _ = tokio::time::timeout(wait, updates.count()).await;
     }
-    Ok(Json(session.colony.jobs.show(at.job_id).await?))
+    Ok(Json(session.services.jobs.show(at.job_id).await?))
 }
 
-async fn plan(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<Plan>, Problem> {
-    Ok(Json(session.colony.jobs.plan(at.job_id).await?))
+async fn plan(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<Json<Plan>, Problem> {
+    Ok(Json(session.services.jobs.plan(at.job_id).await?))
 }
 
 async fn tasks(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<RowsQuery>,
 ) -> Result<Json<Page<TaskRow>>, Problem> {
-    let part = Part::of(&query)?;
-    let rows = session.colony.jobs.tasks_at(at.job_id, part.positions());
+    let part = PageRange::from_query(&query)?;
+    let rows = session.services.jobs.tasks_at(at.job_id, part.positions());
     Ok(part.page(rows.await?))
 }
 
 async fn steps(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<RowsQuery>,
 ) -> Result<Json<Page<StepRow>>, Problem> {
-    let part = Part::of(&query)?;
-    let rows = session.colony.jobs.steps_at(at.job_id, part.positions());
+    let part = PageRange::from_query(&query)?;
+    let rows = session.services.jobs.steps_at(at.job_id, part.positions());
     Ok(part.page(rows.await?))
 }
 
 async fn artifacts(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<RowsQuery>,
 ) -> Result<Json<Page<ArtifactRow>>, Problem> {
-    let part = Part::of(&query)?;
-    let rows = session.colony.jobs.artifacts_at(at.job_id, part.positions());
+    let part = PageRange::from_query(&query)?;
+    let rows = session.services.jobs.artifacts_at(at.job_id, part.positions());
     Ok(part.page(rows.await?))
 }
 
 async fn frames(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<RowsQuery>,
 ) -> Result<Json<Page<Frame>>, Problem> {
-    let rows_max = length(query.limit, PAGE_ROWS_MAX)?;
+    let rows_max = page_size(query.limit, PAGE_ROWS_MAX)?;
     let mut next_seq = query.from.unwrap_or(1).max(1);
     let mut rows = Vec::new();
     let mut bytes = 0;
     while rows.len() < rows_max && bytes < FRAME_BYTES_MAX {
-        let wanted = FRAMES_AT_ONCE.min(rows_max - rows.len());
-        let read = session.colony.jobs.frames(at.job_id, next_seq, wanted).await?;
+        let wanted = FRAMES_PER_READ.min(rows_max - rows.len());
+        let read = session.services.jobs.frames(at.job_id, next_seq, wanted).await?;
         let is_end = read.len() < wanted;
         for frame in read {
             next_seq = frame.seq.saturating_add(1);
@@ -343,51 +346,51 @@ async fn frames(
 }
 
 async fn body(
-    session: Session,
-    InPath(at): InPath<BodyPath>,
+    session: CallerSession,
+    InPath(at): InPath<BlobPath>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     // Fetch the blob even if the client has cached it, so that only authorized callers learn that it exists.
-    let blob = session.colony.jobs.body(at.job_id, at.digest).await?;
+    let blob = session.services.jobs.body(at.job_id, at.digest).await?;
     let tag = format!("\"{}\"", at.digest);
     let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|value| {
         let mut tags = value.to_str().unwrap_or_default().split(',').map(str::trim);
         tags.any(|known| known == "*" || known.trim_start_matches("W/") == tag)
     });
-    let about = [(ETAG, tag), (CACHE_CONTROL, KEPT.to_owned())];
+    let about = [(ETAG, tag), (CACHE_CONTROL, BLOB_CACHE_CONTROL.to_owned())];
     if is_known {
         return Ok((StatusCode::NOT_MODIFIED, about).into_response());
     }
     // Browsers must never interpret model output as HTML.
     let plain = [(X_CONTENT_TYPE_OPTIONS, "nosniff")];
-    Ok((about, plain, Bytes::from_owner(Whole(blob))).into_response())
+    Ok((about, plain, Bytes::from_owner(BlobBody(blob))).into_response())
 }
 
 /// Wraps a blob as a response body without copying it.
-struct Whole(Blob);
+struct BlobBody(Blob);
 
-impl AsRef<[u8]> for Whole {
+impl AsRef<[u8]> for BlobBody {
     fn as_ref(&self) -> &[u8] {
         self.0.bytes()
     }
 }
 
 async fn submit(
-    session: Session,
+    session: CallerSession,
     headers: HeaderMap,
     InBody(mut spec): InBody<JobSpec>,
-) -> Result<Json<Submitted>, Problem> {
+) -> Result<Json<SubmitResponse>, Problem> {
     check_sender(&spec, &session.caller)?;
     let key = header(&headers, IDEMPOTENCY_KEY)?.map(str::to_owned);
-    spec.trace = asked_by(&headers);
+    spec.trace = trace_parent(&headers);
     let submission = Submission { spec, key };
-    let job_id = session.colony.control.submit(submission).await?;
-    Ok(Json(Submitted { job_id }))
+    let job_id = session.services.control.submit(submission).await?;
+    Ok(Json(SubmitResponse { job_id }))
 }
 
-async fn forecast(session: Session, InBody(spec): InBody<JobSpec>) -> Result<Json<Forecast>, Problem> {
+async fn forecast(session: CallerSession, InBody(spec): InBody<JobSpec>) -> Result<Json<Forecast>, Problem> {
     check_sender(&spec, &session.caller)?;
-    Ok(Json(session.colony.control.forecast(spec).await?))
+    Ok(Json(session.services.control.forecast(spec).await?))
 }
 
 /// Rejects a job whose tenant, submitter or trace conflicts with the request. The tenant `default` counts as
@@ -407,18 +410,18 @@ fn check_sender(spec: &JobSpec, caller: &Caller) -> Result<(), Problem> {
         }
         None => return Ok(()),
     };
-    Err(Problem::refused(StatusCode::BAD_REQUEST, &message))
+    Err(Problem::rejected(StatusCode::BAD_REQUEST, &message))
 }
 
 /// Returns the request's parent span. As the standard requires, a duplicate or malformed header is ignored.
-pub(crate) fn asked_by(headers: &HeaderMap) -> Option<TraceParent> {
+pub(crate) fn trace_parent(headers: &HeaderMap) -> Option<TraceParent> {
     let mut sent = headers.get_all(TRACEPARENT).iter();
     let only = sent.next().filter(|_| sent.next().is_none())?;
     only.to_str().ok()?.parse().ok()
 }
 
-async fn cancel(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<JobEnd>, Problem> {
-    let end = session.colony.control.cancel(at.job_id).await?;
+async fn cancel(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<Json<JobEnd>, Problem> {
+    let end = session.services.control.cancel(at.job_id).await?;
     Ok(Json(if session.caller.is_owner {
         end
     } else {
@@ -427,46 +430,46 @@ async fn cancel(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<Jo
 }
 
 async fn resume(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InBody(how): InBody<Resumption>,
 ) -> Result<(), Problem> {
-    Ok(session.colony.control.resume(at.job_id, how).await?)
+    Ok(session.services.control.resume(at.job_id, how).await?)
 }
 
 async fn judge(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<TaskPath>,
     InBody(judgement): InBody<Judgement>,
 ) -> Result<(), Problem> {
     let verdict = JobVerdict::on_task(at.task_id, judgement.rating);
-    session.colony.control.judge(at.job_id, verdict).await?;
+    session.services.control.judge(at.job_id, verdict).await?;
     Ok(())
 }
 
 async fn judge_job(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InBody(verdict): InBody<JobVerdict>,
 ) -> Result<Json<VerdictResponse>, Problem> {
-    Ok(Json(session.colony.control.judge(at.job_id, verdict).await?))
+    Ok(Json(session.services.control.judge(at.job_id, verdict).await?))
 }
 
 async fn reply(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<TaskPath>,
-    InBody(reply): InBody<Reply>,
+    InBody(reply): InBody<TaskReplyBody>,
 ) -> Result<(), Problem> {
-    let control = session.colony.control;
+    let control = session.services.control;
     Ok(control.answer(at.job_id, at.task_id, reply.text).await?)
 }
 
 async fn top_up(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
-    InBody(budget): InBody<Limits>,
+    InBody(budget): InBody<BudgetLimits>,
 ) -> Result<(), Problem> {
-    Ok(session.colony.control.top_up(at.job_id, budget).await?)
+    Ok(session.services.control.top_up(at.job_id, budget).await?)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The daemon's HTTP API: one table of routes, which defines both the server and its `OpenAPI` document, and a typed client.
 //!
-//! A handler sees only the [`Colony`](anthill_contracts::ports::colony::Colony) of its caller, so it cannot reach another tenant's data.
+//! A handler sees only the [`Colony`](anthill_contracts::ports::services::CallerServices) of its caller, so it cannot reach another tenant's data.
 //! The types of `contracts` describe themselves with `schemars`; `utoipa` would need a second description of each, which could differ.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
@@ -19,6 +19,7 @@ pub mod eval;
 mod events;
 mod extract;
 mod front;
+mod idempotency;
 mod inspection;
 mod jobs;
 mod keys;
@@ -31,13 +32,12 @@ mod pages;
 mod problem;
 mod rates;
 mod redaction;
-mod repeats;
 mod rollouts;
 mod route;
 mod server;
-mod shares;
 mod tables;
 pub mod team;
+mod tenant_limits;
 #[cfg(test)]
 mod testing;
 pub mod transcript;
@@ -49,15 +49,17 @@ mod wire;
 mod workers;
 
 pub use client::{
-    Address, Client, ConversationClient, SignInEndpoints, Tokens, cause_of, check_issuer, is_loopback,
-    oauth_error, sign_in_endpoints, signing_keys, userinfo,
+    Address, ConversationClient, DaemonClient, OAuthTokens, SignInEndpoints, check_issuer, is_loopback,
+    oauth_error, root_cause, sign_in_endpoints, signing_keys, userinfo,
 };
 pub use decode::Decode;
-pub use front::{Front, InProcess};
+pub use front::{FrontHandler, InProcessApi};
 pub use inspection::Identity;
 pub use mcp::McpServer;
-pub use problem::{response_of, status_of};
+pub use problem::{http_status, problem_response};
 pub use rates::RequestRate;
-pub use server::{Certificate, CertificateError, Listener, Server, ServerArguments, ServerLimits, ServerTls};
-pub use shares::Shares;
+pub use server::{
+    ApiServer, Certificate, CertificateError, Listener, ServerArguments, ServerLimits, ServerTls,
+};
+pub use tenant_limits::TenantSemaphores;
 pub use wire::Page;

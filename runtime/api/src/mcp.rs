@@ -1,7 +1,7 @@
 //! The route of the MCP server. It shares authentication, limits and redaction with all other routes.
 
-use anthill_contracts::ports::colony::Colony;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::CallerServices;
 use axum::Extension;
 use axum::body;
 use axum::extract::Request;
@@ -11,38 +11,42 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
-use crate::extract::Session;
+use crate::extract::CallerSession;
 use crate::problem::Problem;
 use crate::route::{JSON_BYTES_MAX, Route};
 
 /// Handles an MCP request with the caller's services.
-pub type McpServer = fn(Colony, Request) -> BoxFuture<'static, Response>;
+pub type McpServer = fn(CallerServices, Request) -> BoxFuture<'static, Response>;
 
 pub(crate) fn routes() -> Vec<Route> {
     let route = Route::post(
         "/mcp",
-        Role::Developer,
+        CallerRole::Developer,
         "Send a message to the MCP server",
         respond,
     );
     vec![
         route
             .takes::<Map<String, Value>>()
-            .answers::<Map<String, Value>>()
-            .answers_bare(StatusCode::ACCEPTED, "The message was a notification.")
-            .answers_bare(
+            .returns::<Map<String, Value>>()
+            .returns_empty(StatusCode::ACCEPTED, "The message was a notification.")
+            .returns_empty(
                 StatusCode::BAD_REQUEST,
                 "An invalid message. The body is a JSON-RPC error or a problem.",
             )
-            .answers_bare(
+            .returns_empty(
                 StatusCode::NOT_FOUND,
                 "An unknown method. The body is a JSON-RPC error.",
             ),
     ]
 }
 
-async fn respond(session: Session, Extension(server): Extension<McpServer>, request: Request) -> Response {
-    let response = server(session.colony, request).await;
+async fn respond(
+    session: CallerSession,
+    Extension(server): Extension<McpServer>,
+    request: Request,
+) -> Response {
+    let response = server(session.services, request).await;
     let status = response.status();
     let kind = response.headers().get(CONTENT_TYPE);
     if !status.is_client_error() || kind.is_some_and(|kind| kind == "application/json") {
@@ -52,5 +56,5 @@ async fn respond(session: Session, Extension(server): Extension<McpServer>, requ
     let text = body::to_bytes(response.into_body(), JSON_BYTES_MAX)
         .await
         .unwrap_or_default();
-    Problem::refused(status, &String::from_utf8_lossy(&text)).with_status(status)
+    Problem::rejected(status, &String::from_utf8_lossy(&text)).with_status(status)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ::metrics::{Unit, counter, describe_counter, describe_gauge};
 
 /// Renders all of the process's metrics in the Prometheus text format.
-pub type MetricsPage = Arc<dyn Fn() -> String + Send + Sync>;
+pub type MetricsRenderer = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Completed requests, by response `status`. Requests that violate HTTP itself are not counted.
 pub const REQUESTS: &str = "anthill_api_requests_total";
@@ -68,12 +68,12 @@ pub fn describe() {
         TOKENS,
         "Identity provider tokens checked, by `outcome`. Moves when a caller presents such a token."
     );
-    begin_at_zero();
+    init_counters();
 }
 
 /// Registers the counters at zero. A counter that first appears with its first event shows no increase, so its alert
 /// would not fire.
-fn begin_at_zero() {
+fn init_counters() {
     for status in STATUSES {
         counter!(REQUESTS, "status" => status).increment(0);
         counter!(ENDPOINT_CALLS, "status" => status).increment(0);

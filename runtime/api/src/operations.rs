@@ -5,82 +5,82 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::erasure::{ErasureReport, ErasureRequest};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::operations::{
-    Collection, CollectionRequest, Degradation, DegradeRequest, Finalized, Health, Hold, HoldRequest,
-    Reloaded, Scope, TenantRow,
+    Collection, CollectionRequest, DaemonHealth, Degradation, DegradeRequest, FinalizeOutcome, Hold,
+    HoldRequest, ReloadOutcome, TenantRow, WorkScope,
 };
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use http::header::CONTENT_TYPE;
 
-use crate::extract::{InBody, InPath, InQuery, Session};
-use crate::metrics::MetricsPage;
-use crate::pages::part_of;
+use crate::extract::{CallerSession, InBody, InPath, InQuery};
+use crate::metrics::MetricsRenderer;
+use crate::pages::paginate_by_key;
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::{JobPath, Keeping, ListQuery, Page, ScopeQuery};
+use crate::wire::{JobPath, KeepJobBody, ListQuery, Page, ScopeQuery};
 
 /// The content type of the Prometheus text format.
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-type Answer<T> = Result<Json<T>, Problem>;
+type OperatorResponse<T> = Result<Json<T>, Problem>;
 
 /// Returns the routes that monitor and control a daemon.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/v1/holds", Role::Viewer, "List holds", holds)
+        Route::get("/v1/holds", CallerRole::Viewer, "List holds", holds)
             .query::<ListQuery>()
-            .answers::<Page<Hold>>(),
+            .returns::<Page<Hold>>(),
         Route::post(
             "/v1/holds",
-            Role::Developer,
+            CallerRole::Developer,
             "Place a hold, so that no new work starts in its scope. Developers can pause single jobs, operators any scope",
             hold,
         )
         .takes::<HoldRequest>()
-        .answers::<Hold>(),
+        .returns::<Hold>(),
         Route::delete(
             "/v1/holds",
-            Role::Developer,
+            CallerRole::Developer,
             "Lift a hold. Developers can lift only their own pauses",
             lift,
         )
         .query::<ScopeQuery>(),
-        Route::get("/v1/levels", Role::Viewer, "List degradation levels", levels)
+        Route::get("/v1/levels", CallerRole::Viewer, "List degradation levels", levels)
             .query::<ListQuery>()
-            .answers::<Page<Degradation>>(),
+            .returns::<Page<Degradation>>(),
         Route::post(
             "/v1/levels",
-            Role::Operator,
+            CallerRole::Operator,
             "Set or clear a degradation level",
             degrade,
         )
         .takes::<DegradeRequest>()
-        .answers::<Degradation>(),
+        .returns::<Degradation>(),
         Route::get(
             "/v1/tenants",
-            Role::Viewer,
+            CallerRole::Viewer,
             "List tenants with their activity, spending and budgets",
             tenants,
         )
         .query::<ListQuery>()
-        .answers::<Page<TenantRow>>(),
-        Route::get("/v1/health", Role::Viewer, "Report the daemon's health", health).answers::<Health>(),
+        .returns::<Page<TenantRow>>(),
+        Route::get("/v1/health", CallerRole::Viewer, "Report the daemon's health", health).returns::<DaemonHealth>(),
         Route::get(
             "/v1/metrics",
-            Role::Metrics,
+            CallerRole::Metrics,
             "Return the daemon's metrics in Prometheus format; requires access to all tenants",
             metrics,
         )
-        .answers_bytes("text/plain"),
+        .returns_bytes("text/plain"),
         Route::post(
             "/v1/reload",
-            Role::Admin,
+            CallerRole::Admin,
             "Reload the configuration; requires access to all tenants",
             reload,
         )
-        .answers::<Reloaded>(),
+        .returns::<ReloadOutcome>(),
     ]
 }
 
@@ -89,79 +89,91 @@ pub(crate) fn data_routes() -> Vec<Route> {
     vec![
         Route::post(
             "/v1/collect",
-            Role::Admin,
+            CallerRole::Admin,
             "Run garbage collection; requires access to all tenants",
             collect,
         )
         .takes::<CollectionRequest>()
-        .answers::<Collection>(),
+        .returns::<Collection>(),
         Route::post(
             "/v1/erasures",
-            Role::Admin,
+            CallerRole::Admin,
             "Erase a job, a conversation, an upload, an end user or a tenant with all copies; a dry run unless confirmed",
             erase,
         )
         .takes::<ErasureRequest>()
-        .answers::<ErasureReport>(),
+        .returns::<ErasureReport>(),
         Route::post(
             "/v1/nodes/finalize",
-            Role::Admin,
+            CallerRole::Admin,
             "Finalize a cluster's upgrade, after which the previous version cannot join; requires access to all tenants",
             finalize,
         )
-        .answers::<Finalized>(),
+        .returns::<FinalizeOutcome>(),
         Route::post(
             "/v1/jobs/{job_id}/keep",
-            Role::Operator,
+            CallerRole::Operator,
             "Exempt an ended job from retention limits, or remove the exemption",
             keep,
         )
-        .takes::<Keeping>(),
+        .takes::<KeepJobBody>(),
     ]
 }
 
-async fn holds(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<Hold>> {
-    let rows = session.colony.holds.list().await?;
-    part_of(rows, &query, |hold| {
-        place_of(hold.since, hold.tenant.as_ref(), &hold.scope, &hold.by)
+async fn holds(session: CallerSession, InQuery(query): InQuery<ListQuery>) -> OperatorResponse<Page<Hold>> {
+    let rows = session.services.holds.list().await?;
+    paginate_by_key(rows, &query, |hold| {
+        sort_key(hold.since, hold.tenant.as_ref(), &hold.scope, &hold.by)
     })
 }
 
 /// Returns the sort key of a hold or a degradation level, which puts the oldest first.
-fn place_of(since: Timestamp, tenant: Option<&TenantId>, scope: &Scope, by: &str) -> String {
+fn sort_key(since: Timestamp, tenant: Option<&TenantId>, scope: &WorkScope, by: &str) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{:016x},{tenant},{scope},{by}", since.0)
 }
 
-async fn hold(session: Session, InBody(request): InBody<HoldRequest>) -> Answer<Hold> {
-    Ok(Json(session.colony.holds.hold(request).await?))
+async fn hold(session: CallerSession, InBody(request): InBody<HoldRequest>) -> OperatorResponse<Hold> {
+    Ok(Json(session.services.holds.hold(request).await?))
 }
 
-async fn lift(session: Session, InQuery(query): InQuery<ScopeQuery>) -> Result<(), Problem> {
-    Ok(session.colony.holds.lift(query.scope).await?)
+async fn lift(session: CallerSession, InQuery(query): InQuery<ScopeQuery>) -> Result<(), Problem> {
+    Ok(session.services.holds.lift(query.scope).await?)
 }
 
-async fn levels(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<Degradation>> {
-    let rows = session.colony.holds.degraded().await?;
-    part_of(rows, &query, |known| {
-        place_of(known.since, known.tenant.as_ref(), &known.scope, &known.by)
+async fn levels(
+    session: CallerSession,
+    InQuery(query): InQuery<ListQuery>,
+) -> OperatorResponse<Page<Degradation>> {
+    let rows = session.services.holds.degraded().await?;
+    paginate_by_key(rows, &query, |known| {
+        sort_key(known.since, known.tenant.as_ref(), &known.scope, &known.by)
     })
 }
 
-async fn degrade(session: Session, InBody(request): InBody<DegradeRequest>) -> Answer<Degradation> {
-    Ok(Json(session.colony.holds.degrade(request).await?))
+async fn degrade(
+    session: CallerSession,
+    InBody(request): InBody<DegradeRequest>,
+) -> OperatorResponse<Degradation> {
+    Ok(Json(session.services.holds.degrade(request).await?))
 }
 
-async fn tenants(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<TenantRow>> {
-    let rows = session.colony.tenants.tenants().await?;
-    part_of(rows, &query, |row| row.tenant.to_string())
+async fn tenants(
+    session: CallerSession,
+    InQuery(query): InQuery<ListQuery>,
+) -> OperatorResponse<Page<TenantRow>> {
+    let rows = session.services.tenants.tenants().await?;
+    paginate_by_key(rows, &query, |row| row.tenant.to_string())
 }
 
-async fn health(session: Session) -> Answer<Health> {
-    Ok(Json(session.colony.upkeep.health().await?))
+async fn health(session: CallerSession) -> OperatorResponse<DaemonHealth> {
+    Ok(Json(session.services.upkeep.health().await?))
 }
 
-async fn metrics(session: Session, Extension(page): Extension<MetricsPage>) -> Result<Response, Problem> {
+async fn metrics(
+    session: CallerSession,
+    Extension(page): Extension<MetricsRenderer>,
+) -> Result<Response, Problem> {
     if session.caller.tenant.is_some() {
         let name = session.caller.name;
         let message = format!("{name} is limited to one tenant, but metrics cover all tenants");
@@ -170,26 +182,32 @@ async fn metrics(session: Session, Extension(page): Extension<MetricsPage>) -> R
     Ok(([(CONTENT_TYPE, PROMETHEUS_TEXT)], page()).into_response())
 }
 
-async fn reload(session: Session) -> Answer<Reloaded> {
-    Ok(Json(session.colony.upkeep.reload().await?))
+async fn reload(session: CallerSession) -> OperatorResponse<ReloadOutcome> {
+    Ok(Json(session.services.upkeep.reload().await?))
 }
 
-async fn collect(session: Session, InBody(request): InBody<CollectionRequest>) -> Answer<Collection> {
-    Ok(Json(session.colony.upkeep.collect(request).await?))
+async fn collect(
+    session: CallerSession,
+    InBody(request): InBody<CollectionRequest>,
+) -> OperatorResponse<Collection> {
+    Ok(Json(session.services.upkeep.collect(request).await?))
 }
 
-async fn erase(session: Session, InBody(request): InBody<ErasureRequest>) -> Answer<ErasureReport> {
-    Ok(Json(session.colony.upkeep.erase_with_report(request).await?))
+async fn erase(
+    session: CallerSession,
+    InBody(request): InBody<ErasureRequest>,
+) -> OperatorResponse<ErasureReport> {
+    Ok(Json(session.services.upkeep.erase_with_report(request).await?))
 }
 
-async fn finalize(session: Session) -> Answer<Finalized> {
-    Ok(Json(session.colony.upkeep.finalize().await?))
+async fn finalize(session: CallerSession) -> OperatorResponse<FinalizeOutcome> {
+    Ok(Json(session.services.upkeep.finalize().await?))
 }
 
 async fn keep(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
-    InBody(keeping): InBody<Keeping>,
+    InBody(keeping): InBody<KeepJobBody>,
 ) -> Result<(), Problem> {
-    Ok(session.colony.upkeep.keep(at.job_id, keeping.is_kept).await?)
+    Ok(session.services.upkeep.keep(at.job_id, keeping.is_kept).await?)
 }

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use anthill_contracts::ports::colony::PAGE_ROWS_MAX;
+use anthill_contracts::ports::services::PAGE_ROWS_MAX;
 use axum::Json;
 use http::StatusCode;
 
@@ -14,29 +14,29 @@ use crate::problem::Problem;
 use crate::wire::{ListQuery, Page, RowsQuery};
 
 /// Returns the requested page size, or `usual` if there is none. Fails if it is out of range.
-pub(crate) fn length(asked: Option<u32>, usual: usize) -> Result<usize, Problem> {
+pub(crate) fn page_size(asked: Option<u32>, usual: usize) -> Result<usize, Problem> {
     let Some(asked) = asked else { return Ok(usual) };
     let possible = usize::try_from(asked)
         .ok()
         .filter(|asked| (1..=PAGE_ROWS_MAX).contains(asked));
     possible.ok_or_else(|| {
         let message = format!("invalid `limit` {asked}: expected 1 to {PAGE_ROWS_MAX}");
-        Problem::refused(StatusCode::BAD_REQUEST, &message)
+        Problem::rejected(StatusCode::BAD_REQUEST, &message)
     })
 }
 
 /// A requested page of an append-only list.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Part {
+pub(crate) struct PageRange {
     from: u64,
     rows_max: usize,
 }
 
-impl Part {
-    pub(crate) fn of(query: &RowsQuery) -> Result<Self, Problem> {
+impl PageRange {
+    pub(crate) fn from_query(query: &RowsQuery) -> Result<Self, Problem> {
         Ok(Self {
             from: query.from.unwrap_or(0),
-            rows_max: length(query.limit, PAGE_ROWS_MAX)?,
+            rows_max: page_size(query.limit, PAGE_ROWS_MAX)?,
         })
     }
 
@@ -60,12 +60,12 @@ impl Part {
 
 /// Returns the requested page of a list whose rows can be added and removed. `place_of` returns a row's sort key, which
 /// must be unique and stable.
-pub(crate) fn part_of<T>(
+pub(crate) fn paginate_by_key<T>(
     mut rows: Vec<T>,
     query: &ListQuery,
     place_of: impl Fn(&T) -> String,
 ) -> Result<Json<Page<T>>, Problem> {
-    let rows_max = length(query.limit, PAGE_ROWS_MAX)?;
+    let rows_max = page_size(query.limit, PAGE_ROWS_MAX)?;
     if let Some(after) = &query.after {
         rows.retain(|row| place_of(row) > *after);
     }

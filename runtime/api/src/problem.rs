@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// Transient errors, after which the same request may be retried.
-static PASSING: [&Code; 8] = [
+static TRANSIENT: [&Code; 8] = [
     &codes::DESCRIPTORS_EXHAUSTED,
     &codes::ISSUER_AWAY,
     &codes::KNOWLEDGE_AWAY,
@@ -34,12 +34,13 @@ pub(crate) static UNCERTAIN: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes:
 
 /// A response extension that marks one of the [`UNCERTAIN`] errors.
 #[derive(Clone)]
-pub(crate) struct Uncertain;
+pub(crate) struct UncertainOutcome;
 
 /// The party that must act to fix the problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Source {
+#[schemars(rename = "Source")]
+pub(crate) enum ProblemSource {
     /// The caller: the request cannot be processed as sent.
     Request,
     /// The author of the bundle: its files or its programs.
@@ -67,7 +68,7 @@ pub(crate) struct ProblemBody {
     /// A one-line suggested fix.
     pub(crate) remedy: String,
     /// The party that must act to fix the problem.
-    pub(crate) source: Source,
+    pub(crate) source: ProblemSource,
 }
 
 /// An error that converts into a problem document response.
@@ -76,7 +77,7 @@ pub(crate) struct Problem(pub(crate) UserError);
 
 impl Problem {
     /// Creates the error for an invalid request. A request that is too large gets its own code.
-    pub(crate) fn refused(status: StatusCode, detail: &str) -> Self {
+    pub(crate) fn rejected(status: StatusCode, detail: &str) -> Self {
         let code = match status {
             StatusCode::PAYLOAD_TOO_LARGE => &codes::FILE_TOO_LARGE,
             _ => &codes::REQUEST_INVALID,
@@ -94,16 +95,16 @@ impl Problem {
                 "a request failed with an internal error"
             );
         }
-        let told = outwards(&error);
+        let told = redact_error(&error);
         let is_all = told == error;
-        let mut response = Self::written(told, status);
+        let mut response = Self::build_response(told, status);
         if !is_all {
-            response.extensions_mut().insert(Untold(error));
+            response.extensions_mut().insert(UnredactedError(error));
         }
         response
     }
 
-    fn written(UserError { code, message }: UserError, status: StatusCode) -> Response {
+    fn build_response(UserError { code, message }: UserError, status: StatusCode) -> Response {
         let body = ProblemBody {
             kind: format!("urn:anthill:{}", code.id),
             title: code.title.to_owned(),
@@ -116,12 +117,12 @@ impl Problem {
         let body = serde_json::to_vec(&body).expect("texts and a number are JSON");
         let kind = (CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
         let mut response = (status, [kind], body).into_response();
-        if is_any(code, &PASSING) {
+        if is_any(code, &TRANSIENT) {
             let wait = HeaderValue::from(RETRY_AFTER_SECONDS);
             response.headers_mut().insert(RETRY_AFTER, wait);
         }
         if is_any(code, &UNCERTAIN) {
-            response.extensions_mut().insert(Uncertain);
+            response.extensions_mut().insert(UncertainOutcome);
         }
         if status == StatusCode::UNAUTHORIZED {
             let scheme = HeaderValue::from_static("Bearer");
@@ -133,18 +134,18 @@ impl Problem {
 
 /// A response extension with the full error, present if the body was redacted.
 #[derive(Clone)]
-struct Untold(UserError);
+struct UnredactedError(UserError);
 
 /// Restores the full error in a response to the daemon's owner.
-pub(crate) fn in_full(mut answer: Response) -> Response {
-    match answer.extensions_mut().remove::<Untold>() {
-        Some(Untold(error)) => Problem::written(error, answer.status()),
+pub(crate) fn unredact(mut answer: Response) -> Response {
+    match answer.extensions_mut().remove::<UnredactedError>() {
+        Some(UnredactedError(error)) => Problem::build_response(error, answer.status()),
         None => answer,
     }
 }
 
 /// Redacts an error for callers other than the owner, and logs the full error.
-pub(crate) fn outwards(error: &UserError) -> UserError {
+pub(crate) fn redact_error(error: &UserError) -> UserError {
     let told = error.clone().for_callers();
     // A stopped store has already logged its reason, and every later request would repeat it.
     if told != *error && !is_any(error.code, &[&codes::STORE_STOPPED, &codes::JOURNAL_GONE]) {
@@ -158,7 +159,7 @@ pub(crate) fn outwards(error: &UserError) -> UserError {
 }
 
 /// Returns the problem document of an error, for a caller who does not own the daemon.
-pub fn response_of(error: UserError) -> Response {
+pub fn problem_response(error: UserError) -> Response {
     Problem(error).into_response()
 }
 
@@ -170,7 +171,7 @@ impl From<UserError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let status = status_of(self.0.code);
+        let status = http_status(self.0.code);
         self.with_status(status)
     }
 }
@@ -181,7 +182,7 @@ fn is_any(code: &Code, others: &[&Code]) -> bool {
 
 /// Returns the HTTP status for an error code. It follows from the exit code, except for the codes listed here. Only a
 /// defect is an internal server error.
-pub fn status_of(code: &Code) -> StatusCode {
+pub fn http_status(code: &Code) -> StatusCode {
     let is = |others: &[&Code]| is_any(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {
         return StatusCode::UNAUTHORIZED;
@@ -235,14 +236,14 @@ pub fn status_of(code: &Code) -> StatusCode {
     }
 }
 
-fn source_of(code: &Code, status: StatusCode) -> Source {
+fn source_of(code: &Code, status: StatusCode) -> ProblemSource {
     if code.id == codes::BUNDLE_INVALID.id {
-        return Source::Bundle;
+        return ProblemSource::Bundle;
     }
     match (code.exit, status) {
-        (5, _) => Source::Provider,
-        (_, status) if status.is_client_error() => Source::Request,
-        _ => Source::Anthill,
+        (5, _) => ProblemSource::Provider,
+        (_, status) if status.is_client_error() => ProblemSource::Request,
+        _ => ProblemSource::Anthill,
     }
 }
 

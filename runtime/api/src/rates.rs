@@ -13,61 +13,61 @@ use governor::clock::Clock as _;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 
 /// The burst size, in seconds' worth of requests.
-const SAVED_SECONDS: NonZeroU32 = NonZeroU32::new(10).expect("it is not zero");
+const BURST_SECONDS: NonZeroU32 = NonZeroU32::new(10).expect("it is not zero");
 
 /// The number of requests after which idle callers are evicted.
-const REQUESTS_UNTIL_FORGOTTEN: u64 = 10_000;
+const REQUESTS_PER_CLEANUP: u64 = 10_000;
 
 /// Returns the current limit on requests per second for each caller. Bursts of ten seconds' worth are allowed.
 pub type RequestRate = Arc<dyn Fn() -> usize + Send + Sync>;
 
 /// A per-caller rate limiter whose limit can change. A change resets all counts.
-pub(crate) struct LiveRates {
+pub(crate) struct ReloadableRateLimiter {
     per_second_max: RequestRate,
-    counted: Mutex<(usize, Arc<Rates>)>,
+    current: Mutex<(usize, Arc<CallerRateLimiter>)>,
 }
 
-impl LiveRates {
+impl ReloadableRateLimiter {
     pub(crate) fn new(per_second_max: RequestRate) -> Self {
         let most = per_second_max();
         Self {
             per_second_max,
-            counted: Mutex::new((most, Arc::new(Rates::new(most)))),
+            current: Mutex::new((most, Arc::new(CallerRateLimiter::new(most)))),
         }
     }
 
     /// Counts a request. Over the limit, returns the number of seconds that the caller must wait.
-    pub(crate) fn count(&self, caller: &str) -> Result<(), u64> {
-        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn check(&self, caller: &str) -> Result<(), u64> {
+        let mut counted = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let most = (self.per_second_max)();
         if counted.0 != most {
-            *counted = (most, Arc::new(Rates::new(most)));
+            *counted = (most, Arc::new(CallerRateLimiter::new(most)));
         }
         let rates = Arc::clone(&counted.1);
         drop(counted);
-        rates.count(&caller_id(caller).to_owned())
+        rates.check(&caller_id(caller).to_owned())
     }
 }
 
 /// A per-caller rate limiter with a fixed limit.
-struct Rates {
+struct CallerRateLimiter {
     callers: DefaultKeyedRateLimiter<String>,
     requests: AtomicU64,
 }
 
-impl Rates {
+impl CallerRateLimiter {
     fn new(per_second_max: usize) -> Self {
         let most = u32::try_from(per_second_max).unwrap_or(u32::MAX);
         let most = NonZeroU32::new(most).unwrap_or(NonZeroU32::MIN);
-        let saved = most.saturating_mul(SAVED_SECONDS);
+        let saved = most.saturating_mul(BURST_SECONDS);
         Self {
             callers: RateLimiter::keyed(Quota::per_second(most).allow_burst(saved)),
             requests: AtomicU64::default(),
         }
     }
 
-    fn count(&self, caller: &String) -> Result<(), u64> {
-        if (self.requests.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(REQUESTS_UNTIL_FORGOTTEN) {
+    fn check(&self, caller: &String) -> Result<(), u64> {
+        if (self.requests.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(REQUESTS_PER_CLEANUP) {
             self.callers.retain_recent();
         }
         self.callers

@@ -10,8 +10,8 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::rows::BatchResults;
-use anthill_contracts::job::table::Cell;
-use anthill_contracts::ports::colony::PrivatePath;
+use anthill_contracts::job::table::TableCell;
+use anthill_contracts::ports::services::PrivatePath;
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
 use axum::middleware::Next;
@@ -21,8 +21,8 @@ use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use serde_json::Value;
 
-use self::paths::{Origin, redacted};
-use crate::extract::Session;
+use self::paths::{TextOrigin, redacted};
+use crate::extract::CallerSession;
 use crate::problem::{PROBLEM_JSON, Problem};
 use crate::wire::{EVENT_STREAM, REDACTED};
 
@@ -83,42 +83,46 @@ const ABSOLUTE_INPUT: &str = r#""path":"/"#;
 const DATA: &str = "data: ";
 
 /// Filters the response to a request.
-pub(crate) async fn redact(session: Session, request: Request, next: Next) -> Result<Response, Problem> {
+pub(crate) async fn redact(
+    session: CallerSession,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
     let route = request.uri().path();
     let is_body = route.contains("/bodies/");
     // A model's response holds only what the model wrote.
     let is_model_call = anthill_endpoint::api_at(route).is_some();
     let origin = if MACHINE_ROUTES.contains(&route) {
-        Origin::Machine
+        TextOrigin::Machine
     } else {
-        Origin::Daemon
+        TextOrigin::Daemon
     };
     let response = next.run(request).await;
     if session.caller.is_owner || is_model_call && response.status().is_success() {
         return Ok(response);
     }
-    let paths = session.colony.private_paths;
+    let paths = session.services.private_paths;
     let kind = response.headers().get(CONTENT_TYPE);
     match kind.and_then(|kind| kind.to_str().ok()) {
-        Some(EVENT_STREAM) => Ok(response.map(|events| in_events(events, paths))),
+        Some(EVENT_STREAM) => Ok(response.map(|events| redact_events(events, paths))),
         Some("application/json" | PROBLEM_JSON) => {
-            rewrite(response, |json| in_json(json, &paths, origin)).await
+            rewrite(response, |json| redact_json(json, &paths, origin)).await
         }
-        _ if is_body => rewrite(response, |text| in_body(text, &paths)).await,
+        _ if is_body => rewrite(response, |text| redact_blob(text, &paths)).await,
         _ => Ok(response),
     }
 }
 
 /// Filters the results of a table before they become a file, which may be compressed.
-pub(crate) fn in_batch(batch: &mut BatchResults, paths: &[PrivatePath]) {
+pub(crate) fn redact_batch(batch: &mut BatchResults, paths: &[PrivatePath]) {
     for row in &mut batch.rows {
         row.error = row
             .error
             .as_ref()
-            .map(|error| redacted(error, paths, Origin::Daemon).into_owned());
+            .map(|error| redacted(error, paths, TextOrigin::Daemon).into_owned());
         for cell in &mut row.output {
-            if let Cell::Text(text) | Cell::Json { json: text } = cell {
-                *text = redacted(text, paths, Origin::User).into_owned();
+            if let TableCell::Text(text) | TableCell::Json { json: text } = cell {
+                *text = redacted(text, paths, TextOrigin::User).into_owned();
             }
         }
     }
@@ -142,11 +146,11 @@ async fn rewrite(
 }
 
 /// Filters a stream in which each chunk is one event, with its data in the last line.
-fn in_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
+fn redact_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
     Body::from_stream(events.into_data_stream().map_ok(move |event| {
         let parts = str::from_utf8(&event).ok().and_then(|text| text.split_once(DATA));
         let filtered = parts.and_then(|(head, json)| {
-            let json = in_json(json.trim_end(), &paths, Origin::Daemon)?;
+            let json = redact_json(json.trim_end(), &paths, TextOrigin::Daemon)?;
             Some(format!("{head}{DATA}{json}\n\n"))
         });
         filtered.map_or(event, Bytes::from)
@@ -155,15 +159,15 @@ fn in_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
 
 /// Returns a job's blob without the paths, or `None` if it has none. Every blob except the job's bundle counts as user
 /// text.
-fn in_body(text: &str, paths: &[PrivatePath]) -> Option<String> {
+fn redact_blob(text: &str, paths: &[PrivatePath]) -> Option<String> {
     if serde_json::from_str::<Bundle>(text).is_ok_and(|bundle| !bundle.roles.is_empty()) {
-        return in_json(text, paths, Origin::Daemon);
+        return redact_json(text, paths, TextOrigin::Daemon);
     }
-    changed(redacted(text, paths, Origin::User))
+    changed(redacted(text, paths, TextOrigin::User))
 }
 
 /// Returns a JSON document without the paths, or `None` if it has none.
-fn in_json(json: &str, paths: &[PrivatePath], origin: Origin) -> Option<String> {
+fn redact_json(json: &str, paths: &[PrivatePath], origin: TextOrigin) -> Option<String> {
     let as_text = changed(redacted(json, paths, origin));
     if as_text.is_none() && !json.contains(ABSOLUTE_INPUT) {
         return None;
@@ -172,11 +176,11 @@ fn in_json(json: &str, paths: &[PrivatePath], origin: Origin) -> Option<String> 
     let Ok(mut value) = serde_json::from_str(json) else {
         return as_text;
     };
-    in_value(&mut value, paths, origin).then(|| value.to_string())
+    redact_value(&mut value, paths, origin).then(|| value.to_string())
 }
 
 /// Replaces the paths in a value, and returns whether there were any.
-fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
+fn redact_value(value: &mut Value, paths: &[PrivatePath], origin: TextOrigin) -> bool {
     let mut has_changed = false;
     match value {
         Value::String(text) => {
@@ -187,7 +191,7 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
         }
         Value::Array(items) => {
             for item in items {
-                has_changed |= in_value(item, paths, origin);
+                has_changed |= redact_value(item, paths, origin);
             }
         }
         Value::Object(fields) => {
@@ -195,9 +199,9 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
             let is_explanation = fields.contains_key("remedy");
             for (name, field) in fields {
                 let is_users =
-                    origin == Origin::User || (!is_explanation && USER_FIELDS.contains(&name.as_str()));
-                has_changed |= in_value(field, paths, if is_users { Origin::User } else { origin });
-                has_changed |= !is_users && name == "inputs" && in_inputs(field);
+                    origin == TextOrigin::User || (!is_explanation && USER_FIELDS.contains(&name.as_str()));
+                has_changed |= redact_value(field, paths, if is_users { TextOrigin::User } else { origin });
+                has_changed |= !is_users && name == "inputs" && redact_inputs(field);
             }
         }
         _ => {}
@@ -207,7 +211,7 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
 
 /// Shortens a job's inputs that are still absolute, because the owner submitted them or their directory is no longer
 /// listed.
-fn in_inputs(inputs: &mut Value) -> bool {
+fn redact_inputs(inputs: &mut Value) -> bool {
     let mut has_changed = false;
     for input in inputs.as_array_mut().into_iter().flatten() {
         if let Some(Value::String(path)) = input.get_mut("path")

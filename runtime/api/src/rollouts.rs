@@ -1,76 +1,77 @@
 //! Routes for rollouts and forks.
 
 use anthill_contracts::job::provenance::ForkRequest;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::rollouts::{Rollout, RolloutRequest, ShadowReport};
 use axum::Json;
 
-use crate::extract::{InBody, InPath, InQuery, Session};
-use crate::pages::part_of;
+use crate::extract::{CallerSession, InBody, InPath, InQuery};
+use crate::pages::paginate_by_key;
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::{Abort, BundlePath, JobPath, ListQuery, Page, Submitted};
+use crate::wire::{Abort, BundlePath, JobPath, ListQuery, Page, SubmitResponse};
 
-type Answer<T> = Result<Json<T>, Problem>;
+type RolloutResponse<T> = Result<Json<T>, Problem>;
 
-const LISTED: &str = "the role `operator` for all tenants, if the bundle is listed in the configuration";
+const LISTED_BUNDLE_PERMISSION: &str =
+    "the role `operator` for all tenants, if the bundle is listed in the configuration";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/rollouts",
-            Role::Viewer,
+            CallerRole::Viewer,
             "List the latest rollout of each bundle",
             list,
         )
         .query::<ListQuery>()
-        .answers::<Page<Rollout>>(),
+        .returns::<Page<Rollout>>(),
         Route::post(
             "/v1/bundles/{name}/rollout",
-            Role::Developer,
+            CallerRole::Developer,
             "Start rolling out a new version of a bundle",
             start,
         )
-        .requires(LISTED)
+        .requires(LISTED_BUNDLE_PERMISSION)
         .takes::<RolloutRequest>()
-        .answers::<Rollout>(),
+        .returns::<Rollout>(),
         Route::post(
             "/v1/bundles/{name}/rollout/advance",
-            Role::Developer,
+            CallerRole::Developer,
             "Start the next stage of a rollout now",
             advance,
         )
-        .requires(LISTED)
-        .answers::<Rollout>(),
+        .requires(LISTED_BUNDLE_PERMISSION)
+        .returns::<Rollout>(),
         Route::post(
             "/v1/bundles/{name}/rollout/abort",
-            Role::Developer,
+            CallerRole::Developer,
             "Roll a rollout's candidate back, and withdraw what it taught",
             abort,
         )
-        .requires(LISTED)
+        .requires(LISTED_BUNDLE_PERMISSION)
         .takes::<Abort>()
-        .answers::<Rollout>(),
+        .returns::<Rollout>(),
         Route::get(
             "/v1/bundles/{name}/rollout/shadow",
-            Role::Developer,
+            CallerRole::Developer,
             "Pair the shadows of a rollout with their live jobs",
             shadow,
         )
-        .requires(LISTED)
-        .answers::<ShadowReport>(),
+        .requires(LISTED_BUNDLE_PERMISSION)
+        .returns::<ShadowReport>(),
         Route::post(
             "/v1/jobs/{job_id}/fork",
-            Role::Developer,
+            CallerRole::Developer,
             "Start a job that is served this one's record until its requests differ",
             fork,
         )
         .takes::<ForkRequest>()
-        .answers::<Submitted>(),
+        .returns::<SubmitResponse>(),
     ]
 }
 
-async fn list(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<Rollout>> {
+async fn list(session: CallerSession, InQuery(query): InQuery<ListQuery>) -> RolloutResponse<Page<Rollout>> {
     let place_of = |rollout: &Rollout| {
         format!(
             "{},{}",
@@ -78,39 +79,41 @@ async fn list(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Pa
             rollout.bundle
         )
     };
-    part_of(session.colony.rollouts.list().await?, &query, place_of)
+    paginate_by_key(session.services.rollouts.list().await?, &query, place_of)
 }
 
 async fn start(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<BundlePath>,
     InBody(request): InBody<RolloutRequest>,
-) -> Answer<Rollout> {
-    Ok(Json(session.colony.rollouts.start(at.name, request).await?))
+) -> RolloutResponse<Rollout> {
+    Ok(Json(session.services.rollouts.start(at.name, request).await?))
 }
 
-async fn advance(session: Session, InPath(at): InPath<BundlePath>) -> Answer<Rollout> {
-    Ok(Json(session.colony.rollouts.advance(at.name).await?))
+async fn advance(session: CallerSession, InPath(at): InPath<BundlePath>) -> RolloutResponse<Rollout> {
+    Ok(Json(session.services.rollouts.advance(at.name).await?))
 }
 
 async fn abort(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<BundlePath>,
     InBody(abort): InBody<Abort>,
-) -> Answer<Rollout> {
-    Ok(Json(session.colony.rollouts.abort(at.name, abort.because).await?))
+) -> RolloutResponse<Rollout> {
+    Ok(Json(
+        session.services.rollouts.abort(at.name, abort.because).await?,
+    ))
 }
 
-async fn shadow(session: Session, InPath(at): InPath<BundlePath>) -> Answer<ShadowReport> {
-    Ok(Json(session.colony.rollouts.shadow_report(at.name).await?))
+async fn shadow(session: CallerSession, InPath(at): InPath<BundlePath>) -> RolloutResponse<ShadowReport> {
+    Ok(Json(session.services.rollouts.shadow_report(at.name).await?))
 }
 
 async fn fork(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InBody(request): InBody<ForkRequest>,
-) -> Answer<Submitted> {
-    Ok(Json(Submitted {
-        job_id: session.colony.control.fork(at.job_id, request).await?,
+) -> RolloutResponse<SubmitResponse> {
+    Ok(Json(SubmitResponse {
+        job_id: session.services.control.fork(at.job_id, request).await?,
     }))
 }

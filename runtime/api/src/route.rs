@@ -5,8 +5,8 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::TENANT_HEADER;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::TENANT_HEADER;
 use axum::body::HttpBody as _;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
@@ -21,10 +21,10 @@ use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema};
 use serde_json::{Map, Value, json};
 
-use crate::extract::Session;
+use crate::extract::CallerSession;
 use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
-use crate::wire::{IDEMPOTENCY_KEY, OCTETS, TAR};
-use crate::{redaction, repeats};
+use crate::wire::{IDEMPOTENCY_KEY, OCTET_STREAM, TAR};
+use crate::{idempotency, redaction};
 
 /// The maximum size of a JSON body. It fits a job with a list of tens of thousands of items.
 pub(crate) const JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -36,7 +36,12 @@ const TENANT: (&str, &str) = (
 );
 
 /// The content types that every route accepts: archives, and the defaults that clients send if none was specified.
-const PLAIN_TYPES: [&str; 4] = [OCTETS, TAR, "application/x-www-form-urlencoded", "text/plain"];
+const GENERIC_TYPES: [&str; 4] = [
+    OCTET_STREAM,
+    TAR,
+    "application/x-www-form-urlencoded",
+    "text/plain",
+];
 
 /// Additional content types for routes that take an archive. The format is detected from the body.
 const ARCHIVE_TYPES: [&str; 6] = [
@@ -52,17 +57,17 @@ const ARCHIVE_TYPES: [&str; 6] = [
 const SCHEMAS: &str = "/components/schemas";
 
 /// The API document's description, which applies to all requests.
-const ABOUT: &str = "Unknown request fields are rejected. Later versions may add fields to responses. A caller that \
+const API_DESCRIPTION: &str = "Unknown request fields are rejected. Later versions may add fields to responses. A caller that \
                      exceeds the rate limit gets status 429 with `Retry-After`.";
 
 /// Returns a type's schema, and registers the definitions that it refers to.
-type Describe = fn(&mut SchemaGenerator) -> Schema;
+type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
 /// The content of a request or response body.
 #[derive(Clone, Copy)]
-enum Content {
+enum BodyContent {
     /// JSON with this schema.
-    Json(Describe),
+    Json(SchemaFn),
     /// Bytes of this content type.
     Other(&'static str),
 }
@@ -71,26 +76,26 @@ enum Content {
 pub(crate) struct Route {
     method: Method,
     path: &'static str,
-    least: Role,
+    min_role: CallerRole,
     /// An additional requirement on the caller, which the service checks.
     requires: Option<&'static str>,
     summary: &'static str,
-    query: Option<Describe>,
+    query: Option<SchemaFn>,
     /// The request headers that the route reads, each with its description.
     headers: Vec<(&'static str, &'static str)>,
-    takes: Option<Content>,
+    request_body: Option<BodyContent>,
     bytes_max: usize,
-    answers: Option<Content>,
+    response_body: Option<BodyContent>,
     /// Additional responses without a body, each with its description.
-    bare: Vec<(StatusCode, &'static str)>,
-    serve: MethodRouter,
+    empty_responses: Vec<(StatusCode, &'static str)>,
+    handler: MethodRouter,
 }
 
 impl Route {
     /// Creates a GET route. `path` has its parameters in braces, named as in the handler's type.
     pub(crate) fn get<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
-        least: Role,
+        least: CallerRole,
         summary: &'static str,
         handler: H,
     ) -> Self {
@@ -100,7 +105,7 @@ impl Route {
     /// Creates a POST route.
     pub(crate) fn post<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
-        least: Role,
+        least: CallerRole,
         summary: &'static str,
         handler: H,
     ) -> Self {
@@ -110,7 +115,7 @@ impl Route {
     /// Creates a DELETE route.
     pub(crate) fn delete<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
-        least: Role,
+        least: CallerRole,
         summary: &'static str,
         handler: H,
     ) -> Self {
@@ -120,23 +125,23 @@ impl Route {
     fn new(
         method: Method,
         path: &'static str,
-        least: Role,
+        min_role: CallerRole,
         summary: &'static str,
-        serve: MethodRouter,
+        handler: MethodRouter,
     ) -> Self {
         Self {
             method,
             path,
-            least,
+            min_role,
             requires: None,
             summary,
             query: None,
             headers: Vec::new(),
-            takes: None,
+            request_body: None,
             bytes_max: JSON_BYTES_MAX,
-            answers: None,
-            bare: Vec::new(),
-            serve,
+            response_body: None,
+            empty_responses: Vec::new(),
+            handler,
         }
     }
 
@@ -165,7 +170,7 @@ impl Route {
     /// Declares a JSON request body of type `T`.
     pub(crate) fn takes<T: JsonSchema>(self) -> Self {
         Self {
-            takes: Some(Content::Json(SchemaGenerator::subschema_for::<T>)),
+            request_body: Some(BodyContent::Json(SchemaGenerator::subschema_for::<T>)),
             ..self
         }
     }
@@ -173,67 +178,67 @@ impl Route {
     /// Declares a request body that is not parsed as JSON, and its size limit.
     pub(crate) fn takes_bytes(self, content_type: &'static str, bytes_max: usize) -> Self {
         Self {
-            takes: Some(Content::Other(content_type)),
+            request_body: Some(BodyContent::Other(content_type)),
             bytes_max,
             ..self
         }
     }
 
     /// Declares a JSON response of type `T`.
-    pub(crate) fn answers<T: JsonSchema>(self) -> Self {
+    pub(crate) fn returns<T: JsonSchema>(self) -> Self {
         Self {
-            answers: Some(Content::Json(SchemaGenerator::subschema_for::<T>)),
+            response_body: Some(BodyContent::Json(SchemaGenerator::subschema_for::<T>)),
             ..self
         }
     }
 
     /// Declares a response of another content type.
-    pub(crate) fn answers_bytes(self, content_type: &'static str) -> Self {
+    pub(crate) fn returns_bytes(self, content_type: &'static str) -> Self {
         Self {
-            answers: Some(Content::Other(content_type)),
+            response_body: Some(BodyContent::Other(content_type)),
             ..self
         }
     }
 
     /// Declares an additional response that has no body and is not a problem document.
-    pub(crate) fn answers_bare(mut self, status: StatusCode, meaning: &'static str) -> Self {
-        self.bare.push((status, meaning));
+    pub(crate) fn returns_empty(mut self, status: StatusCode, meaning: &'static str) -> Self {
+        self.empty_responses.push((status, meaning));
         self
     }
 
     /// Returns why an idempotency key has no effect on this route, or `None` if it has one or the route is not a POST.
-    fn why_without_key(&self) -> Option<&'static str> {
+    fn why_key_is_ignored(&self) -> Option<&'static str> {
         if self.method != Method::POST {
             return None;
         }
-        repeats::why_not_kept(self.path)
+        idempotency::why_not_stored(self.path)
     }
 
     /// Whether the idempotency middleware handles retries before they reach the handler. A route that declares the
     /// header handles them itself.
-    fn is_carried_out_once(&self) -> bool {
+    fn is_deduplicated(&self) -> bool {
         let has_header = self.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY);
-        self.method == Method::POST && !has_header && self.why_without_key().is_none()
+        self.method == Method::POST && !has_header && self.why_key_is_ignored().is_none()
     }
 
     /// Returns the route's operation object for the API document.
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {
-        let mut parameters = in_path(self.path);
+        let mut parameters = path_parameters(self.path);
         if let Some(query) = self.query {
-            parameters.extend(in_query(&query(generator)));
+            parameters.extend(query_parameters(&query(generator)));
         }
-        let key = self.is_carried_out_once().then_some(&repeats::KEY);
+        let key = self.is_deduplicated().then_some(&idempotency::KEY_HEADER);
         let headers = self.headers.iter().chain(key).chain([&TENANT]);
-        parameters.extend(headers.map(|(name, meaning)| in_header(name, meaning)));
-        let success = match self.answers {
+        parameters.extend(headers.map(|(name, meaning)| header_parameter(name, meaning)));
+        let success = match self.response_body {
             None => json!({ "description": "Success, with no content." }),
             Some(content) => json!({ "description": "Success.", "content": content.describe(generator) }),
         };
         let problem = generator.subschema_for::<ProblemBody>();
-        let without_key = self.why_without_key().map_or_else(String::new, |why| {
+        let without_key = self.why_key_is_ignored().map_or_else(String::new, |why| {
             format!(" An `{IDEMPOTENCY_KEY}` has no effect: {why}.")
         });
-        let least = self.least.as_str();
+        let least = self.min_role.as_str();
         let further = self
             .requires
             .map_or_else(String::new, |permission| format!(" Also requires {permission}."));
@@ -249,17 +254,17 @@ impl Route {
                 },
             },
         });
-        for (status, meaning) in &self.bare {
+        for (status, meaning) in &self.empty_responses {
             operation["responses"][status.as_str()] = json!({ "description": meaning });
         }
-        if let Some(content) = self.takes {
+        if let Some(content) = self.request_body {
             operation["requestBody"] = json!({ "content": content.describe(generator) });
         }
         operation
     }
 }
 
-impl Content {
+impl BodyContent {
     const fn content_type(self) -> &'static str {
         match self {
             Self::Json(_) => "application/json",
@@ -276,7 +281,7 @@ impl Content {
 }
 
 /// Describes the parameters in a path's braces.
-fn in_path(path: &str) -> Vec<Value> {
+fn path_parameters(path: &str) -> Vec<Value> {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let text = json!({ "type": "string" });
     names
@@ -285,7 +290,7 @@ fn in_path(path: &str) -> Vec<Value> {
 }
 
 /// Describes an object's fields as query parameters.
-fn in_query(object: &Schema) -> Vec<Value> {
+fn query_parameters(object: &Schema) -> Vec<Value> {
     let required = object.get("required").and_then(Value::as_array);
     let is_required = |name: &str| required.is_some_and(|names| names.iter().any(|known| known == name));
     let fields = object.get("properties").and_then(Value::as_object);
@@ -316,13 +321,13 @@ fn without_null(schema: &Value) -> Value {
     schema
 }
 
-fn in_header(name: &str, meaning: &str) -> Value {
+fn header_parameter(name: &str, meaning: &str) -> Value {
     json!({ "name": name, "in": "header", "description": meaning, "schema": { "type": "string" } })
 }
 
 /// Allows unknown fields in an object, because the schemas also describe responses, to which later versions may add
 /// fields.
-fn open(schema: &mut Schema) {
+fn allow_unknown_fields(schema: &mut Schema) {
     if schema.get("additionalProperties") == Some(&Value::Bool(false)) {
         schema.remove("additionalProperties");
     }
@@ -331,29 +336,29 @@ fn open(schema: &mut Schema) {
 /// Builds the router for a table. Two routes with the same method and path are a bug, which a test detects.
 pub(crate) fn router(routes: &[Route]) -> Router {
     routes.iter().fold(Router::new(), |router, route| {
-        let serve = if route.is_carried_out_once() {
-            let once = middleware::from_fn(repeats::once);
-            route.serve.clone().route_layer(once)
+        let serve = if route.is_deduplicated() {
+            let once = middleware::from_fn(idempotency::deduplicate);
+            route.handler.clone().route_layer(once)
         } else {
-            route.serve.clone()
+            route.handler.clone()
         };
         let limited: MethodRouter = serve.layer(DefaultBodyLimit::max(route.bytes_max));
-        let demanded = (route.least, route.takes);
+        let demanded = (route.min_role, route.request_body);
         let guarded = limited
             .route_layer(middleware::from_fn(redaction::redact))
-            .route_layer(middleware::from_fn_with_state(demanded, demand));
+            .route_layer(middleware::from_fn_with_state(demanded, check_request));
         router.route(route.path, guarded)
     })
 }
 
 /// Middleware that rejects a request if its caller lacks the route's role or its content type is unacceptable.
-async fn demand(
-    State((least, takes)): State<(Role, Option<Content>)>,
-    session: Session,
+async fn check_request(
+    State((least, takes)): State<(CallerRole, Option<BodyContent>)>,
+    session: CallerSession,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let Session { caller, .. } = session;
+    let CallerSession { caller, .. } = session;
     if caller.role < least {
         let message = format!(
             "{} has the role {}, but this request requires the role {}",
@@ -363,24 +368,24 @@ async fn demand(
         );
         return Err(UserError::new(&codes::CALLER_REFUSED, message).into());
     }
-    let expected = takes.map(Content::content_type);
-    if let Some(expected) = expected.filter(|expected| !may_be(&request, expected)) {
+    let expected = takes.map(BodyContent::content_type);
+    if let Some(expected) = expected.filter(|expected| !accepts_content_type(&request, expected)) {
         let message = format!("invalid content type: expected `{expected}`");
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-        return Ok(Problem::refused(status, &message).with_status(status));
+        return Ok(Problem::rejected(status, &message).with_status(status));
     }
     Ok(next.run(request).await)
 }
 
 /// Whether a request's content type is compatible with `expected`. An empty body is compatible with every type.
-fn may_be(request: &Request, expected: &str) -> bool {
+fn accepts_content_type(request: &Request, expected: &str) -> bool {
     let said = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let said = said.and_then(|said| said.split(|byte| *byte == b';').next());
     let is_called =
         |name: &str| said.is_none_or(|said| said.trim_ascii().eq_ignore_ascii_case(name.as_bytes()));
     let is_empty = request.body().size_hint().exact() == Some(0);
-    let is_archive = expected == OCTETS && ARCHIVE_TYPES.into_iter().any(is_called);
-    is_empty || is_archive || is_called(expected) || PLAIN_TYPES.into_iter().any(is_called)
+    let is_archive = expected == OCTET_STREAM && ARCHIVE_TYPES.into_iter().any(is_called);
+    is_empty || is_archive || is_called(expected) || GENERIC_TYPES.into_iter().any(is_called)
 }
 
 /// Builds the `OpenAPI` 3.1 document of a table.
@@ -389,7 +394,9 @@ pub(crate) fn document(routes: &[Route]) -> Json<Value> {
         settings.definitions_path = SCHEMAS.into();
         settings.meta_schema = None;
     });
-    let mut generator = settings.with_transform(RecursiveTransform(open)).into_generator();
+    let mut generator = settings
+        .with_transform(RecursiveTransform(allow_unknown_fields))
+        .into_generator();
     let mut paths: Map<String, Value> = Map::new();
     for route in routes {
         let operation = route.describe(&mut generator);
@@ -398,7 +405,7 @@ pub(crate) fn document(routes: &[Route]) -> Json<Value> {
     }
     Json(json!({
         "openapi": "3.1.0",
-        "info": { "title": "anthill", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT },
+        "info": { "title": "anthill", "version": env!("CARGO_PKG_VERSION"), "description": API_DESCRIPTION },
         "paths": paths,
         "components": {
             "schemas": generator.take_definitions(true),

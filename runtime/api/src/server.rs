@@ -15,19 +15,19 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::answers::GivenAnswers;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::{ColonyGate, TENANT_HEADER, speaking_for};
-use anthill_contracts::ports::identity::{Caller, Credential, Identities, Role};
+use anthill_contracts::ports::idempotency::IdempotencyStore;
+use anthill_contracts::ports::identity::{Caller, CallerRole, Credential, Identities};
 use anthill_contracts::ports::program::ENDPOINT_BYTES_MAX;
+use anthill_contracts::ports::services::{ServiceProvider, TENANT_HEADER, scope_to_tenant};
 use anthill_endpoint::api_at;
-use anthill_otp::tasks::{TaskSupervisor, Tasks};
+use anthill_otp::tasks::{TaskSupervisor, TaskSupervisorBuilder};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
-use connections::{Connections, Peer};
+use connections::{ConnectionAcceptor, ConnectionPeer};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
@@ -38,15 +38,15 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time;
 use tracing::warn;
 
-use crate::extract::{BodyShare, Session, header};
-use crate::front::{Delegated, Front, InProcess};
+use crate::extract::{BodyPermit, CallerSession, header};
+use crate::front::{DelegatedCredential, FrontHandler, InProcessApi};
+use crate::idempotency::IdempotencyTracker;
 use crate::mcp::{self, McpServer};
-use crate::metrics::MetricsPage;
+use crate::metrics::MetricsRenderer;
 use crate::problem::{self, Problem};
-use crate::rates::{LiveRates, RequestRate};
-use crate::repeats::Repeats;
+use crate::rates::{ReloadableRateLimiter, RequestRate};
 use crate::route::{self, Route};
-use crate::shares::Shares;
+use crate::tenant_limits::TenantSemaphores;
 use crate::{
     artifacts, audit, bundles, calls, endpoint, inspection, jobs, keys, knowledge, metrics, nodes,
     operations, uploads, why, workers,
@@ -67,13 +67,13 @@ const HEADERS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The path whose requests may last as long as their documents take to arrive.
-const UPLOADS: &str = "/v1/uploads";
+const UPLOADS_PATH: &str = "/v1/uploads";
 
 /// The path whose requests may last as long as `serve.drain`.
-const DRAIN: &str = "/v1/nodes/drain";
+const DRAIN_PATH: &str = "/v1/nodes/drain";
 
 /// The path suffix of requests that compare two blobs or two jobs.
-const COMPARISON: &str = "/diff";
+const DIFF_SUFFIX: &str = "/diff";
 
 /// Bodies up to this size need no permit, so all requests may hold one in memory at once.
 const SMALL_BODY_BYTES: u64 = 256 * 1024;
@@ -81,13 +81,13 @@ const SMALL_BODY_BYTES: u64 = 256 * 1024;
 /// The maximum number of larger bodies, of up to 64 MiB each, in memory at once. Further ones wait unread.
 const LARGE_BODIES_MAX: usize = 8;
 
-const LARGE_BODIES_OF_TENANT_MAX: usize = 2;
+const LARGE_BODIES_PER_TENANT_MAX: usize = 2;
 
 /// The maximum total size of one tenant's large model calls and worker messages in flight.
 const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The interval at which the caller of a streaming response is authenticated again.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const REAUTHENTICATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of characters of a path that an error quotes.
 const SHOWN_CHARS_MAX: usize = 100;
@@ -115,20 +115,20 @@ impl Default for ServerLimits {
     }
 }
 
-/// The dependencies and settings of a [`Server`].
+/// The dependencies and settings of a [`ApiServer`].
 pub struct ServerArguments {
     /// Provides each caller's services.
-    pub gate: Arc<dyn ColonyGate>,
+    pub services: Arc<dyn ServiceProvider>,
     /// Authenticates callers.
     pub identities: Arc<dyn Identities>,
     /// Stores the responses to requests with an idempotency key.
-    pub answers: Arc<dyn GivenAnswers>,
+    pub responses: Arc<dyn IdempotencyStore>,
     /// Renders the metrics, which only callers with access to all tenants may read.
-    pub metrics: MetricsPage,
+    pub metrics: MetricsRenderer,
     /// The handler of `/mcp`.
     pub mcp: McpServer,
     /// The handlers that run before authentication.
-    pub fronts: Vec<Arc<dyn Front>>,
+    pub fronts: Vec<Arc<dyn FrontHandler>>,
     pub request_rate: RequestRate,
     pub limits: ServerLimits,
     /// The clock by which the listeners' supervisor counts restarts.
@@ -136,25 +136,25 @@ pub struct ServerArguments {
 }
 
 /// A running server. Dropping it stops the server and aborts all requests in flight.
-pub struct Server {
+pub struct ApiServer {
     stopping: watch::Sender<bool>,
     /// Supervises one task per listener.
-    edge: TaskSupervisor,
+    supervisor: TaskSupervisor,
 }
 
-impl Server {
+impl ApiServer {
     /// Starts serving. If a listener's task panics, its connections are lost and it restarts on the same address.
     pub async fn start(listeners: Vec<Listener>, arguments: &ServerArguments) -> Result<Self, UserError> {
         let (stopping, stopped) = watch::channel(false);
         let limits = arguments.limits;
-        let service = TowerToHyperService::new(service_over(arguments).layer(Extension(stopped.clone())));
-        let mut edge = Tasks::new("edge", Arc::clone(&arguments.clock));
+        let service = TowerToHyperService::new(build_router(arguments).layer(Extension(stopped.clone())));
+        let mut edge = TaskSupervisorBuilder::new("edge", Arc::clone(&arguments.clock));
         for listener in listeners {
-            let connections = Connections {
+            let connections = ConnectionAcceptor {
                 service: service.clone(),
                 limits,
                 stopped: stopped.clone(),
-                room_wanted: Arc::default(),
+                close_requested: Arc::default(),
             };
             let name = listener.name();
             let listener = Arc::new(Mutex::new(Some(listener)));
@@ -162,35 +162,35 @@ impl Server {
                 connections.accept_all(Arc::clone(&listener))
             });
         }
-        let edge = edge
+        let supervisor = edge
             .start()
             .await
             .map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        Ok(Self { stopping, edge })
+        Ok(Self { stopping, supervisor })
     }
 
     /// Waits until the listeners are no longer served. Unless the server is stopped, that only happens after repeated
     /// panics.
-    pub async fn listens_no_longer(&self) {
-        self.edge.ended().await;
+    pub async fn listeners_stopped(&self) {
+        self.supervisor.ended().await;
     }
 
     /// Stops accepting connections, waits up to `patience` for requests to finish, and then aborts the rest.
     pub async fn stop(self, patience: Duration) {
         // This fails only if no listener is left to notify.
         let _ = self.stopping.send(true);
-        if time::timeout(patience, self.edge.ended()).await.is_err() {
+        if time::timeout(patience, self.supervisor.ended()).await.is_err() {
             warn!(?patience, "requests did not finish in time and were aborted");
         }
-        self.edge.stop().await;
+        self.supervisor.stop().await;
     }
 }
 
 /// Returns all routes.
-fn table() -> Vec<Route> {
+fn all_routes() -> Vec<Route> {
     let itself = Route::get(
         "/v1/openapi.json",
-        Role::Viewer,
+        CallerRole::Viewer,
         "Return the OpenAPI description of this API",
         describe,
     );
@@ -216,7 +216,7 @@ fn table() -> Vec<Route> {
         operations::data_routes(),
         nodes::routes(),
         audit::routes(),
-        vec![itself.answers::<Map<String, Value>>()],
+        vec![itself.returns::<Map<String, Value>>()],
     ]
     .into_iter()
     .flatten()
@@ -224,68 +224,68 @@ fn table() -> Vec<Route> {
 }
 
 /// The API document, which is constant for the life of the process.
-static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| route::document(&table()).0.to_string().into());
+static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| route::document(&all_routes()).0.to_string().into());
 
 async fn describe() -> Response {
     ([(CONTENT_TYPE, "application/json")], DOCUMENT.clone()).into_response()
 }
 
 /// Builds the router with all routes and middleware.
-fn service_over(arguments: &ServerArguments) -> Router {
+fn build_router(arguments: &ServerArguments) -> Router {
     let authentication = Authentication {
-        gate: Arc::clone(&arguments.gate),
+        services: Arc::clone(&arguments.services),
         identities: Arc::clone(&arguments.identities),
-        repeats: Repeats::new(Arc::clone(&arguments.answers)),
-        rates: Arc::new(LiveRates::new(Arc::clone(&arguments.request_rate))),
-        under_way: Arc::new(Shares::new(requests_of_tenant_max(&arguments.limits))),
+        idempotency: IdempotencyTracker::new(Arc::clone(&arguments.responses)),
+        rate_limiter: Arc::new(ReloadableRateLimiter::new(Arc::clone(&arguments.request_rate))),
+        in_flight: Arc::new(TenantSemaphores::new(requests_per_tenant_max(&arguments.limits))),
         large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
-        large_bodies_of_tenant: Arc::new(Shares::new(LARGE_BODIES_OF_TENANT_MAX)),
-        waiting_bytes: Arc::new(Shares::new(WAITING_BYTES_MAX)),
-        room_time_max: arguments.limits.request_time_max / 2,
+        large_bodies_per_tenant: Arc::new(TenantSemaphores::new(LARGE_BODIES_PER_TENANT_MAX)),
+        waiting_bytes: Arc::new(TenantSemaphores::new(WAITING_BYTES_MAX)),
+        permit_timeout: arguments.limits.request_time_max / 2,
     };
     let chat = end_users::router(authentication.clone());
-    let api = route::router(&table())
+    let api = route::router(&all_routes())
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(Arc::clone(&arguments.metrics)))
         .layer(Extension(arguments.mcp))
-        .layer(Extension(Arc::clone(&arguments.gate)))
-        .layer(Extension(endpoint::Endpoint {
-            gate: Arc::clone(&arguments.gate),
+        .layer(Extension(Arc::clone(&arguments.services)))
+        .layer(Extension(endpoint::ModelEndpointState {
+            services: Arc::clone(&arguments.services),
             clock: Arc::clone(&arguments.clock),
         }))
         .layer(middleware::from_fn_with_state(authentication, authenticate))
         .nest_service("/v1/chat", chat)
         .layer(middleware::from_fn_with_state(
             arguments.limits.request_time_max,
-            answer_in_time,
+            guard_and_count,
         ));
     let fronts = Fronts {
         api: api.clone(),
         all: arguments.fronts.clone().into(),
     };
-    api.layer(middleware::from_fn_with_state(fronts, to_front))
+    api.layer(middleware::from_fn_with_state(fronts, dispatch_to_front))
 }
 
 /// The handlers that run before authentication, and the API that they call.
 #[derive(Clone)]
 struct Fronts {
-    all: Arc<[Arc<dyn Front>]>,
+    all: Arc<[Arc<dyn FrontHandler>]>,
     api: Router,
 }
 
 /// Passes a request to the front that handles it, if any.
-async fn to_front(State(fronts): State<Fronts>, request: Request, next: Next) -> Response {
+async fn dispatch_to_front(State(fronts): State<Fronts>, request: Request, next: Next) -> Response {
     let Some(front) = fronts.all.iter().find(|front| front.handles(&request)) else {
         return next.run(request).await;
     };
-    let peer = request.extensions().get::<Peer>().cloned();
-    let credential = credential_of(request.headers(), peer.as_ref().and_then(|peer| peer.user)).ok();
+    let peer = request.extensions().get::<ConnectionPeer>().cloned();
+    let credential = extract_credential(request.headers(), peer.as_ref().and_then(|peer| peer.user)).ok();
     let mut connection = http::Extensions::new();
     if let Some(peer) = peer {
         connection.insert(peer);
     }
-    let api = InProcess {
+    let api = InProcessApi {
         api: fronts.api,
         connection,
         stopping: request.extensions().get().cloned(),
@@ -296,30 +296,30 @@ async fn to_front(State(fronts): State<Fronts>, request: Request, next: Next) ->
 
 /// Returns the maximum number of one tenant's concurrent requests, including streams. It leaves some connections for
 /// other tenants.
-fn requests_of_tenant_max(limits: &ServerLimits) -> usize {
+fn requests_per_tenant_max(limits: &ServerLimits) -> usize {
     (limits.connections_max - limits.connections_max / 4).max(1)
 }
 
 async fn no_such_path(uri: Uri) -> Response {
-    let message = format!("no route matches `{}`", shown(&uri));
-    Problem::refused(StatusCode::NOT_FOUND, &message).with_status(StatusCode::NOT_FOUND)
+    let message = format!("no route matches `{}`", truncated_path(&uri));
+    Problem::rejected(StatusCode::NOT_FOUND, &message).with_status(StatusCode::NOT_FOUND)
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> Response {
-    let message = format!("`{}` does not support the method {method}", shown(&uri));
-    Problem::refused(StatusCode::METHOD_NOT_ALLOWED, &message).with_status(StatusCode::METHOD_NOT_ALLOWED)
+    let message = format!("`{}` does not support the method {method}", truncated_path(&uri));
+    Problem::rejected(StatusCode::METHOD_NOT_ALLOWED, &message).with_status(StatusCode::METHOD_NOT_ALLOWED)
 }
 
-fn shown(uri: &Uri) -> String {
+fn truncated_path(uri: &Uri) -> String {
     uri.path().chars().take(SHOWN_CHARS_MAX).collect()
 }
 
 /// Middleware that turns timeouts and panics into error responses, and counts every request.
-async fn answer_in_time(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
+async fn guard_and_count(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
     // A model call ends within its provider's timeout.
     let is_model_call = api_at(request.uri().path()).is_some();
     let is_of_endpoint = is_model_call || request.uri().path() == endpoint::MODELS_PATH;
-    let may_take_long = [UPLOADS, DRAIN].contains(&request.uri().path()) || is_model_call;
+    let may_take_long = [UPLOADS_PATH, DRAIN_PATH].contains(&request.uri().path()) || is_model_call;
     let answering = async {
         if may_take_long {
             let is_small = request
@@ -327,7 +327,7 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
                 .size_hint()
                 .upper()
                 .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
-            let mut paced = request.map(|body| in_pieces(body, time_max));
+            let mut paced = request.map(|body| with_chunk_timeout(body, time_max));
             paced.extensions_mut().insert(IsSmall(is_small));
             return next.run(paced).await;
         }
@@ -356,12 +356,12 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
     response
 }
 
-/// Whether a body was known to be small before [`in_pieces`] hid its length.
+/// Whether a body was known to be small before [`with_chunk_timeout`] hid its length.
 #[derive(Clone, Copy)]
 struct IsSmall(bool);
 
 /// Wraps a body so that it fails if its next chunk does not arrive within `time_max`.
-fn in_pieces(body: Body, time_max: Duration) -> Body {
+fn with_chunk_timeout(body: Body, time_max: Duration) -> Body {
     let pieces = stream::unfold(Some(body.into_data_stream()), move |pieces| async move {
         let mut pieces = pieces?;
         match time::timeout(time_max, pieces.next()).await {
@@ -380,37 +380,40 @@ fn in_pieces(body: Body, time_max: Duration) -> Body {
 /// The state for authenticating callers and admitting their requests.
 #[derive(Clone)]
 struct Authentication {
-    gate: Arc<dyn ColonyGate>,
+    services: Arc<dyn ServiceProvider>,
     identities: Arc<dyn Identities>,
-    repeats: Repeats,
-    rates: Arc<LiveRates>,
+    idempotency: IdempotencyTracker,
+    rate_limiter: Arc<ReloadableRateLimiter>,
     /// Limits each tenant's concurrent requests.
-    under_way: Arc<Shares>,
+    in_flight: Arc<TenantSemaphores>,
     /// Limits the large bodies in memory, over all callers.
     large_bodies: Arc<Semaphore>,
-    large_bodies_of_tenant: Arc<Shares>,
+    large_bodies_per_tenant: Arc<TenantSemaphores>,
     /// Limits the total size of each tenant's large bodies that wait for a model or an agent.
-    waiting_bytes: Arc<Shares>,
+    waiting_bytes: Arc<TenantSemaphores>,
     /// The maximum wait for a large-body permit. It leaves time for the request itself, which could otherwise time out
     /// just after it starts.
-    room_time_max: Duration,
+    permit_timeout: Duration,
 }
 
 impl Authentication {
     /// Waits for the permits to hold one more large body in memory. On a timeout, the request has not started.
-    async fn room_for(&self, tenant: Option<&TenantId>) -> Result<[OwnedSemaphorePermit; 2], UserError> {
+    async fn acquire_large_body(
+        &self,
+        tenant: Option<&TenantId>,
+    ) -> Result<[OwnedSemaphorePermit; 2], UserError> {
         let taking = async {
             // Neither semaphore is ever closed.
             let own = self
-                .large_bodies_of_tenant
-                .of(tenant)
+                .large_bodies_per_tenant
+                .semaphore(tenant)
                 .acquire_owned()
                 .await
                 .ok()?;
             let common = Arc::clone(&self.large_bodies).acquire_owned().await.ok()?;
             Some([own, common])
         };
-        let taken = time::timeout(self.room_time_max, taking).await;
+        let taken = time::timeout(self.permit_timeout, taking).await;
         taken.ok().flatten().ok_or_else(|| {
             let message = "too many large request bodies are in flight; the request was not started";
             UserError::new(&codes::SERVER_BUSY, message)
@@ -429,25 +432,25 @@ fn holds_large_bodies(request: &Request) -> bool {
             .upper()
             .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES),
     };
-    path.ends_with(COMPARISON) || (path != UPLOADS && !is_small)
+    path.ends_with(DIFF_SUFFIX) || (path != UPLOADS_PATH && !is_small)
 }
 
 /// Reads the body of a request that may then wait for a model, and charges it to its tenant's `share` instead of
 /// counting it as a large body.
-async fn buffered(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
+async fn buffer_body(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
     let (mut head, body) = request.into_parts();
     let bytes = axum::body::to_bytes(body, ENDPOINT_BYTES_MAX)
         .await
         .map_err(|error| {
             let message =
                 format!("cannot read the request, which may have {ENDPOINT_BYTES_MAX} bytes: {error}");
-            Problem::refused(StatusCode::PAYLOAD_TOO_LARGE, &message)
+            Problem::rejected(StatusCode::PAYLOAD_TOO_LARGE, &message)
         })?;
     let taken = share.try_acquire_many_owned(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     let message =
         "the tenant has too many large model calls and messages in flight; the request was not started";
     let taken = taken.map_err(|_| UserError::new(&codes::SERVER_BUSY, message))?;
-    head.extensions.insert(BodyShare(Some(Arc::new(taken))));
+    head.extensions.insert(BodyPermit(Some(Arc::new(taken))));
     Ok(Request::from_parts(head, bytes.into()))
 }
 
@@ -457,25 +460,30 @@ async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let peer = request.extensions().get::<Peer>().cloned();
+    let peer = request.extensions().get::<ConnectionPeer>().cloned();
     let user = peer.as_ref().and_then(|peer| peer.user);
-    let delegated = request.extensions_mut().remove::<Delegated>();
+    let delegated = request.extensions_mut().remove::<DelegatedCredential>();
     let is_delegated = delegated.is_some();
     let credential = match delegated {
-        Some(Delegated(credential)) => credential,
-        None => credential_of(request.headers(), user)?,
+        Some(DelegatedCredential(credential)) => credential,
+        None => extract_credential(request.headers(), user)?,
     };
     let identified = authentication.identities.identify(credential.clone()).await?;
     if let Some(peer) = peer {
-        peer.identified();
+        peer.mark_identified();
     }
-    if let Err(seconds) = authentication.rates.count(&identified.name) {
-        return Ok(asked_too_often(&identified, seconds));
+    if let Err(seconds) = authentication.rate_limiter.check(&identified.name) {
+        return Ok(rate_limited(&identified, seconds));
     }
-    let mut caller = speaking_for(identified.clone(), tenant_of(request.headers())?)?;
+    let mut caller = scope_to_tenant(identified.clone(), requested_tenant(request.headers())?)?;
     caller.is_owner &= !is_delegated;
     let tenant = caller.tenant.as_ref();
-    let place = tenant.map(|tenant| authentication.under_way.of(Some(tenant)).try_acquire_owned());
+    let place = tenant.map(|tenant| {
+        authentication
+            .in_flight
+            .semaphore(Some(tenant))
+            .try_acquire_owned()
+    });
     let Ok(place) = place.transpose() else {
         let message = "the tenant has reached its limit of concurrent requests";
         let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));
@@ -484,43 +492,45 @@ async fn authenticate(
     // Hold the permits until the response is ready, because the parsed body is at least as large.
     let mut room = None;
     if holds_large_bodies(&request) {
-        room = Some(authentication.room_for(tenant).await?);
+        room = Some(authentication.acquire_large_body(tenant).await?);
     }
     let path = request.uri().path();
     if let Some(_reading) = room.take_if(|_| path == workers::MESSAGES || api_at(path).is_some()) {
-        request = buffered(request, authentication.waiting_bytes.of(tenant)).await?;
+        request = buffer_body(request, authentication.waiting_bytes.semaphore(tenant)).await?;
     }
-    let colony = authentication.gate.enter(&caller)?;
+    let services = authentication.services.enter(&caller)?;
     let is_owner = caller.is_owner;
-    request.extensions_mut().insert(Session { caller, colony });
-    request.extensions_mut().insert(authentication.repeats);
+    request
+        .extensions_mut()
+        .insert(CallerSession { caller, services });
+    request.extensions_mut().insert(authentication.idempotency);
     // The owner can still diagnose a node without a database.
     let needs_database = !is_owner || !request.method().is_safe();
     let mut answer = tokio::select! {
         biased;
-        problem = authentication.gate.outage(), if needs_database => return Err(Problem(problem)),
+        problem = authentication.services.outage(), if needs_database => return Err(Problem(problem)),
         answer = next.run(request) => answer,
     };
     if is_owner {
-        answer = problem::in_full(answer);
+        answer = problem::unredact(answer);
     }
     if let Some(bytes) = answer.body().size_hint().exact() {
         if bytes <= SMALL_BODY_BYTES {
             return Ok(answer);
         }
         // A slow client keeps a large body in memory, so the request's permit is held until it has been read.
-        return Ok(answer.map(|body| Body::new(Placed { body, _place: place })));
+        return Ok(answer.map(|body| Body::new(BodyWithPermit { body, _permit: place })));
     }
-    let known = Known {
+    let known = AuthenticatedCaller {
         identities: authentication.identities,
         credential,
         caller: identified,
     };
-    Ok(answer.map(|body| while_known(body, known, place)))
+    Ok(answer.map(|body| while_authenticated(body, known, place)))
 }
 
 /// Returns the 429 response for a caller that exceeded its rate limit.
-fn asked_too_often(caller: &Caller, seconds: u64) -> Response {
+fn rate_limited(caller: &Caller, seconds: u64) -> Response {
     let message = format!("{} has exceeded its request rate limit", caller.name);
     let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));
     let mut answer = busy.with_status(StatusCode::TOO_MANY_REQUESTS);
@@ -531,16 +541,16 @@ fn asked_too_often(caller: &Caller, seconds: u64) -> Response {
 }
 
 /// A credential and the caller that it identified when the request arrived.
-struct Known {
+struct AuthenticatedCaller {
     identities: Arc<dyn Identities>,
     credential: Credential,
     caller: Caller,
 }
 
-impl Known {
+impl AuthenticatedCaller {
     /// Whether the credential still identifies the same caller. A token may map to another tenant after the
     /// configuration is reloaded.
-    async fn holds(&self) -> bool {
+    async fn is_still_valid(&self) -> bool {
         let identified = self.identities.identify(self.credential.clone()).await;
         identified.is_ok_and(|caller| caller == self.caller)
     }
@@ -548,14 +558,14 @@ impl Known {
 
 /// A large response body that holds its request's permit until the connection can accept more data, which means that
 /// the client has read nearly all of it.
-struct Placed {
+struct BodyWithPermit {
     body: Body,
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 // `is_end_stream` is not forwarded, so the connection must poll for the end, which it does only when it can accept more
 // data.
-impl HttpBody for Placed {
+impl HttpBody for BodyWithPermit {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -573,8 +583,8 @@ impl HttpBody for Placed {
 
 /// Wraps a body so that it ends once its caller no longer authenticates, which cuts off the streams of a revoked or
 /// expired key. Until then, the request holds its permit.
-fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) -> Body {
-    let mut rounds = time::interval(ASK_AGAIN);
+fn while_authenticated(body: Body, known: AuthenticatedCaller, place: Option<OwnedSemaphorePermit>) -> Body {
+    let mut rounds = time::interval(REAUTHENTICATE_INTERVAL);
     // Skip the immediate first tick, because the request was just authenticated.
     rounds.reset();
     let begin = (body.into_data_stream(), rounds, (known, place));
@@ -583,7 +593,7 @@ fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) ->
             tokio::select! {
                 piece = pieces.next() => return piece.map(|piece| (piece, (pieces, rounds, held))),
                 _ = rounds.tick() => {
-                    if !held.0.holds().await {
+                    if !held.0.is_still_valid().await {
                         return None;
                     }
                 }
@@ -595,7 +605,7 @@ fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) ->
 
 /// Returns the caller's credential: the key that it sends, or else its socket user. A malformed key counts as a wrong
 /// one.
-fn credential_of(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, Problem> {
+fn extract_credential(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, Problem> {
     let refused = |message: &str| Problem(UserError::new(&codes::CALLER_UNKNOWN, message));
     let Some(value) = headers.get(AUTHORIZATION) else {
         // Anthropic's clients send their key in this header.
@@ -615,7 +625,7 @@ fn credential_of(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, P
 }
 
 /// Returns the tenant that the request asks to act as.
-fn tenant_of(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
+fn requested_tenant(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
     // Some clients send an empty header if they have no value for it.
     let tenant = header(headers, TENANT_HEADER)?
         .filter(|name| !name.is_empty())
@@ -623,7 +633,7 @@ fn tenant_of(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
         .transpose();
     tenant.map_err(|_| {
         let message = format!("invalid header `{TENANT_HEADER}`: expected the name of a tenant");
-        Problem::refused(StatusCode::BAD_REQUEST, &message)
+        Problem::rejected(StatusCode::BAD_REQUEST, &message)
     })
 }
 

@@ -2,18 +2,18 @@
 
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::Json;
 use axum::http::header::X_CONTENT_TYPE_OPTIONS;
 use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::extract::{InPath, InQuery, Session};
+use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::redaction;
 use crate::route::Route;
-use crate::wire::{JobPath, OCTETS};
+use crate::wire::{JobPath, OCTET_STREAM};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -33,42 +33,42 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/jobs/{job_id}/rows",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Read up to 1,000 rows of a job's table, with their results and tasks",
             batch,
         )
         .query::<BatchQuery>()
-        .answers::<BatchResults>(),
+        .returns::<BatchResults>(),
         Route::get(
             "/v1/jobs/{job_id}/table",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Download a job's table with its results so far",
             table,
         )
         .query::<TableQuery>()
-        .answers_bytes(OCTETS),
+        .returns_bytes(OCTET_STREAM),
     ]
 }
 
 async fn batch(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<BatchQuery>,
 ) -> Result<Json<BatchResults>, Problem> {
-    Ok(Json(session.colony.jobs.batch(at.job_id, query.batch).await?))
+    Ok(Json(session.services.jobs.batch(at.job_id, query.batch).await?))
 }
 
 async fn table(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<TableQuery>,
 ) -> Result<Response, Problem> {
-    let paths = Some(session.colony.private_paths)
+    let paths = Some(session.services.private_paths)
         .filter(|_| !session.caller.is_owner)
         .unwrap_or_default();
-    let filter = move |batch: &mut BatchResults| redaction::in_batch(batch, &paths);
+    let filter = move |batch: &mut BatchResults| redaction::redact_batch(batch, &paths);
     let file = session
-        .colony
+        .services
         .jobs
         .table(at.job_id, query.format, &filter)
         .await?;

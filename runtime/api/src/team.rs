@@ -6,7 +6,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::TaskRow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -11,44 +11,45 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, SignalId, TaskId, ToolCallId};
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::job::call::{CallState, Resolution, Verdict};
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, Resolution};
+use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::explanation::{JobExplanation, Reason, ReasonKind};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::why::{Kind, Reason, Why};
 use anthill_contracts::knowledge::external::{
-    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+    AcceptedLesson, Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, PinRequest, RecallQuery,
+    RecallResponse,
 };
 use anthill_contracts::knowledge::report::{
-    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
-    RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
+    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, RevocationImpact,
+    RevocationRequest, SignalContribution, SignalDetails, SignalFilter, SignalRow,
 };
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
-use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::{
-    Answer, BundleControl, BundleRow, Colony, ColonyGate, JobControl, JobReads, JobUpdates, JobView,
-    KnowledgeControl, KnowledgeReads, Resumption, Submission, Upload, Uploads,
-};
 use anthill_contracts::ports::erasure::{Erasure, ErasureRequest};
 use anthill_contracts::ports::fleet::{
     DrainedNode, FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
 };
+use anthill_contracts::ports::idempotency::{IdempotencyStore, IdempotentResponse, KeyClaim, RequestKey};
 use anthill_contracts::ports::identity::{
-    Caller, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey, Role,
+    Caller, CallerRole, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey,
 };
 use anthill_contracts::ports::operations::{
-    AuditEntry, Collection, CollectionRequest, Degradation, DegradeRequest, Finalized, Health, Hold,
-    HoldControl, HoldRequest, Reloaded, Scope, TenantReads, TenantRow, Upkeep,
+    AuditEntry, Collection, CollectionRequest, DaemonHealth, Degradation, DegradeRequest, FinalizeOutcome,
+    Hold, HoldControl, HoldRequest, MaintenanceControl, ReloadOutcome, TenantReads, TenantRow, WorkScope,
 };
 use anthill_contracts::ports::rollouts::{Rollout, RolloutControl, RolloutRequest, ShadowReport};
+use anthill_contracts::ports::services::{
+    BundleControl, BundleRow, CallerServices, JobControl, JobReads, JobUpdates, JobView, KnowledgeControl,
+    KnowledgeReads, PortFuture, Resumption, ServiceProvider, Submission, Upload, Uploads,
+};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
 use anthill_kit::jobs::job_row;
 use axum::Router;
@@ -64,7 +65,7 @@ use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 
-use crate::extract::Session;
+use crate::extract::CallerSession;
 
 /// How long it takes to verify the journal of a silent job.
 pub(crate) const WALK_TIME: Duration = Duration::from_mins(5);
@@ -124,15 +125,15 @@ impl OneJob {
     }
 
     /// The request of a caller who sees this job.
-    pub(crate) fn session(self: Arc<Self>) -> Session {
-        Session {
+    pub(crate) fn session(self: Arc<Self>) -> CallerSession {
+        CallerSession {
             caller: Caller::owner(),
-            colony: colony(self),
+            services: colony(self),
         }
     }
 
     /// The answer to a question after this job.
-    fn of<T: Send + 'static>(&self, job_id: JobId, find: impl FnOnce() -> T) -> Answer<'_, T> {
+    fn of<T: Send + 'static>(&self, job_id: JobId, find: impl FnOnce() -> T) -> PortFuture<'_, T> {
         let answer = if job_id == self.row.job_id {
             Ok(find())
         } else {
@@ -175,9 +176,9 @@ pub(crate) fn call(position: u8, state: CallState) -> CallView {
     serde_json::from_value(call).expect("it is a call")
 }
 
-fn colony(job: Arc<OneJob>) -> Colony {
+fn colony(job: Arc<OneJob>) -> CallerServices {
     let nothing = Arc::new(Nothing);
-    Colony {
+    CallerServices {
         jobs: Arc::clone(&job) as _,
         control: job,
         knowledge: Arc::clone(&nothing) as _,
@@ -195,23 +196,23 @@ fn colony(job: Arc<OneJob>) -> Colony {
 }
 
 impl JobReads for OneJob {
-    fn list(&self, filter: JobFilter) -> Answer<'_, Vec<JobView>> {
+    fn list(&self, filter: JobFilter) -> PortFuture<'_, Vec<JobView>> {
         Box::pin(ready(Ok(vec![self.view(); filter.rows_max])))
     }
 
-    fn show(&self, job_id: JobId) -> Answer<'_, JobView> {
+    fn show(&self, job_id: JobId) -> PortFuture<'_, JobView> {
         self.of(job_id, || self.view())
     }
 
-    fn why(&self, job_id: JobId) -> Answer<'_, Why> {
+    fn why(&self, job_id: JobId) -> PortFuture<'_, JobExplanation> {
         let ended = Reason {
-            kind: Kind::Ended,
+            kind: ReasonKind::Ended,
             text: "it has ended".to_owned(),
             since: None,
             until: None,
             remedy: None,
         };
-        self.of(job_id, || Why {
+        self.of(job_id, || JobExplanation {
             job_id,
             moves: false,
             reasons: vec![ended],
@@ -219,9 +220,9 @@ impl JobReads for OneJob {
         })
     }
 
-    fn compare(&self, [from, to]: [JobId; 2]) -> Answer<'_, Comparison> {
+    fn compare(&self, [from, to]: [JobId; 2]) -> PortFuture<'_, JobComparison> {
         let other = if from == self.row.job_id { to } else { from };
-        self.of(other, || Comparison {
+        self.of(other, || JobComparison {
             jobs: [self.row.clone(), self.row.clone()],
             equal: Vec::new(),
             different: Vec::new(),
@@ -229,24 +230,24 @@ impl JobReads for OneJob {
         })
     }
 
-    fn plan(&self, job_id: JobId) -> Answer<'_, Plan> {
+    fn plan(&self, job_id: JobId) -> PortFuture<'_, Plan> {
         self.of(job_id, Plan::default)
     }
 
-    fn tasks_at(&self, job_id: JobId, _: Range<u64>) -> Answer<'_, Vec<TaskRow>> {
+    fn tasks_at(&self, job_id: JobId, _: Range<u64>) -> PortFuture<'_, Vec<TaskRow>> {
         self.of(job_id, Vec::new)
     }
 
-    fn steps_at(&self, job_id: JobId, _: Range<u64>) -> Answer<'_, Vec<StepRow>> {
+    fn steps_at(&self, job_id: JobId, _: Range<u64>) -> PortFuture<'_, Vec<StepRow>> {
         self.of(job_id, Vec::new)
     }
 
-    fn artifacts_at(&self, job_id: JobId, _: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
+    fn artifacts_at(&self, job_id: JobId, _: Range<u64>) -> PortFuture<'_, Vec<ArtifactRow>> {
         self.of(job_id, Vec::new)
     }
 
     /// Returns at most three calls.
-    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+    fn calls(&self, filter: CallFilter) -> PortFuture<'_, Vec<CallView>> {
         let calls = self.calls.iter().filter(|call| {
             filter.state.is_none_or(|state| state == call.row.state)
                 && filter
@@ -256,16 +257,16 @@ impl JobReads for OneJob {
         Box::pin(ready(Ok(calls.take(filter.rows_max.min(3)).cloned().collect())))
     }
 
-    fn audit_calls(&self, _: CallAuditQuery) -> Answer<'_, CallAudit> {
+    fn audit_calls(&self, _: CallAuditQuery) -> PortFuture<'_, CallAudit> {
         nothing()
     }
 
-    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {
+    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> PortFuture<'_, Vec<Frame>> {
         let rest = self.frames.iter().filter(move |frame| frame.seq >= from_seq);
         self.of(job_id, || rest.take(frames_max).cloned().collect())
     }
 
-    fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob> {
+    fn body(&self, job_id: JobId, digest: Digest) -> PortFuture<'_, Blob> {
         if digest == self.body.digest() {
             return self.of(job_id, || self.body.clone());
         }
@@ -274,7 +275,7 @@ impl JobReads for OneJob {
     }
 
     /// Takes long where the job is silent.
-    fn verify(&self, _: Option<JobId>) -> Answer<'_, AuditReport> {
+    fn verify(&self, _: Option<JobId>) -> PortFuture<'_, AuditReport> {
         let report = AuditReport {
             jobs: 1,
             ..AuditReport::default()
@@ -287,7 +288,7 @@ impl JobReads for OneJob {
         })
     }
 
-    fn watch(&self, job_id: JobId, from_seq: u64) -> Answer<'_, JobUpdates> {
+    fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates> {
         let rest = self.frames.iter().filter(move |frame| frame.seq >= from_seq);
         let frames: Vec<_> = rest
             .map(|frame| Ok(JobUpdate::Events(Arc::new(frame.clone().into()))))
@@ -305,56 +306,56 @@ impl JobReads for OneJob {
 }
 
 impl JobControl for OneJob {
-    fn submit(&self, submission: Submission) -> Answer<'_, JobId> {
+    fn submit(&self, submission: Submission) -> PortFuture<'_, JobId> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.push(submission.key);
         Box::pin(ready(Ok(self.row.job_id)))
     }
 
-    fn fork(&self, parent: JobId, _: ForkRequest) -> Answer<'_, JobId> {
+    fn fork(&self, parent: JobId, _: ForkRequest) -> PortFuture<'_, JobId> {
         self.of(parent, || parent)
     }
 
-    fn forecast(&self, _: JobSpec) -> Answer<'_, Forecast> {
+    fn forecast(&self, _: JobSpec) -> PortFuture<'_, Forecast> {
         nothing()
     }
 
-    fn resume(&self, job_id: JobId, _: Resumption) -> Answer<'_, ()> {
+    fn resume(&self, job_id: JobId, _: Resumption) -> PortFuture<'_, ()> {
         self.of(job_id, || ())
     }
 
     /// Never answers.
-    fn cancel(&self, _: JobId) -> Answer<'_, JobEnd> {
+    fn cancel(&self, _: JobId) -> PortFuture<'_, JobEnd> {
         Box::pin(pending())
     }
 
     /// Panics.
-    fn judge(&self, _: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
+    fn judge(&self, _: JobId, verdict: JobVerdict) -> PortFuture<'_, VerdictResponse> {
         panic!("a part that is broken was told {verdict:?}")
     }
 
-    fn answer(&self, job_id: JobId, _: TaskId, _: String) -> Answer<'_, ()> {
+    fn answer(&self, job_id: JobId, _: TaskId, _: String) -> PortFuture<'_, ()> {
         self.of(job_id, || ())
     }
 
     /// Returns a call with the arguments that the verdict approves.
-    fn approve(&self, _: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+    fn approve(&self, _: ApprovalId, verdict: ApprovalVerdict) -> PortFuture<'_, CallView> {
         let mut approved = call(0, CallState::Allowed);
-        if let Verdict::Edit(arguments) = verdict {
+        if let ApprovalVerdict::Edit(arguments) = verdict {
             approved.arguments = Arc::unwrap_or_clone(arguments);
         }
         Box::pin(ready(Ok(approved)))
     }
 
-    fn resolve(&self, _: ToolCallId, _: Resolution) -> Answer<'_, CallView> {
+    fn resolve(&self, _: ToolCallId, _: Resolution) -> PortFuture<'_, CallView> {
         nothing()
     }
 
-    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
+    fn compensate(&self, job_id: JobId) -> PortFuture<'_, ()> {
         self.of(job_id, || ())
     }
 
-    fn top_up(&self, job_id: JobId, _: Limits) -> Answer<'_, ()> {
+    fn top_up(&self, job_id: JobId, _: BudgetLimits) -> PortFuture<'_, ()> {
         self.of(job_id, || ())
     }
 }
@@ -368,193 +369,193 @@ fn nothing<T: Send + 'static>() -> BoxFuture<'static, Result<T, UserError>> {
 }
 
 impl KnowledgeReads for Nothing {
-    fn signals(&self, _: SignalFilter) -> Answer<'_, Vec<SignalRow>> {
+    fn signals(&self, _: SignalFilter) -> PortFuture<'_, Vec<SignalRow>> {
         nothing()
     }
 
-    fn signal(&self, _: SignalId) -> Answer<'_, SignalLife> {
+    fn signal(&self, _: SignalId) -> PortFuture<'_, SignalDetails> {
         nothing()
     }
 
-    fn query(&self, _: KnowledgeQuery) -> Answer<'_, QueryAnswer> {
+    fn query(&self, _: KnowledgeQuery) -> PortFuture<'_, QueryAnswer> {
         nothing()
     }
 
-    fn stats(&self) -> Answer<'_, KnowledgeStats> {
+    fn stats(&self) -> PortFuture<'_, KnowledgeStats> {
         nothing()
     }
 
-    fn export(&self, _: Vec<u8>) -> Answer<'_, Vec<u8>> {
+    fn export(&self, _: Vec<u8>) -> PortFuture<'_, Vec<u8>> {
         nothing()
     }
 }
 
 impl KnowledgeControl for Nothing {
-    fn recall(&self, _: RecallQuery) -> Answer<'_, Recalled> {
+    fn recall(&self, _: RecallQuery) -> PortFuture<'_, RecallResponse> {
         nothing()
     }
 
-    fn outcome(&self, _: OutcomeReport) -> Answer<'_, OutcomeResponse> {
+    fn outcome(&self, _: OutcomeReport) -> PortFuture<'_, OutcomeResponse> {
         nothing()
     }
 
-    fn propose(&self, _: LessonProposal) -> Answer<'_, Proposed> {
+    fn propose(&self, _: LessonProposal) -> PortFuture<'_, AcceptedLesson> {
         nothing()
     }
 
-    fn pin(&self, _: Pin) -> Answer<'_, ()> {
+    fn pin(&self, _: PinRequest) -> PortFuture<'_, ()> {
         nothing()
     }
 
-    fn consolidate(&self) -> Answer<'_, Consolidation> {
+    fn consolidate(&self) -> PortFuture<'_, Consolidation> {
         nothing()
     }
 
-    fn contribute(&self, _: SignalContribution) -> Answer<'_, ContributionOutcome> {
+    fn contribute(&self, _: SignalContribution) -> PortFuture<'_, ContributionOutcome> {
         nothing()
     }
 
-    fn revoke(&self, _: RevocationRequest) -> Answer<'_, Reach> {
+    fn revoke(&self, _: RevocationRequest) -> PortFuture<'_, RevocationImpact> {
         nothing()
     }
 
-    fn import(&self, _: Vec<u8>) -> Answer<'_, ImportOutcome> {
+    fn import(&self, _: Vec<u8>) -> PortFuture<'_, ImportOutcome> {
         nothing()
     }
 }
 
 impl HoldControl for Nothing {
-    fn list(&self) -> Answer<'_, Vec<Hold>> {
+    fn list(&self) -> PortFuture<'_, Vec<Hold>> {
         nothing()
     }
 
-    fn hold(&self, _: HoldRequest) -> Answer<'_, Hold> {
+    fn hold(&self, _: HoldRequest) -> PortFuture<'_, Hold> {
         nothing()
     }
 
-    fn lift(&self, _: Scope) -> Answer<'_, ()> {
+    fn lift(&self, _: WorkScope) -> PortFuture<'_, ()> {
         nothing()
     }
 
-    fn degraded(&self) -> Answer<'_, Vec<Degradation>> {
+    fn degraded(&self) -> PortFuture<'_, Vec<Degradation>> {
         nothing()
     }
 
-    fn degrade(&self, _: DegradeRequest) -> Answer<'_, Degradation> {
+    fn degrade(&self, _: DegradeRequest) -> PortFuture<'_, Degradation> {
         nothing()
     }
 }
 
 impl TenantReads for Nothing {
     /// The disk on which they would be is full.
-    fn tenants(&self) -> Answer<'_, Vec<TenantRow>> {
+    fn tenants(&self) -> PortFuture<'_, Vec<TenantRow>> {
         let message = format!("`{FULL_DISK}`: no space left");
         Box::pin(ready(Err(UserError::new(&codes::DISK_FULL, message))))
     }
 }
 
 impl FleetControl for Nothing {
-    fn nodes(&self) -> Answer<'_, Vec<FleetNode>> {
+    fn nodes(&self) -> PortFuture<'_, Vec<FleetNode>> {
         nothing()
     }
 
-    fn create_token(&self, _: JoinTokenRequest) -> Answer<'_, JoinToken> {
+    fn create_token(&self, _: JoinTokenRequest) -> PortFuture<'_, JoinToken> {
         nothing()
     }
 
-    fn revoke(&self, _: String) -> Answer<'_, RevokedNode> {
+    fn revoke(&self, _: String) -> PortFuture<'_, RevokedNode> {
         nothing()
     }
 
-    fn drain(&self, _: Option<String>) -> Answer<'_, DrainedNode> {
+    fn drain(&self, _: Option<String>) -> PortFuture<'_, DrainedNode> {
         nothing()
     }
 
-    fn rotate_authority(&self) -> Answer<'_, RotatedAuthority> {
+    fn rotate_authority(&self) -> PortFuture<'_, RotatedAuthority> {
         nothing()
     }
 }
 
-impl Upkeep for Nothing {
-    fn health(&self) -> Answer<'_, Health> {
+impl MaintenanceControl for Nothing {
+    fn health(&self) -> PortFuture<'_, DaemonHealth> {
         nothing()
     }
 
-    fn reload(&self) -> Answer<'_, Reloaded> {
+    fn reload(&self) -> PortFuture<'_, ReloadOutcome> {
         nothing()
     }
 
-    fn collect(&self, _: CollectionRequest) -> Answer<'_, Collection> {
+    fn collect(&self, _: CollectionRequest) -> PortFuture<'_, Collection> {
         nothing()
     }
 
-    fn erase(&self, _: ErasureRequest) -> Answer<'_, Erasure> {
+    fn erase(&self, _: ErasureRequest) -> PortFuture<'_, Erasure> {
         nothing()
     }
 
-    fn finalize(&self) -> Answer<'_, Finalized> {
+    fn finalize(&self) -> PortFuture<'_, FinalizeOutcome> {
         nothing()
     }
 
-    fn keep(&self, _: JobId, _: bool) -> Answer<'_, ()> {
+    fn keep(&self, _: JobId, _: bool) -> PortFuture<'_, ()> {
         nothing()
     }
 
-    fn audit(&self, _: Option<u64>, _: usize) -> Answer<'_, Vec<AuditEntry>> {
+    fn audit(&self, _: Option<u64>, _: usize) -> PortFuture<'_, Vec<AuditEntry>> {
         nothing()
     }
 }
 
 impl Uploads for Nothing {
-    fn take(&self, _: BoxStream<'static, std::io::Result<Vec<u8>>>) -> Answer<'_, Upload> {
+    fn take(&self, _: BoxStream<'static, std::io::Result<Vec<u8>>>) -> PortFuture<'_, Upload> {
         nothing()
     }
 }
 
 impl RolloutControl for Nothing {
-    fn list(&self) -> Answer<'_, Vec<Rollout>> {
+    fn list(&self) -> PortFuture<'_, Vec<Rollout>> {
         nothing()
     }
 
-    fn start(&self, _: String, _: RolloutRequest) -> Answer<'_, Rollout> {
+    fn start(&self, _: String, _: RolloutRequest) -> PortFuture<'_, Rollout> {
         nothing()
     }
 
-    fn advance(&self, _: String) -> Answer<'_, Rollout> {
+    fn advance(&self, _: String) -> PortFuture<'_, Rollout> {
         nothing()
     }
 
-    fn abort(&self, _: String, _: String) -> Answer<'_, Rollout> {
+    fn abort(&self, _: String, _: String) -> PortFuture<'_, Rollout> {
         nothing()
     }
 
-    fn shadow_report(&self, _: String) -> Answer<'_, ShadowReport> {
+    fn shadow_report(&self, _: String) -> PortFuture<'_, ShadowReport> {
         nothing()
     }
 }
 
 impl BundleControl for Nothing {
-    fn list(&self) -> Answer<'_, Vec<BundleRow>> {
+    fn list(&self) -> PortFuture<'_, Vec<BundleRow>> {
         nothing()
     }
 
-    fn show(&self, _: String) -> Answer<'_, Bundle> {
+    fn show(&self, _: String) -> PortFuture<'_, Bundle> {
         nothing()
     }
 
-    fn push(&self, _: Vec<u8>) -> Answer<'_, BundleRow> {
+    fn push(&self, _: Vec<u8>) -> PortFuture<'_, BundleRow> {
         nothing()
     }
 
-    fn promote(&self, _: String, _: Digest) -> Answer<'_, BundleRow> {
+    fn promote(&self, _: String, _: Digest) -> PortFuture<'_, BundleRow> {
         nothing()
     }
 
-    fn rollback(&self, _: String) -> Answer<'_, BundleRow> {
+    fn rollback(&self, _: String) -> PortFuture<'_, BundleRow> {
         nothing()
     }
 
-    fn remove(&self, _: String) -> Answer<'_, ()> {
+    fn remove(&self, _: String) -> PortFuture<'_, ()> {
         nothing()
     }
 }
@@ -590,8 +591,8 @@ impl KeyControl for Nothing {
 /// watchers wait for ever.
 pub(crate) struct Gate;
 
-impl ColonyGate for Gate {
-    fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
+impl ServiceProvider for Gate {
+    fn enter(&self, caller: &Caller) -> Result<CallerServices, UserError> {
         let mut job = OneJob::new(3, 1);
         job.row.submitter = Some(caller.name.clone());
         job.row.tenant = caller.acting_tenant();
@@ -611,7 +612,7 @@ impl Identities for Roles {
                 ..Caller::owner()
             }),
             Credential::Key(key) | Credential::SignIn { token: key, .. } => {
-                let role = Role::ALL.into_iter().find(|role| role.as_str() == key);
+                let role = CallerRole::ALL.into_iter().find(|role| role.as_str() == key);
                 role.map(|role| Caller {
                     name: format!("key of the {key}"),
                     role,
@@ -629,10 +630,10 @@ impl Identities for Roles {
 
 /// Answers that were given, in memory.
 #[derive(Default)]
-pub(crate) struct Kept(pub(crate) Mutex<BTreeMap<RequestKey, GivenAnswer>>);
+pub(crate) struct Kept(pub(crate) Mutex<BTreeMap<RequestKey, IdempotentResponse>>);
 
-impl GivenAnswers for Kept {
-    fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
+impl IdempotencyStore for Kept {
+    fn claim(&self, key: RequestKey, interrupted: Option<IdempotentResponse>) -> PortFuture<'_, KeyClaim> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let given = kept.get(&key).cloned();
         if given.is_none() {
@@ -641,13 +642,13 @@ impl GivenAnswers for Kept {
         Box::pin(ready(Ok(given.map_or(KeyClaim::Granted, KeyClaim::Answered))))
     }
 
-    fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()> {
+    fn keep(&self, key: RequestKey, given: IdempotentResponse) -> PortFuture<'_, ()> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.insert(key, given);
         Box::pin(ready(Ok(())))
     }
 
-    fn forget(&self, key: RequestKey) -> Answer<'_, ()> {
+    fn forget(&self, key: RequestKey) -> PortFuture<'_, ()> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
         Box::pin(ready(Ok(())))
     }

@@ -13,8 +13,8 @@ use anthill_contracts::job::request::read_request;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::signal::Arm;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{StepRow, TaskRow};
 use anthill_contracts::ports::tool::ToolCall;
 use schemars::JsonSchema;
@@ -109,7 +109,7 @@ impl<'a> StepReader<'a> {
 
     /// Returns a step in human-readable form.
     pub async fn step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
-        let mut parts = Parts::default();
+        let mut parts = StepParts::default();
         let answer = self.body::<Value>(step.answer).await?;
         let title = match &step.kind {
             StepKind::Model { model, .. } => {
@@ -136,7 +136,7 @@ impl<'a> StepReader<'a> {
                 );
                 parts.add("result", answer["text"].as_str().unwrap_or_default());
                 parts.add("note", answer["note"].as_str().unwrap_or_default());
-                format!("tool {tool}{}", outcome(*ok, &answer))
+                format!("tool {tool}{}", outcome_suffix(*ok, &answer))
             }
         };
         Ok(TranscriptStep {
@@ -158,15 +158,15 @@ impl<'a> StepReader<'a> {
 
     async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Result<T, UserError> {
         let blob = self.jobs.body(self.job_id, digest).await?;
-        serde_json::from_slice(blob.bytes()).map_err(|error| damaged(digest, &error.to_string()))
+        serde_json::from_slice(blob.bytes()).map_err(|error| decode_error(digest, &error.to_string()))
     }
 }
 
 /// The non-empty parts of a step.
 #[derive(Default)]
-struct Parts(Vec<TranscriptPart>);
+struct StepParts(Vec<TranscriptPart>);
 
-impl Parts {
+impl StepParts {
     fn add(&mut self, name: &str, text: &str) {
         if !text.trim().is_empty() {
             self.0.push(TranscriptPart {
@@ -306,7 +306,7 @@ impl Transcript {
 }
 
 /// Returns the suffix of a tool call's title that describes its outcome.
-fn outcome(ok: bool, answer: &Value) -> &'static str {
+fn outcome_suffix(ok: bool, answer: &Value) -> &'static str {
     if ok {
         ""
     } else if answer["is_unknown"] == true {
@@ -316,7 +316,7 @@ fn outcome(ok: bool, answer: &Value) -> &'static str {
     }
 }
 
-fn damaged(body: Digest, detail: &str) -> UserError {
+fn decode_error(body: Digest, detail: &str) -> UserError {
     UserError::new(&codes::DEFECT, format!("cannot decode body {body}: {detail}"))
 }
 

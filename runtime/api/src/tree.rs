@@ -4,7 +4,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::TaskRow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,8 @@ pub enum TaskKind {
 
 /// A job's tasks by plan node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Tree {
+#[schemars(rename = "Tree")]
+pub struct JobTaskTree {
     /// The totals of each node that has tasks, regardless of the filter.
     pub nodes: Vec<NodeTotals>,
     /// Number of tasks that match the filter.
@@ -69,7 +70,7 @@ pub struct NodeTotals {
     pub spent: Amount,
 }
 
-impl Tree {
+impl JobTaskTree {
     /// Builds the tree from all tasks of a job.
     pub(crate) async fn read(
         jobs: &dyn JobReads,

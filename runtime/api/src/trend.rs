@@ -4,7 +4,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::knowledge::benefit::PeriodBenefit;
 use anthill_contracts::knowledge::signal::Arm;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobFilter, TaskRow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserEr
             scored.extend(tasks.iter().filter_map(sample));
         }
     }
-    Ok(in_periods(scored))
+    Ok(group_into_periods(scored))
 }
 
 type Sample = (Timestamp, Arm, ArmTotals);
@@ -97,7 +97,7 @@ fn sample(task: &TaskRow) -> Option<Sample> {
     Some((task.ended_at?, score.arm?, totals))
 }
 
-fn in_periods(mut samples: Vec<Sample>) -> Vec<TrendPeriod> {
+fn group_into_periods(mut samples: Vec<Sample>) -> Vec<TrendPeriod> {
     samples.sort_by_key(|(at, ..)| *at);
     let count = (samples.len() / PERIOD_TASKS_MIN)
         .clamp(1, PERIODS_MAX)

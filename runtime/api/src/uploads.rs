@@ -4,8 +4,8 @@ use std::io;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Upload;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::Upload;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
@@ -17,20 +17,20 @@ use http::header::CONTENT_LENGTH;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::extract::{InQuery, Session};
+use crate::extract::{CallerSession, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
-use crate::wire::OCTETS;
+use crate::wire::OCTET_STREAM;
 
 const ARCHIVE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 pub(crate) fn routes() -> Vec<Route> {
     let summary = "Upload documents as a tar, tar.gz or zip archive; returns the name that jobs use for them";
     vec![
-        Route::post("/v1/uploads", Role::Developer, summary, take)
+        Route::post("/v1/uploads", CallerRole::Developer, summary, upload)
             .query::<UploadQuery>()
-            .takes_bytes(OCTETS, ARCHIVE_BYTES_MAX)
-            .answers::<Upload>(),
+            .takes_bytes(OCTET_STREAM, ARCHIVE_BYTES_MAX)
+            .returns::<Upload>(),
     ]
 }
 
@@ -40,8 +40,8 @@ struct UploadQuery {
     name: Option<String>,
 }
 
-async fn take(
-    session: Session,
+async fn upload(
+    session: CallerSession,
     InQuery(query): InQuery<UploadQuery>,
     request: Request,
 ) -> Result<Json<Upload>, Problem> {
@@ -50,14 +50,14 @@ async fn take(
         .name
         .map(|name| tar_around(&name, request.headers()))
         .transpose()?;
-    let mut archive = bounded(request.into_body(), ARCHIVE_BYTES_MAX);
+    let mut archive = limit_size(request.into_body(), ARCHIVE_BYTES_MAX);
     if let Some([start, end]) = wrapping {
         archive = stream::iter([Ok(start)])
             .chain(archive)
             .chain(stream::iter([Ok(end)]))
             .boxed();
     }
-    Ok(Json(session.colony.uploads.take(archive).await?))
+    Ok(Json(session.services.uploads.take(archive).await?))
 }
 
 /// Returns the bytes to put before and after a body to make it a tar archive of one file.
@@ -93,7 +93,7 @@ fn check_length(headers: &HeaderMap, bytes_max: usize) -> Result<(), UserError> 
 }
 
 /// Streams a body, and fails with a user-facing error once it exceeds `bytes_max`.
-fn bounded(body: Body, bytes_max: usize) -> BoxStream<'static, io::Result<Vec<u8>>> {
+fn limit_size(body: Body, bytes_max: usize) -> BoxStream<'static, io::Result<Vec<u8>>> {
     let mut left = bytes_max;
     let chunks = body.into_data_stream().map(move |chunk| {
         let chunk = chunk.map_err(io::Error::other)?;

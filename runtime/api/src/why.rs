@@ -1,11 +1,11 @@
 //! Routes that explain jobs: why one is blocked, and how two differ.
 
-use anthill_contracts::job::comparison::Comparison;
-use anthill_contracts::job::why::Why;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::job::comparison::JobComparison;
+use anthill_contracts::job::explanation::JobExplanation;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::Json;
 
-use crate::extract::{InPath, InQuery, Session};
+use crate::extract::{CallerSession, InPath, InQuery};
 use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{ComparisonQuery, JobPath};
@@ -14,31 +14,31 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/jobs/{job_id}/why",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Explain why a job is not progressing and what would unblock it",
             why,
         )
-        .answers::<Why>(),
+        .returns::<JobExplanation>(),
         Route::get(
             "/v1/jobs/{job_id}/diff",
-            Role::Viewer,
+            CallerRole::Viewer,
             "Compare a job with another job of the same tenant",
             diff,
         )
         .query::<ComparisonQuery>()
-        .answers::<Comparison>(),
+        .returns::<JobComparison>(),
     ]
 }
 
-async fn why(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<Why>, Problem> {
-    Ok(Json(session.colony.jobs.why(at.job_id).await?))
+async fn why(session: CallerSession, InPath(at): InPath<JobPath>) -> Result<Json<JobExplanation>, Problem> {
+    Ok(Json(session.services.jobs.why(at.job_id).await?))
 }
 
 async fn diff(
-    session: Session,
+    session: CallerSession,
     InPath(at): InPath<JobPath>,
     InQuery(query): InQuery<ComparisonQuery>,
-) -> Result<Json<Comparison>, Problem> {
+) -> Result<Json<JobComparison>, Problem> {
     let jobs = [query.from, at.job_id];
-    Ok(Json(session.colony.jobs.compare(jobs).await?))
+    Ok(Json(session.services.jobs.compare(jobs).await?))
 }

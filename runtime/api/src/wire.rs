@@ -5,7 +5,7 @@ use anthill_contracts::id::{ApprovalId, JobId, SignalId, TaskId, ToolCallId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::model::ModelDelta;
-use anthill_contracts::ports::operations::Scope;
+use anthill_contracts::ports::operations::WorkScope;
 use anthill_contracts::ports::store::JobStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -23,11 +23,11 @@ pub(crate) const REDACTED: &str = "anthill-redacted";
 /// The name of an event that holds a [`Frame`](anthill_contracts::job::event::Frame); its id is the frame's number.
 pub(crate) const FRAME_EVENT: &str = "frame";
 
-/// The name of an event that holds a [`LivePiece`]. It has no id, because it is never resent.
+/// The name of an event that holds a [`LiveChunk`]. It has no id, because it is never resent.
 pub(crate) const LIVE_EVENT: &str = "live";
 
 /// The name of an event that holds an [`ArtifactVersion`](anthill_contracts::job::artifact::ArtifactVersion); its id is
-/// the [`Cursor`](anthill_contracts::job::posted::Cursor) of its position in the journal.
+/// the [`ConversationEventsQuery`](anthill_contracts::job::posted_versions::JournalCursor) of its position in the journal.
 pub(crate) const ARTIFACT_EVENT: &str = "artifact";
 
 /// The name of the last event, which holds a [`JobEnd`](anthill_contracts::job::run::JobEnd).
@@ -39,7 +39,7 @@ pub(crate) const DELAY_EVENT: &str = "delay";
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
 /// The content type of opaque bytes.
-pub(crate) const OCTETS: &str = "application/octet-stream";
+pub(crate) const OCTET_STREAM: &str = "application/octet-stream";
 
 /// The content type of uploaded documents and bundles.
 pub(crate) const TAR: &str = "application/x-tar";
@@ -151,7 +151,8 @@ pub(crate) struct CallPath {
 /// An approval of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Approving {
+#[schemars(rename = "Approving")]
+pub(crate) struct ApproveBody {
     /// Arguments that replace all of the call's. Earlier approvals then no longer count. Omit it to approve the call as shown.
     #[serde(default, deserialize_with = "object", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Map<String, Value>")]
@@ -189,7 +190,7 @@ pub(crate) struct TaskPath {
 
 /// Path parameters of a blob that a job references.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub(crate) struct BodyPath {
+pub(crate) struct BlobPath {
     pub(crate) job_id: JobId,
     pub(crate) digest: Digest,
 }
@@ -225,7 +226,8 @@ pub(crate) struct AuditQuery {
 /// The journals to verify.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct WalkQuery {
+#[schemars(rename = "WalkQuery")]
+pub(crate) struct VerifyJournalsQuery {
     /// Only this job's journal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) job_id: Option<JobId>,
@@ -281,7 +283,8 @@ pub(crate) struct Promotion {
 
 /// An accepted job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Submitted {
+#[schemars(rename = "Submitted")]
+pub(crate) struct SubmitResponse {
     /// The job.
     pub(crate) job_id: JobId,
 }
@@ -291,13 +294,14 @@ pub(crate) struct Submitted {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScopeQuery {
     /// The scope, such as `tool:fetch`.
-    pub(crate) scope: Scope,
+    pub(crate) scope: WorkScope,
 }
 
 /// The retention exemption of an ended job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Keeping {
+#[schemars(rename = "Keeping")]
+pub(crate) struct KeepJobBody {
     /// Whether the job is kept regardless of its age.
     pub(crate) is_kept: bool,
 }
@@ -305,7 +309,8 @@ pub(crate) struct Keeping {
 /// A person's answer to a task's question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Reply {
+#[schemars(rename = "Reply")]
+pub(crate) struct TaskReplyBody {
     /// The answer; must be one of the choices if the task offers any.
     pub(crate) text: String,
 }
@@ -327,7 +332,8 @@ pub(crate) struct Delay {
 
 /// A chunk of a model response that is still streaming.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct LivePiece {
+#[schemars(rename = "LivePiece")]
+pub(crate) struct LiveChunk {
     /// The task.
     pub(crate) task_id: TaskId,
     /// The chunk.

@@ -2,78 +2,91 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::gateway::{
-    Declared, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, RoleDeclaration, TaskMessage,
+    DeclarationOutcome, Heartbeat, LeaseRequest, LeaseResponse, LostLeases, MessageResponse, RoleDeclaration,
+    TaskMessage,
 };
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::ServiceProvider;
 use axum::{Extension, Json};
 
-use crate::extract::{BodyShare, InBody, Session};
+use crate::extract::{BodyPermit, CallerSession, InBody};
 use crate::problem::Problem;
 use crate::route::Route;
 
 /// The path to which workers send the messages of leased tasks.
 pub(crate) const MESSAGES: &str = "/v1/worker/messages";
 
-type Gate = Extension<Arc<dyn ColonyGate>>;
+type ProviderExtension = Extension<Arc<dyn ServiceProvider>>;
 
-type Answer<T> = Result<Json<T>, Problem>;
+type WorkerRouteResult<T> = Result<Json<T>, Problem>;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::post(
             "/v1/worker/roles",
-            Role::Developer,
+            CallerRole::Developer,
             "Declare a role that workers run, as a bundle of the same name",
             declare,
         )
         .takes::<RoleDeclaration>()
-        .answers::<Declared>(),
+        .returns::<DeclarationOutcome>(),
         Route::post(
             "/v1/worker/lease",
-            Role::Developer,
+            CallerRole::Developer,
             "Wait for tasks of some roles, and lease them",
             lease,
         )
         .takes::<LeaseRequest>()
-        .answers::<Leased>(),
+        .returns::<LeaseResponse>(),
         Route::post(
             MESSAGES,
-            Role::Developer,
+            CallerRole::Developer,
             "Send a numbered message of a leased task",
             send,
         )
         .takes::<TaskMessage>()
-        .answers::<MessageResponse>(),
+        .returns::<MessageResponse>(),
         Route::post(
             "/v1/worker/heartbeat",
-            Role::Developer,
+            CallerRole::Developer,
             "Extend leases, and learn which have ended",
             heartbeat,
         )
         .takes::<Heartbeat>()
-        .answers::<LostLeases>(),
+        .returns::<LostLeases>(),
     ]
 }
 
-async fn declare(session: Session, gate: Gate, InBody(role): InBody<RoleDeclaration>) -> Answer<Declared> {
+async fn declare(
+    session: CallerSession,
+    gate: ProviderExtension,
+    InBody(role): InBody<RoleDeclaration>,
+) -> WorkerRouteResult<DeclarationOutcome> {
     Ok(Json(gate.gateway(&session.caller)?.declare(role).await?))
 }
 
-async fn lease(session: Session, gate: Gate, InBody(request): InBody<LeaseRequest>) -> Answer<Leased> {
+async fn lease(
+    session: CallerSession,
+    gate: ProviderExtension,
+    InBody(request): InBody<LeaseRequest>,
+) -> WorkerRouteResult<LeaseResponse> {
     Ok(Json(gate.gateway(&session.caller)?.lease(request).await?))
 }
 
 async fn send(
-    session: Session,
-    gate: Gate,
-    _share: BodyShare,
+    session: CallerSession,
+    gate: ProviderExtension,
+    _share: BodyPermit,
     InBody(message): InBody<TaskMessage>,
-) -> Answer<MessageResponse> {
+) -> WorkerRouteResult<MessageResponse> {
     Ok(Json(gate.gateway(&session.caller)?.send(message).await?))
 }
 
-async fn heartbeat(session: Session, gate: Gate, InBody(heartbeat): InBody<Heartbeat>) -> Answer<LostLeases> {
+async fn heartbeat(
+    session: CallerSession,
+    gate: ProviderExtension,
+    InBody(heartbeat): InBody<Heartbeat>,
+) -> WorkerRouteResult<LostLeases> {
     Ok(Json(gate.gateway(&session.caller)?.heartbeat(heartbeat).await?))
 }

@@ -2,8 +2,8 @@
 //!
 //! A quotation is a slice of the file, or of its extracted text, so anybody can verify it with `start` and `end`.
 
-use anthill_contracts::job::document::{Encoding, Place, Skipped};
-use anthill_contracts::job::extracted::Provenance;
+use anthill_contracts::job::document::{Encoding, SkippedFile, SourceRange};
+use anthill_contracts::job::extracted_text::Provenance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ pub struct Quote {
     pub quote: String,
     /// Its place, or nothing where the document does not contain it.
     #[serde(default)]
-    pub place: Option<Place>,
+    pub place: Option<SourceRange>,
 }
 
 /// What a reader reports on one document (contract `findings`).
@@ -54,7 +54,7 @@ pub struct Brief {
     pub unused: Vec<String>,
     /// Files that were not read, and why.
     #[serde(default)]
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedFile>,
 }
 
 /// One section of a brief.

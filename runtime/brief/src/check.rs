@@ -6,7 +6,7 @@
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::Verdict;
+use anthill_contracts::ports::native::CheckVerdict;
 
 mod brief;
 mod findings;
@@ -15,16 +15,16 @@ mod quotes;
 
 pub use brief::check_brief;
 pub use findings::{FindingsRule, check_findings};
-pub use quality::Wanted;
+pub use quality::ScoringTarget;
 
 /// Maximum number of violations reported per review. A worker with more than this starts over anyway.
-pub const FLAWS_MAX: usize = 32;
+pub const VIOLATIONS_MAX: usize = 32;
 
 pub const CLAIM_BYTES_MAX: usize = 2_000;
 
 /// Scales a verdict's score by `share`, which is clamped to 0..=1. A verdict without claims gets `share` as its score,
 /// and a `share` of `None` removes the score.
-fn weighed(verdict: Verdict, share: Option<f64>) -> Verdict {
+fn scale_score(verdict: CheckVerdict, share: Option<f64>) -> CheckVerdict {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -33,31 +33,31 @@ fn weighed(verdict: Verdict, share: Option<f64>) -> Verdict {
     let weigh =
         |share: f64| (f64::from(verdict.score_milli.unwrap_or(1000)) * share.clamp(0.0, 1.0)).round() as u32;
     let score_milli = share.map(weigh);
-    Verdict {
+    CheckVerdict {
         score_milli,
         ..verdict
     }
 }
 
-/// Collects violations up to [`FLAWS_MAX`], and counts the rest.
+/// Collects violations up to [`VIOLATIONS_MAX`], and counts the rest.
 #[derive(Default)]
-struct Flaws {
-    found: Vec<Violation>,
-    surplus: usize,
+struct ViolationCollector {
+    violations: Vec<Violation>,
+    omitted: usize,
 }
 
-impl Flaws {
+impl ViolationCollector {
     fn add(&mut self, reason: ReasonCode, detail: impl Into<String>) {
-        if self.found.len() < FLAWS_MAX {
+        if self.violations.len() < VIOLATIONS_MAX {
             let detail = detail.into();
-            self.found.push(Violation { reason, detail });
+            self.violations.push(Violation { reason, detail });
         } else {
-            self.surplus += 1;
+            self.omitted += 1;
         }
     }
 
     /// Records a violation if `count` exceeds `max`.
-    fn bound(&mut self, what: &str, count: usize, max: u32) {
+    fn check_limit(&mut self, what: &str, count: usize, max: u32) {
         if count > usize::try_from(max).unwrap_or(usize::MAX) {
             self.add(
                 ReasonCode::TooLong,
@@ -67,7 +67,7 @@ impl Flaws {
     }
 
     /// Checks that a claim's text is neither blank nor too long.
-    fn claim_text(&mut self, place: &str, text: &str) {
+    fn check_claim_text(&mut self, place: &str, text: &str) {
         if text.trim().is_empty() {
             self.add(ReasonCode::ContractViolation, format!("{place} says nothing"));
         }
@@ -80,13 +80,13 @@ impl Flaws {
         }
     }
 
-    fn verdict(mut self, claims: usize, verified: usize) -> Verdict {
-        if let Some(last) = self.found.last_mut().filter(|_| self.surplus > 0) {
-            last.detail = format!("{} (and {} more flaws)", last.detail, self.surplus);
+    fn into_verdict(mut self, claims: usize, verified: usize) -> CheckVerdict {
+        if let Some(last) = self.violations.last_mut().filter(|_| self.omitted > 0) {
+            last.detail = format!("{} (and {} more flaws)", last.detail, self.omitted);
         }
         let score = (verified * 1000).checked_div(claims);
-        Verdict {
-            violations: self.found,
+        CheckVerdict {
+            violations: self.violations,
             score_milli: score.map(|score| u32::try_from(score).unwrap_or(1000)),
         }
     }

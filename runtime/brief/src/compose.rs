@@ -10,21 +10,22 @@ mod outline;
 mod provenance;
 
 pub use findings::{
-    claims_of, findings, named_in, quoted_in, retain_known, select_findings, without_quotes_of,
+    claims_of, drop_quarantined, locate_findings, named_paths, quoted_paths, select_findings,
+    without_quotes_of,
 };
 pub use markdown::render_markdown;
 pub use outline::{brief_from_findings, brief_from_outline, partial_brief};
 pub use provenance::with_provenance;
 
 pub(crate) use findings::QUOTE_BYTES_MAX;
-pub(crate) use outline::{TITLE_CHARS_MAX, missing_quote};
+pub(crate) use outline::{TITLE_CHARS_MAX, missing_quote_message};
 
 pub fn word_count(text: &str) -> usize {
     text.split_whitespace().count()
 }
 
 /// Truncates a text to `words_max` words, and marks the truncation with `…`.
-pub(crate) fn within(text: &str, words_max: usize) -> String {
+pub(crate) fn truncate_words(text: &str, words_max: usize) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     if words.len() <= words_max {
         return text.to_owned();
@@ -42,7 +43,7 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn flaw(reason: ReasonCode, detail: impl Into<String>) -> Violation {
+fn violation(reason: ReasonCode, detail: impl Into<String>) -> Violation {
     Violation {
         reason,
         detail: detail.into(),

@@ -24,62 +24,62 @@ mod titles;
 mod words;
 mod write;
 
-use anthill_contracts::ports::model::{Draft, Message, ModelRequest, StopReason, usual_tokens};
+use anthill_contracts::ports::model::{Message, ModelRequest, SimulatedReply, StopReason, estimate_tokens};
 use serde::Serialize;
-use strategy::Strategy;
+use strategy::ReadingStrategy;
 
 use crate::answer::FindingsAnswer;
-use crate::asked::Asked;
+use crate::request_data::RequestData;
 
 pub use strategy::STRATEGIES;
 
 pub(crate) use corpus::rank;
-pub(crate) use evidence::Report;
+pub(crate) use evidence::ReaderReport;
 
 const SUMMARY_SENTENCES: usize = 3;
 
 /// Responds to a request from its structured data. Without recognized data, summarizes the last user message.
-pub fn answer(request: &ModelRequest) -> Draft {
+pub fn answer(request: &ModelRequest) -> SimulatedReply {
     let tokens_max = request.answer_tokens_max;
-    let asked = Asked::of(request);
+    let asked = RequestData::from_request(request);
     match &asked {
-        Asked::Prompt => said(summary(last_user_text(&request.messages)), tokens_max),
-        Asked::Read {
+        RequestData::Prompt => text_response(summary(last_user_text(&request.messages)), tokens_max),
+        RequestData::Read {
             question,
             passages,
             claims_max,
             strategy,
             ..
         } => {
-            let strategy = Strategy::of(strategy.as_deref());
-            fit(
+            let strategy = ReadingStrategy::parse_or_default(strategy.as_deref());
+            fit_to_tokens(
                 read::report(question, passages, *claims_max as usize, strategy),
                 tokens_max,
                 shrink,
             )
         }
-        Asked::Write {
+        RequestData::Write {
             findings,
             sections_max,
             claims_max,
             words_max,
             ..
         } => {
-            let room = write::Room {
+            let room = write::OutlineLimits {
                 sections: *sections_max as usize,
                 claims: *claims_max as usize,
                 words: *words_max as usize,
             };
-            fit(write::outline(findings, room), tokens_max, write::drop_last)
+            fit_to_tokens(write::outline(findings, room), tokens_max, write::drop_last)
         }
-        Asked::Answer {
+        RequestData::Answer {
             question,
             found,
             claims_max,
         } => {
             let tool_calls = search::next_calls(request, question, found);
             if !tool_calls.is_empty() {
-                return Draft {
+                return SimulatedReply {
                     text: String::new(),
                     tool_calls,
                     stop: StopReason::ToolCalls,
@@ -87,22 +87,22 @@ pub fn answer(request: &ModelRequest) -> Draft {
             }
             let report = read::report(
                 question,
-                &search::in_order(found),
+                &search::sorted_passages(found),
                 *claims_max as usize,
-                Strategy::default(),
+                ReadingStrategy::default(),
             );
-            fit(report, tokens_max, shrink)
+            fit_to_tokens(report, tokens_max, shrink)
         }
-        Asked::Judge { claims, .. } => fit(judge::opinion(claims), tokens_max, |opinion| {
+        RequestData::Judge { claims, .. } => fit_to_tokens(judge::opinion(claims), tokens_max, |opinion| {
             opinion.reasons.pop().is_some()
         }),
-        Asked::Plan { example, .. } => fit(example.clone(), tokens_max, |_| false),
+        RequestData::Plan { example, .. } => fit_to_tokens(example.clone(), tokens_max, |_| false),
     }
 }
 
 /// Drops the last claim of a report, and returns whether anything was dropped. The evidence is dropped before the best
 /// claim.
-fn shrink(report: &mut Report<FindingsAnswer>) -> bool {
+fn shrink(report: &mut ReaderReport<FindingsAnswer>) -> bool {
     if report.body.claims.len() <= 1 && report.evidence.take().is_some() {
         return true;
     }
@@ -113,20 +113,24 @@ fn shrink(report: &mut Report<FindingsAnswer>) -> bool {
 }
 
 /// Serializes a response as JSON, applying `shrink` until it fits the token limit.
-fn fit<T: Serialize>(mut answer: T, tokens_max: u32, shrink: impl Fn(&mut T) -> bool) -> Draft {
+fn fit_to_tokens<T: Serialize>(
+    mut answer: T,
+    tokens_max: u32,
+    shrink: impl Fn(&mut T) -> bool,
+) -> SimulatedReply {
     loop {
         let text = serde_json::to_string(&answer).unwrap_or_default();
-        if usual_tokens(text.len()) <= u64::from(tokens_max) || !shrink(&mut answer) {
-            return said(text, tokens_max);
+        if estimate_tokens(text.len()) <= u64::from(tokens_max) || !shrink(&mut answer) {
+            return text_response(text, tokens_max);
         }
     }
 }
 
 /// Wraps a text in a response, and truncates it if it exceeds the token limit.
-fn said(text: String, tokens_max: u32) -> Draft {
-    let fits = usual_tokens(text.len()) <= u64::from(tokens_max);
+fn text_response(text: String, tokens_max: u32) -> SimulatedReply {
+    let fits = estimate_tokens(text.len()) <= u64::from(tokens_max);
     let bytes_max = (tokens_max as usize).saturating_mul(4);
-    Draft {
+    SimulatedReply {
         text: if fits {
             text
         } else {

@@ -6,17 +6,17 @@
 //!
 //! This crate may depend on `contracts`, `text` and `bundle`.
 
-use anthill_bundle::folder::{self, Files, Known};
+use anthill_bundle::folder::{self, Files, RuntimeCatalog};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::native::Natives;
 
 pub mod answer;
-pub mod asked;
 pub mod brief;
 pub mod check;
 pub mod compose;
 pub mod extract;
 pub mod limits;
+pub mod request_data;
 mod roles;
 
 /// Returns the bundle's files: their relative paths and contents.
@@ -29,10 +29,10 @@ pub fn files() -> Files {
 
 /// Returns the parsed bundle.
 pub fn bundle() -> Bundle {
-    let known = Known {
+    let known = RuntimeCatalog {
         natives: natives().names(),
         skips_checks: true,
-        ..Known::default()
+        ..RuntimeCatalog::default()
     };
     // A test checks that the bundle has no errors.
     folder::read(&files(), &known).bundle

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// The size limits of a brief. The bundle's contract `params` defines the allowed values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Limits {
+pub struct BriefLimits {
     pub sections_max: u32,
     /// Maximum number of claims across all sections.
     pub claims_max: u32,
@@ -15,9 +15,9 @@ pub struct Limits {
     pub words_max: u32,
 }
 
-impl Limits {
+impl BriefLimits {
     /// Reads the limits from a job's params, with defaults for missing ones.
-    pub fn of(spec: &JobSpec) -> Self {
+    pub fn from_spec(spec: &JobSpec) -> Self {
         let params = spec.all_params();
         let usual = Self::default();
         let limit = |name: &str, usual: u32| {
@@ -33,7 +33,7 @@ impl Limits {
     }
 }
 
-impl Default for Limits {
+impl Default for BriefLimits {
     fn default() -> Self {
         Self {
             sections_max: 8,

@@ -9,27 +9,27 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::{Violation, body_of};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
-use anthill_contracts::job::listed;
+use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::{
-    AnswerError, Answered, Check, Composer, Composition, Material, NativeError, Piece, Ranking, TaskView,
-    Verdict, WorkView,
+    AnswerError, CheckVerdict, Composer, Composition, NativeCheck, NativeError, PromptMaterial, PromptPiece,
+    Ranking, TaskView, ValidatedAnswer, WorkView,
 };
-use anthill_contracts::ports::sources::Sources;
+use anthill_contracts::ports::sources::InputSources;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use crate::answer::{FindingsAnswer, OutlineAnswer};
 use crate::brief::{Brief, Finding, Findings};
-use crate::check::{FindingsRule, Wanted, check_brief, check_findings};
+use crate::check::{FindingsRule, ScoringTarget, check_brief, check_findings};
 use crate::compose;
-use crate::extract::{self, Report};
-use crate::limits::Limits;
+use crate::extract::{self, ReaderReport};
+use crate::limits::BriefLimits;
 
 /// The template variables that these roles provide in addition to the common ones.
-const LIMITS: &[&str] = &[
+const TEMPLATE_VARIABLES: &[&str] = &[
     "claims_max",
     "claims_per_document_max",
     "path",
@@ -55,76 +55,86 @@ pub(crate) struct FindingsCheck;
 /// Checks a brief against its sources.
 pub(crate) struct BriefCheck;
 
-struct Reading {
+struct ReaderComposition {
     spec: Arc<JobSpec>,
     slice: DocumentSlice,
     passages: Vec<Passage>,
 }
 
-struct Writing {
+struct WriterComposition {
     spec: Arc<JobSpec>,
     findings: Vec<Finding>,
     coverage: Arc<Coverage>,
 }
 
-struct Searching {
+struct GeneralistComposition {
     spec: Arc<JobSpec>,
     coverage: Arc<Coverage>,
 }
 
 impl Composer for FindingsComposer {
     fn words(&self) -> &'static [&'static str] {
-        LIMITS
+        TEMPLATE_VARIABLES
     }
 
-    fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
+    fn begin(
+        &self,
+        task: &TaskView,
+        sources: &dyn InputSources,
+    ) -> Result<Box<dyn Composition>, NativeError> {
         let slice = task
             .document()
             .ok_or_else(|| AgentFailure::defect("a reader without a document"))?;
-        Ok(Box::new(Reading {
+        Ok(Box::new(ReaderComposition {
             spec: Arc::clone(&task.spec),
-            passages: listed::read(sources, slice)?,
+            passages: listed_inputs::read(sources, slice)?,
             slice: slice.clone(),
         }))
     }
 
-    fn for_critic(&self, body: &[u8]) -> Option<Material> {
+    fn for_critic(&self, body: &[u8]) -> Option<PromptMaterial> {
         let findings: Findings = serde_json::from_slice(body).ok()?;
-        judged(&findings.claims)
+        claims_for_critic(&findings.claims)
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        versioned(spec, json!(Limits::of(spec).claims_per_document_max))
+        with_ranking_version(spec, json!(BriefLimits::from_spec(spec).claims_per_document_max))
     }
 }
 
-impl Composition for Reading {
-    fn material(&self) -> Material {
-        let output = Limits::of(&self.spec);
+impl Composition for ReaderComposition {
+    fn material(&self) -> PromptMaterial {
+        let output = BriefLimits::from_spec(&self.spec);
         let claims_max = output.claims_per_document_max;
-        let pieces = self.passages.iter().map(|passage| Piece {
+        let pieces = self.passages.iter().map(|passage| PromptPiece {
             text: passage.text.clone(),
             heading: passage.heading.clone(),
             data: json!(passage),
         });
-        let mut words = limits(output, claims_max);
-        words.insert("path".to_owned(), quoted(&self.slice.path).into());
-        Material {
+        let mut words = limit_variables(output, claims_max);
+        words.insert("path".to_owned(), quote_path(&self.slice.path).into());
+        PromptMaterial {
             words,
-            data: fields(json!({ "kind": "read", "path": self.slice.path, "claims_max": claims_max })),
+            data: to_json_object(
+                json!({ "kind": "read", "path": self.slice.path, "claims_max": claims_max }),
+            ),
             pieces: pieces.collect(),
             list: "passages",
             ranking: Ranking::ByQuestion,
         }
     }
 
-    fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
-        let Report { body, evidence } = read(answer.value)?;
-        let placed = compose::findings(body, Some(&self.slice.path), &self.passages, sources);
+    fn compose(
+        &self,
+        answer: ValidatedAnswer<'_>,
+        sources: &dyn InputSources,
+    ) -> Result<Vec<u8>, AnswerError> {
+        let ReaderReport { body, evidence } = parse_response(answer.value)?;
+        let placed = compose::locate_findings(body, Some(&self.slice.path), &self.passages, sources);
         let findings = placed.map_err(|error| AgentFailure::from(&error))?;
         // If the document has changed, a missing quotation is not the model's fault.
-        listed::demand_unchanged(sources, Some(&self.slice))?;
-        Ok(body_of(&located(Report {
+        listed_inputs::ensure_unchanged(sources, Some(&self.slice))?;
+        Ok(body_of(&drop_unlocated(ReaderReport {
             body: findings,
             evidence,
         })))
@@ -133,23 +143,27 @@ impl Composition for Reading {
 
 impl Composer for OutlineComposer {
     fn words(&self) -> &'static [&'static str] {
-        LIMITS
+        TEMPLATE_VARIABLES
     }
 
-    fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
-        let mut reports = reports(task)?;
-        let changed = listed::changed(sources, &task.coverage, quoted_in(&reports))?;
+    fn begin(
+        &self,
+        task: &TaskView,
+        sources: &dyn InputSources,
+    ) -> Result<Box<dyn Composition>, NativeError> {
+        let mut reports = decode_reports(task)?;
+        let changed = listed_inputs::changed_paths(sources, &task.coverage, quoted_paths(&reports))?;
         if !changed.is_empty() {
             return Err(NativeError::Changed(changed));
         }
         for report in &mut reports {
-            compose::retain_known(&mut report.body, &task.coverage);
+            compose::drop_quarantined(&mut report.body, &task.coverage);
         }
-        Ok(Box::new(Writing {
+        Ok(Box::new(WriterComposition {
             findings: compose::select_findings(
                 &task.spec.goal,
                 extract::rank(reports),
-                &Limits::of(&task.spec),
+                &BriefLimits::from_spec(&task.spec),
             ),
             spec: Arc::clone(&task.spec),
             coverage: Arc::clone(&task.coverage),
@@ -157,46 +171,55 @@ impl Composer for OutlineComposer {
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        versioned(spec, json!(Limits::of(spec)))
+        with_ranking_version(spec, json!(BriefLimits::from_spec(spec)))
     }
 
-    fn for_critic(&self, body: &[u8]) -> Option<Material> {
-        judged_brief(body)
+    fn for_critic(&self, body: &[u8]) -> Option<PromptMaterial> {
+        brief_for_critic(body)
     }
 
-    fn partial(&self, task: &TaskView, sources: &dyn Sources) -> Result<Option<Vec<u8>>, NativeError> {
-        let mut reports = reports(task)?;
+    fn partial(&self, task: &TaskView, sources: &dyn InputSources) -> Result<Option<Vec<u8>>, NativeError> {
+        let mut reports = decode_reports(task)?;
         let mut coverage = Coverage::clone(&task.coverage);
-        let changed = listed::changed(sources, &coverage, quoted_in(&reports))?;
-        coverage.set_aside(changed);
+        let changed = listed_inputs::changed_paths(sources, &coverage, quoted_paths(&reports))?;
+        coverage.mark_changed(changed);
         for report in &mut reports {
-            compose::retain_known(&mut report.body, &coverage);
+            compose::drop_quarantined(&mut report.body, &coverage);
         }
         let spec = &task.spec;
-        let brief = compose::partial_brief(&spec.goal, extract::rank(reports), &coverage, &Limits::of(spec));
+        let brief = compose::partial_brief(
+            &spec.goal,
+            extract::rank(reports),
+            &coverage,
+            &BriefLimits::from_spec(spec),
+        );
         Ok(Some(body_of(&compose::with_provenance(brief, sources)?)))
     }
 }
 
-impl Composition for Writing {
-    fn material(&self) -> Material {
-        let output = Limits::of(&self.spec);
-        Material {
-            words: limits(output, output.claims_max),
-            data: fields(json!({
+impl Composition for WriterComposition {
+    fn material(&self) -> PromptMaterial {
+        let output = BriefLimits::from_spec(&self.spec);
+        PromptMaterial {
+            words: limit_variables(output, output.claims_max),
+            data: to_json_object(json!({
                 "kind": "write",
                 "sections_max": output.sections_max,
                 "claims_max": output.claims_max,
                 "words_max": output.words_max,
             })),
-            pieces: numbered(&self.findings),
+            pieces: numbered_findings(&self.findings),
             list: "findings",
             ranking: Ranking::Listed,
         }
     }
 
-    fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
-        let outline: OutlineAnswer = read(answer.value)?;
+    fn compose(
+        &self,
+        answer: ValidatedAnswer<'_>,
+        sources: &dyn InputSources,
+    ) -> Result<Vec<u8>, AnswerError> {
+        let outline: OutlineAnswer = parse_response(answer.value)?;
         let brief = compose::brief_from_outline(&self.spec.goal, &outline, &self.findings, &self.coverage)?;
         Ok(body_of(&compose::with_provenance(brief, sources)?))
     }
@@ -204,41 +227,45 @@ impl Composition for Writing {
 
 impl Composer for AnswerComposer {
     fn words(&self) -> &'static [&'static str] {
-        LIMITS
+        TEMPLATE_VARIABLES
     }
 
-    fn begin(&self, task: &TaskView, _: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
-        Ok(Box::new(Searching {
+    fn begin(&self, task: &TaskView, _: &dyn InputSources) -> Result<Box<dyn Composition>, NativeError> {
+        Ok(Box::new(GeneralistComposition {
             spec: Arc::clone(&task.spec),
             coverage: Arc::clone(&task.coverage),
         }))
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        versioned(spec, json!(Limits::of(spec)))
+        with_ranking_version(spec, json!(BriefLimits::from_spec(spec)))
     }
 
-    fn for_critic(&self, body: &[u8]) -> Option<Material> {
-        judged_brief(body)
+    fn for_critic(&self, body: &[u8]) -> Option<PromptMaterial> {
+        brief_for_critic(body)
     }
 }
 
-impl Composition for Searching {
-    fn material(&self) -> Material {
-        let output = Limits::of(&self.spec);
-        Material {
-            words: limits(output, output.claims_max),
-            data: fields(json!({ "kind": "answer", "claims_max": output.claims_max })),
-            ..Material::default()
+impl Composition for GeneralistComposition {
+    fn material(&self) -> PromptMaterial {
+        let output = BriefLimits::from_spec(&self.spec);
+        PromptMaterial {
+            words: limit_variables(output, output.claims_max),
+            data: to_json_object(json!({ "kind": "answer", "claims_max": output.claims_max })),
+            ..PromptMaterial::default()
         }
     }
 
     /// Ignores quotations from documents that have changed since they were read.
-    fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
-        let Report::<FindingsAnswer> {
+    fn compose(
+        &self,
+        answer: ValidatedAnswer<'_>,
+        sources: &dyn InputSources,
+    ) -> Result<Vec<u8>, AnswerError> {
+        let ReaderReport::<FindingsAnswer> {
             body: mut parsed,
             mut evidence,
-        } = read(answer.value)?;
+        } = parse_response(answer.value)?;
         let had_claims = !parsed.claims.is_empty();
         if let Some(evidence) = &mut evidence {
             let set_aside = &self.coverage.set_aside;
@@ -253,16 +280,16 @@ impl Composition for Searching {
                 "all findings come from documents that have changed: `{}`",
                 paths.join("`, `")
             );
-            return Err(listed::changed_input(detail).into());
+            return Err(listed_inputs::changed_input(detail).into());
         }
-        let named = compose::named_in(&parsed);
-        let findings = compose::findings(parsed, None, &[], sources);
-        let changed = listed::changed(sources, &self.coverage, named)?;
+        let named = compose::named_paths(&parsed);
+        let findings = compose::locate_findings(parsed, None, &[], sources);
+        let changed = listed_inputs::changed_paths(sources, &self.coverage, named)?;
         if !changed.is_empty() {
             return Err(AnswerError::Hindered(NativeError::Changed(changed)));
         }
         let body = findings.map_err(|error| AgentFailure::from(&error))?;
-        let findings = extract::rank(vec![located(Report { body, evidence })])
+        let findings = extract::rank(vec![drop_unlocated(ReaderReport { body, evidence })])
             .pop()
             .unwrap_or_default();
         let coverage = Coverage {
@@ -270,35 +297,36 @@ impl Composition for Searching {
             ..Coverage::clone(&self.coverage)
         };
         let spec = &self.spec;
-        let brief = compose::brief_from_findings(&spec.goal, &findings, &coverage, &Limits::of(spec))?;
+        let brief =
+            compose::brief_from_findings(&spec.goal, &findings, &coverage, &BriefLimits::from_spec(spec))?;
         Ok(body_of(&compose::with_provenance(brief, sources)?))
     }
 }
 
-impl Check for FindingsCheck {
-    fn check(&self, work: &WorkView, sources: &dyn Sources) -> Result<Verdict, NativeError> {
+impl NativeCheck for FindingsCheck {
+    fn check(&self, work: &WorkView, sources: &dyn InputSources) -> Result<CheckVerdict, NativeError> {
         let document = work.document.as_ref();
-        listed::demand_unchanged(sources, document)?;
+        listed_inputs::ensure_unchanged(sources, document)?;
         let findings: Findings = match serde_json::from_slice(work.body.bytes()) {
             Ok(findings) => findings,
-            Err(error) => return Ok(unreadable(work, &error)),
+            Err(error) => return Ok(invalid_body_verdict(work, &error)),
         };
         let path = document.map(|document| document.path.as_str());
-        let wanted = Wanted::of(&work.spec, path);
+        let wanted = ScoringTarget::new(&work.spec, path);
         let rule = FindingsRule {
             path,
-            claims_max: Limits::of(&work.spec).claims_per_document_max,
+            claims_max: BriefLimits::from_spec(&work.spec).claims_per_document_max,
             wanted: Some(&wanted),
         };
-        unhindered(check_findings(&findings, rule, sources))
+        fail_if_unfixable(check_findings(&findings, rule, sources))
     }
 }
 
-impl Check for BriefCheck {
-    fn check(&self, work: &WorkView, sources: &dyn Sources) -> Result<Verdict, NativeError> {
+impl NativeCheck for BriefCheck {
+    fn check(&self, work: &WorkView, sources: &dyn InputSources) -> Result<CheckVerdict, NativeError> {
         let brief: Brief = match serde_json::from_slice(work.body.bytes()) {
             Ok(brief) => brief,
-            Err(error) => return Ok(unreadable(work, &error)),
+            Err(error) => return Ok(invalid_body_verdict(work, &error)),
         };
         // The author cannot fix claims about documents that have changed.
         let cited: BTreeSet<String> = brief
@@ -309,18 +337,23 @@ impl Check for BriefCheck {
         let coverage = &work.coverage;
         let aside = coverage.set_aside.intersection(&cited).cloned();
         let mut changed: Vec<String> = aside.collect();
-        changed.extend(listed::changed(sources, coverage, cited)?);
+        changed.extend(listed_inputs::changed_paths(sources, coverage, cited)?);
         if !changed.is_empty() {
             return Err(NativeError::Changed(changed));
         }
         let spec = &work.spec;
-        unhindered(check_brief(&brief, &spec.goal, &Limits::of(spec), sources))
+        fail_if_unfixable(check_brief(
+            &brief,
+            &spec.goal,
+            &BriefLimits::from_spec(spec),
+            sources,
+        ))
     }
 }
 
 /// Turns a verdict into an error if it has a violation that no worker can fix: the process has too many open files, or
 /// a source file is missing or changed.
-fn unhindered(verdict: Verdict) -> Result<Verdict, NativeError> {
+fn fail_if_unfixable(verdict: CheckVerdict) -> Result<CheckVerdict, NativeError> {
     let hindrances = [ReasonCode::DescriptorsExhausted, ReasonCode::InputChanged];
     let found = hindrances.iter().find_map(|reason| {
         let mut violations = verdict.violations.iter();
@@ -336,8 +369,8 @@ fn unhindered(verdict: Verdict) -> Result<Verdict, NativeError> {
     }
 }
 
-fn unreadable(work: &WorkView, error: &serde_json::Error) -> Verdict {
-    Verdict {
+fn invalid_body_verdict(work: &WorkView, error: &serde_json::Error) -> CheckVerdict {
+    CheckVerdict {
         violations: vec![Violation {
             reason: ReasonCode::ContractViolation,
             detail: format!("invalid `{}`: {error}", work.contract),
@@ -347,7 +380,7 @@ fn unreadable(work: &WorkView, error: &serde_json::Error) -> Verdict {
 }
 
 /// Adds the ranking's version to the params that work depends on, if the built-in model does the work.
-fn versioned(spec: &JobSpec, wishes: Value) -> Value {
+fn with_ranking_version(spec: &JobSpec, wishes: Value) -> Value {
     if spec.model == ModelName::default() {
         json!([wishes, RANKING_VERSION])
     } else {
@@ -356,7 +389,7 @@ fn versioned(spec: &JobSpec, wishes: Value) -> Value {
 }
 
 /// Drops the built-in model's claims whose quotations could not be located. A retry would only repeat them.
-fn located(mut report: Report<Findings>) -> Report<Findings> {
+fn drop_unlocated(mut report: ReaderReport<Findings>) -> ReaderReport<Findings> {
     if let Some(evidence) = &mut report.evidence {
         evidence.retain(&mut report.body.claims, |claim| {
             claim.quotes.iter().all(|quote| quote.place.is_some())
@@ -365,12 +398,12 @@ fn located(mut report: Report<Findings>) -> Report<Findings> {
     report
 }
 
-fn quoted_in(reports: &[Report<Findings>]) -> BTreeSet<String> {
-    compose::quoted_in(reports.iter().map(|report| &report.body))
+fn quoted_paths(reports: &[ReaderReport<Findings>]) -> BTreeSet<String> {
+    compose::quoted_paths(reports.iter().map(|report| &report.body))
 }
 
 /// Decodes the readers' reports.
-fn reports(task: &TaskView) -> Result<Vec<Report<Findings>>, AgentFailure> {
+fn decode_reports(task: &TaskView) -> Result<Vec<ReaderReport<Findings>>, AgentFailure> {
     let decoded = task.outputs.iter().map(|body| {
         let digest = body.digest();
         serde_json::from_slice(body.bytes())
@@ -381,7 +414,7 @@ fn reports(task: &TaskView) -> Result<Vec<Report<Findings>>, AgentFailure> {
 
 /// Deserializes a response that has passed its contract. If the type and the contract disagree, the error is returned
 /// as a violation.
-fn read<T: DeserializeOwned>(value: Value) -> Result<T, Vec<Violation>> {
+fn parse_response<T: DeserializeOwned>(value: Value) -> Result<T, Vec<Violation>> {
     serde_json::from_value(value).map_err(|error| {
         vec![Violation {
             reason: ReasonCode::ContractViolation,
@@ -390,30 +423,30 @@ fn read<T: DeserializeOwned>(value: Value) -> Result<T, Vec<Violation>> {
     })
 }
 
-fn judged_brief(body: &[u8]) -> Option<Material> {
+fn brief_for_critic(body: &[u8]) -> Option<PromptMaterial> {
     let brief: Brief = serde_json::from_slice(body).ok()?;
-    judged(&compose::claims_of(&brief))
+    claims_for_critic(&compose::claims_of(&brief))
 }
 
 /// Returns the claims as input for a critic, or `None` if there are none.
-fn judged(claims: &[Finding]) -> Option<Material> {
-    let material = Material {
-        data: fields(json!({ "kind": "judge" })),
-        pieces: numbered(claims),
+fn claims_for_critic(claims: &[Finding]) -> Option<PromptMaterial> {
+    let material = PromptMaterial {
+        data: to_json_object(json!({ "kind": "judge" })),
+        pieces: numbered_findings(claims),
         list: "claims",
-        ..Material::default()
+        ..PromptMaterial::default()
     };
     (!claims.is_empty()).then_some(material)
 }
 
-fn numbered(findings: &[Finding]) -> Vec<Piece> {
+fn numbered_findings(findings: &[Finding]) -> Vec<PromptPiece> {
     let pieces = findings.iter().enumerate().map(|(index, finding)| {
         let mut text = format!("[{}] {}", index + 1, finding.text);
         for quote in &finding.quotes {
-            let path = quoted(&quote.path);
+            let path = quote_path(&quote.path);
             text.extend(["\n    ", &path, " says: ", &quote.quote]);
         }
-        Piece {
+        PromptPiece {
             text,
             heading: None,
             data: json!(finding),
@@ -422,8 +455,8 @@ fn numbered(findings: &[Finding]) -> Vec<Piece> {
     pieces.collect()
 }
 
-fn limits(output: Limits, claims_max: u32) -> Map<String, Value> {
-    fields(json!({
+fn limit_variables(output: BriefLimits, claims_max: u32) -> Map<String, Value> {
+    to_json_object(json!({
         "claims_max": claims_max,
         "claims_per_document_max": output.claims_per_document_max,
         "path": "",
@@ -434,11 +467,11 @@ fn limits(output: Limits, claims_max: u32) -> Map<String, Value> {
 
 /// Formats a path for a prompt: quoted, with line breaks and control characters escaped, so that a file name cannot
 /// pose as a line of the prompt.
-fn quoted(path: &str) -> String {
+fn quote_path(path: &str) -> String {
     Value::from(path).to_string()
 }
 
-fn fields(value: impl Serialize) -> Map<String, Value> {
+fn to_json_object(value: impl Serialize) -> Map<String, Value> {
     match json!(value) {
         Value::Object(fields) => fields,
         _ => Map::new(),

@@ -10,10 +10,10 @@ use super::*;
 use crate::answer::{FindingsAnswer, OutlineAnswer};
 
 #[test]
-fn the_bundle_has_no_flaw() {
-    let known = Known {
+fn the_bundle_loads_without_errors_or_warnings() {
+    let known = RuntimeCatalog {
         natives: natives().names(),
-        ..Known::default()
+        ..RuntimeCatalog::default()
     };
     let reading = folder::read(&files(), &known);
     assert_eq!(reading.flaws, []);
@@ -25,7 +25,7 @@ fn the_bundle_has_no_flaw() {
     clippy::disallowed_methods,
     reason = "a test is told by its environment to write the files anew"
 )]
-fn contracts_say_what_the_types_say() {
+fn contracts_match_the_rust_types() {
     let contracts = [
         ("claims", schema_of::<FindingsAnswer>()),
         ("outline", schema_of::<OutlineAnswer>()),

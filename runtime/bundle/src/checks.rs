@@ -2,19 +2,19 @@
 //! answers.
 
 use anthill_contracts::job::artifact::Violation;
-use anthill_contracts::job::listed;
+use anthill_contracts::job::listed_inputs;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::{Check, NativeError, Verdict, WorkView};
-use anthill_contracts::ports::sources::{SourceError, Sources};
+use anthill_contracts::ports::native::{CheckVerdict, NativeCheck, NativeError, WorkView};
+use anthill_contracts::ports::sources::{InputSources, SourceError};
 use anthill_text::word;
 use serde_json::Value;
 
 use crate::Contract;
 
-/// The name of [`Quotes`] in bundles.
+/// The name of [`QuotesCheck`] in bundles.
 pub const QUOTES: &str = "quotes";
 
-/// The name of [`Answers`] in bundles.
+/// The name of [`KnownAnswersCheck`] in bundles.
 pub const ANSWERS: &str = "answers";
 
 /// Maximum number of violations in one verdict.
@@ -33,23 +33,23 @@ const ADMISSIONS: [&str; 6] = [
 /// Verifies every quotation in an artifact against its document. A quotation is any object with a string `quote`, and
 /// with the document's path in `path` unless the task is about a single document. The score is the share of verified
 /// quotations.
-pub struct Quotes;
+pub struct QuotesCheck;
 
 /// Scores an artifact by the share of its document's known answers (the job's `review.answers`) that it contains. It
 /// never rejects.
-pub struct Answers;
+pub struct KnownAnswersCheck;
 
 /// A quotation and its JSON path in the artifact.
-struct Quoted<'a> {
-    at: String,
+struct ArtifactQuote<'a> {
+    json_path: String,
     path: Option<&'a str>,
     quote: &'a str,
 }
 
-impl Check for Quotes {
-    fn check(&self, work: &WorkView, sources: &dyn Sources) -> Result<Verdict, NativeError> {
+impl NativeCheck for QuotesCheck {
+    fn check(&self, work: &WorkView, sources: &dyn InputSources) -> Result<CheckVerdict, NativeError> {
         let document = work.document.as_ref();
-        listed::demand_unchanged(sources, document)?;
+        listed_inputs::ensure_unchanged(sources, document)?;
         let body: Value = match serde_json::from_slice(work.body.bytes()) {
             Ok(body) => body,
             Err(error) => {
@@ -60,45 +60,45 @@ impl Check for Quotes {
             }
         };
         let mut quotes = Vec::new();
-        gather(&body, "", &mut quotes);
+        collect_quotes(&body, "", &mut quotes);
         let about = document.map(|document| document.path.as_str());
-        let mut verdict = Verdict::default();
+        let mut verdict = CheckVerdict::default();
         let mut standing = 0;
         for quoted in &quotes {
-            match flaw(quoted, about, sources)? {
+            match quote_error(quoted, about, sources)? {
                 None => standing += 1,
                 Some(detail) => verdict.violations.push(Violation {
                     reason: ReasonCode::QuoteNotFound,
-                    detail: format!("{}: {detail}", quoted.at),
+                    detail: format!("{}: {detail}", quoted.json_path),
                 }),
             }
         }
         verdict.violations.truncate(VIOLATIONS_MAX);
-        verdict.score_milli = share(standing, quotes.len());
+        verdict.score_milli = share_milli(standing, quotes.len());
         Ok(verdict)
     }
 }
 
-impl Check for Answers {
-    fn check(&self, work: &WorkView, _: &dyn Sources) -> Result<Verdict, NativeError> {
+impl NativeCheck for KnownAnswersCheck {
+    fn check(&self, work: &WorkView, _: &dyn InputSources) -> Result<CheckVerdict, NativeError> {
         let path = work.document.as_ref().map(|document| document.path.as_str());
-        let said = word::compared(&String::from_utf8_lossy(work.body.bytes()));
+        let said = word::comparison_key(&String::from_utf8_lossy(work.body.bytes()));
         let known: Vec<String> = work
             .spec
-            .known_of(path)
-            .map(|known| word::compared(known))
+            .expected_quotes(path)
+            .map(|known| word::comparison_key(known))
             .collect();
         let found = known.iter().filter(|known| said.contains(*known)).count();
-        Ok(Verdict {
+        Ok(CheckVerdict {
             violations: Vec::new(),
-            score_milli: share(found, known.len()),
+            score_milli: share_milli(found, known.len()),
         })
     }
 }
 
 /// Rejects an answer without quotations, unless it claims nothing. Used after a previous answer's quotations were
 /// wrong.
-pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<Verdict> {
+pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<CheckVerdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let schema = contract.map_or_else(String::new, |contract| contract.schema.schema.to_string());
     let values = stated_values(&body);
@@ -131,7 +131,7 @@ fn is_admission(text: &str) -> bool {
 }
 
 /// Collects every quotation in a value, recursively.
-fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
+fn collect_quotes<'a>(value: &'a Value, at: &str, found: &mut Vec<ArtifactQuote<'a>>) {
     match value {
         Value::Object(fields) => {
             let named = |wanted: &'static str| {
@@ -143,19 +143,24 @@ fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
                 let quotes = field
                     .as_array()
                     .map_or(std::slice::from_ref(field), Vec::as_slice);
-                found.extend(quotes.iter().filter_map(Value::as_str).map(|quote| Quoted {
-                    at: format!("{at}/{name}"),
-                    path: named("path").find_map(|(_, path)| path.as_str()),
-                    quote,
-                }));
+                found.extend(
+                    quotes
+                        .iter()
+                        .filter_map(Value::as_str)
+                        .map(|quote| ArtifactQuote {
+                            json_path: format!("{at}/{name}"),
+                            path: named("path").find_map(|(_, path)| path.as_str()),
+                            quote,
+                        }),
+                );
             }
             for (name, field) in fields {
-                gather(field, &format!("{at}/{name}"), found);
+                collect_quotes(field, &format!("{at}/{name}"), found);
             }
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                gather(item, &format!("{at}/{index}"), found);
+                collect_quotes(item, &format!("{at}/{index}"), found);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
@@ -163,10 +168,10 @@ fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
 }
 
 /// Returns the reason why a quotation fails verification, or `None` if it passes.
-fn flaw(
-    quoted: &Quoted<'_>,
+fn quote_error(
+    quoted: &ArtifactQuote<'_>,
     about: Option<&str>,
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Result<Option<String>, NativeError> {
     let Some(path) = quoted.path.or(about) else {
         return Ok(Some(
@@ -187,15 +192,15 @@ fn flaw(
     }
 }
 
-fn rejected(reason: ReasonCode, detail: String) -> Verdict {
-    Verdict {
+fn rejected(reason: ReasonCode, detail: String) -> CheckVerdict {
+    CheckVerdict {
         violations: vec![Violation { reason, detail }],
         score_milli: Some(0),
     }
 }
 
 /// Returns `part / whole` in thousandths, or `None` if `whole` is zero.
-fn share(part: usize, whole: usize) -> Option<u32> {
+fn share_milli(part: usize, whole: usize) -> Option<u32> {
     let milli = (part * 1000).checked_div(whole)?;
     u32::try_from(milli).ok()
 }

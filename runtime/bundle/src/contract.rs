@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::{AnswerSchema, LessonsAnswer, usual_tokens};
+use anthill_contracts::ports::model::{AnswerSchema, LessonsAnswer, estimate_tokens};
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ValidationError, Validator};
 use schemars::JsonSchema;
@@ -28,14 +28,14 @@ pub struct Contract {
     pub schema: AnswerSchema,
     /// The estimated size of the schema in a prompt.
     pub tokens: u64,
-    rules: Arc<Rules>,
+    lazy_validator: Arc<LazyValidator>,
     /// Whether the `lessons` field was added, and so is not part of the output.
     has_lessons: bool,
 }
 
 /// A schema that is compiled on first use, because most runs use few of their bundle's contracts.
 #[derive(Debug)]
-struct Rules {
+struct LazyValidator {
     schema: Arc<Value>,
     compiled: OnceLock<Result<Validator, String>>,
 }
@@ -51,8 +51,8 @@ impl Contract {
     /// Wraps a schema that was already checked, and compiles it on first use. An invalid schema rejects every value.
     pub fn lazy(name: &str, schema: Arc<Value>) -> Self {
         Self {
-            tokens: usual_tokens(schema.to_string().len()),
-            rules: Arc::new(Rules {
+            tokens: estimate_tokens(schema.to_string().len()),
+            lazy_validator: Arc::new(LazyValidator {
                 schema: Arc::clone(&schema),
                 compiled: OnceLock::new(),
             }),
@@ -65,8 +65,8 @@ impl Contract {
     }
 
     fn validator(&self) -> Result<&Validator, &str> {
-        let compiled = self.rules.compiled.get_or_init(|| {
-            jsonschema::validator_for(&self.rules.schema).map_err(|error| {
+        let compiled = self.lazy_validator.compiled.get_or_init(|| {
+            jsonschema::validator_for(&self.lazy_validator.schema).map_err(|error| {
                 let place = error.instance_path().to_string();
                 format!("{place}: {error}").trim_start_matches(": ").to_owned()
             })
@@ -77,9 +77,9 @@ impl Contract {
     /// Replaces the schema that the model is shown with a narrower one. Responses are still validated against the
     /// original.
     #[must_use]
-    pub fn shown_as(self, schema: Value) -> Self {
+    pub fn with_shown_schema(self, schema: Value) -> Self {
         Self {
-            tokens: usual_tokens(schema.to_string().len()),
+            tokens: estimate_tokens(schema.to_string().len()),
             schema: AnswerSchema {
                 schema: Arc::new(schema),
                 ..self.schema
@@ -106,7 +106,7 @@ impl Contract {
         let contract = Self::lazy(&self.schema.name, Arc::new(schema));
         Some(Self {
             // A malformed lesson must not spoil a good response, so only the output is validated.
-            rules: Arc::clone(&self.rules),
+            lazy_validator: Arc::clone(&self.lazy_validator),
             has_lessons: true,
             ..contract
         })
@@ -117,7 +117,7 @@ impl Contract {
     pub fn drop_nulls(&self, value: &mut Value) {
         let Ok(validator) = self.validator() else { return };
         let errors = validator.iter_errors(value);
-        let of_nulls = errors.filter_map(|error| refused_nulls(&error));
+        let of_nulls = errors.filter_map(|error| rejected_nulls(&error));
         let places: Vec<String> = of_nulls.flatten().collect();
         for place in places {
             let Some((object, name)) = place.rsplit_once('/') else {
@@ -130,22 +130,22 @@ impl Contract {
     }
 
     /// Returns whether a value satisfies the contract.
-    pub fn fits(&self, value: &Value) -> bool {
+    pub fn is_valid(&self, value: &Value) -> bool {
         self.validator()
-            .is_ok_and(|validator| validator.is_valid(&self.work_of(value)))
+            .is_ok_and(|validator| validator.is_valid(&self.without_lessons(value)))
     }
 
-    /// Like [`Self::work_in`], but borrows the value if it has no lessons.
-    fn work_of<'a>(&self, value: &'a Value) -> Cow<'a, Value> {
+    /// Like [`Self::strip_lessons`], but borrows the value if it has no lessons.
+    fn without_lessons<'a>(&self, value: &'a Value) -> Cow<'a, Value> {
         if self.has_lessons && value.get(LESSONS).is_some() {
-            Cow::Owned(self.work_in(value.clone()))
+            Cow::Owned(self.strip_lessons(value.clone()))
         } else {
             Cow::Borrowed(value)
         }
     }
 
     /// Removes the lessons from a response, leaving the output.
-    pub fn work_in(&self, mut value: Value) -> Value {
+    pub fn strip_lessons(&self, mut value: Value) -> Value {
         if let Some(fields) = value.as_object_mut().filter(|_| self.has_lessons) {
             fields.remove(LESSONS);
         }
@@ -162,7 +162,7 @@ impl Contract {
             Ok(validator) => validator,
             Err(error) => return vec![violation(format!("invalid JSON Schema: {error}"))],
         };
-        let work = self.work_of(value);
+        let work = self.without_lessons(value);
         let errors = validator.iter_errors(&work).take(VIOLATIONS_MAX);
         errors
             .map(|error| {
@@ -180,14 +180,14 @@ impl Contract {
 
 /// Returns the paths of the nulls that cause an error, or `None` if it also has another cause. For `anyOf` and `oneOf`,
 /// uses the first alternative that fails only because of nulls.
-fn refused_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
+fn rejected_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
     if error.instance().is_null() {
         return Some(vec![error.instance_path().to_string()]);
     }
     match error.kind() {
         ValidationErrorKind::AnyOf { context: forms }
         | ValidationErrorKind::OneOfNotValid { context: forms } => forms.iter().find_map(|errors| {
-            let nulls: Option<Vec<Vec<String>>> = errors.iter().map(refused_nulls).collect();
+            let nulls: Option<Vec<Vec<String>>> = errors.iter().map(rejected_nulls).collect();
             Some(nulls?.concat())
         }),
         _ => None,
@@ -206,21 +206,21 @@ pub fn schema_of<T: JsonSchema>() -> Value {
         root.remove("title");
         root.remove("description");
     }
-    without_widths(&mut schema);
+    remove_integer_formats(&mut schema);
     schema
 }
 
 /// Removes formats such as `uint32`. They are not part of JSON Schema, and some providers reject unknown formats.
-fn without_widths(schema: &mut Value) {
+fn remove_integer_formats(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {
             let is_width = |format: &Value| format.as_str().is_some_and(|text| text.starts_with("uint"));
             if fields.get("format").is_some_and(is_width) {
                 fields.remove("format");
             }
-            fields.values_mut().for_each(without_widths);
+            fields.values_mut().for_each(remove_integer_formats);
         }
-        Value::Array(items) => items.iter_mut().for_each(without_widths),
+        Value::Array(items) => items.iter_mut().for_each(remove_integer_formats),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }

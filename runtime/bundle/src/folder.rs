@@ -22,17 +22,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{Bundle, JSON, UsualPlan};
+use anthill_contracts::job::bundle::{Bundle, DefaultPlan, JSON};
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::mcp::McpServer;
 use anthill_contracts::ports::native::NativeNames;
 use anthill_contracts::ports::program::{Permits, Program, ProgramFiles};
-use anthill_contracts::ports::tool::OwnTool;
+use anthill_contracts::ports::tool::BundleTool;
 use anthill_contracts::text_file;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::written::{self, Misread};
+use crate::parse_file::{self, FileParseError};
 
 mod contracts;
 mod fields;
@@ -76,7 +76,7 @@ pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// The natives, tools and programs of the runtime that a bundle may refer to.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
+pub struct RuntimeCatalog {
     pub natives: NativeNames,
     /// The names of the built-in tools.
     pub tools: BTreeSet<String>,
@@ -88,7 +88,7 @@ pub struct Known {
 
 /// A problem in a bundle's file, with its location and a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Flaw {
+pub struct BundleDiagnostic {
     /// The file's path in the folder.
     pub file: String,
     /// The 1-based line, or 0 for the whole file.
@@ -97,7 +97,7 @@ pub struct Flaw {
     pub remedy: String,
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for BundleDiagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             file,
@@ -114,7 +114,7 @@ impl fmt::Display for Flaw {
 
 /// The result of reading a bundle: its contents and diagnostics.
 #[derive(Debug, Default)]
-pub struct Reading {
+pub struct ParsedBundle {
     /// The bundle, which may be incomplete. It is usable only if `flaws` is empty.
     pub bundle: Bundle,
     /// The files that the bundle's programs need.
@@ -126,11 +126,11 @@ pub struct Reading {
     /// The names of all servers, including the disabled ones.
     pub server_names: BTreeSet<String>,
     /// The errors, sorted by file and line.
-    pub flaws: Vec<Flaw>,
+    pub flaws: Vec<BundleDiagnostic>,
     /// Errors that only `bundle check` reports: the bundle still loads, because it may run on a machine without a sandbox.
-    pub check_errors: Vec<Flaw>,
+    pub check_errors: Vec<BundleDiagnostic>,
     /// Harmless problems, such as ignored files.
-    pub warnings: Vec<Flaw>,
+    pub warnings: Vec<BundleDiagnostic>,
     /// Whether a role or plan is missing from the bundle because its file could not be read.
     pub is_partial: bool,
     /// The file of each role, by the role's name.
@@ -142,7 +142,8 @@ pub struct Reading {
 /// The contents of `bundle.toml`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Manifest {
+#[schemars(rename = "Manifest")]
+pub struct BundleManifest {
     /// The name of the bundle: a-z, 0-9, - and _.
     pub name: String,
     /// The bundle's version; informational only.
@@ -153,7 +154,7 @@ pub struct Manifest {
     pub description: String,
     /// The default plans, for jobs that do not specify one.
     #[serde(default)]
-    pub usual_plan: Option<UsualPlan>,
+    pub usual_plan: Option<DefaultPlan>,
     /// Settings of the commands that agents run in a workspace.
     #[serde(default)]
     pub bash: Option<BashSettings>,
@@ -174,66 +175,70 @@ pub struct BashSettings {
 }
 
 /// Parses and validates a bundle's files.
-pub fn read(files: &Files, known: &Known) -> Reading {
+pub fn read(files: &Files, known: &RuntimeCatalog) -> ParsedBundle {
     read_with_tools(files, known, &BTreeMap::new())
 }
 
 /// Like [`read`], but adds `tools`, unless the files define tools with the same names.
-pub fn read_with_tools(files: &Files, known: &Known, tools: &BTreeMap<String, OwnTool>) -> Reading {
-    let mut reader = Reader {
+pub fn read_with_tools(
+    files: &Files,
+    runtime: &RuntimeCatalog,
+    tools: &BTreeMap<String, BundleTool>,
+) -> ParsedBundle {
+    let mut reader = BundleReader {
         files,
-        known,
-        layout: Layout::of(files),
+        runtime,
+        layout: Layout::detect(files),
         agent_files: BTreeSet::new(),
-        reading: Reading::default(),
+        parsed: ParsedBundle::default(),
         file: String::new(),
-        places: BTreeMap::new(),
+        key_lines: BTreeMap::new(),
         invalid_functions: BTreeMap::new(),
         skills: BTreeMap::new(),
     };
-    reader.programs();
-    reader.contracts();
+    reader.read_programs();
+    reader.read_contracts();
     for (name, tool) in tools {
         reader.add_tool(name, tool.clone(), JSON);
     }
-    reader.own_tools();
-    reader.server_tools();
-    reader.skills();
-    reader.roles();
-    reader.plans();
-    reader.skill_scripts();
-    reader.prior();
-    reader.policy();
-    reader.manifest();
-    reader.references();
-    reader.unread();
-    let Reading { flaws, warnings, .. } = &mut reader.reading;
+    reader.read_tools();
+    reader.read_mcp_tools();
+    reader.read_skills();
+    reader.read_roles();
+    reader.read_plans();
+    reader.resolve_skill_scripts();
+    reader.read_initial_lessons();
+    reader.read_policy();
+    reader.read_manifest();
+    reader.check_references();
+    reader.warn_ignored_files();
+    let ParsedBundle { flaws, warnings, .. } = &mut reader.parsed;
     for list in [flaws, warnings] {
         list.sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
     }
-    reader.reading
+    reader.parsed
 }
 
-struct Reader<'a> {
+struct BundleReader<'a> {
     files: &'a Files,
-    known: &'a Known,
+    runtime: &'a RuntimeCatalog,
     layout: Layout,
     /// The roles whose files have no `anthill` key.
     agent_files: BTreeSet<String>,
-    reading: Reading,
+    parsed: ParsedBundle,
     /// The file currently being read.
     file: String,
     /// The lines of each role's `checks`, `takes` and `delegates`.
-    places: BTreeMap<String, [usize; 3]>,
+    key_lines: BTreeMap<String, [usize; 3]>,
     /// The errors of invalid Python tool files, by tool name. Each counts as an error only if a role lists the tool.
-    invalid_functions: BTreeMap<String, Flaw>,
+    invalid_functions: BTreeMap<String, BundleDiagnostic>,
     /// The directory of each skill, with a trailing slash.
     skills: BTreeMap<String, String>,
 }
 
-impl<'a> Reader<'a> {
-    fn flaw(&mut self, line: usize, message: impl Into<String>, remedy: impl Into<String>) {
-        self.reading.flaws.push(Flaw {
+impl<'a> BundleReader<'a> {
+    fn error(&mut self, line: usize, message: impl Into<String>, remedy: impl Into<String>) {
+        self.parsed.flaws.push(BundleDiagnostic {
             file: self.file.clone(),
             line,
             message: message.into(),
@@ -242,7 +247,7 @@ impl<'a> Reader<'a> {
     }
 
     fn warn(&mut self, line: usize, message: impl Into<String>, remedy: impl Into<String>) {
-        self.reading.warnings.push(Flaw {
+        self.parsed.warnings.push(BundleDiagnostic {
             file: self.file.clone(),
             line,
             message: message.into(),
@@ -250,13 +255,13 @@ impl<'a> Reader<'a> {
         });
     }
 
-    fn misread(&mut self, misread: &Misread) {
-        self.reading.is_partial = true;
-        self.flaw(misread.line, misread.message.as_str(), misread.code.remedy);
+    fn report_parse_error(&mut self, misread: &FileParseError) {
+        self.parsed.is_partial = true;
+        self.error(misread.line, misread.message.as_str(), misread.code.remedy);
     }
 
     /// Returns the path, stem and contents of each file directly in `folder` with the given ending.
-    fn named(&self, folder: &str, ending: &str) -> Vec<(String, String, &'a [u8])> {
+    fn files_in(&self, folder: &str, ending: &str) -> Vec<(String, String, &'a [u8])> {
         let files = self.files.iter().filter_map(|(path, bytes)| {
             let name = path
                 .strip_prefix(folder)?
@@ -267,21 +272,21 @@ impl<'a> Reader<'a> {
         files.collect()
     }
 
-    fn text(&mut self, bytes: &[u8]) -> Option<String> {
+    fn decode_text(&mut self, bytes: &[u8]) -> Option<String> {
         let text = text_file::decode(bytes.to_vec());
         if let Err(error) = &text {
-            self.reading.is_partial = true;
-            self.flaw(0, error.to_string(), "save it as UTF-8");
+            self.parsed.is_partial = true;
+            self.error(0, error.to_string(), "save it as UTF-8");
         }
         text.ok()
     }
 
     /// Makes `path` the current file and returns whether `name` is valid. An invalid name is reported as an error.
-    fn begin(&mut self, path: String, name: &str) -> bool {
+    fn enter_file(&mut self, path: String, name: &str) -> bool {
         self.file = path;
         if !is_name(name) {
-            self.reading.is_partial = true;
-            self.flaw(
+            self.parsed.is_partial = true;
+            self.error(
                 0,
                 format!("invalid name `{name}`: expected 1 to 63 characters of a-z, 0-9, - and _"),
                 "rename the file",
@@ -290,15 +295,17 @@ impl<'a> Reader<'a> {
         is_name(name)
     }
 
-    fn manifest(&mut self) {
+    fn read_manifest(&mut self) {
         MANIFEST.clone_into(&mut self.file);
         let Some(bytes) = self.files.get(MANIFEST) else {
-            return self.default_manifest();
+            return self.apply_default_manifest();
         };
-        let Some(text) = self.text(bytes) else { return };
-        let manifest: Manifest = match written::parse_toml(&text) {
+        let Some(text) = self.decode_text(bytes) else {
+            return;
+        };
+        let manifest: BundleManifest = match parse_file::parse_toml(&text) {
             Ok(manifest) => manifest,
-            Err(misread) => return self.misread(&misread),
+            Err(misread) => return self.report_parse_error(&misread),
         };
         if !is_name(&manifest.name) {
             let line = line_of(&text, "name");
@@ -306,7 +313,7 @@ impl<'a> Reader<'a> {
                 "invalid name `{}`: expected 1 to 63 characters of a-z, 0-9, - and _",
                 manifest.name
             );
-            self.flaw(line, message, "choose another name");
+            self.error(line, message, "choose another name");
         }
         if let Some(BashSettings {
             env,
@@ -322,13 +329,15 @@ impl<'a> Reader<'a> {
                 may,
                 ..usual
             };
-            self.program(line_of(&text, BASH), &program);
-            self.reading.bundle.bash = Some(program);
+            self.check_program(line_of(&text, BASH), &program);
+            self.parsed.bundle.bash = Some(program);
         }
         // If each role has its own inferred plan, no default is needed: the job chooses one.
-        let needs_default = manifest.usual_plan.is_some() || !self.reading.lines.is_empty();
-        let bundle = &mut self.reading.bundle;
-        let usual = manifest.usual_plan.unwrap_or_else(|| plans::usual(bundle));
+        let needs_default = manifest.usual_plan.is_some() || !self.parsed.lines.is_empty();
+        let bundle = &mut self.parsed.bundle;
+        let usual = manifest
+            .usual_plan
+            .unwrap_or_else(|| plans::default_plans(bundle));
         let unknown: Vec<String> = [&usual.one, &usual.many]
             .into_iter()
             .filter(|name| needs_default && !bundle.plans.is_empty() && !bundle.plans.contains_key(*name))
@@ -340,11 +349,11 @@ impl<'a> Reader<'a> {
         bundle.description = manifest.description;
         bundle.usual_plan = usual;
         // A role that could not be read is already reported for its file.
-        if !has_roles && !self.reading.is_partial {
-            self.flaw(0, "the bundle has no role", "add `roles/NAME.md`");
+        if !has_roles && !self.parsed.is_partial {
+            self.error(0, "the bundle has no role", "add `roles/NAME.md`");
         }
         if let Some(name) = unknown.first() {
-            self.flaw(
+            self.error(
                 line_of(&text, "usual_plan"),
                 format!("the default plan `{name}` does not exist"),
                 format!("add `plans/{name}.toml`, or change `usual_plan`"),
@@ -353,18 +362,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Accepts a missing manifest for a folder that has a role.
-    fn default_manifest(&mut self) {
-        let reading = &mut self.reading;
+    fn apply_default_manifest(&mut self) {
+        let reading = &mut self.parsed;
         if reading.bundle.roles.is_empty() && !reading.is_partial {
             let remedy = "create it with `name = \"NAME\"`, or use a directory such as `.claude/agents`";
-            return self.flaw(0, "file not found, and no agent file either", remedy);
+            return self.error(0, "file not found, and no agent file either", remedy);
         }
-        names::BUNDLE_DEFAULT.clone_into(&mut reading.bundle.name);
-        reading.bundle.usual_plan = plans::usual(&reading.bundle);
+        names::DEFAULT_BUNDLE_NAME.clone_into(&mut reading.bundle.name);
+        reading.bundle.usual_plan = plans::default_plans(&reading.bundle);
     }
 
     /// Stores the text of the policy file. Its rules are compiled by the policy engine.
-    fn policy(&mut self) {
+    fn read_policy(&mut self) {
         let Some(bytes) = self.files.get(POLICY) else {
             return;
         };
@@ -374,14 +383,14 @@ impl<'a> Reader<'a> {
                 "the file has {} bytes; the limit is {POLICY_BYTES_MAX}",
                 bytes.len()
             );
-            return self.flaw(0, message, "remove or merge rules");
+            return self.error(0, message, "remove or merge rules");
         }
         // Approvals are bound to the text of rules, which must not depend on how a checkout ends its lines.
-        self.reading.bundle.policy = self.text(bytes).map(|text| text.replace("\r\n", "\n"));
+        self.parsed.bundle.policy = self.decode_text(bytes).map(|text| text.replace("\r\n", "\n"));
     }
 
     /// Warns about files that look like parts of the bundle but are ignored.
-    fn unread(&mut self) {
+    fn warn_ignored_files(&mut self) {
         const ENDINGS: [(&str, &str); 5] = [
             ("roles/", ".md"),
             ("contracts/", ".json"),
@@ -394,7 +403,7 @@ impl<'a> Reader<'a> {
         for path in self.files.keys().filter(|path| !is_read(path)) {
             let folder = ENDINGS.iter().find(|(folder, _)| path.starts_with(folder));
             if let Some((folder, ending)) = folder.filter(|(_, ending)| !path.ends_with(ending)) {
-                self.reading.warnings.push(Flaw {
+                self.parsed.warnings.push(BundleDiagnostic {
                     file: path.clone(),
                     line: 0,
                     message: match *folder {

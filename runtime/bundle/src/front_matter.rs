@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::codes;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::bundle::{RoleInput, Run};
+use anthill_contracts::job::bundle::{RoleInput, RoleRunner};
 use anthill_contracts::job::shape::Card;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::job::supervision::Supervision;
@@ -17,8 +17,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::parse_file::{self, FileParseError};
 use crate::roles::OPINION;
-use crate::written::{self, Misread};
 
 mod keys;
 mod lenient;
@@ -45,9 +45,9 @@ pub struct FrontMatter {
         alias = "disallowed-tools",
         alias = "disallowed_tools"
     )]
-    pub disallowed_tools: Option<Names>,
+    pub disallowed_tools: Option<NameList>,
     /// Settings specific to anthill.
-    pub anthill: Option<Own>,
+    pub anthill: Option<AnthillKeys>,
 }
 
 /// The tools of a role.
@@ -58,7 +58,7 @@ pub struct FrontMatter {
 )]
 pub enum Tools {
     /// Only these tools.
-    Names(Names),
+    Names(NameList),
     /// Tools to add to the default ones (`true`) or to remove from them (`false`).
     Switches(BTreeMap<String, bool>),
 }
@@ -66,16 +66,17 @@ pub enum Tools {
 /// A list of names.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "expected a list of names")]
-pub enum Names {
+#[schemars(rename = "Names")]
+pub enum NameList {
     /// Comma-separated names.
     Line(String),
     /// A list.
     List(Vec<String>),
 }
 
-impl Names {
+impl NameList {
     /// Returns each name. Commas, semicolons and spaces separate names, except inside parentheses, as in `Bash(git diff:*)`.
-    pub fn each(&self) -> Vec<String> {
+    pub fn to_vec(&self) -> Vec<String> {
         let texts = match self {
             Self::Line(text) => std::slice::from_ref(text),
             Self::List(texts) => texts.as_slice(),
@@ -99,7 +100,8 @@ impl Names {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent keys")]
-pub struct Own {
+#[schemars(rename = "Own")]
+pub struct AnthillKeys {
     /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `worker: {}` for a process that connects to a daemon, or
     /// `native: NAME` for a registered native role.
     pub run: Option<RunText>,
@@ -163,12 +165,12 @@ pub struct Own {
     pub fields: Map<String, Value>,
 }
 
-impl Own {
+impl AnthillKeys {
     /// Validates `models`, and returns an error message and its remedy if it is invalid.
-    pub(crate) fn flaw_of_models(&self) -> Option<(String, &'static str)> {
+    pub(crate) fn models_error(&self) -> Option<(String, &'static str)> {
         let models = &self.models;
         let most = RoutingSpec::MODELS_MAX;
-        let is_native = matches!(self.run, Some(RunText(Run::Native(_))));
+        let is_native = matches!(self.run, Some(RunText(RoleRunner::Native(_))));
         if !models.is_empty() && (is_native || self.output.as_deref() == Some(OPINION)) {
             let message =
                 "`models` applies only to workers that call a model; critics use the job's `review.model`";
@@ -196,7 +198,7 @@ pub(crate) struct RoleFile<'a> {
     /// Every top-level key of the front matter.
     pub(crate) keys: Map<String, Value>,
     /// The first YAML error, if the front matter had to be repaired.
-    repaired: Option<Misread>,
+    repaired: Option<FileParseError>,
     /// The front matter as text, to find the line of a key.
     pub(crate) head: &'a str,
     pub(crate) body: &'a str,
@@ -204,7 +206,7 @@ pub(crate) struct RoleFile<'a> {
     pub(crate) lines_before: usize,
 }
 
-pub(crate) struct Note {
+pub(crate) struct FrontMatterWarning {
     pub(crate) line: usize,
     pub(crate) message: String,
     pub(crate) remedy: &'static str,
@@ -218,7 +220,7 @@ impl RoleFile<'_> {
 
     /// Whether the front matter has a key that is typical of agent files.
     pub(crate) fn describes_agent(&self) -> bool {
-        self.keys.keys().any(|key| keys::is_of_agents(key))
+        self.keys.keys().any(|key| keys::is_agent_key(key))
     }
 
     /// Returns the 1-based line of a top-level key in the file.
@@ -227,25 +229,25 @@ impl RoleFile<'_> {
     }
 
     /// Returns the warnings about the front matter, such as keys that have an effect only in a coding assistant.
-    pub(crate) fn notes(&self) -> Vec<Note> {
+    pub(crate) fn warnings(&self) -> Vec<FrontMatterWarning> {
         let notes = self.keys.iter().filter_map(|(key, value)| {
-            let (message, remedy) = keys::ignored(key, value)?;
+            let (message, remedy) = keys::ignored_key_warning(key, value)?;
             let line = self.line_of(key);
-            Some(Note {
+            Some(FrontMatterWarning {
                 line,
                 message,
                 remedy,
             })
         });
-        let mut notes: Vec<Note> = notes.collect();
-        notes.extend(self.repaired.iter().map(|misread| Note {
+        let mut notes: Vec<FrontMatterWarning> = notes.collect();
+        notes.extend(self.repaired.iter().map(|misread| FrontMatterWarning {
             line: misread.line,
             message: format!("invalid YAML is read as plain text: {}", misread.message),
             remedy: "put the value in quotes",
         }));
         let has_late_front_matter = self.body.trim_start().starts_with("<!--") && self.body.contains("\n---");
         if self.lines_before == 0 && has_late_front_matter {
-            notes.push(Note {
+            notes.push(FrontMatterWarning {
                 line: 1,
                 message: "front matter after a comment is read as instructions".to_owned(),
                 remedy: "move the comment below the front matter",
@@ -256,7 +258,7 @@ impl RoleFile<'_> {
 }
 
 /// Parses a role file. A file without front matter consists only of instructions.
-pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, Misread> {
+pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, FileParseError> {
     let Some((head, body)) = split(text)? else {
         return Ok(RoleFile {
             front: FrontMatter::default(),
@@ -270,7 +272,7 @@ pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, Misread> {
     let ((front, keys), repaired) = match parse(head) {
         Ok(parsed) => (parsed, None),
         Err(misread) if misread.code == &codes::SPEC_KEY => return Err(misread),
-        Err(misread) => (parse(&lenient::repaired(head))?, Some(misread)),
+        Err(misread) => (parse(&lenient::repair(head))?, Some(misread)),
     };
     Ok(RoleFile {
         front,
@@ -283,8 +285,8 @@ pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, Misread> {
 }
 
 /// Splits a file into its front matter and its instructions.
-fn split(text: &str) -> Result<Option<(&str, &str)>, Misread> {
-    let invalid = |line: usize, message: &str| Misread {
+fn split(text: &str) -> Result<Option<(&str, &str)>, FileParseError> {
+    let invalid = |line: usize, message: &str| FileParseError {
         code: &codes::SPEC_SYNTAX,
         line,
         column: 1,
@@ -318,24 +320,24 @@ fn split(text: &str) -> Result<Option<(&str, &str)>, Misread> {
 }
 
 /// Parses front matter. Line numbers in errors are relative to the whole file.
-fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), Misread> {
-    let in_file = |misread: Misread| Misread {
+fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), FileParseError> {
+    let in_file = |misread: FileParseError| FileParseError {
         line: misread.line + 1,
         ..misread
     };
-    let keys: Option<Map<String, Value>> = written::parse_yaml(head).map_err(in_file)?;
+    let keys: Option<Map<String, Value>> = parse_file::parse_yaml(head).map_err(in_file)?;
     let Some(keys) = keys else {
         return Ok(Default::default());
     };
-    if let Some((key, message)) = keys::mistake(&keys) {
-        return Err(Misread {
+    if let Some((key, message)) = keys::find_mistake(&keys) {
+        return Err(FileParseError {
             code: &codes::SPEC_KEY,
             line: line_of(head, key),
             column: 1,
             message,
         });
     }
-    Ok((written::parse_yaml(head).map_err(in_file)?, keys))
+    Ok((parse_file::parse_yaml(head).map_err(in_file)?, keys))
 }
 
 fn line_of(head: &str, key: &str) -> usize {

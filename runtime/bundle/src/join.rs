@@ -2,9 +2,9 @@
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::job::artifact::body_of;
-use anthill_contracts::job::bundle::{JSON, RoleInput, RoleSpec, Run, TEXT};
+use anthill_contracts::job::bundle::{JSON, RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::ports::native::{AnswerError, NativeRole, TaskView};
-use anthill_contracts::ports::sources::Sources;
+use anthill_contracts::ports::sources::InputSources;
 use serde_json::Value;
 
 /// The native's registered name, which is also the name of the role that is added to such bundles.
@@ -14,7 +14,7 @@ pub const JOIN: &str = "join";
 pub struct Join;
 
 impl NativeRole for Join {
-    fn work(&self, task: &TaskView, _: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
+    fn work(&self, task: &TaskView, _: &dyn InputSources) -> Result<Vec<u8>, AnswerError> {
         let value = |output: &Blob| match serde_json::from_slice(output.bytes()) {
             Ok(value @ (Value::Object(_) | Value::Array(_))) => Some(value),
             Ok(_) | Err(_) => None,
@@ -28,10 +28,10 @@ impl NativeRole for Join {
 }
 
 /// Returns a role that joins outputs of the contract `outputs`.
-pub fn joining(outputs: &str) -> RoleSpec {
+pub fn join_role(outputs: &str) -> RoleSpec {
     RoleSpec {
         description: "Puts the outputs of others together.".to_owned(),
-        run: Run::Native(JOIN.to_owned()),
+        run: RoleRunner::Native(JOIN.to_owned()),
         input: RoleInput::Outputs,
         output: if outputs == TEXT { TEXT } else { JSON }.to_owned(),
         ..RoleSpec::default()

@@ -10,9 +10,9 @@ pub mod contract;
 pub mod folder;
 pub mod front_matter;
 pub mod join;
+pub mod parse_file;
 pub mod roles;
 mod templates;
 mod v1;
-pub mod written;
 
 pub use contract::{Contract, schema_of};

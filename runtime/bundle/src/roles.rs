@@ -8,32 +8,32 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::bundle::{
-    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
+    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleRunner, RoleSpec, TEXT, role_of_tool,
 };
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
-use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
+use anthill_contracts::job::plan::{Plan, PlanNode, forbid_ask_nodes, omit_human_only_keys, omit_tool_nodes};
 use anthill_contracts::job::prompts::PromptVersion;
 use anthill_contracts::job::shape::{SELECTION, SelectionAnswer};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::model::OpinionAnswer;
-use anthill_contracts::ports::program::{ProgramFiles, Speech};
-use anthill_contracts::ports::tool::{OwnTools, ToolRun, ToolSpec, json_bytes};
+use anthill_contracts::ports::program::{ProgramFiles, ProgramIoFormat};
+use anthill_contracts::ports::tool::{BundleTools, ToolRun, ToolSpec, json_bytes};
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 use serde_json::json;
 
 use crate::contract::{Contract, schema_of};
-use crate::templates::{self, BuiltIn, Slot};
+use crate::templates::{self, BuiltInTemplates, TemplateSlot};
 use crate::v1;
 
 /// The name of the built-in role that writes plans. No bundle defines it.
 const PLANNER: &str = "#planner";
 
 /// Maximum number of violations reported for one call's arguments.
-const MISFITS_MAX: usize = 4;
+const ARGUMENT_VIOLATIONS_MAX: usize = 4;
 
 /// The contract of a critic's opinion, which every bundle has.
 pub const OPINION: &str = "opinion";
@@ -62,7 +62,7 @@ pub struct Roles {
     first_version: OnceLock<Arc<Self>>,
     bundle: Arc<Bundle>,
     files: Arc<ProgramFiles>,
-    own_tools: Arc<OwnTools>,
+    bundle_tools: Arc<BundleTools>,
     /// The tools that agents of the job may be offered, by name.
     tools: BTreeMap<String, ToolSpec>,
     environment: Environment<'static>,
@@ -84,25 +84,25 @@ pub struct ReadyRole {
     /// The contract for the model's response, or `None` for plain text.
     contract: Option<Contract>,
     /// Like `contract`, but with a field for lessons.
-    teaching: Option<Contract>,
-    is_told: bool,
+    contract_with_lessons: Option<Contract>,
+    receives_signals: bool,
     /// The tools that the wildcard does not grant.
-    named_only: Vec<String>,
+    wildcard_exclusions: Vec<String>,
 }
 
 /// Whether a plan can name a role to produce an artifact. This excludes critics and the roles that wrap tools.
-pub fn works(role: &RoleSpec) -> bool {
-    role.output != OPINION && !role.is_of_tool()
+pub fn is_worker_role(role: &RoleSpec) -> bool {
+    role.output != OPINION && !role.is_tool_wrapper()
 }
 
 /// Whether a role receives recalled signals: it is an SDK worker, a program that speaks the protocol, or a model whose
 /// first message includes them.
-pub(crate) fn is_told(role: &RoleSpec) -> bool {
+pub(crate) fn receives_signals(role: &RoleSpec) -> bool {
     match &role.run {
-        Run::Native(_) | Run::Tool(_) => false,
-        Run::Worker(_) => true,
-        Run::Program(program) => program.speaks == Speech::Json,
-        Run::Model => role.user.as_deref().is_none_or(templates::shows_signals),
+        RoleRunner::Native(_) | RoleRunner::Tool(_) => false,
+        RoleRunner::Worker(_) => true,
+        RoleRunner::Program(program) => program.speaks == ProgramIoFormat::Json,
+        RoleRunner::Model => role.user.as_deref().is_none_or(templates::shows_signals),
     }
 }
 
@@ -110,7 +110,7 @@ impl ReadyRole {
     /// Returns the contract for a response, or `None` for plain text. With `takes_lessons`, it includes a field for
     /// lessons if possible.
     pub fn contract(&self, takes_lessons: bool) -> Option<&Contract> {
-        let teaching = self.teaching.as_ref().filter(|_| takes_lessons);
+        let teaching = self.contract_with_lessons.as_ref().filter(|_| takes_lessons);
         teaching.or(self.contract.as_ref())
     }
 
@@ -118,7 +118,7 @@ impl ReadyRole {
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
-            let is_named_only = self.named_only.contains(&tool.name);
+            let is_named_only = self.wildcard_exclusions.contains(&tool.name);
             let means = |name: &String| *name == tool.name || (name == EVERY_TOOL && !is_named_only);
             names.iter().any(means)
         })
@@ -147,21 +147,21 @@ impl ReadyRole {
 
     /// Whether the role's responses can include lessons.
     pub const fn takes_lessons(&self) -> bool {
-        self.teaching.is_some()
+        self.contract_with_lessons.is_some()
     }
 
-    pub const fn is_told(&self) -> bool {
-        self.is_told
+    pub const fn receives_signals(&self) -> bool {
+        self.receives_signals
     }
 
     /// Whether a model runs the role.
     pub fn is_model(&self) -> bool {
-        self.spec.run == Run::Model
+        self.spec.run == RoleRunner::Model
     }
 
     /// Whether knowledge affects the role, through the signals that it receives or the choice of its model.
     pub fn learns(&self) -> bool {
-        self.is_model() || self.is_told
+        self.is_model() || self.receives_signals
     }
 }
 
@@ -174,21 +174,21 @@ impl Roles {
     fn with_prompts(bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
         let mut environment = match version {
             PromptVersion::CURRENT => templates::environment(),
-            older => templates::parse_parts(older),
+            older => templates::environment_for(older),
         };
         let mut ready = BTreeMap::new();
         for (name, role) in &bundle.roles {
-            let contract = contract_of(&bundle, role, version)
+            let contract = response_contract(&bundle, role, version)
                 .map_err(|error| NotReady(format!("the contract of the role `{name}`: {error}")))?;
-            add(&mut environment, name, role)?;
+            add_templates(&mut environment, name, role)?;
             ready.insert(
                 name.clone(),
                 Arc::new(ReadyRole::new(name, role, contract, &bundle, version)),
             );
         }
-        add(&mut environment, PLANNER, &planner(version))?;
+        add_templates(&mut environment, PLANNER, &planner_spec(version))?;
         let params = bundle.contracts.get(PARAMS);
-        let own_tools = OwnTools {
+        let own_tools = BundleTools {
             tools: bundle.tools.clone(),
             files: Arc::default(),
         };
@@ -197,7 +197,7 @@ impl Roles {
             version,
             first_version: OnceLock::new(),
             files: Arc::default(),
-            own_tools: Arc::new(own_tools),
+            bundle_tools: Arc::new(own_tools),
             tools: tools
                 .map(|(name, tool)| (name.clone(), tool.spec(name)))
                 .collect(),
@@ -214,10 +214,10 @@ impl Roles {
 
     /// Returns the roles of a modified copy of the bundle, with the same files and node tools.
     pub fn with_bundle(&self, bundle: Bundle) -> Result<Self, NotReady> {
-        self.rebuilt(Arc::new(bundle), self.version)
+        self.rebuild(Arc::new(bundle), self.version)
     }
 
-    fn rebuilt(&self, bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
+    fn rebuild(&self, bundle: Arc<Bundle>, version: PromptVersion) -> Result<Self, NotReady> {
         let tools = self.tools.values().cloned();
         let tools: Vec<ToolSpec> = tools.map(|tool| v1::tool(version, tool)).collect();
         Ok(Self::with_prompts(bundle, version)?
@@ -242,14 +242,14 @@ impl Roles {
             return Arc::clone(self);
         }
         let older = self.first_version.get_or_init(|| {
-            let roles = self.rebuilt(Arc::clone(&self.bundle), version);
+            let roles = self.rebuild(Arc::clone(&self.bundle), version);
             Arc::new(roles.expect("the bundle's own templates and contracts were accepted before"))
         });
         Arc::clone(older)
     }
 
     /// Converts a runtime message to its wording in this version of the prompts.
-    pub fn worded(&self, text: impl Into<String>) -> String {
+    pub fn versioned_text(&self, text: impl Into<String>) -> String {
         v1::text(self.version, text.into())
     }
 
@@ -257,13 +257,13 @@ impl Roles {
     #[must_use]
     pub fn with_files(self, files: ProgramFiles) -> Self {
         let files = Arc::new(files);
-        let own_tools = OwnTools {
+        let own_tools = BundleTools {
             tools: self.bundle.tools.clone(),
             files: Arc::clone(&files),
         };
         Self {
             files,
-            own_tools: Arc::new(own_tools),
+            bundle_tools: Arc::new(own_tools),
             ..self
         }
     }
@@ -279,7 +279,7 @@ impl Roles {
         for tool in others {
             if tool.only_reads() {
                 let name = role_of_tool(&tool.name);
-                let role = Arc::new(calling(tool));
+                let role = Arc::new(node_tool_role(tool));
                 let ready = ReadyRole::new(&name, &role, None, &self.bundle, self.version);
                 self.ready.insert(name, Arc::new(ready));
             }
@@ -305,8 +305,8 @@ impl Roles {
     }
 
     /// Returns the tools that the bundle defines.
-    pub const fn own_tools(&self) -> &Arc<OwnTools> {
-        &self.own_tools
+    pub const fn own_tools(&self) -> &Arc<BundleTools> {
+        &self.bundle_tools
     }
 
     /// Looks up a tool of the bundle or of the node.
@@ -326,7 +326,7 @@ impl Roles {
     }
 
     /// Validates the arguments for one of the bundle's tools, and returns the error message, if any.
-    pub fn misfit(&self, tool: &str, args: &serde_json::Value) -> Option<String> {
+    pub fn argument_error(&self, tool: &str, args: &serde_json::Value) -> Option<String> {
         if json_bytes(args) > ARGUMENTS_BYTES_MAX {
             return Some(format!("the arguments exceed {ARGUMENTS_BYTES_MAX} bytes"));
         }
@@ -334,20 +334,20 @@ impl Roles {
             .arguments
             .get(tool)?
             .violations(&self.bundle.tools.get(tool)?.declared(args));
-        let details = violations.iter().take(MISFITS_MAX);
+        let details = violations.iter().take(ARGUMENT_VIOLATIONS_MAX);
         let details: Vec<&str> = details
             .map(|flaw| flaw.detail.trim_start_matches("the answer: "))
             .collect();
         (!details.is_empty())
-            .then(|| self.worded("the arguments do not match the schema: ") + &details.join("; "))
+            .then(|| self.versioned_text("the arguments do not match the schema: ") + &details.join("; "))
     }
 
     /// Returns all tools that the job's agents may be offered: the node's tools in `there`, and the bundle's.
-    pub fn tools_beside(&self, there: &Arc<[ToolSpec]>) -> Arc<[ToolSpec]> {
-        if self.own_tools.tools.is_empty() && !self.is_v1() {
+    pub fn offered_tools(&self, there: &Arc<[ToolSpec]>) -> Arc<[ToolSpec]> {
+        if self.bundle_tools.tools.is_empty() && !self.is_v1() {
             return Arc::clone(there);
         }
-        let tools = &self.own_tools.tools;
+        let tools = &self.bundle_tools.tools;
         let own = tools.iter().map(|(name, tool)| tool.spec(name));
         // A job keeps using its bundle's tool even if the node has since gained one with the same name.
         let others = there.iter().filter(|tool| !tools.contains_key(&tool.name));
@@ -362,10 +362,10 @@ impl Roles {
     /// Returns the built-in role that writes plans.
     pub fn planner(&self) -> &Arc<ReadyRole> {
         self.planner.get_or_init(|| {
-            let contract = Some(contract_of_plans(&self.bundle));
+            let contract = Some(plan_contract(&self.bundle));
             Arc::new(ReadyRole::new(
                 PLANNER,
-                &Arc::new(planner(self.version)),
+                &Arc::new(planner_spec(self.version)),
                 contract,
                 &self.bundle,
                 self.version,
@@ -380,19 +380,24 @@ impl Roles {
 
     /// Returns the node whose output `node` proposes to change: the nearest earlier one with the same output contract.
     /// Returns `None` if the node's role makes no proposals.
-    pub fn changed_by<'a>(&self, plan: &'a Plan, node: &'a PlanNode) -> Option<&'a PlanNode> {
-        self.changed_below(plan, node, node.role.as_ref()?)
+    pub fn proposal_target<'a>(&self, plan: &'a Plan, node: &'a PlanNode) -> Option<&'a PlanNode> {
+        self.subtask_proposal_target(plan, node, node.role.as_ref()?)
     }
 
-    /// Like [`Self::changed_by`], but for a role that works on a subtask of `node`.
-    pub fn changed_below<'a>(&self, plan: &'a Plan, node: &'a PlanNode, role: &str) -> Option<&'a PlanNode> {
+    /// Like [`Self::proposal_target`], but for a role that works on a subtask of `node`.
+    pub fn subtask_proposal_target<'a>(
+        &self,
+        plan: &'a Plan,
+        node: &'a PlanNode,
+        role: &str,
+    ) -> Option<&'a PlanNode> {
         let role_of = |node: &PlanNode| self.bundle.role(node.role.as_ref()?);
         let own = self.bundle.role(role).filter(|role| role.proposes)?;
         let is_maker = |maker: &&PlanNode| {
             let role = role_of(maker);
             role.is_some_and(|role| role.output == own.output && !role.proposes)
         };
-        plan.before(node).into_iter().find(is_maker)
+        plan.transitive_deps(node).into_iter().find(is_maker)
     }
 
     /// Renders a role's system prompt.
@@ -400,7 +405,7 @@ impl Roles {
         if role.spec.verbatim {
             return Ok(role.spec.system.clone());
         }
-        self.filled(&Slot::System.of(&role.name), words)
+        self.render(&TemplateSlot::System.template_name(&role.name), words)
     }
 
     /// Renders a role's system prompt for a model that plays the role. Falls back to the role's description if the
@@ -421,8 +426,8 @@ impl Roles {
     /// Renders a role's first user message.
     pub fn user(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
-            Some(_) => self.filled(&Slot::User.of(&role.name), words),
-            None => self.filled("user", words),
+            Some(_) => self.render(&TemplateSlot::User.template_name(&role.name), words),
+            None => self.render("user", words),
         }
     }
 
@@ -430,18 +435,18 @@ impl Roles {
     pub fn row(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
             Some(_) => self.user(role, words),
-            None => self.filled(templates::ROW, words),
+            None => self.render(templates::ROW, words),
         }
     }
 
     /// Renders a built-in fragment that has no variables.
     pub fn fragment(&self, name: &str) -> Result<String, NotReady> {
-        self.filled(name, minijinja::context! {})
+        self.render(name, minijinja::context! {})
     }
 
     /// Renders the message that explains to a model why its response was rejected.
     pub fn rejected(&self, words: Value) -> Result<String, NotReady> {
-        self.filled("rejected", words)
+        self.render("rejected", words)
     }
 
     /// Renders the scope of a role's task from the task's values. Returns `None` if rendering fails or the result is
@@ -451,18 +456,22 @@ impl Roles {
             return format!("work/{}", role.name).parse().ok();
         }
         // A value that the task lacks is none rather than undefined, so templates can supply a default.
-        let mut words: BTreeMap<&str, Option<&str>> = Slot::scope_words().map(|word| (word, None)).collect();
+        let mut words: BTreeMap<&str, Option<&str>> =
+            TemplateSlot::scope_variables().map(|word| (word, None)).collect();
         words.extend(
             values
                 .iter()
                 .map(|(name, value)| (name.as_str(), Some(value.as_str()))),
         );
-        let scope = self.filled(&Slot::Scope.of(&role.name), Value::from(Serde(words)));
+        let scope = self.render(
+            &TemplateSlot::Scope.template_name(&role.name),
+            Value::from(Serde(words)),
+        );
         scope.ok()?.parse().ok()
     }
 
     /// Returns the role whose scope has the same first segment as `scope`, or else the planner.
-    pub fn working_on(&self, scope: &ScopePath) -> &ReadyRole {
+    pub fn role_for_scope(&self, scope: &ScopePath) -> &ReadyRole {
         let first = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
         let wanted = first(scope.as_str());
         let mut roles = self.ready.values();
@@ -474,9 +483,9 @@ impl Roles {
         found.unwrap_or_else(|| self.planner())
     }
 
-    fn filled(&self, name: &str, words: Value) -> Result<String, NotReady> {
+    fn render(&self, name: &str, words: Value) -> Result<String, NotReady> {
         let template = self.environment.get_template(name);
-        let filled = template.and_then(|template| templates::fill(&template, words));
+        let filled = template.and_then(|template| templates::render(&template, words));
         let text = filled.map_err(|error| NotReady(format!("the template `{name}`: {error}")))?;
         Ok(text.trim_end().to_owned())
     }
@@ -494,7 +503,7 @@ impl ReadyRole {
         let ways = role
             .strategies
             .iter()
-            .filter_map(|strategy| bundle.ways(strategy));
+            .filter_map(|strategy| bundle.strategy_values(strategy));
         let ways: Vec<String> = ways.flatten().map(ToString::to_string).collect();
         let schema = contract
             .as_ref()
@@ -502,25 +511,30 @@ impl ReadyRole {
         let schema = schema.unwrap_or_default();
         let mut said: Vec<&[u8]> = vec![&words, schema.as_bytes()];
         // Only models read the templates, so the work of other roles stays reusable when those change.
-        let read = if role.run == Run::Model {
+        let read = if role.run == RoleRunner::Model {
             version
         } else {
             PromptVersion::V1
         };
-        said.extend(BuiltIn::of(read).parts.map(|(_, text)| text.as_bytes()));
+        said.extend(
+            BuiltInTemplates::for_version(read)
+                .parts
+                .map(|(_, text)| text.as_bytes()),
+        );
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
         // The model endpoint adds the lessons to a text filter's calls, because the filter cannot read them itself.
-        let calls_endpoint = matches!(&role.run, Run::Program(program) if program.may.network.has_endpoint());
+        let calls_endpoint =
+            matches!(&role.run, RoleRunner::Program(program) if program.may.network.has_endpoint());
         Self {
             name: name.to_owned(),
             digest,
             spec: Arc::clone(role),
-            teaching: contract
+            contract_with_lessons: contract
                 .as_ref()
                 .and_then(|contract| contract.with_lessons(version)),
-            is_told: is_told(role) || (calls_endpoint && version != PromptVersion::V1),
-            named_only: named_only(bundle).map(str::to_owned).collect(),
+            receives_signals: receives_signals(role) || (calls_endpoint && version != PromptVersion::V1),
+            wildcard_exclusions: wildcard_exclusions(bundle).map(str::to_owned).collect(),
             contract,
         }
     }
@@ -528,10 +542,10 @@ impl ReadyRole {
 
 /// Builds the role through which plan nodes call one of the node's tools. Such a tool reads the job's documents and
 /// returns text.
-fn calling(tool: &ToolSpec) -> RoleSpec {
+fn node_tool_role(tool: &ToolSpec) -> RoleSpec {
     RoleSpec {
         description: tool.description.clone(),
-        run: Run::Tool(tool.name.clone()),
+        run: RoleRunner::Tool(tool.name.clone()),
         tools: vec![tool.name.clone()],
         input: RoleInput::Inputs,
         output: TEXT.to_owned(),
@@ -540,7 +554,7 @@ fn calling(tool: &ToolSpec) -> RoleSpec {
 }
 
 /// Returns the tools that the wildcard does not grant.
-pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
+pub(crate) fn wildcard_exclusions(bundle: &Bundle) -> impl Iterator<Item = &str> {
     let writes = bundle
         .tools
         .iter()
@@ -560,14 +574,18 @@ pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
 pub fn render_question(template: &str, values: &serde_json::Value) -> Result<String, String> {
     let environment = templates::environment();
     let template = environment.template_from_str(template);
-    let rendered = template.and_then(|template| templates::fill(&template, Value::from(Serde(values))));
+    let rendered = template.and_then(|template| templates::render(&template, Value::from(Serde(values))));
     rendered.map_err(|error| error.to_string())
 }
 
-fn add(environment: &mut Environment<'static>, name: &str, role: &RoleSpec) -> Result<(), NotReady> {
-    for slot in Slot::ALL {
+fn add_templates(
+    environment: &mut Environment<'static>,
+    name: &str,
+    role: &RoleSpec,
+) -> Result<(), NotReady> {
+    for slot in TemplateSlot::ALL {
         if let Some(text) = slot.text(role) {
-            let added = environment.add_template_owned(slot.of(name), text.to_owned());
+            let added = environment.add_template_owned(slot.template_name(name), text.to_owned());
             added.map_err(|error| NotReady(format!("a template of the role `{name}`: {error}")))?;
         }
     }
@@ -575,8 +593,12 @@ fn add(environment: &mut Environment<'static>, name: &str, role: &RoleSpec) -> R
 }
 
 /// Returns the contract for the response of a role's model, if it has one.
-fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Result<Option<Contract>, String> {
-    if matches!(role.run, Run::Native(_)) {
+fn response_contract(
+    bundle: &Bundle,
+    role: &RoleSpec,
+    version: PromptVersion,
+) -> Result<Option<Contract>, String> {
+    if matches!(role.run, RoleRunner::Native(_)) {
         return Ok(None);
     }
     let name = role.answer.as_ref().unwrap_or(&role.output);
@@ -585,7 +607,7 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Resu
         (None, OPINION) => Arc::new(v1::schema(version, schema_of::<OpinionAnswer>())),
         (None, SELECTION) => Arc::new(schema_of::<SelectionAnswer>()),
         // Models can respond only with objects.
-        (None, JSON) if role.run == Run::Model => Arc::new(json!({ "type": "object" })),
+        (None, JSON) if role.run == RoleRunner::Model => Arc::new(json!({ "type": "object" })),
         (None, JSON) => Arc::new(json!({})),
         (None, TEXT) => return Ok(None),
         (None, _) => return Err(format!("contract `{name}` not found")),
@@ -594,24 +616,55 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Resu
 }
 
 /// Returns the contract for a plan that a model writes.
-fn contract_of_plans(bundle: &Bundle) -> Contract {
+fn plan_contract(bundle: &Bundle) -> Contract {
     let mut schema = schema_of::<Plan>();
-    refuse_questions(&mut schema);
+    forbid_ask_nodes(&mut schema);
     let contract = Contract::lazy("plan", Arc::new(schema.clone()));
-    leave_out_questions(&mut schema);
+    omit_human_only_keys(&mut schema);
     if bundle.tools.is_empty() {
-        leave_out_calls(&mut schema);
+        omit_tool_nodes(&mut schema);
     }
-    contract.shown_as(schema)
+    contract.with_shown_schema(schema)
 }
 
-fn planner(version: PromptVersion) -> RoleSpec {
-    let [system, user] = BuiltIn::of(version).planner;
+fn planner_spec(version: PromptVersion) -> RoleSpec {
+    let [system, user] = BuiltInTemplates::for_version(version).planner;
     RoleSpec {
         description: "Cuts a goal into a plan.".to_owned(),
         system: system.to_owned(),
         user: Some(user.to_owned()),
         output: "plan".to_owned(),
         ..RoleSpec::default()
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl ReadyRole {
+    pub const fn is_told(&self) -> bool {
+        self.receives_signals()
+    }
+}
+
+#[doc(hidden)]
+impl Roles {
+    pub fn misfit(&self, tool: &str, args: &serde_json::Value) -> Option<String> {
+        self.argument_error(tool, args)
+    }
+
+    pub fn tools_beside(&self, there: &Arc<[ToolSpec]>) -> Arc<[ToolSpec]> {
+        self.offered_tools(there)
+    }
+
+    pub fn changed_by<'a>(&self, plan: &'a Plan, node: &'a PlanNode) -> Option<&'a PlanNode> {
+        self.proposal_target(plan, node)
+    }
+
+    pub fn changed_below<'a>(&self, plan: &'a Plan, node: &'a PlanNode, role: &str) -> Option<&'a PlanNode> {
+        self.subtask_proposal_target(plan, node, role)
+    }
+
+    pub fn working_on(&self, scope: &ScopePath) -> &ReadyRole {
+        self.role_for_scope(scope)
     }
 }

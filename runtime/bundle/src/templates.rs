@@ -13,7 +13,7 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior, Value, context};
 
 /// The built-in templates of one version of the prompts.
-pub(crate) struct BuiltIn {
+pub(crate) struct BuiltInTemplates {
     /// The names and texts of the fragments that every template may include.
     pub(crate) parts: [(&'static str, &'static str); 6],
     /// The message for a row of a table. It is separate from the fragments, because they are part of every role's
@@ -25,7 +25,7 @@ pub(crate) struct BuiltIn {
 
 macro_rules! built_in {
     ($directory:literal) => {
-        BuiltIn {
+        BuiltInTemplates {
             parts: built_in!($directory: "rules", "rejected", "signals", "failures", "lessons", "user"),
             row: include_str!(concat!($directory, "row.j2")),
             planner: [
@@ -39,8 +39,8 @@ macro_rules! built_in {
     };
 }
 
-impl BuiltIn {
-    pub(crate) const fn of(version: PromptVersion) -> &'static Self {
+impl BuiltInTemplates {
+    pub(crate) const fn for_version(version: PromptVersion) -> &'static Self {
         match version {
             PromptVersion::V1 => &built_in!("../prompts/v1/"),
             _ => &built_in!("../prompts/"),
@@ -52,10 +52,10 @@ impl BuiltIn {
 pub(crate) const ROW: &str = "#row";
 
 /// The variables available in every system prompt.
-const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
+const SYSTEM_VARIABLES: &[&str] = &["can_post", "lessons", "params"];
 
 /// The variables available in every first user message, in addition to the composer's.
-const USER_WORDS: &[&str] = &[
+const USER_VARIABLES: &[&str] = &[
     "about",
     "body",
     "fence",
@@ -70,11 +70,11 @@ const USER_WORDS: &[&str] = &[
 ];
 
 /// The variables available in every scope template.
-const SCOPE_WORDS: &[&str] = &["document_kind", "documents", "model_family", "role", "tools"];
+const SCOPE_VARIABLES: &[&str] = &["document_kind", "documents", "model_family", "role", "tools"];
 
 /// Identifies one of a role's templates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Slot {
+pub(crate) enum TemplateSlot {
     /// The system prompt.
     System,
     /// The first user message.
@@ -83,11 +83,11 @@ pub(crate) enum Slot {
     Scope,
 }
 
-impl Slot {
+impl TemplateSlot {
     pub(crate) const ALL: [Self; 3] = [Self::System, Self::User, Self::Scope];
 
     /// Returns the name under which this template of `role` is registered.
-    pub(crate) fn of(self, role: &str) -> String {
+    pub(crate) fn template_name(self, role: &str) -> String {
         let slot = match self {
             Self::System => "system",
             Self::User => "user",
@@ -105,15 +105,15 @@ impl Slot {
         }
     }
 
-    pub(crate) fn scope_words() -> impl Iterator<Item = &'static str> {
-        SCOPE_WORDS.iter().copied()
+    pub(crate) fn scope_variables() -> impl Iterator<Item = &'static str> {
+        SCOPE_VARIABLES.iter().copied()
     }
 
-    fn words(self) -> &'static [&'static str] {
+    fn variables(self) -> &'static [&'static str] {
         match self {
-            Self::System => SYSTEM_WORDS,
-            Self::User => USER_WORDS,
-            Self::Scope => SCOPE_WORDS,
+            Self::System => SYSTEM_VARIABLES,
+            Self::User => USER_VARIABLES,
+            Self::Scope => SCOPE_VARIABLES,
         }
     }
 }
@@ -121,14 +121,14 @@ impl Slot {
 /// Maximum number of instructions that a template may execute, and of bytes that it may output, so that a loop cannot
 /// stall the bundle's reader. Memory that a template only holds in variables is not limited.
 const FUEL: u64 = 10_000_000;
-const FILLED_BYTES_MAX: usize = 64 * 1024 * 1024;
+const RENDERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// An output buffer that fails beyond [`FILLED_BYTES_MAX`].
-struct Filled(Vec<u8>);
+/// An output buffer that fails beyond [`RENDERED_BYTES_MAX`].
+struct LimitedBuffer(Vec<u8>);
 
-impl io::Write for Filled {
+impl io::Write for LimitedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > FILLED_BYTES_MAX {
+        if self.0.len() + bytes.len() > RENDERED_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         self.0.write(bytes)
@@ -140,15 +140,15 @@ impl io::Write for Filled {
 }
 
 /// Renders a template within the limits on instructions and output.
-pub(crate) fn fill(template: &Template<'_, '_>, words: impl Into<Value>) -> Result<String, Error> {
-    let mut filled = Filled(Vec::new());
+pub(crate) fn render(template: &Template<'_, '_>, words: impl Into<Value>) -> Result<String, Error> {
+    let mut filled = LimitedBuffer(Vec::new());
     template.render_captured_to(words, &mut filled)?;
     Ok(String::from_utf8_lossy(&filled.0).into_owned())
 }
 
 /// An error in a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TemplateFlaw {
+pub(crate) struct TemplateError {
     /// The 1-based line within the template.
     pub(crate) line: usize,
     pub(crate) message: String,
@@ -156,18 +156,18 @@ pub(crate) struct TemplateFlaw {
 
 /// Returns an engine with the current version's fragments.
 pub(crate) fn environment() -> Environment<'static> {
-    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(|| parse_parts(PromptVersion::CURRENT));
+    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(|| environment_for(PromptVersion::CURRENT));
     PARSED.clone()
 }
 
 /// Returns an engine with the fragments of a version.
-pub(crate) fn parse_parts(version: PromptVersion) -> Environment<'static> {
-    let built_in = BuiltIn::of(version);
+pub(crate) fn environment_for(version: PromptVersion) -> Environment<'static> {
+    let built_in = BuiltInTemplates::for_version(version);
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_fuel(Some(FUEL));
     environment.set_auto_escape_callback(|_| AutoEscape::None);
-    environment.set_syntax(whitespace());
+    environment.set_syntax(syntax_config());
     for (name, text) in built_in.parts.into_iter().chain([(ROW, built_in.row)]) {
         environment
             .add_template(name, text)
@@ -177,41 +177,46 @@ pub(crate) fn parse_parts(version: PromptVersion) -> Environment<'static> {
 }
 
 /// Returns the errors in one of a role's templates. `more` lists additional variables that it may use.
-pub(crate) fn flaws(slot: Slot, text: &str, more: &BTreeSet<&str>) -> Vec<TemplateFlaw> {
+pub(crate) fn validate(slot: TemplateSlot, text: &str, more: &BTreeSet<&str>) -> Vec<TemplateError> {
     let mut environment = environment();
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
     let template = match environment.template_from_str(text) {
         Ok(template) => template,
         Err(error) => {
-            return vec![TemplateFlaw {
+            return vec![TemplateError {
                 line: error.line().unwrap_or(1),
                 message: error.detail().unwrap_or("syntax error").to_owned(),
             }];
         }
     };
-    if let Some(flaw) = unknown_part(&template) {
+    if let Some(flaw) = render_error(&template) {
         return vec![flaw];
     }
-    let known: BTreeSet<&str> = slot.words().iter().copied().chain(more.iter().copied()).collect();
+    let known: BTreeSet<&str> = slot
+        .variables()
+        .iter()
+        .copied()
+        .chain(more.iter().copied())
+        .collect();
     let mut named: Vec<String> = template.undeclared_variables(false).into_iter().collect();
     named.sort();
     named
         .into_iter()
         .filter(|name| !known.contains(name.as_str()))
-        .map(|name| TemplateFlaw {
+        .map(|name| TemplateError {
             line: line_of(text, &name),
-            message: unknown_word(&name, &known),
+            message: unknown_variable_message(&name, &known),
         })
         .collect()
 }
 
 /// Finds a fragment that a system prompt includes although it lacks that fragment's variables.
-pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateFlaw> {
+pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateError> {
     text.lines().enumerate().find_map(|(index, line)| {
         let line = line.replace('\'', "\"");
         let mut names = ["signals", "failures", "rejected", "user"].into_iter();
         let name = names.find(|name| line.contains("{%") && line.contains(&format!("include \"{name}\"")))?;
-        Some(TemplateFlaw {
+        Some(TemplateError {
             line: index + 1,
             message: format!("the fragment `{name}` fails in a system prompt, which lacks its variables"),
         })
@@ -231,14 +236,14 @@ pub(crate) fn shows_signals(text: &str) -> bool {
             .iter()
             .any(|quote| text.contains(&format!("{quote}{name}{quote}")))
     };
-    let parts = BuiltIn::of(PromptVersion::CURRENT).parts.iter();
+    let parts = BuiltInTemplates::for_version(PromptVersion::CURRENT).parts.iter();
     let mut parts = parts.filter(|(name, _)| is_included(name));
     names(text) || parts.any(|(_, part)| names(part))
 }
 
 /// Finds errors that appear only on rendering: an unknown filter, test, function or fragment, or an endless loop.
-fn unknown_part(template: &Template<'_, '_>) -> Option<TemplateFlaw> {
-    let error = fill(template, context! {}).err()?;
+fn render_error(template: &Template<'_, '_>) -> Option<TemplateError> {
+    let error = render(template, context! {}).err()?;
     let message = match error.kind() {
         ErrorKind::UnknownFilter
         | ErrorKind::UnknownTest
@@ -248,18 +253,18 @@ fn unknown_part(template: &Template<'_, '_>) -> Option<TemplateFlaw> {
             .unwrap_or("unknown filter, test, function or template")
             .to_owned(),
         ErrorKind::OutOfFuel => format!("rendering exceeds the limit of {FUEL} instructions"),
-        ErrorKind::WriteFailure => format!("the rendered text exceeds {FILLED_BYTES_MAX} bytes"),
+        ErrorKind::WriteFailure => format!("the rendered text exceeds {RENDERED_BYTES_MAX} bytes"),
         _ => return None,
     };
-    Some(TemplateFlaw {
+    Some(TemplateError {
         line: error.line().unwrap_or(1),
         message,
     })
 }
 
-fn unknown_word(name: &str, known: &BTreeSet<&str>) -> String {
+fn unknown_variable_message(name: &str, known: &BTreeSet<&str>) -> String {
     let known: Vec<&str> = known.iter().copied().collect();
-    match crate::written::nearest(name, known.iter().copied()) {
+    match crate::parse_file::nearest(name, known.iter().copied()) {
         Some(nearest) => format!("unknown variable `{name}`; did you mean `{nearest}`?"),
         None => format!("unknown variable `{name}`; known: {}", known.join(", ")),
     }
@@ -273,7 +278,7 @@ fn line_of(text: &str, word: &str) -> usize {
 }
 
 /// Returns a syntax in which a block tag on its own line produces no blank line.
-fn whitespace() -> SyntaxConfig {
+fn syntax_config() -> SyntaxConfig {
     let mut builder = SyntaxConfig::builder();
     builder.trim_blocks(true).lstrip_blocks(true);
     builder.build().expect("the standard delimiters are valid")

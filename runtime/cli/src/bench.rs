@@ -43,13 +43,13 @@ mod fanout;
 mod floor;
 mod gossip;
 mod idle;
+mod interleave;
 mod lifecycle;
 mod process;
 mod programs;
 mod serve;
 mod synthetic;
-mod turns;
-mod watched;
+mod telemetry_overhead;
 
 pub use agents::agents;
 pub use chain::chain;
@@ -61,7 +61,7 @@ pub use idle::{idle, parked};
 pub use lifecycle::lifecycle;
 pub use programs::programs;
 pub use serve::{ServeOptions, serve};
-pub use watched::watched;
+pub use telemetry_overhead::watched;
 
 /// The size and number of repetitions of a benchmark.
 #[derive(Debug, Clone)]
@@ -78,13 +78,13 @@ pub struct BenchOptions {
 
 /// The minimum, median and maximum of some measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Spread {
+pub struct SampleSpread {
     pub min: f64,
     pub median: f64,
     pub max: f64,
 }
 
-impl Spread {
+impl SampleSpread {
     /// Computes the spread of `values`, which is all zeros if there are none.
     pub fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
@@ -99,7 +99,7 @@ impl Spread {
 
 /// The median of some measurements, with a confidence interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Middle {
+pub struct MedianEstimate {
     /// The lower end of the interval, which contains the true median with at least 95 % confidence.
     pub low: f64,
     pub median: f64,
@@ -107,9 +107,9 @@ pub struct Middle {
     pub high: f64,
 }
 
-impl Middle {
+impl MedianEstimate {
     /// The maximum probability that the true median is beyond one end of the interval.
-    const BEYOND: f64 = 0.025;
+    const TAIL_PROBABILITY: f64 = 0.025;
 
     /// Estimates the median of `values`. Only their ranks count, so an outlier has little effect. With fewer than six
     /// values, the interval spans all of them and has lower confidence.
@@ -123,7 +123,7 @@ impl Middle {
         loop {
             chance *= (count - left_out) as f64 / (left_out + 1) as f64;
             beyond += chance;
-            if beyond > Self::BEYOND {
+            if beyond > Self::TAIL_PROBABILITY {
                 break;
             }
             left_out += 1;
@@ -149,14 +149,14 @@ fn quantile(sorted: &[f64], share: f64) -> f64 {
 }
 
 /// A real node with its own temporary store.
-struct Rig {
+struct BenchRig {
     clock: Arc<dyn Clock>,
     store: Arc<SqliteStore>,
     node: Node,
     dir: PathBuf,
 }
 
-impl Rig {
+impl BenchRig {
     async fn start(parent: &Path, name: &str) -> Result<Self, UserError> {
         Self::with_documents(parent, name, 0).await
     }
@@ -236,7 +236,7 @@ impl Rig {
 
     /// Returns all frames of a job, encoded. Reads page by page, because a large job's decoded journal takes more
     /// memory than the job itself.
-    async fn encoded(&self, job_id: JobId) -> Result<Vec<Vec<u8>>, UserError> {
+    async fn encoded_journal(&self, job_id: JobId) -> Result<Vec<Vec<u8>>, UserError> {
         const PAGE_FRAMES: usize = 64;
         let mut encoded = Vec::new();
         loop {
@@ -281,7 +281,7 @@ fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
 }
 
 /// Fails unless a job succeeded, so that failures are not measured.
-fn demand_success(end: JobEnd) -> Result<(), UserError> {
+fn require_success(end: JobEnd) -> Result<(), UserError> {
     match end.problem {
         Some(problem) => Err(problem),
         None if end.status == JobStatus::Succeeded => Ok(()),
@@ -293,13 +293,13 @@ fn demand_success(end: JobEnd) -> Result<(), UserError> {
 }
 
 /// Runs a job on a node of this process, and waits only for its end.
-async fn carry_out(node: Arc<Node>, spec: JobSpec) -> Result<(), UserError> {
+async fn run_to_end(node: Arc<Node>, spec: JobSpec) -> Result<(), UserError> {
     let mut run = node.submit(spec).await?;
-    demand_success(run.watch.end().await)
+    require_success(run.watch.end().await)
 }
 
 /// Writes files under a scratch folder, creating their parent directories.
-fn lay_out(folder: &Path, files: &[(&str, &str)]) -> Result<(), UserError> {
+fn write_tree(folder: &Path, files: &[(&str, &str)]) -> Result<(), UserError> {
     let write = |(path, text): &(&str, &str)| {
         let path = folder.join(path);
         std::fs::create_dir_all(path.parent().unwrap_or(folder))?;
@@ -310,7 +310,7 @@ fn lay_out(folder: &Path, files: &[(&str, &str)]) -> Result<(), UserError> {
 }
 
 /// Writes the rules of a scripted model for one benchmark, and returns the model's name.
-fn scripted(dir: &Path, name: &str, rules: &str) -> Result<String, UserError> {
+fn write_script(dir: &Path, name: &str, rules: &str) -> Result<String, UserError> {
     let path = dir.join(name).with_extension("toml");
     std::fs::write(&path, rules).map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
     Ok(format!("scripted/{}", path.display()))
@@ -318,7 +318,7 @@ fn scripted(dir: &Path, name: &str, rules: &str) -> Result<String, UserError> {
 
 /// Returns a job with one agent whose model never responds, and other tasks that wait for its slot.
 fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
-    let model = scripted(dir, "hangs", "[[rules]]\nfault = \"hang\"\n")?;
+    let model = write_script(dir, "hangs", "[[rules]]\nfault = \"hang\"\n")?;
     let spec = serde_json::json!({
         "name": "parked",
         "goal": "wait",
@@ -336,12 +336,16 @@ fn recorder() -> Option<PrometheusHandle> {
 }
 
 /// Returns the value of an unlabelled metric in a scrape.
-fn scraped(text: &str, name: &str) -> Option<f64> {
+fn scraped_value(text: &str, name: &str) -> Option<f64> {
     let line = text
         .lines()
         .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')))?;
     line.rsplit(' ').next()?.parse().ok()
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{MedianEstimate as Middle, SampleSpread as Spread};
 
 #[cfg(test)]
 mod tests;

@@ -8,20 +8,27 @@ use rustix::process::Signal;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::console::Failure;
+use crate::console::CommandFailure;
 use crate::open_files;
 
 /// Runs a read-only command on the current thread.
-pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on<T>(
+    future: impl Future<Output = Result<T, CommandFailure>>,
+) -> Result<T, CommandFailure> {
     run(&mut Builder::new_current_thread(), future)
 }
 
 /// Runs a command on a multi-threaded runtime.
-pub(crate) fn block_on_all_cores<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on_all_cores<T>(
+    future: impl Future<Output = Result<T, CommandFailure>>,
+) -> Result<T, CommandFailure> {
     run(Builder::new_multi_thread().thread_name("anthill-worker"), future)
 }
 
-fn run<T>(builder: &mut Builder, future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+fn run<T>(
+    builder: &mut Builder,
+    future: impl Future<Output = Result<T, CommandFailure>>,
+) -> Result<T, CommandFailure> {
     let mut output = None;
     let future = Box::pin(future);
     drive(builder, pin!(async { output = Some(future.await) }))?;
@@ -29,7 +36,7 @@ fn run<T>(builder: &mut Builder, future: impl Future<Output = Result<T, Failure>
 }
 
 /// Runs `future` on a new runtime. Not generic, so that Tokio's schedulers are compiled once instead of per command.
-fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
+fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), CommandFailure> {
     open_files::prepare()?;
     let runtime = builder.enable_all().build().map_err(|error| {
         UserError::new(&codes::DEFECT, format!("cannot start the async runtime: {error}"))

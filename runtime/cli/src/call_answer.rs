@@ -2,19 +2,19 @@
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, ToolCallId};
-use anthill_contracts::job::call::{CallState, Finding, Resolution, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, EffectFinding, Resolution};
 use anthill_contracts::ports::calls::{CallRow, CallView};
-use anthill_contracts::ports::colony::JobControl;
+use anthill_contracts::ports::services::JobControl;
 use futures::{StreamExt as _, stream};
 
-use crate::call::Call;
-use crate::view::{self, exact};
-use crate::words;
+use crate::display;
+use crate::invocation::CliInvocation;
+use crate::view::{self, escape};
 
 /// A person's answer to a call.
 #[derive(Debug, Clone)]
 pub(crate) enum CallAnswer {
-    Approval(ApprovalId, Verdict),
+    Approval(ApprovalId, ApprovalVerdict),
     /// The resolution of a write that is in doubt.
     Resolution(ToolCallId, Resolution),
 }
@@ -29,19 +29,19 @@ impl CallAnswer {
     }
 
     /// Describes what the answer did to the call, and what happens next.
-    pub(crate) fn outcome(&self, row: &CallRow, call: &Call) -> String {
+    pub(crate) fn describe_outcome(&self, row: &CallRow, call: &CliInvocation) -> String {
         let tool = &row.tool;
         let job_id = row.job_id;
         let answered = match self {
-            Self::Approval(_, Verdict::Deny(_)) => {
+            Self::Approval(_, ApprovalVerdict::Deny(_)) => {
                 return format!("`{tool}` is denied; {job_id} continues, and its agent is told why");
             }
             Self::Approval(answered, _) => answered,
             Self::Resolution(call_id, resolution) => {
                 let finding = match resolution.finding {
-                    Finding::Done => "is recorded as done",
-                    Finding::Failed => "is recorded as failed",
-                    Finding::Retry => "had no effect and may be sent again",
+                    EffectFinding::Done => "is recorded as done",
+                    EffectFinding::Failed => "is recorded as failed",
+                    EffectFinding::Retry => "had no effect and may be sent again",
                 };
                 return format!("`{tool}` ({call_id}) {finding}");
             }
@@ -57,12 +57,12 @@ impl CallAnswer {
                 format!(
                     "`{tool}` has {} approvals{renewed} and waits for {}: {}",
                     view::call::tally(approval),
-                    words::counted(missing, "more approver"),
+                    display::counted(missing, "more approver"),
                     view::call::show_command(row, call),
                 )
             }
             (CallState::Denied | CallState::Expired | CallState::Withdrawn, _) => {
-                let detail = exact::line(&row.detail);
+                let detail = escape::line(&row.detail);
                 format!(
                     "`{tool}` was approved{renewed}, but is now {}: {detail}",
                     row.state

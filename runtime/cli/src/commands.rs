@@ -10,6 +10,7 @@ mod bench;
 mod bundle;
 mod calls;
 mod chat;
+mod command_line;
 mod completions;
 mod console;
 mod demo;
@@ -22,7 +23,6 @@ mod gc;
 mod groups;
 mod hold;
 mod init;
-mod invocation;
 mod job;
 mod key;
 mod knowledge;
@@ -54,28 +54,28 @@ use std::path::{Path, PathBuf};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TenantId};
-use anthill_contracts::job::posted::Cursor;
+use anthill_contracts::job::posted_versions::JournalCursor;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::ports::store::JobStatus;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use indicatif::MultiProgress;
 
-use crate::call::{self, Call};
 use crate::config::{self, Config, LogFormat, Overrides};
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::invocation::{self, CliInvocation};
 use crate::job_file::{BudgetFlag, RowFlags};
-use crate::setting::Setting;
-use crate::{logging, own_output};
+use crate::{generated_files, logging};
 
 pub use approval::ApprovalCommand;
 pub use audit::CallsArguments;
 pub use backup::{BackupArguments, RestoreArguments};
+pub use command_line::{CommandLine, parse};
 pub use effect::EffectCommand;
 pub use erase::EraseArguments;
 pub use hold::HoldCommand;
 pub use init::Template;
-pub use invocation::{Invocation, parse};
 pub use key::KeyCommand;
 pub use knowledge::KnowledgeCommand;
 pub use migrate::MigrateArguments;
@@ -83,7 +83,7 @@ pub use node::NodeCommand;
 pub use policy::PolicyCommand;
 pub use prices::PricesCommand;
 pub use tenant::TenantCommand;
-pub use verdict::{Verdict, VerdictArguments};
+pub use verdict::{VerdictArguments, VerdictRating};
 
 /// A runtime for supervised teams of language-model agents.
 ///
@@ -96,19 +96,19 @@ pub use verdict::{Verdict, VerdictArguments};
     max_term_width = 100,
     disable_help_subcommand = false
 )]
-pub struct Arguments {
+pub struct CliArguments {
     /// Global options.
     #[command(flatten)]
-    pub common: Common,
+    pub common: GlobalOptions,
     /// The command.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: CliCommand,
 }
 
 /// Options that apply to every command.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
-pub struct Common {
+pub struct GlobalOptions {
     /// Data directory [default: .anthill]
     #[arg(
         long,
@@ -178,7 +178,7 @@ pub struct Common {
 
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum CliCommand {
     /// Run a job to completion
     Run(RunArguments),
     /// Talk to an agent, in a conversation that you can continue later
@@ -190,7 +190,7 @@ pub enum Command {
     /// Create a small project that runs without an API key
     Init {
         /// Directory to create; by default it is named after the template
-        #[arg(value_name = "DIR", default_value = "todo", hide_default_value = true, default_value_ifs = init::directories())]
+        #[arg(value_name = "DIR", default_value = "todo", hide_default_value = true, default_value_ifs = init::default_directories())]
         dir: PathBuf,
         /// Kind of project
         #[arg(long, short, value_name = "NAME", default_value = "todo")]
@@ -543,7 +543,7 @@ pub struct ServeArguments {
     #[arg(long, value_name = "URL")]
     pub store: Option<String>,
     /// Address at which other nodes reach this one; overrides `fleet.address`, and is the default of `fleet.listen`
-    #[arg(long, value_name = "HOST:PORT", env = "ANTHILL_NODE_ADDRESS", value_parser = config::reachable)]
+    #[arg(long, value_name = "HOST:PORT", env = "ANTHILL_NODE_ADDRESS", value_parser = config::parse_reachable_address)]
     pub node_address: Option<String>,
 }
 
@@ -574,7 +574,7 @@ pub struct RunArguments {
     #[arg(long, value_name = "USER")]
     pub user: Option<String>,
     /// Label by which the job can be listed; can be repeated
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = run::label)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = run::parse_label)]
     pub labels: Vec<(String, String)>,
     /// Record and list the job's writes without executing them
     #[arg(long)]
@@ -1017,7 +1017,7 @@ pub enum ArtifactCommand {
         job: String,
         /// Print only versions posted after this cursor
         #[arg(long, value_name = "CURSOR", default_value_t)]
-        after: Cursor,
+        after: JournalCursor,
     },
 }
 
@@ -1110,66 +1110,69 @@ impl From<StateFilter> for JobStatus {
 }
 
 /// Runs a command and returns the process's exit code.
-pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failure> {
-    let Arguments { common, command } = arguments;
+pub fn perform(arguments: CliArguments, console: &mut Console) -> Result<u8, CommandFailure> {
+    let CliArguments { common, command } = arguments;
     match command {
-        Command::Run(run) => run::run(&common, run, false, console),
-        Command::Plan(plan) => plan::plan(&common, plan, console),
-        Command::Init { dir, template } => init::init(&common, &dir, template, console),
-        Command::Bundle(command) => bundle::perform(&common, command, console),
-        Command::Role(command) => role::perform(&common, command, console),
-        Command::Tool(command) => tool::perform(&common, command, console),
-        Command::Eval(command) => eval::perform(&common, command, console),
-        Command::Serve(arguments) => serve::serve(&common, &arguments, console),
-        Command::Reload => reload::reload(&common, console),
-        Command::Job(command) => job::perform(&common, command, console),
-        Command::Approval(command) => approval::perform(&common, command, console),
-        Command::Effect(command) => effect::perform(&common, command, console),
-        Command::Policy(command) => policy::run(&common, &command, console),
-        Command::Hold(command) => hold::perform(&common, command, console),
-        Command::Chat(arguments) => chat::chat(&common, arguments, console),
-        Command::Artifact(command) => artifact::perform(&common, command, console),
-        Command::Knowledge(command) => knowledge::perform(&common, command, console),
-        Command::Mcp {
+        CliCommand::Run(run) => run::run(&common, run, false, console),
+        CliCommand::Plan(plan) => plan::plan(&common, plan, console),
+        CliCommand::Init { dir, template } => init::init(&common, &dir, template, console),
+        CliCommand::Bundle(command) => bundle::perform(&common, command, console),
+        CliCommand::Role(command) => role::perform(&common, command, console),
+        CliCommand::Tool(command) => tool::run(&common, command, console),
+        CliCommand::Eval(command) => eval::perform(&common, command, console),
+        CliCommand::Serve(arguments) => serve::serve(&common, &arguments, console),
+        CliCommand::Reload => reload::reload(&common, console),
+        CliCommand::Job(command) => job::perform(&common, command, console),
+        CliCommand::Approval(command) => approval::perform(&common, command, console),
+        CliCommand::Effect(command) => effect::perform(&common, command, console),
+        CliCommand::Policy(command) => policy::run(&common, &command, console),
+        CliCommand::Hold(command) => hold::perform(&common, command, console),
+        CliCommand::Chat(arguments) => chat::chat(&common, arguments, console),
+        CliCommand::Artifact(command) => artifact::perform(&common, command, console),
+        CliCommand::Knowledge(command) => knowledge::perform(&common, command, console),
+        CliCommand::Mcp {
             command: Some(command),
             tenant,
         } => mcp_login::perform(&common, &command, &tenant.unwrap_or_default(), console),
-        Command::Mcp { tenant, .. } => mcp::serve(&common, tenant.as_ref()),
-        Command::Prices(command) => prices::perform(&common, &command, console),
-        Command::Key(command) => key::perform(&common, command, console),
-        Command::Console { no_open } => console::open(&common, !no_open, console),
-        Command::Top { once } => top::top(&common, once, console),
-        Command::Tenant(command) => tenant::perform(&common, command, console),
-        Command::Node(command) => node::perform(&common, command, console),
-        Command::Audit(AuditCommand::List { limit, before }) => {
+        CliCommand::Mcp { tenant, .. } => mcp::serve(&common, tenant.as_ref()),
+        CliCommand::Prices(command) => prices::perform(&common, &command, console),
+        CliCommand::Key(command) => key::perform(&common, command, console),
+        CliCommand::Console { no_open } => console::open(&common, !no_open, console),
+        CliCommand::Top { once } => top::top(&common, once, console),
+        CliCommand::Tenant(command) => tenant::run(&common, command, console),
+        CliCommand::Node(command) => node::perform(&common, command, console),
+        CliCommand::Audit(AuditCommand::List { limit, before }) => {
             audit::list(&common, before, limit as usize, console)
         }
-        Command::Audit(AuditCommand::Calls(arguments)) => audit::calls::list(&common, &arguments, console),
-        Command::Audit(AuditCommand::Verify { job }) => audit::verify(&common, job.as_deref(), console),
-        Command::Gc { dry_run } => gc::gc(&common, dry_run, console),
-        Command::Erase(arguments) => erase::erase(&common, &arguments, console),
-        Command::Backup(arguments) => backup::backup(&common, &arguments, console),
-        Command::Restore(arguments) => backup::restore(&common, &arguments, console),
-        Command::Migrate(arguments) => migrate::migrate(&common, &arguments, console),
-        Command::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
-        Command::Explain { code } => explain::explain(code.as_deref(), console),
-        Command::Schema { file } => schema::schema(file, console),
-        Command::Bench(command) => bench::perform(&common, &command, console),
-        Command::Completions { shell } => completions::completions(shell, console),
+        CliCommand::Audit(AuditCommand::Calls(arguments)) => audit::calls::list(&common, &arguments, console),
+        CliCommand::Audit(AuditCommand::Verify { job }) => audit::verify(&common, job.as_deref(), console),
+        CliCommand::Gc { dry_run } => gc::gc(&common, dry_run, console),
+        CliCommand::Erase(arguments) => erase::erase(&common, &arguments, console),
+        CliCommand::Backup(arguments) => backup::backup(&common, &arguments, console),
+        CliCommand::Restore(arguments) => backup::restore(&common, &arguments, console),
+        CliCommand::Migrate(arguments) => migrate::migrate(&common, &arguments, console),
+        CliCommand::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
+        CliCommand::Explain { code } => explain::explain(code.as_deref(), console),
+        CliCommand::Schema { file } => schema::schema(file, console),
+        CliCommand::Bench(command) => bench::perform(&common, &command, console),
+        CliCommand::Completions { shell } => completions::completions(shell, console),
     }
 }
 
-impl Common {
+impl GlobalOptions {
     /// Loads the configuration, applies the command-line overrides, and starts logging.
-    pub(crate) fn begin(&self, metrics_addr: Option<String>) -> Result<Setting, Failure> {
-        self.begin_with(Overrides {
+    pub(crate) fn load_settings(
+        &self,
+        metrics_addr: Option<String>,
+    ) -> Result<CommandContext, CommandFailure> {
+        self.load_settings_with(Overrides {
             metrics_addr,
             ..Overrides::default()
         })
     }
 
-    /// Like [`Self::begin`], but with a command's own overrides.
-    pub(crate) fn begin_with(&self, own: Overrides) -> Result<Setting, Failure> {
+    /// Like [`Self::load_settings`], but with a command's own overrides.
+    pub(crate) fn load_settings_with(&self, own: Overrides) -> Result<CommandContext, CommandFailure> {
         let overrides = Overrides {
             data_dir: self.data_dir.clone(),
             log: self.log.clone(),
@@ -1179,45 +1182,51 @@ impl Common {
         };
         let config = Config::load(self.config.as_deref(), overrides.clone())?;
         let bars = MultiProgress::new();
-        Ok(Setting {
+        Ok(CommandContext {
             log: logging::start(&config.telemetry, &bars)?,
             config,
-            server: self.named_server().map(str::to_owned),
+            server: self.explicit_server().map(str::to_owned),
             bars,
-            call: self.call(),
+            call: self.invocation(),
             config_file: self.config.clone(),
-            has_typed_policy: self.typed_policy.is_some(),
+            has_policy_flag: self.typed_policy.is_some(),
             overrides,
         })
     }
 
     /// Returns the daemon address from `--server` or `ANTHILL_SERVER`, unless it is empty.
-    pub(crate) fn named_server(&self) -> Option<&str> {
+    pub(crate) fn explicit_server(&self) -> Option<&str> {
         self.server.as_deref().filter(|address| !address.is_empty())
     }
 
     /// Returns the invocation to use in suggested commands.
-    pub(crate) fn call(&self) -> Call {
+    pub(crate) fn invocation(&self) -> CliInvocation {
         let variable = config::environment().remove("ANTHILL_CONFIG").map(PathBuf::from);
-        Call::of(&self.program)
-            .with(call::DATA_DIR, self.data_dir.as_deref())
+        CliInvocation::of(&self.program)
+            .with(invocation::DATA_DIR, self.data_dir.as_deref())
             .with(
-                call::CONFIG,
+                invocation::CONFIG,
                 self.config.as_deref().filter(|_| self.config != variable),
             )
-            .with(call::POLICY, self.policy.as_deref())
-            .with(call::SERVER, self.named_server().map(Path::new))
+            .with(invocation::POLICY, self.policy.as_deref())
+            .with(invocation::SERVER, self.explicit_server().map(Path::new))
     }
 
     /// Returns the invocation for suggested commands that continue a job. If this command has no configuration file, it
     /// uses the job's original one, which may define models that no other does.
-    pub(crate) fn call_for(&self, job_id: JobId, data_dir: &Path) -> Call {
-        let call = self.call();
-        let known = own_output::config_of(job_id, data_dir).filter(|_| self.config.is_none());
+    pub(crate) fn invocation_for_job(&self, job_id: JobId, data_dir: &Path) -> CliInvocation {
+        let call = self.invocation();
+        let known = generated_files::config_of(job_id, data_dir).filter(|_| self.config.is_none());
         let Some(config) = known else { return call };
         // That file may specify another data directory.
         let data_dir = Some(data_dir).filter(|_| self.data_dir.is_none());
-        call.with(call::DATA_DIR, data_dir)
-            .with(call::CONFIG, Some(&config))
+        call.with(invocation::DATA_DIR, data_dir)
+            .with(invocation::CONFIG, Some(&config))
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CliArguments as Arguments, CliCommand as Command, GlobalOptions as Common, VerdictRating as Verdict,
+};

@@ -8,114 +8,123 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anthill_api::{Address, Client};
+use anthill_api::{Address, DaemonClient};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, Shape};
-use anthill_contracts::ports::colony::{Colony, JobControl, JobReads, Uploads};
 use anthill_contracts::ports::fleet::FleetControl;
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{CallerServices, JobControl, JobReads, Uploads};
 use anthill_daemon::services::cluster::Cluster;
-use anthill_daemon::services::jobs::{JobService, JobServiceArguments, recorded};
+use anthill_daemon::services::jobs::{JobService, JobServiceArguments, stored_job_reads};
 use anthill_supervisors::node::Node;
 
 use crate::boot;
 use crate::builder::NodeBuilder;
 use crate::config::Config;
-use crate::console::Failure;
-use crate::own_node::OwnNode;
-use crate::services::intake::{self, Unrestricted};
-use crate::setting::Setting;
-use crate::{config, own_output};
+use crate::console::CommandFailure;
+use crate::context::CommandContext;
+use crate::local_node::LocalNode;
+use crate::services::admission::{self, UnrestrictedAdmission};
+use crate::{config, generated_files};
 
 /// The environment variable with the API key for a remote daemon. There is no flag for it, because every user of a
 /// machine can read its command lines.
-const KEY: &str = "ANTHILL_KEY";
+const KEY_VARIABLE: &str = "ANTHILL_KEY";
 
 /// A client of a daemon that has responded.
-struct Found {
-    client: Client,
+struct DaemonConnection {
+    client: DaemonClient,
     /// Whether the daemon is reached by its socket. A remote daemon does not share this machine's paths.
-    is_beside: bool,
+    is_local: bool,
 }
 
 /// Connects to the named daemon, which must respond, or else to the data directory's daemon if one responds.
-async fn find(setting: &Setting) -> Result<Option<Found>, UserError> {
+async fn find_daemon(setting: &CommandContext) -> Result<Option<DaemonConnection>, UserError> {
     if let Some(text) = &setting.server {
         let address = text.parse::<Address>();
         let address = address.map_err(|error| UserError::new(&codes::USAGE, error))?;
-        let is_beside = matches!(address, Address::Socket(_));
+        let is_local = matches!(address, Address::Socket(_));
         // On a socket, the daemon identifies the user without a key.
-        let key = config::key_from_environment(KEY).filter(|_| !is_beside);
-        let client = Client::new(&address, key.as_deref())?;
-        client.reach().await?;
-        return Ok(Some(Found { client, is_beside }));
+        let key = config::key_from_environment(KEY_VARIABLE).filter(|_| !is_local);
+        let client = DaemonClient::new(&address, key.as_deref())?;
+        client.ping().await?;
+        return Ok(Some(DaemonConnection { client, is_local }));
     }
     let socket = boot::socket_of(&setting.config.data.dir).ok();
     let Some(socket) = socket.filter(|socket| socket.exists()) else {
         return Ok(None);
     };
-    let client = Client::new(&Address::Socket(socket), None)?;
+    let client = DaemonClient::new(&Address::Socket(socket), None)?;
     // A killed daemon leaves a stale socket, in which case the directory is free.
-    let is_there = client.reach().await.is_ok();
-    Ok(is_there.then_some(Found {
+    let is_there = client.ping().await.is_ok();
+    Ok(is_there.then_some(DaemonConnection {
         client,
-        is_beside: true,
+        is_local: true,
     }))
 }
 
 /// Returns the data directory that records where jobs wrote their results and which configuration they were given. For
 /// a daemon named by its socket this is the daemon's directory, because it reads the next job's inputs. Otherwise it is
 /// this process's.
-pub(crate) fn record_dir(setting: &Setting) -> PathBuf {
+pub(crate) fn record_dir(setting: &CommandContext) -> PathBuf {
     match setting.server.as_deref().map(str::parse::<Address>) {
-        Some(Ok(Address::Socket(socket))) => folder_of(&socket),
+        Some(Ok(Address::Socket(socket))) => parent_dir(&socket),
         _ => setting.config.data.dir.clone(),
     }
 }
 
 /// Returns a file's parent directory, or `.` for a bare file name.
-fn folder_of(file: &Path) -> PathBuf {
+fn parent_dir(file: &Path) -> PathBuf {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     folder.unwrap_or(Path::new(".")).to_owned()
 }
 
 /// Returns the services of the daemon that `--server` names or that holds the data directory, or `None` if there is no
 /// daemon.
-pub(crate) async fn server(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, Failure> {
-    Ok(colony(setting, tenant).await?)
+pub(crate) async fn daemon_services(
+    setting: &CommandContext,
+    tenant: Option<TenantId>,
+) -> Result<Option<CallerServices>, CommandFailure> {
+    Ok(try_daemon_services(setting, tenant).await?)
 }
 
-/// Like [`server`], but returns a `UserError` for callers that handle the error themselves.
-pub(crate) async fn colony(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, UserError> {
-    let found = find(setting).await?;
-    Ok(found.map(|found| found.client.colony(tenant)))
+/// Like [`daemon_services`], but returns a `UserError` for callers that handle the error themselves.
+pub(crate) async fn try_daemon_services(
+    setting: &CommandContext,
+    tenant: Option<TenantId>,
+) -> Result<Option<CallerServices>, UserError> {
+    let found = find_daemon(setting).await?;
+    Ok(found.map(|found| found.client.services(tenant)))
 }
 
 /// Returns the client of the daemon, if there is one.
-pub(crate) async fn client(setting: &Setting) -> Result<Option<Client>, UserError> {
-    Ok(find(setting).await?.map(|found| found.client))
+pub(crate) async fn client(setting: &CommandContext) -> Result<Option<DaemonClient>, UserError> {
+    Ok(find_daemon(setting).await?.map(|found| found.client))
 }
 
 /// Returns a one-time link into the console of the daemon, if there is one.
-pub(crate) async fn console_link(setting: &Setting) -> Result<Option<String>, UserError> {
-    match find(setting).await? {
+pub(crate) async fn console_link(setting: &CommandContext) -> Result<Option<String>, UserError> {
+    match find_daemon(setting).await? {
         Some(found) => found.client.console_link().await.map(Some),
         None => Ok(None),
     }
 }
 
 /// Returns whether the daemon is reached over a network, and so does not have this machine's paths.
-pub(crate) fn is_remote(setting: &Setting) -> bool {
+pub(crate) fn is_remote(setting: &CommandContext) -> bool {
     let address = setting.server.as_deref().map(str::parse::<Address>);
     !matches!(address, None | Some(Ok(Address::Socket(_))))
 }
 
-/// Like [`server`], but fails if there is no daemon.
-pub(crate) async fn daemon(setting: &Setting, tenant: Option<TenantId>) -> Result<Colony, Failure> {
-    let colony = server(setting, tenant).await?;
+/// Like [`daemon_services`], but fails if there is no daemon.
+pub(crate) async fn require_daemon(
+    setting: &CommandContext,
+    tenant: Option<TenantId>,
+) -> Result<CallerServices, CommandFailure> {
+    let colony = daemon_services(setting, tenant).await?;
     colony.ok_or_else(|| {
         let dir = setting.config.data.dir.display();
         let message = format!("no daemon is running on the data directory `{dir}`");
@@ -125,43 +134,46 @@ pub(crate) async fn daemon(setting: &Setting, tenant: Option<TenantId>) -> Resul
 
 /// Returns read access to jobs: through the daemon if there is one, or else directly from the data directory, even if
 /// another process holds it.
-pub(crate) async fn jobs(setting: &Setting) -> Result<Arc<dyn JobReads>, Failure> {
-    if let Some(colony) = server(setting, None).await? {
+pub(crate) async fn jobs(setting: &CommandContext) -> Result<Arc<dyn JobReads>, CommandFailure> {
+    if let Some(colony) = daemon_services(setting, None).await? {
         return Ok(colony.jobs);
     }
     let store = boot::open_read_only(&setting.config)?;
     let data_dir = setting.config.data.dir.clone();
     let is_held = Arc::new(move || boot::is_held(&data_dir));
-    Ok(recorded(store, boot::clock(), is_held))
+    Ok(stored_job_reads(store, boot::clock(), is_held))
 }
 
 /// Connects to the daemon, or else starts a node in this process, which holds the data directory until it is closed.
-pub(crate) async fn workplace(setting: &Setting) -> Result<Workplace, Failure> {
-    match Workplace::with_daemon(setting).await? {
+pub(crate) async fn job_backend(setting: &CommandContext) -> Result<JobBackend, CommandFailure> {
+    match JobBackend::with_daemon(setting).await? {
         Some(place) => Ok(place),
-        None => Ok(Workplace::own(&setting.config).await?),
+        None => Ok(JobBackend::in_process(&setting.config).await?),
     }
 }
 
 /// The daemon or in-process node that runs a command's jobs.
-pub(crate) struct Workplace {
+pub(crate) struct JobBackend {
     pub(crate) jobs: Arc<dyn JobReads>,
     pub(crate) control: Arc<dyn JobControl>,
     /// `None` for an in-process node.
     pub(crate) fleet: Option<Arc<dyn FleetControl>>,
-    host: Host,
+    host: JobHost,
 }
 
 /// Fetches a bundle that a job file names and only the daemon has, such as the role of a worker.
-pub(crate) fn borrow_bundle(setting: &Setting, job: Option<&Path>) -> Result<(), Failure> {
+pub(crate) fn fetch_missing_bundle(
+    setting: &CommandContext,
+    job: Option<&Path>,
+) -> Result<(), CommandFailure> {
     let Some(name) = job.and_then(crate::job_file::missing_bundle) else {
         return Ok(());
     };
     crate::blocking::block_on(async {
-        let Some(Found { client, .. }) = find(setting).await? else {
+        let Some(DaemonConnection { client, .. }) = find_daemon(setting).await? else {
             return Ok(());
         };
-        match client.colony(None).bundles.show(name.clone()).await {
+        match client.services(None).bundles.show(name.clone()).await {
             // The missing directory is reported later.
             Err(problem) if problem.code == &codes::BUNDLE_NOT_FOUND => Ok(()),
             shown => Ok(crate::bundles::borrow(name.into(), shown?)?),
@@ -170,29 +182,29 @@ pub(crate) fn borrow_bundle(setting: &Setting, job: Option<&Path>) -> Result<(),
 }
 
 /// The process that runs the jobs.
-enum Host {
-    Own {
-        node: Box<OwnNode>,
+enum JobHost {
+    InProcess {
+        node: Box<LocalNode>,
         /// Lives as long as the node.
         _service: JobService,
     },
     /// A daemon of the same user on this machine, which can read the same files as this process.
-    Beside,
+    LocalDaemon,
     /// A daemon to which job inputs must be uploaded.
-    Away(Arc<dyn Uploads>),
+    RemoteDaemon(Arc<dyn Uploads>),
 }
 
-impl Workplace {
+impl JobBackend {
     /// Connects to the daemon, or returns `None` if there is none.
-    pub(crate) async fn with_daemon(setting: &Setting) -> Result<Option<Self>, Failure> {
-        let Some(Found { client, is_beside }) = find(setting).await? else {
+    pub(crate) async fn with_daemon(setting: &CommandContext) -> Result<Option<Self>, CommandFailure> {
+        let Some(DaemonConnection { client, is_local }) = find_daemon(setting).await? else {
             return Ok(None);
         };
-        let colony = client.colony(None);
-        let host = if is_beside {
-            Host::Beside
+        let colony = client.services(None);
+        let host = if is_local {
+            JobHost::LocalDaemon
         } else {
-            Host::Away(colony.uploads)
+            JobHost::RemoteDaemon(colony.uploads)
         };
         Ok(Some(Self {
             jobs: colony.jobs,
@@ -203,14 +215,14 @@ impl Workplace {
     }
 
     /// Starts a node in this process.
-    pub(crate) async fn own(config: &Config) -> Result<Self, UserError> {
+    pub(crate) async fn in_process(config: &Config) -> Result<Self, UserError> {
         let node = Box::new(Box::pin(NodeBuilder::new(config).start()).await?);
         let service = JobService::new(JobServiceArguments {
             node: node.node.clone(),
-            cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),
+            cluster: Cluster::standalone(node.node.id(), Arc::clone(&node.clock)),
             store: Arc::clone(&node.store) as _,
             control: None,
-            admission: Arc::new(Unrestricted),
+            admission: Arc::new(UnrestrictedAdmission),
             clock: Arc::clone(&node.clock),
             // A command runs only one job.
             jobs_max: 1,
@@ -220,7 +232,7 @@ impl Workplace {
             jobs: service.reads(&caller),
             control: service.control(&caller),
             fleet: None,
-            host: Host::Own {
+            host: JobHost::InProcess {
                 node,
                 _service: service,
             },
@@ -230,14 +242,14 @@ impl Workplace {
     /// Returns the in-process node, or `None` if a daemon runs the jobs.
     pub(crate) fn node(&self) -> Option<&Node> {
         match &self.host {
-            Host::Own { node, .. } => Some(&node.node),
-            Host::Beside | Host::Away(_) => None,
+            JobHost::InProcess { node, .. } => Some(&node.node),
+            JobHost::LocalDaemon | JobHost::RemoteDaemon(_) => None,
         }
     }
 
     /// Adapts a job for submission to this host. For a local daemon, the bundle's path becomes absolute. For a remote
     /// one, the documents are uploaded first, and the bundle is the daemon's bundle of the same name.
-    pub(crate) async fn addressed(
+    pub(crate) async fn prepare_spec(
         &self,
         mut spec: JobSpec,
         bundle: &Bundle,
@@ -251,9 +263,9 @@ impl Workplace {
         let is_named =
             matches!(&spec.bundle, Some(BundleRef::Folder(name)) if crate::bundles::borrowed(name).is_some());
         let uploads = match &self.host {
-            Host::Own { .. } => return Ok(spec),
-            Host::Beside if is_named => return Ok(spec),
-            Host::Beside => {
+            JobHost::InProcess { .. } => return Ok(spec),
+            JobHost::LocalDaemon if is_named => return Ok(spec),
+            JobHost::LocalDaemon => {
                 let folder = spec.bundle.map(|named| match named {
                     BundleRef::Folder(path) => BundleRef::Folder(std::path::absolute(&path).unwrap_or(path)),
                     kept @ BundleRef::Kept { .. } => kept,
@@ -263,21 +275,21 @@ impl Workplace {
                     ..spec
                 });
             }
-            Host::Away(uploads) => uploads,
+            JobHost::RemoteDaemon(uploads) => uploads,
         };
         if let Some(rows) = &mut spec.rows {
             rows.path = uploads
-                .take(intake::pack(vec![InputSpec::whole(rows.path.clone())]))
+                .take(admission::pack(vec![InputSpec::whole(rows.path.clone())]))
                 .await?
                 .path
                 .into();
         }
         let mut inputs = Vec::new();
         if !spec.inputs.is_empty() {
-            let sent = own_output::left_out(data_dir, spec.inputs)?;
+            let sent = generated_files::exclude_from_inputs(data_dir, spec.inputs)?;
             let archive = match spec.workspace {
-                Some(_) => intake::pack_workspace(sent),
-                None => intake::pack(sent),
+                Some(_) => admission::pack_workspace(sent),
+                None => admission::pack(sent),
             };
             let upload = uploads.take(archive).await?;
             inputs.push(InputSpec::whole(upload.path.into()));
@@ -307,14 +319,14 @@ impl Workplace {
     /// Releases the data directory if this process holds it.
     pub(crate) async fn close(&self) -> Result<(), UserError> {
         match &self.host {
-            Host::Own { node, .. } => node.close().await,
-            Host::Beside | Host::Away(_) => Ok(()),
+            JobHost::InProcess { node, .. } => node.close().await,
+            JobHost::LocalDaemon | JobHost::RemoteDaemon(_) => Ok(()),
         }
     }
 
     /// Closes the backend and returns `outcome`. An error in `outcome` takes precedence, because it may be the cause of
     /// an error in closing.
-    pub(crate) async fn close_after<T>(&self, outcome: Result<T, UserError>) -> Result<T, Failure> {
+    pub(crate) async fn close_after<T>(&self, outcome: Result<T, UserError>) -> Result<T, CommandFailure> {
         let closed = self.close().await;
         let value = outcome?;
         closed?;

@@ -12,23 +12,23 @@ use rustix::fs::{OFlags, fcntl_getfl};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::words;
+use crate::display;
 
 /// The reason why a command ended early.
 #[derive(Debug)]
-pub enum Failure {
+pub enum CommandFailure {
     UserError(UserError),
     /// The reader of standard output has closed the pipe.
     ReaderGone,
 }
 
-impl From<UserError> for Failure {
+impl From<UserError> for CommandFailure {
     fn from(problem: UserError) -> Self {
         Self::UserError(problem)
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandFailure {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             Self::ReaderGone
@@ -39,13 +39,13 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<anthill_contracts::ports::store::StoreError> for Failure {
+impl From<anthill_contracts::ports::store::StoreError> for CommandFailure {
     fn from(error: anthill_contracts::ports::store::StoreError) -> Self {
         Self::UserError(error.into())
     }
 }
 
-impl Failure {
+impl CommandFailure {
     /// Converts the failure into a [`UserError`], for callers that treat a closed pipe as an error.
     pub fn into_problem(self) -> UserError {
         match self {
@@ -75,10 +75,10 @@ pub struct Console {
 impl Console {
     /// Creates a console that writes to standard output.
     pub fn standard(json: bool) -> Self {
-        let out: Box<dyn Write> = match Output::open() {
-            Output::Open(out) if json => Box::new(out),
-            Output::Open(out) => Box::new(anstream::AutoStream::auto(out)),
-            refused @ Output::ReadOnly => Box::new(refused),
+        let out: Box<dyn Write> = match CheckedStdout::open() {
+            CheckedStdout::Open(out) if json => Box::new(out),
+            CheckedStdout::Open(out) => Box::new(anstream::AutoStream::auto(out)),
+            refused @ CheckedStdout::ReadOnly => Box::new(refused),
         };
         Self { json, out }
     }
@@ -88,30 +88,34 @@ impl Console {
     }
 
     /// Prints a line of text, replacing characters that could control the terminal.
-    pub fn line(&mut self, text: impl std::fmt::Display) -> Result<(), Failure> {
-        Ok(writeln!(self.out, "{}", words::harmless(&text.to_string()))?)
+    pub fn line(&mut self, text: impl std::fmt::Display) -> Result<(), CommandFailure> {
+        Ok(writeln!(
+            self.out,
+            "{}",
+            display::sanitize_text(&text.to_string())
+        )?)
     }
 
     /// Prints `begin` in `colour`, followed by `rest`. `colour` is a trusted escape sequence and is not sanitized.
-    pub fn coloured(&mut self, colour: &str, begin: &str, rest: &str) -> Result<(), Failure> {
-        let begin = words::harmless(begin);
-        let rest = words::harmless(rest);
+    pub fn coloured(&mut self, colour: &str, begin: &str, rest: &str) -> Result<(), CommandFailure> {
+        let begin = display::sanitize_text(begin);
+        let rest = display::sanitize_text(rest);
         Ok(writeln!(self.out, "{colour}{begin}\u{1b}[0m{rest}")?)
     }
 
     /// Writes bytes unchanged and flushes them.
-    pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), CommandFailure> {
         self.out.write_all(bytes)?;
         Ok(self.out.flush()?)
     }
 
     /// Pretty-prints one JSON document.
-    pub fn document(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+    pub fn document(&mut self, value: &impl Serialize) -> Result<(), CommandFailure> {
         self.json_with(value, serde_json::to_string_pretty)
     }
 
     /// Prints one JSON object on one line and flushes it.
-    pub fn object(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+    pub fn object(&mut self, value: &impl Serialize) -> Result<(), CommandFailure> {
         self.json_with(value, serde_json::to_string)?;
         Ok(self.out.flush()?)
     }
@@ -120,7 +124,7 @@ impl Console {
         &mut self,
         value: &T,
         encode: impl Fn(&T) -> serde_json::Result<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let text = encode(value).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         // Not sanitized: JSON has its own escapes, and its values must not change.
         Ok(writeln!(self.out, "{text}")?)
@@ -129,12 +133,12 @@ impl Console {
 
 /// Standard output, with an error for writes to a read-only descriptor. The standard library treats such a descriptor
 /// as closed and silently discards the writes.
-enum Output {
+enum CheckedStdout {
     Open(io::Stdout),
     ReadOnly,
 }
 
-impl Output {
+impl CheckedStdout {
     fn open() -> Self {
         let out = io::stdout();
         let flags = fcntl_getfl(&out).unwrap_or(OFlags::WRONLY);
@@ -146,7 +150,7 @@ impl Output {
     }
 }
 
-impl Write for Output {
+impl Write for CheckedStdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Open(out) => out.write(bytes),
@@ -163,23 +167,23 @@ impl Write for Output {
 }
 
 /// Writes bytes unchanged to standard output, without a [`Console`].
-pub fn raw(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = Output::open();
+pub fn raw(bytes: &[u8]) -> Result<(), CommandFailure> {
+    let mut out = CheckedStdout::open();
     out.write_all(bytes)?;
     Ok(out.flush()?)
 }
 
 /// Prints text rendered by clap, in colour if the stream supports it.
-pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), Failure> {
-    match Output::open() {
-        Output::Open(out) => write!(anstream::AutoStream::auto(out), "{}", text.ansi())?,
-        mut refused @ Output::ReadOnly => write!(refused, "{text}")?,
+pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), CommandFailure> {
+    match CheckedStdout::open() {
+        CheckedStdout::Open(out) => write!(anstream::AutoStream::auto(out), "{}", text.ansi())?,
+        mut refused @ CheckedStdout::ReadOnly => write!(refused, "{text}")?,
     }
     Ok(())
 }
 
 /// The prefixes that identify advice at the end of a message.
-const ADVICE: [&str; 14] = [
+const ADVICE_PREFIXES: [&str; 14] = [
     "add ",
     "check ",
     "choose ",
@@ -203,7 +207,7 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
         .match_indices([':', ';'])
         .filter_map(|(at, _)| Some((&message[..at], message[at + 1..].strip_prefix(' ')?)));
     let mut advised = clauses.filter(|(problem, rest)| {
-        problem.matches('`').count() % 2 == 0 && ADVICE.iter().any(|word| rest.starts_with(word))
+        problem.matches('`').count() % 2 == 0 && ADVICE_PREFIXES.iter().any(|word| rest.starts_with(word))
     });
     // Messages with other codes quote programs, servers or providers, whose text must not be presented as our advice.
     let is_own = [
@@ -241,21 +245,25 @@ pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     let line = if json {
         json!({ "error": { "code": code.id, "message": message, "remedy": remedy } }).to_string()
     } else if message.contains("(remedy: ") {
-        words::name(&format!("error: {}: {message}", code.id)).into_owned()
+        display::sanitize_line(&format!("error: {}: {message}", code.id)).into_owned()
     } else if io::stderr().is_terminal() {
         let (message, remedy) = with_one_remedy(code, message, remedy);
         format!(
             "error: {}: {}\n  remedy: {}",
             code.id,
-            words::name(message),
-            words::name(&remedy)
+            display::sanitize_line(message),
+            display::sanitize_line(&remedy)
         )
     } else {
-        words::name(&format!("error: {}: {message} (remedy: {remedy})", code.id)).into_owned()
+        display::sanitize_line(&format!("error: {}: {message} (remedy: {remedy})", code.id)).into_owned()
     };
     // If standard error is closed, only the exit code can report the failure.
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::CommandFailure as Failure;
 
 #[cfg(test)]
 mod tests;

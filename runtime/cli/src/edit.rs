@@ -3,15 +3,15 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use anthill_bundle::written::hint;
+use anthill_bundle::parse_file::hint;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::call::Verdict;
+use anthill_contracts::job::call::ApprovalVerdict;
 use anthill_contracts::ports::mcp::ANSWER_PREFIX;
 use anthill_contracts::text_file::without_mark;
 use serde_json::Value;
 
-use crate::view::exact;
+use crate::view::escape;
 
 /// A new value for one argument, written `NAME=VALUE`.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ impl Assignment {
             (None, _) => {
                 let names = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
                 let names: Vec<&str> = names.map(String::as_str).collect();
-                let hint = exact::line(&hint(name, &names));
+                let hint = escape::line(&hint(name, &names));
                 return Err(invalid(format!("the call has no argument `{name}`{hint}")));
             }
             (Some(Value::String(_)), _) | (Some(Value::Null), Err(_)) => Value::from(value.as_str()),
@@ -78,11 +78,11 @@ pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
 }
 
 /// Returns the verdict that approves these arguments. It is an edit only if they differ, because an edit voids other approvals.
-pub(crate) fn approval_of(arguments: &Value, original: &Value) -> Verdict {
+pub(crate) fn approval_verdict(arguments: &Value, original: &Value) -> ApprovalVerdict {
     if arguments == original {
-        Verdict::Approve
+        ApprovalVerdict::Approve
     } else {
-        Verdict::Edit(Arc::new(arguments.clone()))
+        ApprovalVerdict::Edit(Arc::new(arguments.clone()))
     }
 }
 

@@ -10,10 +10,10 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::Store;
-use anthill_daemon::services::jobs::recorded;
+use anthill_daemon::services::jobs::stored_job_reads;
 use anthill_store::{Engine, KnowledgeDb};
 use anthill_supervisors::node::{JobRun, Node, NodeArguments};
 use anthill_supervisors::watch::{JobEnd, JobUpdate};
@@ -24,12 +24,12 @@ use tokio::task::JoinSet;
 use crate::boot;
 use crate::builder::NodeBuilder;
 use crate::config::Config;
-use crate::console::Failure;
-use crate::own_node::OwnNode;
-use crate::signals::Signals;
+use crate::console::CommandFailure;
+use crate::local_node::LocalNode;
+use crate::os_signals::OsSignals;
 
 /// The exit code of a command that was stopped by a signal.
-pub(crate) const STOPPED: u8 = 130;
+pub(crate) const STOPPED_EXIT: u8 = 130;
 
 /// The notice that a trial runs as a draft.
 pub(crate) const DRAFT_NOTICE: &str =
@@ -45,7 +45,7 @@ pub(crate) struct EmbeddedNode {
     node: Node,
     store: Arc<dyn Engine>,
     knowledge: Arc<KnowledgeDb>,
-    signals: Signals,
+    signals: OsSignals,
     stopping: JoinSet<()>,
     /// Declared last, so that it is removed after the other fields are dropped.
     _folder: TempDir,
@@ -56,13 +56,13 @@ impl EmbeddedNode {
     pub(crate) async fn start(
         config: &Config,
         wrap: impl FnOnce(NodeArguments) -> NodeArguments,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CommandFailure> {
         // Listen first: once a process has listened for signals, they no longer terminate it by default.
-        let signals = Signals::listen()?;
+        let signals = OsSignals::listen()?;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let data_dir = folder.path().join("data");
         let starting = NodeBuilder::new(config).trial_in(&data_dir).start_with(wrap);
-        let OwnNode {
+        let LocalNode {
             node,
             store,
             knowledge,
@@ -80,7 +80,7 @@ impl EmbeddedNode {
 
     /// Returns read access to the recorded jobs.
     pub(crate) fn jobs(&self) -> Arc<dyn JobReads> {
-        recorded(Arc::clone(&self.store) as _, boot::clock(), Arc::new(|| true))
+        stored_job_reads(Arc::clone(&self.store) as _, boot::clock(), Arc::new(|| true))
     }
 
     pub(crate) fn store(&self) -> &dyn Store {
@@ -94,18 +94,18 @@ impl EmbeddedNode {
 
     /// Runs a job until it ends or pauses. A first signal stops the node gracefully, which pauses the job. A second one
     /// returns `None` at once.
-    pub(crate) async fn run(&mut self, spec: JobSpec) -> Result<Option<(JobId, JobEnd)>, Failure> {
+    pub(crate) async fn run(&mut self, spec: JobSpec) -> Result<Option<(JobId, JobEnd)>, CommandFailure> {
         let run = self.node.submit(spec).await?;
         self.follow(run).await
     }
 
     /// Resumes a paused job, and waits like [`Self::run`].
-    pub(crate) async fn resume(&mut self, job_id: JobId) -> Result<Option<(JobId, JobEnd)>, Failure> {
+    pub(crate) async fn resume(&mut self, job_id: JobId) -> Result<Option<(JobId, JobEnd)>, CommandFailure> {
         let run = self.node.resume(job_id, None).await?;
         self.follow(run).await
     }
 
-    async fn follow(&mut self, run: JobRun) -> Result<Option<(JobId, JobEnd)>, Failure> {
+    async fn follow(&mut self, run: JobRun) -> Result<Option<(JobId, JobEnd)>, CommandFailure> {
         let JobRun { job_id, mut watch } = run;
         loop {
             let update = tokio::select! {

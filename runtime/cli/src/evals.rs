@@ -8,13 +8,13 @@
 mod commit;
 mod compare;
 mod documents;
-mod kept;
+mod faults;
 mod models;
 mod programs;
 mod record;
 mod runs;
+mod stored_bundle;
 mod tools;
-mod trouble;
 mod verdict;
 
 use std::fmt;
@@ -22,11 +22,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use anthill_bundle::written::hint;
+use anthill_bundle::parse_file::hint;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
 use schemars::JsonSchema;
@@ -39,11 +39,11 @@ use crate::{bundles, document, embedded};
 
 pub use anthill_api::eval::Expect;
 pub use commit::at_commit;
-pub use compare::{Comparison, Figure, Tally};
-pub use kept::{KeptBundle, at_address};
-pub use record::{Recorded, record};
+pub use compare::{BundleComparison, ComparedMetric, EvalTally};
+pub use faults::TroubleKind;
+pub use record::{RecordedEval, record};
 pub use runs::{EvalRun, Matrix};
-pub use trouble::TroubleKind;
+pub use stored_bundle::{BundleWithFiles, at_address};
 
 /// The name of the directory in a bundle that contains its evals.
 pub const FOLDER: &str = "evals";
@@ -59,7 +59,7 @@ pub struct Eval {
     pub expect: Expect,
     /// Limits that override the job's budget, per dimension.
     #[serde(default)]
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// Faults to inject, each in a separate run. Defaults to all faults.
     #[serde(default = "TroubleKind::all")]
     pub trouble: Vec<TroubleKind>,
@@ -108,18 +108,18 @@ pub struct ReadyEval {
     /// Runs one task at a time, so that its calls have a defined order.
     pub job: JobSpec,
     /// A stored bundle to run instead of the directory that the job names.
-    pub kept: Option<Arc<KeptBundle>>,
+    pub kept: Option<Arc<BundleWithFiles>>,
 }
 
 /// Loads the evals in the bundle `home`, or the one named `only`, to run against `bundle`, which is usually the same.
 /// All of them are validated before any runs.
-pub fn ready(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<ReadyEval>, UserError> {
+pub fn load_evals(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<ReadyEval>, UserError> {
     // Open the bundle first, so that its errors are not reported as errors of a job.
     bundles::open(bundle)?;
     let refused = |message: String| UserError::new(&codes::BUNDLE_INVALID, message);
     let bundle = std::path::absolute(bundle)
         .map_err(|error| refused(format!("cannot read the bundle `{}`: {error}", bundle.display())))?;
-    let names = names(home)
+    let names = eval_names(home)
         .map_err(|error| refused(format!("cannot read the bundle `{}`: {error}", home.display())))?;
     if names.is_empty() {
         let message = format!(
@@ -136,11 +136,11 @@ pub fn ready(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<Ready
     let wanted = names
         .into_iter()
         .filter(|name| only.is_none_or(|only| only == name));
-    wanted.map(|name| one(home, name, &bundle)).collect()
+    wanted.map(|name| load_one(home, name, &bundle)).collect()
 }
 
 /// Returns the sorted names of a bundle's evals.
-fn names(home: &Path) -> io::Result<Vec<String>> {
+fn eval_names(home: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(home.join(FOLDER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -155,7 +155,7 @@ fn names(home: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError> {
+fn load_one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError> {
     let path = home.join(FOLDER).join(format!("{name}.toml"));
     let refused =
         |flaw: &dyn fmt::Display| UserError::new(&codes::SPEC_VALUE, format!("{}: {flaw}", path.display()));
@@ -164,7 +164,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
         return Err(refused(&flaw));
     }
     let eval: Eval = document::load(&path, &codes::SPEC_MISSING)?;
-    if let Some(flaw) = eval.expect.flaw() {
+    if let Some(flaw) = eval.expect.validation_error() {
         return Err(refused(&flaw));
     }
     let (mut spec, file) = match &eval.job {
@@ -175,7 +175,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
         }
     };
     spec.bundle = Some(BundleRef::Folder(bundle.to_owned()));
-    spec.budget = above(&eval.budget, &spec.budget);
+    spec.budget = merge_limits(&eval.budget, &spec.budget);
     spec.work.workers_max = 1;
     spec.draft |= embedded::needs_draft(bundles::open(bundle)?.bundle());
     let folder = match &eval.job {
@@ -183,7 +183,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
         EvalJob::File(_) => file.parent().unwrap_or(home),
     };
     let shown = file.display().to_string();
-    let job = job_file::ready(spec, (folder, &shown), JobFlags::default())?;
+    let job = job_file::finalize_spec(spec, (folder, &shown), JobFlags::default())?;
     Ok(ReadyEval {
         name,
         eval,
@@ -193,8 +193,8 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
 }
 
 /// Returns the limits in `own`, with unset ones taken from `others`.
-fn above(own: &Limits, others: &Limits) -> Limits {
-    Limits {
+fn merge_limits(own: &BudgetLimits, others: &BudgetLimits) -> BudgetLimits {
+    BudgetLimits {
         tokens_in: own.tokens_in.or(others.tokens_in),
         tokens_out: own.tokens_out.or(others.tokens_out),
         usd: own.usd.or(others.usd),
@@ -205,6 +205,13 @@ fn above(own: &Limits, others: &Limits) -> Limits {
         search_steps: own.search_steps.or(others.search_steps),
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    BundleComparison as Comparison, BundleWithFiles as KeptBundle, ComparedMetric as Figure,
+    EvalTally as Tally, RecordedEval as Recorded, load_evals as ready,
+};
 
 #[cfg(test)]
 mod tests;

@@ -8,10 +8,10 @@ use std::{fs, io};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_daemon::results::{DEFAULT_FOLDERS, ResultFile};
+use anthill_daemon::results::{OUTPUT_ROOT, ResultFile};
 
-use crate::console::Failure;
-use crate::write_file::whole;
+use crate::console::CommandFailure;
+use crate::write_file::write_whole;
 
 pub(crate) mod report;
 pub(crate) mod texts;
@@ -22,7 +22,7 @@ pub fn prepare(folder: &Path) -> Result<(), UserError> {
         fs::create_dir_all(folder)?;
         tempfile::NamedTempFile::new_in(folder).map(drop)
     };
-    probe().map_err(|error| refused(folder, &error))
+    probe().map_err(|error| not_writable(folder, &error))
 }
 
 /// A job's output directory while a command waits for the result. On drop, a default directory is removed if it is
@@ -32,11 +32,7 @@ pub struct ResultFolder(pub PathBuf);
 
 impl Drop for ResultFolder {
     fn drop(&mut self) {
-        if self
-            .0
-            .parent()
-            .is_some_and(|above| above.ends_with(DEFAULT_FOLDERS))
-        {
+        if self.0.parent().is_some_and(|above| above.ends_with(OUTPUT_ROOT)) {
             // This fails, as intended, if the directory is not empty.
             let _ = fs::remove_dir(&self.0);
         }
@@ -44,26 +40,26 @@ impl Drop for ResultFolder {
 }
 
 /// Writes the files of a result and returns their paths.
-pub async fn write(folder: &Path, files: &[ResultFile]) -> Result<Vec<PathBuf>, Failure> {
-    fs::create_dir_all(folder).map_err(|error| refused(folder, &error))?;
+pub async fn write(folder: &Path, files: &[ResultFile]) -> Result<Vec<PathBuf>, CommandFailure> {
+    fs::create_dir_all(folder).map_err(|error| not_writable(folder, &error))?;
     let mut written = Vec::new();
     for (name, bytes) in files {
         let path = folder.join(name);
-        whole(&path, bytes).await?;
+        write_whole(&path, bytes).await?;
         written.push(path);
     }
     Ok(written)
 }
 
 /// Returns the name and the hash of each file.
-pub(crate) fn contents(files: &[ResultFile]) -> Vec<(String, Digest)> {
+pub(crate) fn file_digests(files: &[ResultFile]) -> Vec<(String, Digest)> {
     files
         .iter()
         .map(|(name, bytes)| (name.clone(), Digest::of(bytes)))
         .collect()
 }
 
-pub(crate) fn refused(folder: &Path, error: &io::Error) -> UserError {
+pub(crate) fn not_writable(folder: &Path, error: &io::Error) -> UserError {
     UserError::new(
         &codes::OUTPUT_NOT_WRITABLE,
         format!(

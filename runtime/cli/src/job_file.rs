@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anthill_actors::planner::{validate, validate_spec, with_rows_plan};
-use anthill_bundle::written::nearest;
+use anthill_bundle::parse_file::nearest;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::budget::{Dimension, Limits, Millis, Usd};
+use anthill_contracts::job::budget::{BudgetLimits, Dimension, Millis, Usd};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
@@ -83,7 +83,7 @@ impl RowFlags {
         };
         let own = spec.rows.take().unwrap_or_default();
         spec.rows = Some(Box::new(RowsSpec {
-            path: existing(&path)?,
+            path: canonical_input(&path)?,
             role: own.role,
             key: self.key.or(own.key),
             expected: self.expected.or(own.expected),
@@ -119,7 +119,7 @@ const TEAM_STEPS: u64 = 2000;
 const TEAM_STEPS_PER_TASK: u32 = 200;
 
 /// The number of documents assumed when a plan is validated, before the real ones are counted.
-const DOCUMENTS: usize = 2;
+const ASSUMED_DOCUMENTS: usize = 2;
 
 /// Maximum length of a job name.
 const NAME_CHARS_MAX: usize = 63;
@@ -175,7 +175,7 @@ fn parse_limit(dimension: Dimension, value: &str) -> Result<u64, String> {
 }
 
 /// Applies `flags` to `limits`. The last flag for a dimension wins.
-fn changed(mut limits: Limits, flags: &[BudgetFlag]) -> Limits {
+fn apply_budget_flags(mut limits: BudgetLimits, flags: &[BudgetFlag]) -> BudgetLimits {
     for BudgetFlag { dimension, limit } in flags.iter().copied() {
         match dimension {
             Dimension::TokensIn => limits.tokens_in = limit,
@@ -192,7 +192,7 @@ fn changed(mut limits: Limits, flags: &[BudgetFlag]) -> Limits {
 }
 
 /// Returns the raised limits for a job that has already started, or `None` if there are no flags.
-pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> {
+pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<BudgetLimits>, UserError> {
     if let Some(flag) = flags.iter().find(|flag| flag.limit.is_none()) {
         let message = format!(
             "invalid `--budget {}={NO_LIMIT}`: the limit of a started job can be raised but not removed",
@@ -200,9 +200,9 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> 
         );
         return Err(UserError::new(&codes::USAGE, message));
     }
-    let limits = changed(Limits::default(), flags);
+    let limits = apply_budget_flags(BudgetLimits::default(), flags);
     check_limits(&limits)?;
-    Ok((limits != Limits::default()).then_some(limits))
+    Ok((limits != BudgetLimits::default()).then_some(limits))
 }
 
 /// Builds a job from `path`, which is a job file, an agent file or a directory of roles. Without a path, builds a job
@@ -214,9 +214,9 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
                 .extension()
                 .is_some_and(|ending| ending.eq_ignore_ascii_case("md")) =>
         {
-            return of_agent(path, flags);
+            return agent_file_job(path, flags);
         }
-        Some(path) if path.is_dir() => return of_team(path, flags),
+        Some(path) if path.is_dir() => return team_job(path, flags),
         Some(path) => return load(path, flags),
         None if flags.rows.rows.is_some() => {
             return Err(UserError::new(
@@ -230,9 +230,9 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
         let message = "no job given: pass a job file, or both `--input PATH` and `--goal QUESTION`";
         return Err(UserError::new(&codes::USAGE, message));
     };
-    let spec = serde_json::from_value(json!({ "name": name_after(input), "goal": goal }))
+    let spec = serde_json::from_value(json!({ "name": derive_job_name(input), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    ready(spec, (Path::new(""), "the command line"), flags)
+    finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
 /// Returns the bundle name in a job file if no file or directory of that name is next to it.
@@ -243,7 +243,7 @@ pub(crate) fn missing_bundle(path: &Path) -> Option<String> {
 }
 
 /// Builds the job that runs one agent file.
-fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
+fn agent_file_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     if !path.is_file() {
         let message = format!("the agent file `{}` does not exist", path.display());
         return Err(UserError::new(&codes::SPEC_MISSING, message));
@@ -266,7 +266,7 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
             "an agent file needs `--model PROVIDER/NAME`",
         ));
     }
-    let name = name_after(&path.with_extension(""));
+    let name = derive_job_name(&path.with_extension(""));
     let spec = json!({ "name": name.trim_end_matches("-agent"), "goal": goal });
     let mut spec: JobSpec =
         serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
@@ -275,11 +275,11 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         spec.budget.steps = Some(WORKSPACE_STEPS.0);
         spec.work.steps_per_task_max = WORKSPACE_STEPS.1;
     }
-    ready(spec, (Path::new(""), "the command line"), flags)
+    finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
 /// Builds the job that runs a directory of roles.
-fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
+fn team_job(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let shown = path.display();
     // Use the directory's job file if there is one, or its budget would be ignored.
     if let Some(file) = ["job.toml", "job.json"]
@@ -289,34 +289,34 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     {
         let mut spec: JobSpec = document::load(file, &codes::SPEC_MISSING)?;
         spec.bundle.get_or_insert_with(|| BundleRef::Folder(".".into()));
-        return ready(spec, (path, &file.display().to_string()), flags);
+        return finalize_spec(spec, (path, &file.display().to_string()), flags);
     }
     let Some(goal) = flags.goal() else {
         let message =
             format!("`{shown}` is a directory: add `--goal TEXT` to run its roles, or name a job file");
         return Err(UserError::new(&codes::USAGE, message));
     };
-    let mut spec: JobSpec = serde_json::from_value(json!({ "name": name_after(path), "goal": goal }))
+    let mut spec: JobSpec = serde_json::from_value(json!({ "name": derive_job_name(path), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
     if flags.rows.rows.is_some() {
-        return ready(spec, (Path::new(""), "the command line"), flags);
+        return finalize_spec(spec, (Path::new(""), "the command line"), flags);
     }
     spec.budget.steps = Some(TEAM_STEPS);
     spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
     let roles = bundles::of_job(&spec)?;
     let bundle = roles.bundle();
-    if !bundle.plans.contains_key(bundle.usual_plan(0)) {
+    if !bundle.plans.contains_key(bundle.default_plan(0)) {
         let message = format!(
             "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself; `anthill bundle check {shown}` lists ignored keys and files"
         );
         return Err(UserError::new(&codes::USAGE, message));
     }
-    ready(spec, (Path::new(""), "the command line"), flags)
+    finalize_spec(spec, (Path::new(""), "the command line"), flags)
 }
 
 /// Derives a valid job name from the name of an input: `My Notes (2026)` becomes `my-notes-2026`.
-fn name_after(input: &Path) -> String {
+fn derive_job_name(input: &Path) -> String {
     // `.` and `..` have a name only once they are resolved.
     let resolved = input.canonicalize().unwrap_or_default();
     let name = input.file_name().or(resolved.file_name()).unwrap_or_default();
@@ -334,12 +334,12 @@ fn name_after(input: &Path) -> String {
 pub fn load(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let spec: JobSpec = document::load(path, &codes::SPEC_MISSING)?;
     let folder = path.parent().unwrap_or(Path::new(""));
-    ready(spec, (folder, &path.display().to_string()), flags)
+    finalize_spec(spec, (folder, &path.display().to_string()), flags)
 }
 
 /// Applies the flags to a job and validates it. Relative paths are resolved against `folder`, and `name` identifies the
 /// job's file in errors.
-pub fn ready(
+pub fn finalize_spec(
     mut spec: JobSpec,
     (folder, name): (&Path, &str),
     flags: JobFlags,
@@ -349,7 +349,7 @@ pub fn ready(
     {
         *bundle = folder.join(&*bundle);
     }
-    place_inputs(&mut spec, folder, flags.inputs)?;
+    resolve_inputs(&mut spec, folder, flags.inputs)?;
     flags.rows.apply(&mut spec, folder)?;
     if let Some(goal) = flags.goal {
         without_mark(&goal).clone_into(&mut spec.goal);
@@ -361,13 +361,13 @@ pub fn ready(
     if let Some(asked) = flags.workspace {
         spec.workspace.get_or_insert_default().apply |= asked.apply;
     }
-    spec.budget = changed(spec.budget, &flags.budget);
+    spec.budget = apply_budget_flags(spec.budget, &flags.budget);
     check_limits(&spec.budget)?;
     let roles = bundles::of_job(&spec)?;
     let spec = Arc::unwrap_or_clone(with_rows_plan(Arc::new(spec), roles.bundle())?);
     validate_spec(&spec, &roles)?;
     if let Some(reason) = spec.plan.iter().find_map(|plan| {
-        let wrong = validate(plan, &spec, &roles, DOCUMENTS);
+        let wrong = validate(plan, &spec, &roles, ASSUMED_DOCUMENTS);
         wrong.into_iter().next()
     }) {
         let message = format!("{name}: invalid plan: {reason}");
@@ -377,7 +377,7 @@ pub fn ready(
 }
 
 /// Makes every input absolute and checks that it exists. If `replaced` is not empty, it replaces the inputs.
-pub(crate) fn place_inputs(
+pub(crate) fn resolve_inputs(
     spec: &mut JobSpec,
     folder: &Path,
     replaced: Vec<PathBuf>,
@@ -389,12 +389,12 @@ pub(crate) fn place_inputs(
         PathBuf::new()
     };
     for input in &mut spec.inputs {
-        input.path = existing(&folder.join(&input.path))?;
+        input.path = canonical_input(&folder.join(&input.path))?;
     }
     Ok(())
 }
 
-fn existing(path: &Path) -> Result<PathBuf, UserError> {
+fn canonical_input(path: &Path) -> Result<PathBuf, UserError> {
     path.canonicalize().map_err(|error| {
         let shown = path.display();
         match error.kind() {
@@ -411,7 +411,7 @@ fn existing(path: &Path) -> Result<PathBuf, UserError> {
 }
 
 /// Rejects a limit of zero, which is most likely a mistake.
-fn check_limits(limits: &Limits) -> Result<(), UserError> {
+fn check_limits(limits: &BudgetLimits) -> Result<(), UserError> {
     match Dimension::ALL
         .into_iter()
         .find(|dimension| limits.get(*dimension) == Some(0))
@@ -423,6 +423,10 @@ fn check_limits(limits: &Limits) -> Result<(), UserError> {
         None => Ok(()),
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::finalize_spec as ready;
 
 #[cfg(test)]
 mod tests;

@@ -13,36 +13,36 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 
 use crate::config::Config;
-use crate::console::Failure;
-use crate::write_file::whole;
+use crate::console::CommandFailure;
+use crate::write_file::write_whole;
 
 /// The subdirectory of the data directory with one file per job, which contains the path of its policy.
 const DIRECTORY: &str = "job-policies";
 
 /// Records the policy file of a job.
-pub(crate) async fn record(data_dir: &Path, job_id: JobId, policy: &Path) -> Result<(), Failure> {
+pub(crate) async fn record(data_dir: &Path, job_id: JobId, policy: &Path) -> Result<(), CommandFailure> {
     let directory = data_dir.join(DIRECTORY);
     let policy = fs::create_dir_all(&directory).and_then(|()| std::path::absolute(policy));
-    let policy = policy.map_err(|error| unusable(&directory, &error))?;
+    let policy = policy.map_err(|error| access_error(&directory, &error))?;
     let file = directory.join(job_id.to_string());
-    whole(&file, policy.as_os_str().as_encoded_bytes())
+    write_whole(&file, policy.as_os_str().as_encoded_bytes())
         .await
         .map(drop)
 }
 
-pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>, UserError> {
+pub(crate) fn recorded_policy(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>, UserError> {
     let file = data_dir.join(DIRECTORY).join(job_id.to_string());
     match fs::read(&file) {
         Ok(bytes) => Ok(Some(OsString::from_vec(bytes).into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(unusable(&file, &error)),
+        Err(error) => Err(access_error(&file, &error)),
     }
 }
 
 /// Fails if a job would run in this process without the policy or limits of the stopped daemon that owns the data
 /// directory.
-pub(crate) fn require(config: &Config) -> Result<(), UserError> {
-    let Some(control) = anthill_daemon::policy::missing(config) else {
+pub(crate) fn require_daemon_controls(config: &Config) -> Result<(), UserError> {
+    let Some(control) = anthill_daemon::policy::missing_restriction(config) else {
         return Ok(());
     };
     let message = format!(
@@ -51,7 +51,7 @@ pub(crate) fn require(config: &Config) -> Result<(), UserError> {
     Err(UserError::new(&codes::USAGE, message))
 }
 
-fn unusable(path: &Path, error: &io::Error) -> UserError {
+fn access_error(path: &Path, error: &io::Error) -> UserError {
     let message = format!("cannot access `{}`: {error}", path.display());
     UserError::new(&codes::DATA_NOT_WRITABLE, message)
 }

@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, CallView};
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::JobRow;
 
 const PAGE_ROWS: usize = 200;
@@ -21,7 +21,7 @@ pub(crate) const fn is_parked(reason: Option<ReasonCode>) -> bool {
 }
 
 /// Returns the tasks of a job that wait for a person, each with the state of its call. Reads at most `rows_max` calls per state.
-pub(crate) async fn parked(
+pub(crate) async fn parked_tasks(
     jobs: &dyn JobReads,
     job: &JobRow,
     rows_max: usize,
@@ -35,7 +35,7 @@ pub(crate) async fn parked(
         let filter = CallFilter {
             state: Some(state),
             rows_max,
-            ..all_of(Some(job.job_id))
+            ..all_calls_filter(Some(job.job_id))
         };
         let calls = read(jobs, filter, |_| true).await?;
         parked.extend(calls.iter().map(|view| (view.row.task_id, state)));
@@ -44,7 +44,7 @@ pub(crate) async fn parked(
 }
 
 /// Returns the filter for all calls of one job, or of every job.
-pub(crate) fn all_of(job_id: Option<JobId>) -> CallFilter {
+pub(crate) fn all_calls_filter(job_id: Option<JobId>) -> CallFilter {
     CallFilter {
         job_id,
         rows_max: usize::MAX,

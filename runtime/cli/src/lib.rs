@@ -37,15 +37,16 @@
 
 pub mod bench;
 mod blocking;
-pub mod call;
 mod call_answer;
 pub mod commands;
 mod connect;
 pub mod console;
+mod context;
 mod edit;
 mod embedded;
 pub mod evals;
 pub mod export;
+pub mod invocation;
 pub mod job_file;
 mod job_policy;
 mod ledger;
@@ -53,7 +54,6 @@ mod logging;
 pub mod offline;
 pub mod outputs;
 pub mod session;
-mod setting;
 mod tables;
 mod unloaded_config;
 pub mod view;
@@ -61,15 +61,15 @@ pub mod write_file;
 
 pub use anthill_contracts as contracts;
 pub use anthill_contracts::fault::UserError;
-pub use anthill_contracts::job::call::Verdict;
-pub use anthill_contracts::job::protocol::{Question, StepEffect};
+pub use anthill_contracts::job::call::ApprovalVerdict;
+pub use anthill_contracts::job::protocol::{AskRequest, StepEffect};
 pub use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
-pub use anthill_contracts::ports::colony::Submission;
+pub use anthill_contracts::ports::services::Submission;
 pub use anthill_daemon::library::{Agent, Builder, Context, Error, Job, NoEffect, Result, Runtime, Tool};
 pub use anthill_daemon::{
-    boot, bundles, config, document, learning, metrics, open_files, own_output, telemetry, words,
+    boot, bundles, config, display, document, generated_files, learning, metrics, open_files, telemetry,
 };
-use anthill_daemon::{builder, notices, own_node, read_file, reload, results, services, signals};
+use anthill_daemon::{builder, local_node, notices, os_signals, read_file, reload, results, services};
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -80,8 +80,8 @@ use anthill_contracts::codes;
 use anthill_contracts::ports::native::Natives;
 use clap::error::ErrorKind;
 
-use crate::call::Call;
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
+use crate::invocation::CliInvocation;
 
 /// Like [`run`], but with your own native roles, composers and checks. Call it once, before anything else in this
 /// crate, because later registrations are ignored.
@@ -101,52 +101,54 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         return exit;
     }
     anthill_daemon::version::set_commit(env!("ANTHILL_COMMIT"));
-    panic::set_hook(Box::new(metrics::tell_panic));
+    panic::set_hook(Box::new(metrics::log_panic));
     anthill_programs::guard_memory();
     let json_wanted = arguments.iter().skip(1).any(|argument| argument == "--json");
-    let outcome = panic::catch_unwind(move || perform(arguments));
+    let outcome = panic::catch_unwind(move || parse_and_run(arguments));
     let (problem, (json, call)) = match outcome {
-        Ok((ended, manner)) => match ended.and_then(flushed) {
+        Ok((ended, manner)) => match ended.and_then(flush_stdout) {
             Ok(exit) => return ExitCode::from(exit),
-            Err(Failure::ReaderGone) => return ExitCode::SUCCESS,
-            Err(Failure::UserError(problem)) => (problem, manner),
+            Err(CommandFailure::ReaderGone) => return ExitCode::SUCCESS,
+            Err(CommandFailure::UserError(problem)) => (problem, manner),
         },
-        Err(panic) => (defect(&*panic), (json_wanted, Call::default())),
+        Err(panic) => (panic_error(&*panic), (json_wanted, CliInvocation::default())),
     };
-    console::report(problem.code, &call.told(&problem), json);
+    console::report(problem.code, &call.message_and_remedy(&problem), json);
     ExitCode::from(problem.code.exit)
 }
 
 /// Flushes standard output and returns `exit`. Buffered output would otherwise be lost silently.
-fn flushed(exit: u8) -> Result<u8, Failure> {
+fn flush_stdout(exit: u8) -> Result<u8, CommandFailure> {
     std::io::stdout().flush()?;
     Ok(exit)
 }
 
 /// Parses and runs a command. Returns its result and how to report an error: whether as JSON, and the invocation to use
 /// in suggested commands.
-fn perform(arguments: Vec<OsString>) -> (Result<u8, Failure>, (bool, Call)) {
+fn parse_and_run(arguments: Vec<OsString>) -> (Result<u8, CommandFailure>, (bool, CliInvocation)) {
     let json_wanted = arguments.iter().skip(1).any(|argument| argument == "--json");
-    let typed = Call::typed(&arguments);
-    match commands::Invocation::parse(arguments) {
+    let typed = CliInvocation::from_raw_args(&arguments);
+    match commands::CommandLine::parse(arguments) {
         Ok(arguments) => {
             let json = arguments.common.json;
-            let call = arguments.common.call();
+            let call = arguments.common.invocation();
             let mut console = Console::standard(json);
             let is_unconfigured =
-                arguments.common.config.is_none() && arguments.common.named_server().is_none();
+                arguments.common.config.is_none() && arguments.common.explicit_server().is_none();
             let ended = arguments.perform(&mut console).map_err(|failure| match failure {
-                Failure::UserError(problem) if is_unconfigured => unloaded_config::named_in(problem).into(),
+                CommandFailure::UserError(problem) if is_unconfigured => {
+                    unloaded_config::add_hint(problem).into()
+                }
                 other => other,
             });
             (ended, (json, call))
         }
-        Err(error) => (usage(&error), (json_wanted, typed)),
+        Err(error) => (handle_parse_error(&error), (json_wanted, typed)),
     }
 }
 
 /// Prints requested help or version text, and turns any other parse error into a one-line message.
-fn usage(error: &clap::Error) -> Result<u8, Failure> {
+fn handle_parse_error(error: &clap::Error) -> Result<u8, CommandFailure> {
     let asked = matches!(
         error.kind(),
         ErrorKind::DisplayHelp
@@ -159,7 +161,7 @@ fn usage(error: &clap::Error) -> Result<u8, Failure> {
     }
     let text = error.render().to_string();
     let missing = match error.kind() {
-        ErrorKind::MissingRequiredArgument => where_listed(&text),
+        ErrorKind::MissingRequiredArgument => listing_command(&text),
         _ => None,
     };
     let hint = missing.map_or_else(String::new, |command| format!("; `anthill {command}` lists them"));
@@ -167,7 +169,7 @@ fn usage(error: &clap::Error) -> Result<u8, Failure> {
 }
 
 /// Returns the command that lists the possible values of the first missing argument.
-fn where_listed(rendered: &str) -> Option<&'static str> {
+fn listing_command(rendered: &str) -> Option<&'static str> {
     let lists = [
         ("<JOB>", "job list"),
         ("<APPROVAL>", "approval list"),
@@ -207,7 +209,7 @@ fn without_database_url(line: String) -> String {
     }
 }
 
-fn defect(panic: &(dyn std::any::Any + Send)) -> UserError {
+fn panic_error(panic: &(dyn std::any::Any + Send)) -> UserError {
     let text = panic
         .downcast_ref::<&str>()
         .map(ToString::to_string)
@@ -217,3 +219,10 @@ fn defect(panic: &(dyn std::any::Any + Send)) -> UserError {
         text.unwrap_or_else(|| "panic without a message".to_owned()),
     )
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ApprovalVerdict as Verdict, AskRequest as Question, display as words, generated_files as own_output,
+    invocation as call,
+};

@@ -6,7 +6,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_daemon::config::{LogFormat, TelemetryConfig};
 use anthill_daemon::notices;
-use anthill_daemon::telemetry::{Log, filter_of};
+use anthill_daemon::telemetry::{LogFilterHandle, filter_of};
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 
@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::format::FmtSpan;
 const COMMAND_LOG: &str = "off,anthill_notice=warn";
 
 /// Initializes logging. `bars` holds the terminal's progress bars.
-pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Log, UserError> {
+pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<LogFilterHandle, UserError> {
     let filter = filter_of(config, COMMAND_LOG)?;
     let bars = bars.clone();
     let coloured = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
@@ -26,26 +26,32 @@ pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Lo
         // Internal errors would be printed to the stream that has just failed, which panics. A daemon would then exit
         // when its log's reader does.
         .log_internal_errors(false)
-        .with_writer(move || Sink(bars.clone()));
+        .with_writer(move || LogWriter(bars.clone()));
     let (log, started) = match config.log_format {
         LogFormat::Text => {
             let builder = builder.with_filter_reloading();
-            (Log::behind(builder.reload_handle()), builder.try_init())
+            (
+                LogFilterHandle::from_reload_handle(builder.reload_handle()),
+                builder.try_init(),
+            )
         }
         LogFormat::Json => {
             let builder = builder.json().flatten_event(true).with_filter_reloading();
-            (Log::behind(builder.reload_handle()), builder.try_init())
+            (
+                LogFilterHandle::from_reload_handle(builder.reload_handle()),
+                builder.try_init(),
+            )
         }
     };
     started.map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    notices::follow_log(config.log_format);
+    notices::set_log_format(config.log_format);
     Ok(log)
 }
 
 /// A writer to standard error that suspends the progress bars.
-struct Sink(MultiProgress);
+struct LogWriter(MultiProgress);
 
-impl Write for Sink {
+impl Write for LogWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.suspend(|| io::stderr().lock().write(bytes))
     }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
-use anthill_contracts::ports::model::{ModelError, Models, Provider};
+use anthill_contracts::ports::model::{ModelError, ModelProvider, Models};
+use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::store::Store;
 use anthill_daemon::services::knowledge::{KnowledgeService, KnowledgeServiceArguments};
 use anthill_daemon::static_model;
@@ -28,7 +28,7 @@ pub(crate) fn reads(config: &Config, caller: &Caller) -> Result<Arc<dyn Knowledg
         let message = format!("no knowledge is stored in {} yet", config.data.dir.display());
         UserError::new(&codes::DATA_MISSING, message)
     })?;
-    Ok(service(config, Arc::new(store), Beside::default()).reads(caller))
+    Ok(service(config, Arc::new(store), AuxiliaryStores::default()).reads(caller))
 }
 
 /// Opens the knowledge store exclusively, for changes. The second value holds the data directory and must be stopped
@@ -46,7 +46,7 @@ pub(crate) async fn control(
     let service = service(
         config,
         Arc::clone(&alone.store) as _,
-        Beside {
+        AuxiliaryStores {
             jobs,
             control: Some(control),
         },
@@ -56,7 +56,7 @@ pub(crate) async fn control(
 
 /// The other stores that the knowledge service uses, if they are open.
 #[derive(Default)]
-struct Beside {
+struct AuxiliaryStores {
     jobs: Option<Arc<dyn Store>>,
     control: Option<Arc<dyn ControlStore>>,
 }
@@ -64,7 +64,7 @@ struct Beside {
 fn service(
     config: &Config,
     store: Arc<dyn KnowledgeStore>,
-    Beside { jobs, control }: Beside,
+    AuxiliaryStores { jobs, control }: AuxiliaryStores,
 ) -> KnowledgeService {
     KnowledgeService::new(KnowledgeServiceArguments {
         store,
@@ -74,8 +74,8 @@ fn service(
         params: config.knowledge.params(),
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
-        models: Arc::new(Configured(config.clone())),
-        usual: Arc::clone(crate::bundles::own()),
+        models: Arc::new(LazyModels(config.clone())),
+        builtin_roles: Arc::clone(crate::bundles::default_bundle()),
         bundles: None,
         fleet: None,
         reflection: None,
@@ -86,10 +86,10 @@ fn service(
 
 /// Opens the configured models only when one is requested. Most commands request none, and so work even if the model
 /// configuration is invalid.
-struct Configured(Config);
+struct LazyModels(Config);
 
-impl Models for Configured {
-    fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
+impl Models for LazyModels {
+    fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
         let models = boot::models(&self.0, boot::clock()).map_err(|problem| ModelError::Refused {
             provider: model.provider().to_owned(),
             detail: problem.message,
@@ -100,19 +100,19 @@ impl Models for Configured {
 
 /// Returns the number that identifies this node in its facts and in its fleet's certificates. Assigns one if the data
 /// directory has none yet.
-pub(crate) async fn number(config: &Config) -> Result<u64, UserError> {
+pub(crate) async fn ensure_node_number(config: &Config) -> Result<u64, UserError> {
     if let Some(store) = boot::open_knowledge_read_only(config)?
         && let Some(number) = node_number(&store).await?
     {
         return Ok(number);
     }
     let store = boot::open_knowledge(config)?;
-    let number = claim_node_number(&*store, drawn_number(), boot::clock().now()).await;
+    let number = claim_node_number(&*store, random_node_number(), boot::clock().now()).await;
     store.close()?;
     Ok(number?)
 }
 
-fn drawn_number() -> u64 {
+fn random_node_number() -> u64 {
     let [_, _, _, _, _, _, _, _, number @ ..] = boot::random().to_le_bytes();
     u64::from_le_bytes(number)
 }
@@ -135,7 +135,11 @@ impl OfflineKnowledge {
             builtins: learning::builtins(config.knowledge.shipped).into(),
             params: config.knowledge.params(),
             groups: config.knowledge.groups.iter().copied().collect(),
-            ..KnowledgeArguments::new(Arc::<KnowledgeDb>::clone(&store), boot::clock(), drawn_number())
+            ..KnowledgeArguments::new(
+                Arc::<KnowledgeDb>::clone(&store),
+                boot::clock(),
+                random_node_number(),
+            )
         };
         let handle = KnowledgeHandle::unbound(&arguments);
         let spawned = handle.spawn(arguments).await;

@@ -31,33 +31,33 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_daemon::own_output::record::{self, Folder};
-use anthill_daemon::own_output::{from_here, real, unreadable, written};
+use anthill_daemon::generated_files::record::{self, OutputFolderRecord};
+use anthill_daemon::generated_files::{relative_to_current_dir, resolve_links, unreadable, written};
 use anthill_daemon::results::{self, ResultFile};
 use serde_json::Value;
 
 use crate::bundles;
-use crate::console::Failure;
+use crate::console::CommandFailure;
 use crate::export::{self, report};
-use crate::write_file::whole;
+use crate::write_file::write_whole;
 
 /// The maximum number of directories in the record. The oldest are dropped first.
 const FOLDERS_MAX: usize = 4096;
 
 /// The destination of a job's result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct OutputTarget {
     /// The directory, as it is shown to the user.
     pub folder: PathBuf,
     /// The hash of the job's goal and inputs, with paths relative to the data directory.
-    question: Digest,
-    /// Like `question`, but with absolute paths and the data directory's own path. It is stored in `result.json`.
-    pub(crate) asked: Digest,
+    question_hash: Digest,
+    /// Like `question_hash`, but with absolute paths and the data directory's own path. It is stored in `result.json`.
+    pub(crate) absolute_hash: Digest,
     /// Empty if it is no longer known.
     goal: String,
     inputs: Vec<PathBuf>,
     /// The possible names of the result files.
-    names: Vec<String>,
+    file_names: Vec<String>,
     /// The job's name, if the directory was derived from it. `None` if the user named the directory, or the job started
     /// there.
     chosen_for: Option<String>,
@@ -100,38 +100,46 @@ impl Outputs {
     }
 
     /// Returns the target of a new job: `out`, or else the first free directory named after the job.
-    pub fn of_new(&self, asked: (&JobSpec, &Bundle), out: Option<PathBuf>) -> Result<Target, UserError> {
+    pub fn target_for_new_job(
+        &self,
+        asked: (&JobSpec, &Bundle),
+        out: Option<PathBuf>,
+    ) -> Result<OutputTarget, UserError> {
         let (spec, bundle) = asked;
-        Ok(self.read()?.of_new(spec, bundle, out))
+        Ok(self.read()?.target_for_new_job(spec, bundle, out))
     }
 
     /// Returns the target of a resumed job: `out`, or else the directory in which it started.
-    pub fn of_known(
+    pub fn target_for_known_job(
         &self,
         job_id: JobId,
         asked: (&JobSpec, &Bundle),
         out: Option<PathBuf>,
-    ) -> Result<Target, UserError> {
+    ) -> Result<OutputTarget, UserError> {
         let (spec, bundle) = asked;
-        Ok(self.read()?.of_known(job_id, spec, bundle, out))
+        Ok(self.read()?.target_for_known_job(job_id, spec, bundle, out))
     }
 
     /// Returns the files in `folder` that a job wrote and that are unmodified.
-    pub fn earlier(&self, folder: &Path) -> Result<Vec<PathBuf>, UserError> {
-        Ok(self.read()?.earlier(folder))
+    pub fn earlier_results(&self, folder: &Path) -> Result<Vec<PathBuf>, UserError> {
+        Ok(self.read()?.earlier_results(folder))
     }
 
     /// Fails if the result would overwrite a file that must be preserved.
-    pub fn check(&self, target: &Target) -> Result<(), UserError> {
+    pub fn check(&self, target: &OutputTarget) -> Result<(), UserError> {
         self.read()?.check(target)
     }
 
     /// Records the target's directory, which must exist, before a job writes to it. Returns the final target: if
     /// another job has taken a default directory since it was chosen, the next free one is used.
-    pub async fn remember(&self, mut target: Target, job: Option<JobId>) -> Result<Target, Failure> {
+    pub async fn remember(
+        &self,
+        mut target: OutputTarget,
+        job: Option<JobId>,
+    ) -> Result<OutputTarget, CommandFailure> {
         self.change(|record| {
             if job.is_some() {
-                record.give_way(&mut target)?;
+                record.relocate_if_taken(&mut target)?;
             }
             record.remember(&target, job)?;
             Ok(target)
@@ -141,22 +149,22 @@ impl Outputs {
 
     /// Checks that these files overwrite nothing that must be preserved, and records them as written. Call this before
     /// writing them, so that they are not mistaken for documents if the process is killed in between.
-    pub async fn announce(&self, target: &Target, files: &[ResultFile]) -> Result<(), Failure> {
-        self.announce_contents(target, &export::contents(files)).await
+    pub async fn announce(&self, target: &OutputTarget, files: &[ResultFile]) -> Result<(), CommandFailure> {
+        self.announce_contents(target, &export::file_digests(files)).await
     }
 
     /// Like [`Self::announce`], but takes the files' hashes.
     pub(crate) async fn announce_contents(
         &self,
-        target: &Target,
+        target: &OutputTarget,
         files: &[(String, Digest)],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         self.change(|record| record.announce(target, files)).await
     }
 
-    fn read(&self) -> Result<Record, UserError> {
+    fn read(&self) -> Result<OutputRecord, UserError> {
         let folders = record::read(&self.data_dir).map_err(|error| unreadable(&self.data_dir, &error))?;
-        Ok(Record {
+        Ok(OutputRecord {
             data_dir: self.data_dir.clone(),
             folders,
             config: self.config.clone(),
@@ -166,8 +174,8 @@ impl Outputs {
     /// Modifies the record under an exclusive lock.
     async fn change<T>(
         &self,
-        change: impl FnOnce(&mut Record) -> Result<T, UserError>,
-    ) -> Result<T, Failure> {
+        change: impl FnOnce(&mut OutputRecord) -> Result<T, UserError>,
+    ) -> Result<T, CommandFailure> {
         let failed = |error: io::Error| unwritable(&self.data_dir, &error);
         // Lock the directory itself, which avoids a separate lock file.
         let lock = File::open(&self.data_dir).map_err(failed)?;
@@ -175,7 +183,7 @@ impl Outputs {
         let mut record = self.read()?;
         let answer = change(&mut record)?;
         let bytes = record::encode(&record.folders, &self.data_dir);
-        whole(&self.data_dir.join(record::NAME), &bytes).await?;
+        write_whole(&self.data_dir.join(record::NAME), &bytes).await?;
         // Unlock explicitly: a child process that is being spawned briefly shares the descriptor, and with it the lock.
         lock.unlock().map_err(failed)?;
         Ok(answer)
@@ -183,23 +191,23 @@ impl Outputs {
 }
 
 /// A snapshot of the record of output directories.
-struct Record {
+struct OutputRecord {
     data_dir: PathBuf,
-    folders: VecDeque<Folder>,
+    folders: VecDeque<OutputFolderRecord>,
     /// The configuration file of the process that read the record.
     config: Option<PathBuf>,
 }
 
-impl Record {
+impl OutputRecord {
     /// Returns the target of a new job: `out`, or else the first free directory named after the job.
-    fn of_new(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
-        let mut target = Target {
+    fn target_for_new_job(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> OutputTarget {
+        let mut target = OutputTarget {
             folder: PathBuf::new(),
-            question: question(spec, bundle, |path| record::seen_from(&self.data_dir, &path)),
-            asked: self.asked(spec, bundle),
+            question_hash: question_hash(spec, bundle, |path| record::relative_path(&self.data_dir, &path)),
+            absolute_hash: self.absolute_hash(spec, bundle),
             goal: spec.goal.clone(),
             inputs: spec.inputs.iter().map(|input| input.path.clone()).collect(),
-            names: results::names(spec, bundle),
+            file_names: results::possible_names(spec, bundle),
             chosen_for: out.is_none().then(|| spec.name.clone()),
         };
         target.folder = out.unwrap_or_else(|| self.free_folder(&spec.name, &target));
@@ -207,44 +215,50 @@ impl Record {
     }
 
     /// Returns the target of a resumed job: `out`, or else the directory in which it started.
-    fn of_known(&self, job_id: JobId, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
+    fn target_for_known_job(
+        &self,
+        job_id: JobId,
+        spec: &JobSpec,
+        bundle: &Bundle,
+        out: Option<PathBuf>,
+    ) -> OutputTarget {
         let begun = self.folders.iter().rev().find_map(|folder| {
             let (_, question) = folder.jobs.iter().find(|(job, _)| *job == job_id)?;
             Some((folder, *question))
         });
         // A job that is not in the record gets a unique hash, so it replaces nothing.
-        let question = begun.map_or_else(|| Digest::of(job_id.as_bytes()), |(_, question)| question);
-        let mut target = Target {
+        let question_hash = begun.map_or_else(|| Digest::of(job_id.as_bytes()), |(_, question)| question);
+        let mut target = OutputTarget {
             folder: PathBuf::new(),
-            question,
-            asked: self.asked(spec, bundle),
+            question_hash,
+            absolute_hash: self.absolute_hash(spec, bundle),
             goal: String::new(),
             inputs: Vec::new(),
-            names: results::names(spec, bundle),
+            file_names: results::possible_names(spec, bundle),
             chosen_for: (out.is_none() && begun.is_none()).then(|| spec.name.clone()),
         };
         target.folder = out
-            .or_else(|| begun.map(|(folder, _)| from_here(&folder.path)))
+            .or_else(|| begun.map(|(folder, _)| relative_to_current_dir(&folder.path)))
             .unwrap_or_else(|| self.free_folder(&spec.name, &target));
         target
     }
 
     /// Returns the files in `folder` that a job wrote and that are unmodified.
-    fn earlier(&self, folder: &Path) -> Vec<PathBuf> {
+    fn earlier_results(&self, folder: &Path) -> Vec<PathBuf> {
         let files = self.entry(folder).into_iter().flat_map(written);
-        files.map(|file| from_here(&file)).collect()
+        files.map(|file| relative_to_current_dir(&file)).collect()
     }
 
     /// Fails if the result would overwrite a file that must be preserved.
-    fn check(&self, target: &Target) -> Result<(), UserError> {
-        let mut names = target.names.iter();
+    fn check(&self, target: &OutputTarget) -> Result<(), UserError> {
+        let mut names = target.file_names.iter();
         names.try_for_each(|name| self.check_file(target, name))
     }
 
     /// Moves a target to a free directory if another job has since taken its default one.
-    fn give_way(&self, target: &mut Target) -> Result<(), UserError> {
+    fn relocate_if_taken(&self, target: &mut OutputTarget) -> Result<(), UserError> {
         let chosen = target.chosen_for.clone();
-        if let Some(name) = chosen.filter(|_| self.is_of_others(&target.folder, target)) {
+        if let Some(name) = chosen.filter(|_| self.is_taken(&target.folder, target)) {
             target.folder = self.free_folder(&name, target);
             export::prepare(&target.folder)?;
         }
@@ -252,7 +266,7 @@ impl Record {
     }
 
     /// Records the target's directory, which must exist, before a job writes to it.
-    fn remember(&mut self, target: &Target, job: Option<JobId>) -> Result<(), UserError> {
+    fn remember(&mut self, target: &OutputTarget, job: Option<JobId>) -> Result<(), UserError> {
         let failed = |error: io::Error| unwritable(&self.data_dir, &error);
         let path = target.folder.canonicalize().map_err(failed)?;
         let known = self.folders.iter().position(|known| known.path == path);
@@ -261,7 +275,7 @@ impl Record {
             known
         } else {
             let is_whole = fs::read_dir(&path).map_err(failed)?.next().is_none();
-            Folder::new(path, is_whole)
+            OutputFolderRecord::new(path, is_whole)
         };
         if let Some(job) = job {
             let mut config = self.config.clone();
@@ -272,7 +286,7 @@ impl Record {
                 let known = known.and_then(|position| folder.configs.remove(position));
                 config = config.or(known.map(|(_, config)| config));
             }
-            entry.jobs.push_back((job, target.question));
+            entry.jobs.push_back((job, target.question_hash));
             entry.configs.extend(config.map(|config| (job, config)));
         }
         self.folders.push_back(entry);
@@ -285,7 +299,7 @@ impl Record {
     }
 
     /// Records files that are about to be written. Fails if they would overwrite a file that must be preserved.
-    fn announce(&mut self, target: &Target, files: &[(String, Digest)]) -> Result<(), UserError> {
+    fn announce(&mut self, target: &OutputTarget, files: &[(String, Digest)]) -> Result<(), UserError> {
         let contents: Vec<Digest> = files.iter().map(|(_, content)| *content).collect();
         for (name, content) in files {
             // Overwriting a file with identical content loses nothing.
@@ -298,13 +312,13 @@ impl Record {
         if self.entry(&target.folder).is_none() {
             self.remember(target, None)?;
         }
-        let path = real(&target.folder);
+        let path = resolve_links(&target.folder);
         if let Some(folder) = self.folders.iter_mut().find(|folder| folder.path == path) {
             let is_written = |known: &(Digest, Option<Digest>)| contents.contains(&known.0);
             folder.contents.retain(|known| !is_written(known));
             let written = contents
                 .into_iter()
-                .map(|content| (content, Some(target.question)));
+                .map(|content| (content, Some(target.question_hash)));
             folder.contents.extend(written);
             let names: Vec<&String> = files.iter().map(|(name, _)| name).collect();
             folder.names.retain(|known| !names.contains(&known));
@@ -315,30 +329,33 @@ impl Record {
 
     /// Hashes a job's goal and inputs with this data directory's path, so that no job of another data directory has the
     /// same hash.
-    fn asked(&self, spec: &JobSpec, bundle: &Bundle) -> Digest {
+    fn absolute_hash(&self, spec: &JobSpec, bundle: &Bundle) -> Digest {
         let here = self.data_dir.as_os_str().as_encoded_bytes();
-        Digest::of_parts([question(spec, bundle, |path| path).as_bytes().as_slice(), here])
+        Digest::of_parts([
+            question_hash(spec, bundle, |path| path).as_bytes().as_slice(),
+            here,
+        ])
     }
 
-    fn entry(&self, folder: &Path) -> Option<&Folder> {
-        let path = real(folder);
+    fn entry(&self, folder: &Path) -> Option<&OutputFolderRecord> {
+        let path = resolve_links(folder);
         self.folders.iter().find(|known| known.path == path)
     }
 
     /// Whether a job with a different goal or inputs writes to `folder`.
-    fn is_of_others(&self, folder: &Path, wanted: &Target) -> bool {
+    fn is_taken(&self, folder: &Path, wanted: &OutputTarget) -> bool {
         let known = self.entry(folder);
-        known.is_some_and(|known| known.jobs.iter().any(|(_, other)| *other != wanted.question))
+        known.is_some_and(|known| known.jobs.iter().any(|(_, other)| *other != wanted.question_hash))
     }
 
     /// Returns the first of `NAME`, `NAME-2` and so on that has no conflicting files and is not taken by another job.
-    fn free_folder(&self, name: &str, wanted: &Target) -> PathBuf {
+    fn free_folder(&self, name: &str, wanted: &OutputTarget) -> PathBuf {
         let is_free = |folder: &PathBuf| {
-            let target = Target {
+            let target = OutputTarget {
                 folder: folder.clone(),
                 ..wanted.clone()
             };
-            !self.is_of_others(folder, wanted) && self.check(&target).is_ok()
+            !self.is_taken(folder, wanted) && self.check(&target).is_ok()
         };
         let mut folders = (1..=FOLDERS_MAX).map(|number| results::default_folder(name, number));
         // If none is free, return the first one, whose check then reports the reason.
@@ -348,7 +365,7 @@ impl Record {
     }
 
     /// Fails if the file exists and is neither empty nor a result of the same question.
-    fn check_file(&self, target: &Target, name: &str) -> Result<(), UserError> {
+    fn check_file(&self, target: &OutputTarget, name: &str) -> Result<(), UserError> {
         let path = target.folder.join(name);
         let refused = |why: &str| {
             let message = format!("cannot overwrite `{}`: {why}", path.display());
@@ -362,12 +379,12 @@ impl Record {
         let folder = self.entry(&target.folder);
         let written = folder.and_then(|folder| folder.contents.iter().find(|known| known.0 == content));
         match written {
-            Some((_, question)) if question.is_none_or(|of| of == target.question) => Ok(()),
+            Some((_, question)) if question.is_none_or(|of| of == target.question_hash) => Ok(()),
             Some(_) => refused("it is the result of another job"),
             // The data directory that recorded the file is gone, so rely on the report or brief in the output
             // directory.
-            None if report::vouches(&target.folder, name, content, target.asked) => Ok(()),
-            None if results::BRIEF_NAMES.contains(&name) && target.is_answered() => Ok(()),
+            None if report::vouches_for(&target.folder, name, content, target.absolute_hash) => Ok(()),
+            None if results::BRIEF_NAMES.contains(&name) && target.has_matching_brief() => Ok(()),
             None => refused("it was not written by a job in this data directory, or has been modified since"),
         }
     }
@@ -376,29 +393,33 @@ impl Record {
 /// Hashes a job's goal and inputs, which together identify its question. `seen` maps each path: relative to the data
 /// directory, an input that moves with it keeps its hash. For any bundle but the built-in one, its name and the
 /// parameters are included, because they alone may determine what the job does.
-fn question(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
+fn question_hash(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
     let mut parts = vec![spec.goal.clone().into_bytes()];
     for input in &spec.inputs {
-        parts.push(seen(real(&input.path)).into_os_string().into_encoded_bytes());
+        parts.push(
+            seen(resolve_links(&input.path))
+                .into_os_string()
+                .into_encoded_bytes(),
+        );
         for globs in [&input.include, &input.exclude] {
             parts.push(globs.join("\n").into_bytes());
         }
     }
-    parts.extend(
-        spec.rows
-            .iter()
-            .map(|rows| seen(real(&rows.path)).into_os_string().into_encoded_bytes()),
-    );
-    if bundle.name != bundles::own().bundle().name {
+    parts.extend(spec.rows.iter().map(|rows| {
+        seen(resolve_links(&rows.path))
+            .into_os_string()
+            .into_encoded_bytes()
+    }));
+    if bundle.name != bundles::default_bundle().bundle().name {
         parts.push(bundle.name.clone().into_bytes());
         parts.push(Value::from(spec.all_params()).to_string().into_bytes());
     }
     Digest::of_parts(parts.iter().map(Vec::as_slice))
 }
 
-impl Target {
+impl OutputTarget {
     /// Whether the directory has an unmodified brief with the same goal, all of whose cited files are among the inputs.
-    fn is_answered(&self) -> bool {
+    fn has_matching_brief(&self) -> bool {
         let brief = results::unchanged_brief(&self.folder).filter(|brief| brief.question == self.goal);
         let is_input = |path: &str| {
             // With several inputs, a path starts with the name of its input.
@@ -417,6 +438,34 @@ fn unwritable(data_dir: &Path, error: &io::Error) -> UserError {
         data_dir.display()
     );
     UserError::new(&codes::DATA_NOT_WRITABLE, message)
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::OutputTarget as Target;
+
+#[doc(hidden)]
+impl Outputs {
+    pub fn of_new(
+        &self,
+        asked: (&JobSpec, &Bundle),
+        out: Option<PathBuf>,
+    ) -> Result<OutputTarget, UserError> {
+        self.target_for_new_job(asked, out)
+    }
+
+    pub fn of_known(
+        &self,
+        job_id: JobId,
+        asked: (&JobSpec, &Bundle),
+        out: Option<PathBuf>,
+    ) -> Result<OutputTarget, UserError> {
+        self.target_for_known_job(job_id, asked, out)
+    }
+
+    pub fn earlier(&self, folder: &Path) -> Result<Vec<PathBuf>, UserError> {
+        self.earlier_results(folder)
+    }
 }
 
 #[cfg(test)]

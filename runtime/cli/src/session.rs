@@ -22,43 +22,43 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::job::comparison::Comparison;
-use anthill_contracts::job::document::Skipped;
+use anthill_contracts::job::comparison::JobComparison;
+use anthill_contracts::job::document::SkippedFile;
 use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::usage::JobLessons;
-use anthill_contracts::ports::colony::{Resumption, Submission};
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::services::{Resumption, Submission};
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::{Value, json};
 
 use self::table::TableOutput;
-use crate::call::Call;
 use crate::call_answer::{CallAnswer, submit_all};
 use crate::config::Config;
-use crate::connect::{self, Workplace};
-use crate::console::{Console, Failure};
+use crate::connect::{self, JobBackend};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::export::{self, ResultFolder, report, texts};
-use crate::outputs::{Outputs, Target};
+use crate::invocation::CliInvocation;
+use crate::outputs::{OutputTarget, Outputs};
 use crate::results::{self, ResultFile};
 use crate::services::health::Vitals;
-use crate::session::approving::{Approver, Asked};
-use crate::session::watching::Stop;
-use crate::setting::Setting;
+use crate::session::approving::{Approver, PromptOutcome};
+use crate::session::watching::GracefulStop;
 use crate::telemetry::{self, MetricsServer};
 use crate::view::effects::Effects;
-use crate::view::summary::{ResultSummary, standing};
-use crate::view::{Audience, View};
+use crate::view::summary::{ResultSummary, status_label};
+use crate::view::{Audience, ProgressView};
 use crate::{boot, bundles, job_policy, notices};
 
 /// A command's run of one job, with its progress view.
-pub struct Session<'a> {
-    place: Workplace,
-    view: View,
+pub struct JobSession<'a> {
+    backend: JobBackend,
+    view: ProgressView,
     console: &'a mut Console,
     outputs: Outputs,
-    call: Call,
+    call: CliInvocation,
     hint: Option<&'static str>,
     /// Whether a failed item or tool call makes the command fail.
     pub(crate) is_strict: bool,
@@ -87,46 +87,50 @@ pub(crate) enum Continuation {
 
 impl Continuation {
     /// Whether this invalidates work, which is possible even after the job has ended.
-    const fn mends(&self) -> bool {
+    const fn invalidates_work(&self) -> bool {
         matches!(self, Self::Resume(Resumption { invalid: Some(_), .. }))
     }
 }
 
 /// A run that has started, and the destination of its result.
-struct Begun {
+struct SessionRun {
     job_id: JobId,
     /// The first frame to show.
     from_seq: u64,
-    target: Target,
+    target: OutputTarget,
     _folder: ResultFolder,
 }
 
-impl<'a> Session<'a> {
+impl<'a> JobSession<'a> {
     /// Connects to the daemon, or else starts an in-process node, which serves metrics if so configured. For an
     /// in-process node only, `configure` returns the configuration and may reject the job before the data directory is
     /// touched.
     pub(crate) async fn open(
-        setting: &Setting,
+        setting: &CommandContext,
         audience: Audience,
         console: &'a mut Console,
         configure: impl FnOnce() -> Result<Config, UserError>,
-    ) -> Result<Self, Failure> {
-        let view = View::new(audience, setting.bars.clone());
-        let (place, metrics, policy) = if let Some(place) = Workplace::with_daemon(setting).await? {
-            setting.reject_typed_policy()?;
+    ) -> Result<Self, CommandFailure> {
+        let view = ProgressView::new(audience, setting.bars.clone());
+        let (backend, metrics, policy) = if let Some(place) = JobBackend::with_daemon(setting).await? {
+            setting.reject_policy_flag()?;
             (place, None, None)
         } else {
             let config = configure()?;
-            job_policy::require(&config)?;
+            job_policy::require_daemon_controls(&config)?;
             let metrics = serve_metrics(setting, &view)?;
-            (Workplace::own(&config).await?, metrics, config.policy.file)
+            (
+                JobBackend::in_process(&config).await?,
+                metrics,
+                config.policy.file,
+            )
         };
         let outputs = match Outputs::open(&connect::record_dir(setting)) {
             Ok(outputs) => outputs,
-            Err(problem) => return place.close_after(Err(problem)).await,
+            Err(problem) => return backend.close_after(Err(problem)).await,
         };
         Ok(Self {
-            place,
+            backend,
             view,
             console,
             outputs: outputs.configured(setting.config_file.as_deref()),
@@ -148,40 +152,44 @@ impl<'a> Session<'a> {
     }
 
     /// If a daemon runs the job, prints a notice that the daemon serves the requested metrics.
-    pub fn account_for_metrics(&self) {
-        if self.place.node().is_none() {
+    pub fn print_metrics_notice(&self) {
+        if self.backend.node().is_none() {
             self.view
                 .say("metrics: the daemon serves its jobs' metrics at its health address");
         }
     }
 
     /// Runs a new job to its end and returns the exit code.
-    pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, Failure> {
-        match self.begin(spec, out).await {
+    pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, CommandFailure> {
+        match self.submit(spec, out).await {
             Ok(begun) => Box::pin(self.follow(begun)).await,
-            Err(failure) => self.refuse(failure.into_problem()).await,
+            Err(failure) => self.close_with_error(failure.into_problem()).await,
         }
     }
 
     /// Runs a job of one tool call, and prints its result instead of writing files.
-    pub(crate) async fn try_tool(mut self, spec: JobSpec) -> Result<u8, Failure> {
+    pub(crate) async fn try_tool(mut self, spec: JobSpec) -> Result<u8, CommandFailure> {
         let submitting = async {
             let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
             let spec = self
-                .place
-                .addressed(spec, &bundle, self.outputs.data_dir())
+                .backend
+                .prepare_spec(spec, &bundle, self.outputs.data_dir())
                 .await?;
-            let job_id = self.place.control.submit(Submission { spec, key: None }).await?;
+            let job_id = self
+                .backend
+                .control
+                .submit(Submission { spec, key: None })
+                .await?;
             self.record_policy(job_id).await.map(|()| job_id)
         };
         let job_id = match submitting.await {
             Ok(job_id) => job_id,
-            Err(failure) => return self.refuse(failure.into_problem()).await,
+            Err(failure) => return self.close_with_error(failure.into_problem()).await,
         };
         let Some(row) = self.finish(job_id, 1).await? else {
-            return Ok(crate::signals::KILLED_EXIT);
+            return Ok(crate::os_signals::KILLED_EXIT);
         };
-        let jobs = &*self.place.jobs;
+        let jobs = &*self.backend.jobs;
         let shown = match row.output {
             Some(digest) => {
                 let body = jobs.body(job_id, digest).await?;
@@ -192,7 +200,7 @@ impl<'a> Session<'a> {
                         .object(&json!({ "job_id": job_id, "result": result })),
                     Value::String(text) => text
                         .lines()
-                        .try_for_each(|line| self.console.line(crate::words::name(line))),
+                        .try_for_each(|line| self.console.line(crate::display::sanitize_line(line))),
                     result => self.console.line(result),
                 }
             }
@@ -201,46 +209,51 @@ impl<'a> Session<'a> {
                 .await?
                 .print(self.console),
         };
-        self.place.close().await?;
-        shown.and_then(|()| verdict(&row))
+        self.backend.close().await?;
+        shown.and_then(|()| exit_status(&row))
     }
 
     /// Checks that the result can be written, and submits the job.
-    async fn begin(&mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<Begun, Failure> {
+    async fn submit(&mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<SessionRun, CommandFailure> {
         let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
-        let (target, folder) = self.prepare((&spec, &bundle), out).await?;
+        let (target, folder) = self.prepare_output((&spec, &bundle), out).await?;
         self.view.prelude("listing files");
         let submission = Submission {
             spec: self
-                .place
-                .addressed(spec, &bundle, self.outputs.data_dir())
+                .backend
+                .prepare_spec(spec, &bundle, self.outputs.data_dir())
                 .await?,
             // A daemon's response can be lost. With an idempotency key, a retry does not start a second job.
-            key: match self.place.node() {
+            key: match self.backend.node() {
                 Some(_) => None,
                 None => Some(format!("{:032x}", boot::random())),
             },
         };
-        self.begun(self.place.control.submit(submission).await?, target, folder)
+        self.record_start(self.backend.control.submit(submission).await?, target, folder)
             .await
     }
 
     /// Creates the output directory of a new job.
-    async fn prepare(
+    async fn prepare_output(
         &self,
         job: (&JobSpec, &Bundle),
         out: Option<PathBuf>,
-    ) -> Result<(Target, ResultFolder), Failure> {
-        let target = self.outputs.of_new(job, out)?;
+    ) -> Result<(OutputTarget, ResultFolder), CommandFailure> {
+        let target = self.outputs.target_for_new_job(job, out)?;
         self.outputs.check(&target)?;
         let folder = ResultFolder(target.folder.clone());
         export::prepare(&target.folder)?;
         Ok((self.outputs.remember(target, None).await?, folder))
     }
 
-    async fn begun(&self, job_id: JobId, target: Target, folder: ResultFolder) -> Result<Begun, Failure> {
+    async fn record_start(
+        &self,
+        job_id: JobId,
+        target: OutputTarget,
+        folder: ResultFolder,
+    ) -> Result<SessionRun, CommandFailure> {
         self.record_policy(job_id).await?;
-        Ok(Begun {
+        Ok(SessionRun {
             job_id,
             from_seq: 1,
             target: self.outputs.remember(target, Some(job_id)).await?,
@@ -254,25 +267,25 @@ impl<'a> Session<'a> {
         parent: JobId,
         request: ForkRequest,
         out: Option<PathBuf>,
-        comparison: &mut Option<Comparison>,
-    ) -> Result<u8, Failure> {
+        comparison: &mut Option<JobComparison>,
+    ) -> Result<u8, CommandFailure> {
         let beginning = async {
             let mut spec = JobSpec::clone(&*self.spec(parent).await?);
             spec.name = name_of_copy("fork", &spec.name);
             let (target, folder) = self
-                .prepare((&spec, &self.bundle(parent, &spec).await?), out)
+                .prepare_output((&spec, &self.bundle(parent, &spec).await?), out)
                 .await?;
-            self.begun(self.place.control.fork(parent, request).await?, target, folder)
+            self.record_start(self.backend.control.fork(parent, request).await?, target, folder)
                 .await
         };
         let begun = match beginning.await {
             Ok(begun) => begun,
-            Err(failure) => return self.refuse(Failure::into_problem(failure)).await,
+            Err(failure) => return self.close_with_error(CommandFailure::into_problem(failure)).await,
         };
         let Some(row) = self.finish(begun.job_id, begun.from_seq).await? else {
-            return Ok(crate::signals::KILLED_EXIT);
+            return Ok(crate::os_signals::KILLED_EXIT);
         };
-        *comparison = Some(self.place.jobs.compare([parent, row.job_id]).await?);
+        *comparison = Some(self.backend.jobs.compare([parent, row.job_id]).await?);
         self.conclude(&row, &begun.target).await
     }
 
@@ -282,27 +295,27 @@ impl<'a> Session<'a> {
         job_id: JobId,
         how: Continuation,
         out: Option<PathBuf>,
-    ) -> Result<u8, Failure> {
+    ) -> Result<u8, CommandFailure> {
         let row = self.row(job_id).await?;
         let spec = self.spec(job_id).await?;
         let bundle = self.bundle(job_id, &spec).await?;
-        let target = self.outputs.of_known(job_id, (&spec, &bundle), out)?;
-        let is_over = row.status.is_terminal() && !how.mends();
+        let target = self.outputs.target_for_known_job(job_id, (&spec, &bundle), out)?;
+        let is_over = row.status.is_terminal() && !how.invalidates_work();
         if !is_over {
             self.outputs.check(&target)?;
         }
         let folder = ResultFolder(target.folder.clone());
         export::prepare(&target.folder)?;
         let target = self.outputs.remember(target, Some(job_id)).await?;
-        if !how.mends() && self.has_unwritten_result(&row, &target).await? {
+        if !how.invalidates_work() && self.has_unwritten_result(&row, &target).await? {
             return self.conclude(&row, &target).await;
         }
         if is_over {
-            return self.refuse(has_ended(&row)).await;
+            return self.close_with_error(job_ended_error(&row)).await;
         }
-        watching::show_past(&*self.place.jobs, &mut self.view, job_id, row.seq).await?;
+        watching::replay_past(&*self.backend.jobs, &mut self.view, job_id, row.seq).await?;
         self.record_policy(job_id).await?;
-        let control = &self.place.control;
+        let control = &self.backend.control;
         let resumed = match how {
             Continuation::Resume(how) => control.resume(job_id, how).await,
             Continuation::Answer(task_id, text) => control.answer(job_id, task_id, text).await,
@@ -311,7 +324,7 @@ impl<'a> Session<'a> {
         };
         match resumed {
             Ok(()) => {
-                let begun = Begun {
+                let begun = SessionRun {
                     job_id,
                     from_seq: row.seq + 1,
                     target,
@@ -319,11 +332,11 @@ impl<'a> Session<'a> {
                 };
                 Box::pin(self.follow(begun)).await
             }
-            Err(problem) => self.refuse(problem).await,
+            Err(problem) => self.close_with_error(problem).await,
         }
     }
 
-    async fn record_policy(&self, job_id: JobId) -> Result<(), Failure> {
+    async fn record_policy(&self, job_id: JobId) -> Result<(), CommandFailure> {
         match &self.policy {
             Some(policy) => job_policy::record(self.outputs.data_dir(), job_id, policy).await,
             None => Ok(()),
@@ -332,52 +345,53 @@ impl<'a> Session<'a> {
 
     /// Submits an answer to a call, and prints the outcome.
     async fn answer(&mut self, answer: &CallAnswer) -> Result<(), UserError> {
-        let answered = answer.submit(&*self.place.control).await?;
+        let answered = answer.submit(&*self.backend.control).await?;
         self.approver.skip(&answered.row);
         self.view.close();
         // The job is running again, and must not stop because its output has no reader.
         let _ = if self.console.is_json() {
             self.console.object(&json!({ "call": answered }))
         } else {
-            self.console.line(answer.outcome(&answered.row, &self.call))
+            self.console
+                .line(answer.describe_outcome(&answered.row, &self.call))
         };
         self.view.reopen();
         Ok(())
     }
 
     /// Undoes the writes of a job that has ended, and returns the exit code.
-    pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, Failure> {
+    pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, CommandFailure> {
         let seq = self.row(job_id).await?.seq;
-        watching::show_past(&*self.place.jobs, &mut self.view, job_id, seq).await?;
+        watching::replay_past(&*self.backend.jobs, &mut self.view, job_id, seq).await?;
         self.record_policy(job_id).await?;
-        if let Err(problem) = self.place.control.compensate(job_id).await {
-            return self.refuse(problem).await;
+        if let Err(problem) = self.backend.control.compensate(job_id).await {
+            return self.close_with_error(problem).await;
         }
         let Some(row) = self.finish(job_id, seq + 1).await? else {
-            return Ok(crate::signals::KILLED_EXIT);
+            return Ok(crate::os_signals::KILLED_EXIT);
         };
-        let jobs = &*self.place.jobs;
+        let jobs = &*self.backend.jobs;
         let exit = if row.status.is_terminal() {
             compensating::report(jobs, &row, self.console).await
         } else {
             let summary = watching::summary(jobs, &row, &self.call, None).await?;
-            summary.print(self.console).and_then(|()| verdict(&row))
+            summary.print(self.console).and_then(|()| exit_status(&row))
         };
-        self.place.close().await?;
+        self.backend.close().await?;
         exit
     }
 
-    async fn refuse(self, problem: UserError) -> Result<u8, Failure> {
-        self.place.close_after(Err(problem)).await
+    async fn close_with_error(self, problem: UserError) -> Result<u8, CommandFailure> {
+        self.backend.close_after(Err(problem)).await
     }
 
-    async fn row(&self, job_id: JobId) -> Result<JobRow, Failure> {
-        Ok(self.place.jobs.show(job_id).await?.row)
+    async fn row(&self, job_id: JobId) -> Result<JobRow, CommandFailure> {
+        Ok(self.backend.jobs.show(job_id).await?.row)
     }
 
     /// Returns the job's spec from its first frame.
-    async fn spec(&self, job_id: JobId) -> Result<Arc<JobSpec>, Failure> {
-        let spec = self.place.jobs.spec(job_id).await?;
+    async fn spec(&self, job_id: JobId) -> Result<Arc<JobSpec>, CommandFailure> {
+        let spec = self.backend.jobs.spec(job_id).await?;
         let lost = || {
             UserError::new(
                 &codes::DATA_CORRUPT,
@@ -388,9 +402,9 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the bundle of a job that has started.
-    async fn bundle(&self, job_id: JobId, spec: &JobSpec) -> Result<Bundle, Failure> {
+    async fn bundle(&self, job_id: JobId, spec: &JobSpec) -> Result<Bundle, CommandFailure> {
         let kept = match &spec.bundle {
-            Some(BundleRef::Kept { address, .. }) => self.place.jobs.body(job_id, *address).await.ok(),
+            Some(BundleRef::Kept { address, .. }) => self.backend.jobs.body(job_id, *address).await.ok(),
             Some(BundleRef::Folder(_)) | None => None,
         };
         let kept = kept.and_then(|body| serde_json::from_slice(body.bytes()).ok());
@@ -401,40 +415,44 @@ impl<'a> Session<'a> {
     }
 
     /// Returns a job's output and the result files made from it, or `None` if it has no output.
-    async fn files(&self, row: &JobRow, target: &Target) -> Result<Option<(Blob, Vec<ResultFile>)>, Failure> {
+    async fn result_files(
+        &self,
+        row: &JobRow,
+        target: &OutputTarget,
+    ) -> Result<Option<(Blob, Vec<ResultFile>)>, CommandFailure> {
         let Some(digest) = row.output else {
             return Ok(None);
         };
-        let body = self.place.jobs.body(row.job_id, digest).await?;
+        let body = self.backend.jobs.body(row.job_id, digest).await?;
         let spec = self.spec(row.job_id).await?;
-        let mut files = results::files_of(&row.name, body.bytes())?;
-        files.extend(patch::file(&*self.place.jobs, row, &spec).await?);
-        let skipped = self.skipped(row.job_id).await?;
-        files.extend(items::file(&*self.place.jobs, row, body.bytes(), &skipped).await?);
-        let effects = Effects::read(&*self.place.jobs, row).await?;
-        files.push(report::of(
+        let mut files = results::result_files(&row.name, body.bytes())?;
+        files.extend(patch::file(&*self.backend.jobs, row, &spec).await?);
+        let skipped = self.skipped_files(row.job_id).await?;
+        files.extend(items::file(&*self.backend.jobs, row, body.bytes(), &skipped).await?);
+        let effects = Effects::read(&*self.backend.jobs, row).await?;
+        files.push(report::build(
             row,
             &effects,
             spec.bundle.as_ref(),
-            target.asked,
-            &export::contents(&files),
+            target.absolute_hash,
+            &export::file_digests(&files),
         )?);
         // The other files keep their positions in the summary.
         files.sort_by_key(|(name, _)| *name == results::items_name(&row.name));
         Ok(Some((body, files)))
     }
 
-    async fn follow(mut self, begun: Begun) -> Result<u8, Failure> {
+    async fn follow(mut self, begun: SessionRun) -> Result<u8, CommandFailure> {
         match self.finish(begun.job_id, begun.from_seq).await? {
             Some(row) => self.conclude(&row, &begun.target).await,
-            None => Ok(crate::signals::KILLED_EXIT),
+            None => Ok(crate::os_signals::KILLED_EXIT),
         }
     }
 
     /// Follows a job until it stops, and returns its row. Returns `None` if a signal ended the watch while the job
     /// keeps running.
-    async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, Failure> {
-        let end = self.attend(job_id, from_seq).await;
+    async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, CommandFailure> {
+        let end = self.watch_with_approvals(job_id, from_seq).await;
         let mut taught = None;
         // Use the knowledge actor now, because it stops with the node.
         if let Ok(Some(JobEnd {
@@ -444,11 +462,11 @@ impl<'a> Session<'a> {
         })) = &end
         {
             if self.teaches {
-                taught = Some(learning::teach(&self.place, job_id).await);
+                taught = Some(learning::teach(&self.backend, job_id).await);
             }
-            self.lessons = learning::lessons(&self.place, job_id, *status == JobStatus::Succeeded).await;
+            self.lessons = learning::lessons(&self.backend, job_id, *status == JobStatus::Succeeded).await;
         }
-        self.place.stop().await;
+        self.backend.stop().await;
         self.view.close();
         match taught {
             Some(Ok(line)) => notices::notice(&line),
@@ -456,17 +474,22 @@ impl<'a> Session<'a> {
             None => {}
         }
         let Some(end) = end? else {
-            self.view.say(&watching::goes_on(job_id, &self.call));
+            self.view
+                .say(&watching::still_running_message(job_id, &self.call));
             return Ok(None);
         };
         if let Some(problem) = end.problem {
-            return self.place.close_after(Err(problem)).await;
+            return self.backend.close_after(Err(problem)).await;
         }
         self.row(job_id).await.map(Some)
     }
 
     /// Watches a job. Whenever it pauses for approval, asks the person at the terminal, and watches again after an answer.
-    async fn attend(&mut self, job_id: JobId, mut from_seq: u64) -> Result<Option<JobEnd>, Failure> {
+    async fn watch_with_approvals(
+        &mut self,
+        job_id: JobId,
+        mut from_seq: u64,
+    ) -> Result<Option<JobEnd>, CommandFailure> {
         loop {
             let end = self.watch(job_id, from_seq).await?;
             if self.console.is_json() || !end.as_ref().is_some_and(Approver::is_needed) {
@@ -474,13 +497,13 @@ impl<'a> Session<'a> {
             }
             let row = self.row(job_id).await?;
             self.view.close();
-            let asked = self.approver.ask(&self.place, &row, &self.call).await?;
+            let asked = self.approver.ask(&self.backend, &row, &self.call).await?;
             // On a daemon, another approver may have answered meanwhile.
             let is_running = self.row(job_id).await?.status == JobStatus::Running;
             match (asked, is_running) {
-                (Asked::Answered, _) | (Asked::Deferred, true) => {}
-                (Asked::Stopped, true) => return Ok(None),
-                (Asked::Deferred | Asked::Stopped, false) => return Ok(end),
+                (PromptOutcome::Answered, _) | (PromptOutcome::Deferred, true) => {}
+                (PromptOutcome::Stopped, true) => return Ok(None),
+                (PromptOutcome::Deferred | PromptOutcome::Stopped, false) => return Ok(end),
             }
             self.view.reopen();
             from_seq = self.view.progress().last_seq() + 1;
@@ -488,43 +511,47 @@ impl<'a> Session<'a> {
     }
 
     /// Shows progress until the run ends. Returns `None` if a signal ended the watch while the job keeps running.
-    async fn watch(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobEnd>, Failure> {
-        let updates = self.place.jobs.watch(job_id, from_seq).await?;
+    async fn watch(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobEnd>, CommandFailure> {
+        let updates = self.backend.jobs.watch(job_id, from_seq).await?;
         let resume = self.call.command(&format!("job resume {job_id}"));
-        let stop = self.place.node().map(|node| Stop {
+        let stop = self.backend.node().map(|node| GracefulStop {
             node: node.clone(),
             hint: format!("stopping; resume with: {resume}; interrupt again to kill"),
         });
-        watching::until_end(&mut self.view, &mut *self.console, updates, stop).await
+        watching::watch_until_end(&mut self.view, &mut *self.console, updates, stop).await
     }
 
     /// Whether a job succeeded but its process exited before it wrote the result.
-    async fn has_unwritten_result(&self, row: &JobRow, target: &Target) -> Result<bool, Failure> {
+    async fn has_unwritten_result(
+        &self,
+        row: &JobRow,
+        target: &OutputTarget,
+    ) -> Result<bool, CommandFailure> {
         if row.status != JobStatus::Succeeded {
             return Ok(false);
         }
         if let Some(table) =
-            TableOutput::of(&*self.place.jobs, row, &*self.spec(row.job_id).await?, target).await?
+            TableOutput::build(&*self.backend.jobs, row, &*self.spec(row.job_id).await?, target).await?
         {
-            return Ok(!table.is_in(target));
+            return Ok(!table.is_written(target));
         }
-        let files = self.files(row, target).await?;
-        Ok(files.is_some_and(|(_, files)| !results::holds(&target.folder, &files)))
+        let files = self.result_files(row, target).await?;
+        Ok(files.is_some_and(|(_, files)| !results::is_written(&target.folder, &files)))
     }
 
     /// Writes the result of a stopped job, prints its summary and returns the exit code.
-    async fn conclude(mut self, row: &JobRow, target: &Target) -> Result<u8, Failure> {
+    async fn conclude(mut self, row: &JobRow, target: &OutputTarget) -> Result<u8, CommandFailure> {
         let result = self.export(row, target).await;
         let (result, export_failure) = match result {
             Ok(result) => (result, None),
             Err(failure) => (None, Some(failure)),
         };
-        let mut summary = watching::summary(&*self.place.jobs, row, &self.call, result).await?;
-        summary.curve = watching::curve(&*self.place.jobs, row).await;
+        let mut summary = watching::summary(&*self.backend.jobs, row, &self.call, result).await?;
+        summary.curve = watching::score_history(&*self.backend.jobs, row).await;
         (summary.lessons, summary.lessons_line) = self.lessons.take().unzip();
         if summary.result.is_none() {
             // A failure to list earlier results must not affect this one.
-            summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();
+            summary.earlier = self.outputs.earlier_results(&target.folder).unwrap_or_default();
         }
         let mut skipped = summary.result.iter().flat_map(|result| &result.skipped);
         let has_failures = self.is_strict
@@ -541,12 +568,12 @@ impl<'a> Session<'a> {
             summary.exit = problem.code.exit;
         }
         let shown = summary.print(self.console);
-        let applied = patch::check_applied(&*self.place.jobs, row, &*self.spec(row.job_id).await?).await;
-        self.place.close().await?;
+        let applied = patch::check_applied(&*self.backend.jobs, row, &*self.spec(row.job_id).await?).await;
+        self.backend.close().await?;
         if let Some(failure) = export_failure {
             return Err(failure);
         }
-        let exit = verdict(row)?;
+        let exit = exit_status(row)?;
         teaching_problem.map_or(Ok(()), Err)?;
         applied?;
         if has_failures {
@@ -558,9 +585,9 @@ impl<'a> Session<'a> {
             let message = format!("{} `{}` has {flaw}", row.job_id, row.name);
             return Err(UserError::new(&codes::JOB_HAS_FAILURES, message).into());
         }
-        match self.view.lost().map_or(shown, Err) {
+        match self.view.into_output_error().map_or(shown, Err) {
             // The job is done, and a closed pipe does not change its outcome.
-            Ok(()) | Err(Failure::ReaderGone) => Ok(exit),
+            Ok(()) | Err(CommandFailure::ReaderGone) => Ok(exit),
             Err(failure) => Err(failure),
         }
     }
@@ -578,23 +605,27 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the input files that the job's listing skipped.
-    async fn skipped(&self, job_id: JobId) -> Result<Vec<Skipped>, Failure> {
+    async fn skipped_files(&self, job_id: JobId) -> Result<Vec<SkippedFile>, CommandFailure> {
         let Some(digest) = self.view.progress().listing() else {
             return Ok(Vec::new());
         };
-        let body = self.place.jobs.body(job_id, digest).await?;
-        let listing: Listing = serde_json::from_slice(body.bytes()).unwrap_or_default();
+        let body = self.backend.jobs.body(job_id, digest).await?;
+        let listing: DocumentListing = serde_json::from_slice(body.bytes()).unwrap_or_default();
         Ok(listing.skipped)
     }
 
     /// Writes the job's result, if it has one, to the output directory.
-    async fn export(&mut self, row: &JobRow, target: &Target) -> Result<Option<ResultSummary>, Failure> {
+    async fn export(
+        &mut self,
+        row: &JobRow,
+        target: &OutputTarget,
+    ) -> Result<Option<ResultSummary>, CommandFailure> {
         let spec = self.spec(row.job_id).await?;
-        if let Some(table) = TableOutput::of(&*self.place.jobs, row, &spec, target).await? {
+        if let Some(table) = TableOutput::build(&*self.backend.jobs, row, &spec, target).await? {
             return table.write(&self.outputs, target, row.status).await.map(Some);
         }
-        let Some((body, files)) = self.files(row, target).await? else {
-            let Some(patch) = patch::file(&*self.place.jobs, row, &spec).await? else {
+        let Some((body, files)) = self.result_files(row, target).await? else {
+            let Some(patch) = patch::file(&*self.backend.jobs, row, &spec).await? else {
                 return Ok(None);
             };
             let files = [patch];
@@ -608,11 +639,11 @@ impl<'a> Session<'a> {
         }
         let Ok(brief) = serde_json::from_slice::<Brief>(body.bytes()) else {
             let written = export::write(&target.folder, &files).await?;
-            let skipped = self.skipped(row.job_id).await?;
+            let skipped = self.skipped_files(row.job_id).await?;
             return Ok(Some(ResultSummary::other(written, skipped, row.status)));
         };
         // Write the texts first, because a directory that contains the brief counts as complete.
-        let texts = texts::write(&*self.place.jobs, row.job_id, &brief, &target.folder).await?;
+        let texts = texts::write(&*self.backend.jobs, row.job_id, &brief, &target.folder).await?;
         let mut written = export::write(&target.folder, &files).await?;
         written.extend(texts);
         Ok(Some(
@@ -622,7 +653,7 @@ impl<'a> Session<'a> {
 }
 
 /// Serves this process's metrics if an address is configured.
-fn serve_metrics(setting: &Setting, view: &View) -> Result<Option<MetricsServer>, UserError> {
+fn serve_metrics(setting: &CommandContext, view: &ProgressView) -> Result<Option<MetricsServer>, UserError> {
     let Some(address) = setting.config.telemetry.metrics_socket()? else {
         return Ok(None);
     };
@@ -634,7 +665,7 @@ fn serve_metrics(setting: &Setting, view: &View) -> Result<Option<MetricsServer>
 }
 
 /// Returns the error for a command on a job that has already ended.
-pub(crate) fn has_ended(row: &JobRow) -> UserError {
+pub(crate) fn job_ended_error(row: &JobRow) -> UserError {
     let how = match row.status {
         JobStatus::Cancelled => "was cancelled",
         JobStatus::Failed => "has failed",
@@ -653,7 +684,7 @@ pub(crate) fn has_ended(row: &JobRow) -> UserError {
 }
 
 /// Returns exit code 0 if the job succeeded, or else the error that explains its status.
-fn verdict(row: &JobRow) -> Result<u8, Failure> {
+fn exit_status(row: &JobRow) -> Result<u8, CommandFailure> {
     let Some(code) = row.code() else {
         return Ok(0);
     };
@@ -662,7 +693,18 @@ fn verdict(row: &JobRow) -> Result<u8, Failure> {
         .map_or_else(String::new, |reason| format!(" ({reason})"));
     let detail = row.detail.as_deref().filter(|detail| !detail.is_empty());
     let detail = detail.map_or_else(String::new, |detail| format!(": {detail}"));
-    let standing = standing(row.status, row.reason);
+    let standing = status_label(row.status, row.reason);
     let message = format!("{} `{}` {standing}{reason}{detail}", row.job_id, row.name);
     Err(UserError::new(code, message).into())
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::JobSession as Session;
+
+#[doc(hidden)]
+impl JobSession<'_> {
+    pub fn account_for_metrics(&self) {
+        self.print_metrics_notice();
+    }
 }

@@ -16,7 +16,7 @@ pub(crate) fn table<'a>(head: impl IntoIterator<Item = &'a str>) -> Table {
 }
 
 /// Renders a table without trailing whitespace.
-pub(crate) fn rows(table: &Table) -> String {
+pub(crate) fn render(table: &Table) -> String {
     table
         .lines()
         .map(|line| line.trim_end().to_owned())

@@ -40,7 +40,7 @@ static PREVENTED: [(&str, &[&Code]); 2] = [
 ];
 
 /// Adds the hint to the error of a command that was given no configuration, if the file has a relevant table.
-pub(crate) fn named_in(mut problem: UserError) -> UserError {
+pub(crate) fn add_hint(mut problem: UserError) -> UserError {
     let path = Path::new(FILE);
     let table = PREVENTED.iter().find(|(_, codes)| codes.contains(&problem.code));
     let Some((table, _)) = table.filter(|_| path.is_file()) else {

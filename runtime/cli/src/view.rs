@@ -1,25 +1,25 @@
 //! The progress display of a running job.
 //!
-//! [`Progress`] folds the journal's frames, without I/O, into counts and notes. Their presentation depends on the
+//! [`ProgressTracker`] folds the journal's frames, without I/O, into counts and notes. Their presentation depends on the
 //! audience: bars on a terminal, lines in a pipe, JSON objects for programs, and nothing in quiet mode. The view
 //! consumes the same frames that a resumed process would read, so it can lag but is never wrong.
 
 pub(crate) mod actor_tree;
 pub mod call;
 pub mod effects;
+pub(crate) mod failures;
 pub mod fields;
+pub(crate) mod legacy_fields;
 mod lines;
 mod live;
-pub(crate) mod older_names;
 pub mod progress;
 pub mod questions;
 pub mod rows;
 pub mod score;
 pub mod summary;
 pub mod tiers;
-pub(crate) mod trouble;
 
-pub(crate) use anthill_text::exact;
+pub(crate) use anthill_text::escape;
 use std::io::IsTerminal as _;
 
 use anthill_contracts::id::TaskId;
@@ -27,9 +27,9 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::model::ModelDelta;
 use indicatif::MultiProgress;
 
-use crate::console::{Console, Failure};
-use crate::view::live::Live;
-use crate::view::progress::Progress;
+use crate::console::{CommandFailure, Console};
+use crate::view::live::JobProgressBars;
+use crate::view::progress::ProgressTracker;
 
 /// The consumer of the output, which determines its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,57 +60,57 @@ impl Audience {
 }
 
 /// The progress display of one job.
-pub struct View {
+pub struct ProgressView {
     audience: Audience,
-    progress: Progress,
+    progress: ProgressTracker,
     bars: MultiProgress,
-    live: Option<Live>,
-    lost: Option<Failure>,
+    live: Option<JobProgressBars>,
+    output_error: Option<CommandFailure>,
 }
 
-impl View {
+impl ProgressView {
     /// Creates a view. On a terminal, it draws its progress bars in `bars`.
     pub fn new(audience: Audience, bars: MultiProgress) -> Self {
-        let live = (audience == Audience::Terminal).then(|| Live::new(bars.clone()));
+        let live = (audience == Audience::Terminal).then(|| JobProgressBars::new(bars.clone()));
         Self {
             audience,
-            progress: Progress::default(),
+            progress: ProgressTracker::default(),
             bars,
             live,
-            lost: None,
+            output_error: None,
         }
     }
 
-    pub const fn progress(&self) -> &Progress {
+    pub const fn progress(&self) -> &ProgressTracker {
         &self.progress
     }
 
     /// Shows a status message until the first frame arrives, for example while files are listed.
     pub fn prelude(&self, text: &'static str) {
         if let Some(live) = &self.live {
-            live.prelude(text);
+            live.set_initial_message(text);
         }
     }
 
     /// Applies a frame from before this run, without printing it.
-    pub fn past(&mut self, frame: &Frame) {
+    pub fn replay_frame(&mut self, frame: &Frame) {
         if frame.seq > self.progress.last_seq() {
             let notes = self.progress.apply(frame);
             if let Some(live) = &mut self.live {
-                live.past(&self.progress, &notes);
+                live.replay(&self.progress, &notes);
             }
         }
     }
 
     /// Shows a frame, unless it was already shown. Once the output stream has failed, nothing more is printed, and the
     /// job keeps running.
-    pub fn frame(&mut self, frame: &Frame, console: &mut Console) -> Result<(), Failure> {
+    pub fn frame(&mut self, frame: &Frame, console: &mut Console) -> Result<(), CommandFailure> {
         if frame.seq <= self.progress.last_seq() {
             return Ok(());
         }
         let notes = self.progress.apply(frame);
         let shown = match self.audience {
-            Audience::Program | Audience::Pipe if self.lost.is_some() => Ok(()),
+            Audience::Program | Audience::Pipe if self.output_error.is_some() => Ok(()),
             Audience::Program => lines::events(frame, console),
             Audience::Pipe => notes.iter().try_for_each(|note| console.line(lines::line(note))),
             Audience::Terminal => {
@@ -123,7 +123,7 @@ impl View {
         };
         match shown {
             Err(failure) if failure.is_of_output() => {
-                self.lost = Some(failure);
+                self.output_error = Some(failure);
                 Ok(())
             }
             other => other,
@@ -131,21 +131,21 @@ impl View {
     }
 
     /// Returns the error of the output stream, if it has failed.
-    pub fn lost(self) -> Option<Failure> {
-        self.lost
+    pub fn into_output_error(self) -> Option<CommandFailure> {
+        self.output_error
     }
 
     /// Shows that a model's response is streaming, or that its request is being retried.
     pub fn delta(&mut self, task_id: TaskId, delta: &ModelDelta) {
         if let Some(live) = &mut self.live {
-            live.delta(&self.progress, task_id, delta);
+            live.show_delta(&self.progress, task_id, delta);
         }
     }
 
     /// Prints a status message on standard error, above the bars if there are any.
     pub fn say(&self, text: &str) {
         match &self.live {
-            Some(live) => live.say(text),
+            Some(live) => live.println(text),
             None if self.audience == Audience::None => {}
             None => {
                 // A closed standard error must not affect the job.
@@ -157,9 +157,9 @@ impl View {
     /// Draws the bars again after [`Self::close`].
     pub fn reopen(&mut self) {
         if self.audience == Audience::Terminal {
-            let live = self.live.insert(Live::new(self.bars.clone()));
-            live.plan(&self.progress);
-            live.past(&self.progress, &[]);
+            let live = self.live.insert(JobProgressBars::new(self.bars.clone()));
+            live.rebuild_bars(&self.progress);
+            live.replay(&self.progress, &[]);
         }
     }
 
@@ -172,3 +172,18 @@ impl View {
 }
 
 pub use lines::events as print_events;
+
+// Released names.
+#[doc(hidden)]
+pub use self::ProgressView as View;
+
+#[doc(hidden)]
+impl ProgressView {
+    pub fn past(&mut self, frame: &Frame) {
+        self.replay_frame(frame);
+    }
+
+    pub fn lost(self) -> Option<CommandFailure> {
+        self.into_output_error()
+    }
+}

@@ -28,9 +28,9 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::time;
 
-use crate::console::{self, Failure};
+use crate::console::{self, CommandFailure};
 use crate::notices;
-use crate::signals::Signals;
+use crate::os_signals::OsSignals;
 
 /// The file name that means standard output.
 const STANDARD_OUTPUT: &str = "-";
@@ -39,20 +39,20 @@ const STANDARD_OUTPUT: &str = "-";
 const LINKS_MAX: u32 = 40;
 
 /// The interval between checks for a pipe's reader.
-const READER_ASKED_EVERY: Duration = Duration::from_millis(50);
+const READER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The mode of a new file, before the umask.
 const NEW_MODE: u32 = 0o666;
 
 /// The kind of object that a target path resolves to.
 #[derive(Debug)]
-enum Place {
-    Output,
-    Errors,
+enum WriteTarget {
+    Stdout,
+    Stderr,
     /// A regular file with its metadata, or a path that does not exist yet.
     File(PathBuf, Option<Metadata>),
     /// A regular file that is named by a process's open descriptor.
-    Opened(PathBuf),
+    Descriptor(PathBuf),
     Device(PathBuf),
     /// A named pipe, or a pipe that is named by a descriptor.
     Pipe(PathBuf),
@@ -61,7 +61,7 @@ enum Place {
 
 /// The destination of a completed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Written {
+pub enum WriteDestination {
     /// Standard output, to which nothing else may then be written.
     ToOutput,
     /// Any other target.
@@ -69,44 +69,46 @@ pub enum Written {
 }
 
 /// Writes `bytes` to `target`, atomically if it is a regular file. `-` means standard output.
-pub async fn whole(target: &Path, bytes: &[u8]) -> Result<Written, Failure> {
-    let told = |error: &io::Error| refused(target, error);
-    match place(target).map_err(|error| told(&error))? {
-        Place::Output => {
+pub async fn write_whole(target: &Path, bytes: &[u8]) -> Result<WriteDestination, CommandFailure> {
+    let told = |error: &io::Error| not_writable(target, error);
+    match resolve_target(target).map_err(|error| told(&error))? {
+        WriteTarget::Stdout => {
             console::raw(bytes)?;
-            return Ok(Written::ToOutput);
+            return Ok(WriteDestination::ToOutput);
         }
-        Place::Errors => io::stderr()
+        WriteTarget::Stderr => io::stderr()
             .lock()
             .write_all(bytes)
             .map_err(|error| told(&error))?,
-        Place::File(path, old) => {
-            replace(&path, old.as_ref(), bytes).map_err(|error| full(target, &error))?;
+        WriteTarget::File(path, old) => {
+            replace(&path, old.as_ref(), bytes).map_err(|error| regular_file_error(target, &error))?;
         }
-        Place::Opened(path) => append(&path, bytes).map_err(|error| full(target, &error))?,
-        Place::Device(path) => to_device(&path, bytes).map_err(|error| told(&error))?,
-        Place::Pipe(path) => interruptible(target, to_pipe(&path, bytes)).await?,
-        Place::Socket(path) => interruptible(target, to_socket(&path, bytes)).await?,
+        WriteTarget::Descriptor(path) => {
+            append(&path, bytes).map_err(|error| regular_file_error(target, &error))?;
+        }
+        WriteTarget::Device(path) => write_device(&path, bytes).map_err(|error| told(&error))?,
+        WriteTarget::Pipe(path) => interruptible(target, write_pipe(&path, bytes)).await?,
+        WriteTarget::Socket(path) => interruptible(target, write_socket(&path, bytes)).await?,
     }
-    Ok(Written::ToFile)
+    Ok(WriteDestination::ToFile)
 }
 
-/// Like [`whole`], but copies from a file that may not fit in memory.
-pub(crate) async fn copy(target: &Path, mut content: File) -> Result<(), Failure> {
-    let failed = |error| full(target, &error);
+/// Like [`write_whole`], but copies from a file that may not fit in memory.
+pub(crate) async fn copy(target: &Path, mut content: File) -> Result<(), CommandFailure> {
+    let failed = |error| regular_file_error(target, &error);
     io::Seek::rewind(&mut content).map_err(failed)?;
-    if let Ok(Place::File(path, old)) = place(target) {
+    if let Ok(WriteTarget::File(path, old)) = resolve_target(target) {
         return Ok(replace(&path, old.as_ref(), content).map_err(failed)?);
     }
     let mut bytes = Vec::new();
     io::copy(&mut content, &mut bytes).map_err(failed)?;
-    whole(target, &bytes).await.map(drop)
+    write_whole(target, &bytes).await.map(drop)
 }
 
 /// Resolves a target, following symbolic links.
-fn place(target: &Path) -> io::Result<Place> {
+fn resolve_target(target: &Path) -> io::Result<WriteTarget> {
     if target.as_os_str() == STANDARD_OUTPUT {
-        return Ok(Place::Output);
+        return Ok(WriteTarget::Stdout);
     }
     if target.as_os_str().as_encoded_bytes().ends_with(b"/") {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -114,30 +116,32 @@ fn place(target: &Path) -> io::Result<Place> {
     let mut path = target.to_owned();
     // The range is inclusive, so that the last link's target is still examined.
     for _ in 0..=LINKS_MAX {
-        if let Some(stream) = stream(&path) {
+        if let Some(stream) = standard_stream(&path) {
             return Ok(stream);
         }
         let about = match fs::symlink_metadata(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Place::File(path, None)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(WriteTarget::File(path, None));
+            }
             about => about?,
         };
         if !about.is_symlink() {
-            return of_kind(path, about);
+            return classify(path, about);
         }
         if is_descriptor(&path) {
-            return of_descriptor(path);
+            return classify_descriptor(path);
         }
         let link = fs::read_link(&path)?;
-        path = folder_of(&path).join(link);
+        path = parent_dir(&path).join(link);
     }
     Err(Errno::LOOP.into())
 }
 
 /// Returns the standard stream that a path names literally, if any.
-fn stream(path: &Path) -> Option<Place> {
+fn standard_stream(path: &Path) -> Option<WriteTarget> {
     match path.to_str()? {
-        "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" => Some(Place::Output),
-        "/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2" => Some(Place::Errors),
+        "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" => Some(WriteTarget::Stdout),
+        "/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2" => Some(WriteTarget::Stderr),
         _ => None,
     }
 }
@@ -145,34 +149,34 @@ fn stream(path: &Path) -> Option<Place> {
 /// Whether the path is a process's file descriptor. Linux shows these as magic links, which cannot be resolved by their
 /// text.
 fn is_descriptor(path: &Path) -> bool {
-    let folder = folder_of(path).canonicalize().unwrap_or_default();
+    let folder = parent_dir(path).canonicalize().unwrap_or_default();
     folder.starts_with("/proc") && folder.file_name().is_some_and(|name| name == "fd")
 }
 
-fn of_descriptor(path: PathBuf) -> io::Result<Place> {
+fn classify_descriptor(path: PathBuf) -> io::Result<WriteTarget> {
     let about = fs::metadata(&path)?;
     if about.is_file() {
-        return Ok(Place::Opened(path));
+        return Ok(WriteTarget::Descriptor(path));
     }
-    of_kind(path, about)
+    classify(path, about)
 }
 
-fn of_kind(path: PathBuf, about: Metadata) -> io::Result<Place> {
+fn classify(path: PathBuf, about: Metadata) -> io::Result<WriteTarget> {
     let kind = about.file_type();
     if kind.is_file() {
-        Ok(Place::File(path, Some(about)))
+        Ok(WriteTarget::File(path, Some(about)))
     } else if kind.is_fifo() {
-        Ok(Place::Pipe(path))
+        Ok(WriteTarget::Pipe(path))
     } else if kind.is_socket() {
-        Ok(Place::Socket(path))
+        Ok(WriteTarget::Socket(path))
     } else if kind.is_dir() {
         Err(io::ErrorKind::IsADirectory.into())
     } else {
-        Ok(Place::Device(path))
+        Ok(WriteTarget::Device(path))
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -181,7 +185,7 @@ fn folder_of(path: &Path) -> &Path {
 
 /// Atomically replaces or creates a regular file.
 fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> io::Result<()> {
-    let folder = folder_of(path);
+    let folder = parent_dir(path);
     let mut builder = tempfile::Builder::new();
     builder.prefix(".anthill-").suffix(".part");
     if old.is_some() {
@@ -198,7 +202,7 @@ fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> i
         .map_err(|error| without_name(&error))?;
     io::copy(&mut content, &mut draft).map_err(|error| without_name(&error))?;
     if let Some(old) = old {
-        keep(draft.as_file(), old)?;
+        copy_permissions(draft.as_file(), old)?;
     }
     draft.as_file().sync_all()?;
     draft.persist(path).map_err(|error| error.error)?;
@@ -214,7 +218,7 @@ fn without_name(error: &io::Error) -> io::Error {
 
 /// Gives the temporary file the mode of the file that it replaces, and its owner and group if permitted. If the group
 /// cannot be preserved, it gets no more permissions than others have.
-fn keep(draft: &File, old: &Metadata) -> io::Result<()> {
+fn copy_permissions(draft: &File, old: &Metadata) -> io::Result<()> {
     let new = draft.metadata()?;
     let is_same = (new.uid(), new.gid()) == (old.uid(), old.gid());
     if !is_same && fchown(draft, Some(old.uid()), Some(old.gid())).is_err() {
@@ -225,13 +229,13 @@ fn keep(draft: &File, old: &Metadata) -> io::Result<()> {
     let mode = if draft.metadata()?.gid() == old.gid() {
         old.mode() & 0o777
     } else {
-        without_group(old.mode())
+        restrict_group(old.mode())
     };
     draft.set_permissions(Permissions::from_mode(mode))
 }
 
 /// Limits a mode's group permissions to the permissions of others.
-const fn without_group(mode: u32) -> u32 {
+const fn restrict_group(mode: u32) -> u32 {
     (mode & 0o707) | (mode & 0o070 & ((mode & 0o007) << 3))
 }
 
@@ -256,7 +260,7 @@ fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     OpenOptions::new().append(true).open(path)?.write_all(bytes)
 }
 
-fn to_device(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_device(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut device = OpenOptions::new().write(true).open(path)?;
     device.write_all(bytes)?;
     if device.metadata()?.file_type().is_block_device() {
@@ -266,7 +270,7 @@ fn to_device(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Waits until a pipe has a reader, printing a notice once, and then writes to it.
-async fn to_pipe(path: &Path, bytes: &[u8]) -> io::Result<()> {
+async fn write_pipe(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut is_told = false;
     let mut sender = loop {
         match pipe::OpenOptions::new().open_sender(path) {
@@ -275,7 +279,7 @@ async fn to_pipe(path: &Path, bytes: &[u8]) -> io::Result<()> {
                     notices::notice(&format!("waiting for a reader of the pipe `{}`", path.display()));
                     is_told = true;
                 }
-                time::sleep(READER_ASKED_EVERY).await;
+                time::sleep(READER_POLL_INTERVAL).await;
             }
             sender => break sender?,
         }
@@ -283,17 +287,20 @@ async fn to_pipe(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sender.write_all(bytes).await
 }
 
-async fn to_socket(path: &Path, bytes: &[u8]) -> io::Result<()> {
+async fn write_socket(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut stream = UnixStream::connect(path).await?;
     stream.write_all(bytes).await?;
     stream.shutdown().await
 }
 
 /// Awaits a write that may never finish, and fails if a signal arrives first.
-async fn interruptible(target: &Path, writing: impl Future<Output = io::Result<()>>) -> Result<(), Failure> {
-    let mut signals = Signals::listen()?;
+async fn interruptible(
+    target: &Path,
+    writing: impl Future<Output = io::Result<()>>,
+) -> Result<(), CommandFailure> {
+    let mut signals = OsSignals::listen()?;
     tokio::select! {
-        written = writing => Ok(written.map_err(|error| refused(target, &error))?),
+        written = writing => Ok(written.map_err(|error| not_writable(target, &error))?),
         () = signals.next() => {
             let message = format!("interrupted while writing `{}`", target.display());
             Err(UserError::new(&codes::INTERRUPTED, message).into())
@@ -302,17 +309,17 @@ async fn interruptible(target: &Path, writing: impl Future<Output = io::Result<(
 }
 
 /// Converts an error from a regular file, with a separate code for a full disk.
-fn full(target: &Path, error: &io::Error) -> UserError {
+fn regular_file_error(target: &Path, error: &io::Error) -> UserError {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     let code = match error.kind() {
         StorageFull | QuotaExceeded | FileTooLarge => &codes::DISK_FULL,
-        _ => return refused(target, error),
+        _ => return not_writable(target, error),
     };
     UserError::new(code, format!("`{}`: {error}", target.display()))
 }
 
 /// Converts an I/O error into a user-facing message.
-fn refused(target: &Path, error: &io::Error) -> UserError {
+fn not_writable(target: &Path, error: &io::Error) -> UserError {
     let name = target.display();
     let message = match error.kind() {
         io::ErrorKind::IsADirectory => format!("`{name}` is a directory: specify a file"),
@@ -323,6 +330,10 @@ fn refused(target: &Path, error: &io::Error) -> UserError {
     };
     UserError::new(&codes::OUTPUT_NOT_WRITABLE, message)
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{WriteDestination as Written, write_whole as whole};
 
 #[cfg(test)]
 mod tests;

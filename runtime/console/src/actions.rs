@@ -6,29 +6,33 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::CallView;
-use anthill_text::figures::counted;
+use anthill_text::humanize::counted;
 use axum::body::Body;
 use axum::http::Method;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
 use crate::api::Api;
-use crate::site::{Fields, invalid, url};
+use crate::site::{FormFields, invalid, url};
 
 /// Maximum number of jobs of one bulk action.
 pub(crate) const BULK_JOBS_MAX: usize = 1000;
 
 /// Number of a bulk action's requests in flight.
-const BULK_AT_ONCE: usize = 4;
+const BULK_CONCURRENCY: usize = 4;
 
 /// Performs the action at `path` and returns the notice to show, or `None` if there is no such action.
-pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<Option<String>, UserError> {
+pub(crate) async fn perform(
+    api: &Api,
+    path: &[&str],
+    form: &FormFields,
+) -> Result<Option<String>, UserError> {
     let because = form.get("because");
     let scope = form.get("scope");
     let own = path.join("/");
     let (path, body, notice) = match path {
         ["approvals", _, "approve"] if form.0.contains_key("arguments") => {
-            let arguments = object(form.get("arguments"), "arguments")?;
+            let arguments = parse_object(form.get("arguments"), "arguments")?;
             (
                 own,
                 json!({ "arguments": arguments }),
@@ -51,12 +55,14 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
             json!({ "text": form.get("text").replace("\r\n", "\n") }),
             "Answered.",
         ),
-        ["conversations", key, verb] => return converse(api, key, verb, form).await,
-        ["jobs", _, "verdict"] => return verdict(api, &own, form).await.map(Some),
+        ["conversations", key, verb] => return conversation_action(api, key, verb, form).await,
+        ["jobs", _, "verdict"] => return record_verdict(api, &own, form).await.map(Some),
         ["jobs", job_id, "redo"] => return redo(api, job_id, form).await.map(Some),
-        ["jobs", _, "resume"] if form.0.contains_key("limit") => {
-            (own, budget(form), "The limit was changed, and the job resumed.")
-        }
+        ["jobs", _, "resume"] if form.0.contains_key("limit") => (
+            own,
+            budget_request(form),
+            "The limit was changed, and the job resumed.",
+        ),
         ["jobs", _, "resume"] => (own, json!({}), "The job was resumed."),
         ["jobs", verb @ ("cancel" | "resume")] => return bulk(api, verb, form.get("jobs")).await.map(Some),
         ["bundles", _, "rollout", "advance"] => (own, json!({}), "The rollout advanced."),
@@ -90,15 +96,15 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
                 "The level is set.",
             )
         }
-        ["fleet", "lift"] => return lift(api, scope).await.map(Some),
+        ["fleet", "lift"] => return lift_hold(api, scope).await.map(Some),
         _ => return Ok(None),
     };
-    change(api, &path, &body, notice).await.map(Some)
+    post_change(api, &path, &body, notice).await.map(Some)
 }
 
-async fn redo(api: &Api, job_id: &str, form: &Fields) -> Result<String, UserError> {
+async fn redo(api: &Api, job_id: &str, form: &FormFields) -> Result<String, UserError> {
     let body = json!({ "invalid": { "task_id": form.get("task_id"), "because": form.get("because") } });
-    change(
+    post_change(
         api,
         &format!("jobs/{job_id}/resume"),
         &body,
@@ -108,7 +114,7 @@ async fn redo(api: &Api, job_id: &str, form: &Fields) -> Result<String, UserErro
 }
 
 /// Starts a draft fork, and returns the path of its page.
-pub(crate) async fn fork(api: &Api, job_id: &str, form: &Fields) -> Result<String, UserError> {
+pub(crate) async fn fork(api: &Api, job_id: &str, form: &FormFields) -> Result<String, UserError> {
     let fields = ["at", "model", "bundle"].map(|name| (name, form.get(name).trim()));
     let body = fields.into_iter().filter(|(_, text)| !text.is_empty()).collect();
     let response = api.post(&format!("jobs/{job_id}/fork"), &body).await?;
@@ -119,7 +125,12 @@ pub(crate) async fn fork(api: &Api, job_id: &str, form: &Fields) -> Result<Strin
 }
 
 /// Sends a message to a conversation, stops its turn, or deletes it.
-async fn converse(api: &Api, key: &str, verb: &str, form: &Fields) -> Result<Option<String>, UserError> {
+async fn conversation_action(
+    api: &Api,
+    key: &str,
+    verb: &str,
+    form: &FormFields,
+) -> Result<Option<String>, UserError> {
     let path = format!("conversations/{key}");
     let (body, notice) = match verb {
         "messages" => (
@@ -134,13 +145,13 @@ async fn converse(api: &Api, key: &str, verb: &str, form: &Fields) -> Result<Opt
         }
         _ => return Ok(None),
     };
-    change(api, &format!("{path}/{verb}"), &body, notice)
+    post_change(api, &format!("{path}/{verb}"), &body, notice)
         .await
         .map(Some)
 }
 
 /// Records a verdict, and returns its notice.
-async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserError> {
+async fn record_verdict(api: &Api, path: &str, form: &FormFields) -> Result<String, UserError> {
     let fields =
         ["task_id", "rating", "comment", "answer"].map(|name| (name, form.get(name).replace("\r\n", "\n")));
     let body = fields
@@ -168,7 +179,7 @@ async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserErr
 }
 
 /// Returns the request body that sets the budget limit entered in a form.
-fn budget(form: &Fields) -> Value {
+fn budget_request(form: &FormFields) -> Value {
     // A time limit is a string, such as `10m`.
     let limit = form
         .get("limit")
@@ -178,7 +189,7 @@ fn budget(form: &Fields) -> Value {
 }
 
 /// Posts a change, and returns its notice with any warning or approval status.
-async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
+async fn post_change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
     let response = api.post(path, body).await?;
     if body.get("arguments").is_some()
         && let Some(notice) = policy_notice(api, &response).await
@@ -215,7 +226,7 @@ async fn policy_notice(api: &Api, approved: &Value) -> Option<String> {
 }
 
 /// Parses a JSON object that a person has typed.
-pub(crate) fn object(text: &str, what: &str) -> Result<Value, UserError> {
+pub(crate) fn parse_object(text: &str, what: &str) -> Result<Value, UserError> {
     let parsed = serde_json::from_str(text).map(Value::Object);
     parsed.map_err(|error| invalid(format!("invalid {what}: expected a JSON object ({error})")))
 }
@@ -230,7 +241,7 @@ async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
     let changes = stream::iter(jobs)
         .map(|job_id| async move { api.post(&format!("jobs/{job_id}/{verb}"), &json!({})).await });
     let failures: Vec<UserError> = changes
-        .buffered(BULK_AT_ONCE)
+        .buffered(BULK_CONCURRENCY)
         .filter_map(|outcome| async { outcome.err() })
         .collect()
         .await;
@@ -248,7 +259,7 @@ async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
     }
 }
 
-async fn lift(api: &Api, scope: &str) -> Result<String, UserError> {
+async fn lift_hold(api: &Api, scope: &str) -> Result<String, UserError> {
     let request = api.request(Method::DELETE, &url("holds", &[("scope", scope)]));
     api.send(request, Body::empty()).await?;
     Ok("The hold was lifted.".to_owned())

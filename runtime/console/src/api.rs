@@ -1,10 +1,10 @@
 //! Requests to the HTTP API with one person's credential.
 
-use anthill_api::{Decode, InProcess, Page};
+use anthill_api::{Decode, InProcessApi, Page};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::TENANT_HEADER;
 use anthill_contracts::ports::identity::Credential;
+use anthill_contracts::ports::services::TENANT_HEADER;
 use axum::body::{self, Body, Bytes};
 use axum::http::request::Builder;
 use axum::http::{Method, Request};
@@ -15,14 +15,14 @@ use crate::site::{invalid, url};
 /// An API client that is bound to one person's credential.
 #[derive(Clone)]
 pub(crate) struct Api {
-    pub(crate) server: InProcess,
+    pub(crate) server: InProcessApi,
     pub(crate) credential: Credential,
     /// The tenant to act for; empty for the credential's own.
     pub(crate) tenant: String,
 }
 
 impl Api {
-    pub(crate) fn new(server: &InProcess, credential: Credential) -> Self {
+    pub(crate) fn new(server: &InProcessApi, credential: Credential) -> Self {
         Self {
             server: server.clone(),
             credential,
@@ -31,7 +31,7 @@ impl Api {
     }
 
     /// Returns a client for `tenant`, or for the credential's own tenant if the name is empty.
-    pub(crate) fn of_tenant(&self, tenant: &str) -> Self {
+    pub(crate) fn for_tenant(&self, tenant: &str) -> Self {
         Self {
             tenant: tenant.to_owned(),
             ..self.clone()

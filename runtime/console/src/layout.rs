@@ -4,7 +4,7 @@ use axum::response::Html;
 use maud::{DOCTYPE, Markup, html};
 
 use crate::assets;
-use crate::site::Site;
+use crate::site::SiteContext;
 use crate::visit::Visit;
 
 /// Paths and names of the sections.
@@ -19,14 +19,14 @@ const SECTIONS: [(&str, &str); 8] = [
     ("fleet", "Fleet"),
 ];
 
-pub(crate) struct View {
+pub(crate) struct PageContent {
     pub(crate) title: String,
     pub(crate) content: Markup,
     /// Whether the page updates while it is open. Confirmation pages do not.
     pub(crate) is_live: bool,
 }
 
-impl View {
+impl PageContent {
     pub(crate) fn live(title: impl Into<String>, content: Markup) -> Self {
         Self {
             title: title.into(),
@@ -43,7 +43,7 @@ impl View {
     }
 }
 
-fn document(site: &Site, title: &str, body: &Markup) -> Html<String> {
+fn document(site: &SiteContext, title: &str, body: &Markup) -> Html<String> {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -66,7 +66,7 @@ fn brand() -> Markup {
     html! { a.brand href="./" { img src=(assets::link("icon.svg")) alt="" width="24" height="24"; "anthill" } }
 }
 
-pub(crate) fn plain(site: &Site, title: &str, content: &Markup) -> Html<String> {
+pub(crate) fn signed_out_page(site: &SiteContext, title: &str, content: &Markup) -> Html<String> {
     document(
         site,
         title,
@@ -74,11 +74,11 @@ pub(crate) fn plain(site: &Site, title: &str, content: &Markup) -> Html<String> 
     )
 }
 
-pub(crate) fn page(site: &Site, visit: &Visit, view: &View) -> Html<String> {
+pub(crate) fn page(site: &SiteContext, visit: &Visit, view: &PageContent) -> Html<String> {
     let me = &visit.me;
     let section = visit.path.split('/').next().unwrap_or_default();
     let body = html! {
-        a.skip href={ "./" (visit.changed(&visit.path, &[])) "#main" } { "Skip to content" }
+        a.skip href={ "./" (visit.link_with_query(&visit.path, &[])) "#main" } { "Skip to content" }
         header.top {
             (brand())
             nav aria-label="Sections" {

@@ -26,5 +26,5 @@ mod upload;
 mod visit;
 mod widgets;
 
-pub use site::{Console, Provider, Settings, base_path};
+pub use site::{Console, ConsoleSettings, SignInProvider, base_path};
 pub use upload::archive;

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use anthill_api::Shares;
+use anthill_api::TenantSemaphores;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -15,7 +15,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::site::Site;
+use crate::site::SiteContext;
 use crate::visit::Visit;
 use crate::{pages, widgets};
 
@@ -29,13 +29,13 @@ const PAUSE_FACTOR: u32 = 20;
 /// Maximum number of streams of one tenant.
 const STREAMS_MAX: usize = 32;
 
-static STREAMS: LazyLock<Shares> = LazyLock::new(|| Shares::new(STREAMS_MAX));
+static STREAMS: LazyLock<TenantSemaphores> = LazyLock::new(|| TenantSemaphores::new(STREAMS_MAX));
 
 /// Streams updates of the page in the `page` query parameter.
-pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> {
+pub(crate) fn stream(site: &SiteContext, visit: &Visit) -> Result<Response, UserError> {
     let busy = |_| UserError::new(&codes::SERVER_BUSY, "the tenant has too many live pages open");
     let permit = STREAMS
-        .of(visit.me.tenant.as_ref())
+        .semaphore(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(busy)?;
     let server = site.api.clone();
@@ -67,7 +67,7 @@ pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> 
 }
 
 /// Returns the page's content, or the reason why it is out of date, as JSON.
-async fn update(site: &Site, page: &str) -> Value {
+async fn update(site: &SiteContext, page: &str) -> Value {
     let rendering = async { pages::render(&Visit::open(site, page).await?).await };
     match rendering.await {
         Ok(view) => json!({ "title": view.title, "html": view.content.0 }),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use anthill_api::{Decode as _, Identity, Tokens, oauth_error, sign_in_endpoints};
+use anthill_api::{Decode as _, Identity, OAuthTokens, oauth_error, sign_in_endpoints};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -15,8 +15,8 @@ use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use crate::api::Api;
-use crate::sessions::{Grant, derive, is_same, random};
-use crate::site::{Fields, Provider, Site, url};
+use crate::sessions::{Grant, derive, random, secrets_equal};
+use crate::site::{FormFields, SignInProvider, SiteContext, url};
 
 const COOKIE: &str = "flow";
 
@@ -27,7 +27,7 @@ fn failed(why: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::CALLER_UNKNOWN, format!("cannot sign in: {why}"))
 }
 
-fn provider<'a>(site: &'a Site, name: &str) -> Result<&'a Provider, UserError> {
+fn provider<'a>(site: &'a SiteContext, name: &str) -> Result<&'a SignInProvider, UserError> {
     let found = site
         .settings
         .providers
@@ -36,12 +36,12 @@ fn provider<'a>(site: &'a Site, name: &str) -> Result<&'a Provider, UserError> {
     found.ok_or_else(|| failed("this identity provider is not configured"))
 }
 
-fn redirect_uri(site: &Site) -> String {
+fn redirect_uri(site: &SiteContext) -> String {
     format!("{}/console/callback", site.public_url())
 }
 
 /// Redirects the browser to a provider.
-pub(crate) async fn start(site: &Site, name: &str, next: &str) -> Result<Response, UserError> {
+pub(crate) async fn start(site: &SiteContext, name: &str, next: &str) -> Result<Response, UserError> {
     let provider = provider(site, name)?;
     let secret = random();
     let mut page = sign_in_endpoints(&provider.issuer)
@@ -74,10 +74,10 @@ pub(crate) async fn start(site: &Site, name: &str, next: &str) -> Result<Respons
 }
 
 /// Exchanges the code of a callback, and returns the grant and the page that the person wanted.
-pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, String), UserError> {
-    let flow = Fields::parse(site.cookie(COOKIE).unwrap_or_default().as_bytes());
+pub(crate) async fn finish(site: &SiteContext, callback: &FormFields) -> Result<(Grant, String), UserError> {
+    let flow = FormFields::parse(site.cookie(COOKIE).unwrap_or_default().as_bytes());
     let secret = flow.get("secret");
-    if secret.is_empty() || !is_same(callback.get("state"), &derive("state", secret)) {
+    if secret.is_empty() || !secrets_equal(callback.get("state"), &derive("state", secret)) {
         return Err(failed(
             "the attempt has expired, or was started in another browser",
         ));
@@ -98,7 +98,7 @@ pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, Str
         ("redirect_uri", &uri),
         ("code_verifier", &verifier),
     ];
-    let tokens = tokens(site, provider, &grant).await?;
+    let tokens = request_tokens(site, provider, &grant).await?;
     let claims = tokens
         .id_token
         .as_deref()
@@ -108,25 +108,29 @@ pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, Str
         return Err(failed("the ID token belongs to another attempt"));
     }
     Ok((
-        accepted(site, provider, tokens).await?,
+        accepted_grant(site, provider, tokens).await?,
         flow.get("next").to_owned(),
     ))
 }
 
 /// Exchanges a refresh token for a new grant.
-pub(crate) async fn renew(site: &Site, name: &str, refresh: &str) -> Result<Grant, UserError> {
+pub(crate) async fn renew(site: &SiteContext, name: &str, refresh: &str) -> Result<Grant, UserError> {
     let provider = provider(site, name)?;
-    let mut tokens = tokens(
+    let mut tokens = request_tokens(
         site,
         provider,
         &[("grant_type", "refresh_token"), ("refresh_token", refresh)],
     )
     .await?;
     tokens.refresh_token.get_or_insert_with(|| refresh.to_owned());
-    accepted(site, provider, tokens).await
+    accepted_grant(site, provider, tokens).await
 }
 
-async fn tokens(site: &Site, provider: &Provider, grant: &[(&str, &str)]) -> Result<Tokens, UserError> {
+async fn request_tokens(
+    site: &SiteContext,
+    provider: &SignInProvider,
+    grant: &[(&str, &str)],
+) -> Result<OAuthTokens, UserError> {
     let mut secret = None;
     if let Some(of) = provider.client_secret.clone() {
         let vault = Arc::clone(&site.console.vault);
@@ -151,7 +155,11 @@ async fn tokens(site: &Site, provider: &Provider, grant: &[(&str, &str)]) -> Res
 }
 
 /// Returns a grant for the ID token or else the access token, whichever the API accepts.
-async fn accepted(site: &Site, provider: &Provider, tokens: Tokens) -> Result<Grant, UserError> {
+async fn accepted_grant(
+    site: &SiteContext,
+    provider: &SignInProvider,
+    tokens: OAuthTokens,
+) -> Result<Grant, UserError> {
     let mut rejection = None;
     for token in [tokens.id_token, tokens.access_token.clone()]
         .into_iter()

@@ -2,9 +2,9 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::visit::Visit;
 
 mod actors;
@@ -14,10 +14,10 @@ mod chart;
 mod conversations;
 mod fleet;
 mod graph;
+mod inbox;
 mod job;
 mod jobs;
 mod knowledge;
-mod needs;
 mod outputs;
 mod overview;
 mod rerun;
@@ -30,13 +30,13 @@ mod transcript;
 mod verdict;
 
 /// Renders the page of a visit.
-pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
+pub(crate) async fn render(visit: &Visit) -> Result<PageContent, UserError> {
     let path: Vec<&str> = visit.path.split('/').collect();
     if matches!(path[..], ["jobs", "new" | "cancel" | "resume"] | ["fleet", _]) {
-        visit.require(Role::Developer)?;
+        visit.require(CallerRole::Developer)?;
     }
     match &path[..] {
-        [""] => Ok(needs::page(visit).await),
+        [""] => Ok(inbox::page(visit).await),
         ["jobs"] => Ok(jobs::list(visit).await),
         ["jobs", "new"] => Ok(jobs::form(visit).await),
         ["jobs", verb @ ("cancel" | "resume")] => jobs::confirm(visit, verb).await,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_api::{Front, InProcess, response_of, status_of};
+use anthill_api::{FrontHandler, InProcessApi, http_status, problem_response};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use axum::extract::Request;
@@ -15,8 +15,8 @@ use futures::future::BoxFuture;
 use maud::html;
 use serde_json::json;
 
-use crate::layout::{self, View};
-use crate::site::{Console, Fields, Settings, Site, base_path, invalid, url};
+use crate::layout::{self, PageContent};
+use crate::site::{Console, ConsoleSettings, FormFields, SiteContext, base_path, invalid, url};
 use crate::visit::Visit;
 use crate::{actions, assets, live, oidc, pages, sign_in, upload, widgets};
 
@@ -40,7 +40,7 @@ const LONG_TIMEOUT: Duration = Duration::from_mins(10);
 /// Returns the requested page, `Some(None)` to redirect to the home page, or `None` if the request is not for the
 /// console. A proxy may have stripped the base path.
 #[expect(clippy::option_option, reason = "one private use")]
-fn page_of<'a>(settings: &Settings, request: &'a Request) -> Option<Option<&'a str>> {
+fn page_of<'a>(settings: &ConsoleSettings, request: &'a Request) -> Option<Option<&'a str>> {
     let whole = request.uri().path_and_query()?.as_str();
     let is_browser = || {
         request
@@ -59,7 +59,7 @@ fn page_of<'a>(settings: &Settings, request: &'a Request) -> Option<Option<&'a s
         })
 }
 
-impl Front for Console {
+impl FrontHandler for Console {
     fn handles(&self, request: &Request) -> bool {
         let path = request.uri().path();
         let is_api = path.starts_with("/v1/") && !path.contains("/console");
@@ -67,15 +67,15 @@ impl Front for Console {
             || !is_api && (self.settings)().is_some_and(|settings| page_of(&settings, request).is_some())
     }
 
-    fn respond(self: Arc<Self>, request: Request, api: InProcess) -> BoxFuture<'static, Response> {
+    fn respond(self: Arc<Self>, request: Request, api: InProcessApi) -> BoxFuture<'static, Response> {
         Box::pin(async move {
             let Some(settings) = (self.settings)() else {
                 let message =
                     "the console is off: set `serve.console = true`, and `serve.listen` to an address";
-                return response_of(UserError::new(&codes::CONFIG_INVALID, message));
+                return problem_response(UserError::new(&codes::CONFIG_INVALID, message));
             };
             let page = page_of(&settings, &request).flatten().map(str::to_owned);
-            let site = Site {
+            let site = SiteContext {
                 console: self,
                 settings,
                 api,
@@ -83,7 +83,7 @@ impl Front for Console {
             };
             let mut response = match page {
                 Some(page) => respond(&site, &page, request).await,
-                None => site.go_to("", ""),
+                None => site.redirect("", ""),
             };
             let headers = response.headers_mut();
             headers
@@ -97,9 +97,9 @@ impl Front for Console {
     }
 }
 
-async fn respond(site: &Site, page: &str, request: Request) -> Response {
+async fn respond(site: &SiteContext, page: &str, request: Request) -> Response {
     let (path, query) = page.split_once('?').unwrap_or((page, ""));
-    let query = Fields::parse(query.as_bytes());
+    let query = FormFields::parse(query.as_bytes());
     let is_post = request.method() == Method::POST;
     let mut visit = None;
     let routing = async {
@@ -114,8 +114,8 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
                 sign_in::start_session(site, grant, &next).await
             }
             (true, ["sign-in"]) => sign_in::submit(site, request.into_body()).await,
-            (true, ["links"]) => Ok(sign_in::create_link(site).await.unwrap_or_else(response_of)),
-            _ => signed_in(site, visit.insert(Visit::open(site, page).await?), request).await,
+            (true, ["links"]) => Ok(sign_in::create_link(site).await.unwrap_or_else(problem_response)),
+            _ => respond_signed_in(site, visit.insert(Visit::open(site, page).await?), request).await,
         }
     };
     let limit = if is_post && path.starts_with("jobs") {
@@ -136,7 +136,7 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
         Ok(response) => return response,
         Err(problem) => problem.for_callers(),
     };
-    let status = status_of(problem.code);
+    let status = http_status(problem.code);
     let shown = widgets::problem(&problem);
     let is_unknown = problem.code == &codes::CALLER_UNKNOWN;
     match (visit, path) {
@@ -147,14 +147,18 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
             .into_response(),
         (_, "live") => status.into_response(),
         (_, "sign-in" | "callback") => (status, sign_in::page(site, "", Some(&problem))).into_response(),
-        _ if is_unknown => site.go_to(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
+        _ if is_unknown => site.redirect(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
         (Some(visit), _) => {
             let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) a.button href={ "./" (["jobs", "conversations", "knowledge", "tree", "fleet"].into_iter().find(|section| path.starts_with(section)).unwrap_or_default()) } { "Back" } };
-            (status, layout::page(site, &visit, &View::fixed("Error", content))).into_response()
+            (
+                status,
+                layout::page(site, &visit, &PageContent::fixed("Error", content)),
+            )
+                .into_response()
         }
         (None, _) => (
             status,
-            layout::plain(
+            layout::signed_out_page(
                 site,
                 "Error",
                 &html! { h1 { "Not available" } (shown) p { "Reload the page to retry." } },
@@ -164,7 +168,11 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
     }
 }
 
-async fn signed_in(site: &Site, visit: &Visit, request: Request) -> Result<Response, UserError> {
+async fn respond_signed_in(
+    site: &SiteContext,
+    visit: &Visit,
+    request: Request,
+) -> Result<Response, UserError> {
     match (
         request.method().clone(),
         visit.path.split('/').collect::<Vec<_>>().as_slice(),
@@ -188,16 +196,16 @@ async fn signed_in(site: &Site, visit: &Visit, request: Request) -> Result<Respo
             Ok(layout::page(site, visit, &pages::render(visit).await?).into_response())
         }
         (Method::POST, ["jobs", "new"]) => {
-            Ok(site.go_to(&upload::submit(visit, request).await?, "The job was submitted."))
+            Ok(site.redirect(&upload::submit(visit, request).await?, "The job was submitted."))
         }
         (Method::POST, path) => {
-            let form = Fields::read(request.into_body(), None).await?;
+            let form = FormFields::read(request.into_body(), None).await?;
             visit.check_csrf(form.get("csrf"))?;
             if path == ["sign-out"] {
                 return sign_in::sign_out(site).await;
             }
             if let ["jobs", job_id, "fork"] = path {
-                return Ok(site.go_to(
+                return Ok(site.redirect(
                     &actions::fork(&visit.api, job_id, &form).await?,
                     "The fork was started.",
                 ));
@@ -205,7 +213,7 @@ async fn signed_in(site: &Site, visit: &Visit, request: Request) -> Result<Respo
             let notice = actions::perform(&visit.api, path, &form)
                 .await?
                 .ok_or_else(pages::not_found)?;
-            Ok(site.go_to(
+            Ok(site.redirect(
                 form.0.get("then").map_or(form.get("back"), String::as_str),
                 &notice,
             ))

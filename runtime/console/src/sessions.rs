@@ -22,13 +22,13 @@ const SWEEP_ROWS: usize = 8;
 
 /// The purpose of a token. One kind is not accepted as the other.
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum AuthTokenKind {
     Session,
     Link,
 }
 
-impl Kind {
-    pub(crate) const fn seconds(self) -> u64 {
+impl AuthTokenKind {
+    pub(crate) const fn lifetime_seconds(self) -> u64 {
         match self {
             Self::Session => 12 * 3600,
             Self::Link => 300,
@@ -70,7 +70,7 @@ impl Grant {
 }
 
 /// A decrypted grant, with its token and the name and version of its row.
-pub(crate) struct Stored {
+pub(crate) struct StoredGrant {
     pub(crate) grant: Grant,
     token: String,
     name: String,
@@ -95,13 +95,13 @@ pub(crate) fn derive(purpose: &str, secret: &str) -> String {
 }
 
 /// Compares two secrets. They are hashed first, so that timing does not reveal a common prefix.
-pub(crate) fn is_same(one: &str, other: &str) -> bool {
+pub(crate) fn secrets_equal(one: &str, other: &str) -> bool {
     Digest::of(one.as_bytes()) == Digest::of(other.as_bytes())
 }
 
 /// Returns a token's expiry time and row name. The name starts with the expiry time, so that expired rows are listed
 /// first.
-fn name_of(kind: Kind, token: &str) -> Option<(u64, String)> {
+fn expiry_and_row_name(kind: AuthTokenKind, token: &str) -> Option<(u64, String)> {
     let expiry = u64::from_str_radix(token.split_once('.')?.0, 16).ok()?;
     Some((
         expiry,
@@ -109,7 +109,7 @@ fn name_of(kind: Kind, token: &str) -> Option<(u64, String)> {
     ))
 }
 
-fn key_of(token: &str) -> LessSafeKey {
+fn encryption_key(token: &str) -> LessSafeKey {
     let key = Digest::of_parts([b"key", token.as_bytes()]);
     LessSafeKey::new(
         UnboundKey::new(&CHACHA20_POLY1305, key.as_bytes()).expect("a digest has the length of a key"),
@@ -118,16 +118,16 @@ fn key_of(token: &str) -> LessSafeKey {
 
 impl Console {
     /// Stores a grant, and returns its token.
-    pub(crate) async fn create(&self, kind: Kind, grant: Grant) -> Result<String, UserError> {
+    pub(crate) async fn create_token(&self, kind: AuthTokenKind, grant: Grant) -> Result<String, UserError> {
         let now = self.clock.now().0;
         for row in self.control.list(SPACE, String::new(), SWEEP_ROWS).await? {
             if row.name < format!("{now:016x}") {
                 self.control.remove(SPACE, row.name, row.version).await?;
             }
         }
-        let token = format!("{:x}.{}", now + kind.seconds() * 1000, random());
-        let name = name_of(kind, &token).unwrap_or_default().1;
-        self.update(&Stored {
+        let token = format!("{:x}.{}", now + kind.lifetime_seconds() * 1000, random());
+        let name = expiry_and_row_name(kind, &token).unwrap_or_default().1;
+        self.update_grant(&StoredGrant {
             grant,
             token: token.clone(),
             name,
@@ -138,10 +138,10 @@ impl Console {
     }
 
     /// Writes a grant, unless its row has changed since it was read.
-    pub(crate) async fn update(&self, stored: &Stored) -> Result<(), UserError> {
+    pub(crate) async fn update_grant(&self, stored: &StoredGrant) -> Result<(), UserError> {
         let nonce = random_bytes();
         let mut sealed = serde_json::to_vec(&stored.grant).unwrap_or_default();
-        let sealing = key_of(&stored.token).seal_in_place_append_tag(
+        let sealing = encryption_key(&stored.token).seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::empty(),
             &mut sealed,
@@ -157,16 +157,22 @@ impl Console {
     }
 
     /// Returns the grant of a token that has not expired.
-    pub(crate) async fn find(&self, kind: Kind, token: &str) -> Result<Option<Stored>, UserError> {
-        let Some((_, name)) = name_of(kind, token).filter(|(expiry, _)| *expiry > self.clock.now().0) else {
+    pub(crate) async fn find_grant(
+        &self,
+        kind: AuthTokenKind,
+        token: &str,
+    ) -> Result<Option<StoredGrant>, UserError> {
+        let Some((_, name)) =
+            expiry_and_row_name(kind, token).filter(|(expiry, _)| *expiry > self.clock.now().0)
+        else {
             return Ok(None);
         };
         Ok(self.control.get(SPACE, name).await?.and_then(|mut row| {
             let (nonce, sealed) = row.value.split_first_chunk_mut::<NONCE_LEN>()?;
-            let plain = key_of(token)
+            let plain = encryption_key(token)
                 .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), sealed)
                 .ok()?;
-            Some(Stored {
+            Some(StoredGrant {
                 grant: serde_json::from_slice(plain).ok()?,
                 token: token.to_owned(),
                 name: row.name,
@@ -176,8 +182,12 @@ impl Console {
     }
 
     /// Removes a token and returns its grant. If several callers race, only one gets it.
-    pub(crate) async fn take(&self, kind: Kind, token: &str) -> Result<Option<Grant>, UserError> {
-        while let Some(stored) = self.find(kind, token).await? {
+    pub(crate) async fn take_grant(
+        &self,
+        kind: AuthTokenKind,
+        token: &str,
+    ) -> Result<Option<Grant>, UserError> {
+        while let Some(stored) = self.find_grant(kind, token).await? {
             if self.control.remove(SPACE, stored.name, stored.version).await? {
                 return Ok(Some(stored.grant));
             }

@@ -11,8 +11,8 @@ use axum::response::{IntoResponse as _, Response};
 use maud::html;
 
 use crate::api::Api;
-use crate::sessions::{Grant, Kind, is_same, random};
-use crate::site::{Fields, Site, url};
+use crate::sessions::{AuthTokenKind, Grant, random, secrets_equal};
+use crate::site::{FormFields, SiteContext, url};
 use crate::visit::SESSION;
 use crate::{layout, widgets};
 
@@ -22,7 +22,7 @@ const FORM_COOKIE: &str = "form";
 const FORM_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns the sign-in page, with the error of an earlier attempt, if any.
-pub(crate) fn page(site: &Site, next: &str, problem: Option<&UserError>) -> Response {
+pub(crate) fn page(site: &SiteContext, next: &str, problem: Option<&UserError>) -> Response {
     let known = site
         .cookie(FORM_COOKIE)
         .filter(|nonce| nonce.bytes().all(|byte| byte.is_ascii_graphic()));
@@ -53,30 +53,34 @@ pub(crate) fn page(site: &Site, next: &str, problem: Option<&UserError>) -> Resp
         p.muted { "On the daemon's machine, " code { "anthill console" } " signs you in without a key." }
     };
     (
-        site.set_cookie(FORM_COOKIE, &nonce, Kind::Session.seconds()),
-        layout::plain(site, "Sign in", &content),
+        site.set_cookie(FORM_COOKIE, &nonce, AuthTokenKind::Session.lifetime_seconds()),
+        layout::signed_out_page(site, "Sign in", &content),
     )
         .into_response()
 }
 
 /// Handles the sign-in form.
-pub(crate) async fn submit(site: &Site, form: Body) -> Result<Response, UserError> {
-    let form = Fields::read(form, Some(FORM_BYTES_MAX)).await?;
+pub(crate) async fn submit(site: &SiteContext, form: Body) -> Result<Response, UserError> {
+    let form = FormFields::read(form, Some(FORM_BYTES_MAX)).await?;
     if !site
         .cookie(FORM_COOKIE)
-        .is_some_and(|nonce| is_same(nonce, form.get("csrf")))
+        .is_some_and(|nonce| secrets_equal(nonce, form.get("csrf")))
     {
         let message = "the form has no valid CSRF token: allow cookies, and reload the page";
         return Err(UserError::new(&codes::CALLER_REFUSED, message));
     }
     let grant = match form.get("link") {
         "" => Grant::Key(form.get("key").to_owned()),
-        link => site.console.take(Kind::Link, link).await?.ok_or_else(|| {
-            UserError::new(
-                &codes::CALLER_UNKNOWN,
-                "this link was used already or has expired: run `anthill console` for a new one",
-            )
-        })?,
+        link => site
+            .console
+            .take_grant(AuthTokenKind::Link, link)
+            .await?
+            .ok_or_else(|| {
+                UserError::new(
+                    &codes::CALLER_UNKNOWN,
+                    "this link was used already or has expired: run `anthill console` for a new one",
+                )
+            })?,
     };
     Api::new(&site.api, grant.credential())
         .get::<Identity>("me", &[])
@@ -85,31 +89,35 @@ pub(crate) async fn submit(site: &Site, form: Body) -> Result<Response, UserErro
 }
 
 /// Replaces the browser's session, and redirects to `next`.
-pub(crate) async fn start_session(site: &Site, grant: Grant, next: &str) -> Result<Response, UserError> {
+pub(crate) async fn start_session(
+    site: &SiteContext,
+    grant: Grant,
+    next: &str,
+) -> Result<Response, UserError> {
     site.console
-        .take(Kind::Session, site.cookie(SESSION).unwrap_or_default())
+        .take_grant(AuthTokenKind::Session, site.cookie(SESSION).unwrap_or_default())
         .await?;
-    let token = site.console.create(Kind::Session, grant).await?;
+    let token = site.console.create_token(AuthTokenKind::Session, grant).await?;
     Ok((
-        site.set_cookie(SESSION, &token, Kind::Session.seconds()),
-        site.go_to(next, ""),
+        site.set_cookie(SESSION, &token, AuthTokenKind::Session.lifetime_seconds()),
+        site.redirect(next, ""),
     )
         .into_response())
 }
 
-pub(crate) async fn sign_out(site: &Site) -> Result<Response, UserError> {
+pub(crate) async fn sign_out(site: &SiteContext) -> Result<Response, UserError> {
     site.console
-        .take(Kind::Session, site.cookie(SESSION).unwrap_or_default())
+        .take_grant(AuthTokenKind::Session, site.cookie(SESSION).unwrap_or_default())
         .await?;
     Ok((
         site.set_cookie(SESSION, "", 0),
-        site.go_to("sign-in", "You are signed out."),
+        site.redirect("sign-in", "You are signed out."),
     )
         .into_response())
 }
 
 /// Creates a link for the caller of an API request.
-pub(crate) async fn create_link(site: &Site) -> Result<Response, UserError> {
+pub(crate) async fn create_link(site: &SiteContext) -> Result<Response, UserError> {
     let grant = match site.api.credential.clone() {
         Some(Credential::Key(key) | Credential::SignIn { token: key, .. }) => Grant::Key(key),
         Some(Credential::User(user)) => Grant::User(user),
@@ -129,6 +137,6 @@ pub(crate) async fn create_link(site: &Site) -> Result<Response, UserError> {
     } else {
         site.settings.url.clone()
     };
-    let token = site.console.create(Kind::Link, grant).await?;
+    let token = site.console.create_token(AuthTokenKind::Link, grant).await?;
     Ok(Json(format!("{url}/console/sign-in#{token}")).into_response())
 }

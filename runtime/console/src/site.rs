@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_api::InProcess;
+use anthill_api::InProcessApi;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
@@ -24,7 +24,7 @@ const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The console of a daemon.
 pub struct Console {
     /// Returns the current settings, or `None` while the console is disabled.
-    pub settings: Box<dyn Fn() -> Option<Settings> + Send + Sync>,
+    pub settings: Box<dyn Fn() -> Option<ConsoleSettings> + Send + Sync>,
     /// Stores the sessions.
     pub control: Arc<dyn ControlStore>,
     /// Resolves client secrets.
@@ -37,17 +37,17 @@ pub struct Console {
 
 /// The settings that may change while the daemon runs.
 #[derive(Clone)]
-pub struct Settings {
+pub struct ConsoleSettings {
     /// The daemon's URL, without a trailing slash.
     pub url: String,
     /// Whether the operator configured `url` explicitly.
     pub is_public: bool,
-    pub providers: Vec<Provider>,
+    pub providers: Vec<SignInProvider>,
 }
 
 /// An OIDC provider with which people can sign in.
 #[derive(Clone)]
-pub struct Provider {
+pub struct SignInProvider {
     pub name: String,
     pub issuer: String,
     pub client_id: String,
@@ -67,9 +67,9 @@ pub fn base_path(url: &str) -> &str {
 
 /// The fields of a query or a form.
 #[derive(Clone, Default)]
-pub(crate) struct Fields(pub(crate) BTreeMap<String, String>);
+pub(crate) struct FormFields(pub(crate) BTreeMap<String, String>);
 
-impl Fields {
+impl FormFields {
     pub(crate) fn parse(encoded: &[u8]) -> Self {
         Self(serde_urlencoded::from_bytes(encoded).unwrap_or_default())
     }
@@ -102,14 +102,14 @@ pub(crate) fn invalid(message: impl std::fmt::Display) -> UserError {
 
 /// The console, its current settings and the headers of one request.
 #[derive(Clone)]
-pub(crate) struct Site {
+pub(crate) struct SiteContext {
     pub(crate) console: Arc<Console>,
-    pub(crate) settings: Settings,
-    pub(crate) api: InProcess,
+    pub(crate) settings: ConsoleSettings,
+    pub(crate) api: InProcessApi,
     pub(crate) headers: HeaderMap,
 }
 
-impl Site {
+impl SiteContext {
     /// Returns the path against which all links are resolved.
     pub(crate) fn root(&self) -> String {
         format!("{}/console/", base_path(&self.settings.url))
@@ -181,7 +181,7 @@ impl Site {
     }
 
     /// Redirects the browser to a page. A path that could lead out of the console is replaced by the home page.
-    pub(crate) fn go_to(&self, page: &str, notice: &str) -> Response {
+    pub(crate) fn redirect(&self, page: &str, notice: &str) -> Response {
         let path = page.split('?').next().unwrap_or_default();
         let is_plain = page.bytes().all(|byte| byte.is_ascii_graphic())
             && !path.contains(['%', '\\'])

@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::LazyLock;
 
-use anthill_api::Shares;
+use anthill_api::TenantSemaphores;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use axum::body::Body;
 use axum::extract::multipart::MultipartError;
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Multipart, Request};
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::actions::object;
+use crate::actions::parse_object;
 use crate::api::parse;
-use crate::site::{Fields, invalid};
+use crate::site::{FormFields, invalid};
 use crate::visit::Visit;
 
 /// Maximum size of the form with its documents.
 pub(crate) const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Limits the number of upload forms that one tenant has in memory at once.
-static ROOM: LazyLock<Shares> = LazyLock::new(|| Shares::new(2));
+static UPLOAD_PERMITS: LazyLock<TenantSemaphores> = LazyLock::new(|| TenantSemaphores::new(2));
 
 /// Returns a tar archive of files, given by name and content. The same files give the same bytes.
 pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::Result<Vec<u8>> {
@@ -40,14 +40,14 @@ pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::
 
 /// Submits the job that a form describes, and returns the path of its page.
 pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, UserError> {
-    visit.require(Role::Developer)?;
-    let _room = ROOM
-        .of(visit.me.tenant.as_ref())
+    visit.require(CallerRole::Developer)?;
+    let _room = UPLOAD_PERMITS
+        .semaphore(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
     let (form, [files, table]) = read(visit, request).await?;
-    let api = visit.api.of_tenant(form.get("tenant"));
-    let mut spec = spec_of(&form)?;
+    let api = visit.api.for_tenant(form.get("tenant"));
+    let mut spec = job_spec(&form)?;
     let mut inputs = Vec::from_iter(
         Some(form.get("folder"))
             .filter(|folder| !folder.is_empty())
@@ -60,10 +60,10 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
         )?;
         Ok::<_, UserError>(upload["path"].take())
     };
-    if let Some(archive) = packed(files)? {
+    if let Some(archive) = pack(files)? {
         inputs.push(json!({ "path": upload(archive).await? }));
     }
-    if let Some(archive) = packed(table)? {
+    if let Some(archive) = pack(table)? {
         if spec.get("bundle").is_none() {
             return Err(invalid("rows need a bundle: choose the one with their role"));
         }
@@ -89,7 +89,7 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads the fields, the documents and the table. The CSRF token must come before the first file.
-async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, [Files; 2]), UserError> {
+async fn read(visit: &Visit, mut request: Request) -> Result<(FormFields, [Files; 2]), UserError> {
     let broken = |error: MultipartError| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => invalid(format!(
             "the documents exceed {} MiB: submit them with `anthill run`",
@@ -101,7 +101,7 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, [Files; 2]
     let mut parts = Multipart::from_request(request, &())
         .await
         .map_err(|_| invalid("expected a form with files"))?;
-    let mut form = Fields::default();
+    let mut form = FormFields::default();
     let mut files = <[Files; 2]>::default();
     while let Some(part) = parts.next_field().await.map_err(broken)? {
         let Some(name) = part.file_name().map(|name| name.replace("%22", "\"")) else {
@@ -125,7 +125,7 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, [Files; 2]
 }
 
 /// Packs the files into an archive. A single file that is already an archive is passed through.
-fn packed(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
+fn pack(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
     let is_archive = |name: &String| {
         [".zip", ".tar", ".tar.gz", ".tgz"]
             .iter()
@@ -144,10 +144,10 @@ fn packed(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
         .map_err(|error| invalid(format!("invalid name of a document: {error}")))
 }
 
-fn spec_of(form: &Fields) -> Result<Value, UserError> {
+fn job_spec(form: &FormFields) -> Result<Value, UserError> {
     let mut spec = match form.get("settings") {
         "" => json!({}),
-        settings => object(settings, "further settings")?,
+        settings => parse_object(settings, "further settings")?,
     };
     if spec.get("inputs").is_some() {
         return Err(invalid(

@@ -3,13 +3,13 @@
 use anthill_api::Identity;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use maud::{Markup, html};
 
 use crate::api::Api;
 use crate::oidc;
-use crate::sessions::{Grant, Kind, derive, is_same};
-use crate::site::{Fields, Site, url};
+use crate::sessions::{AuthTokenKind, Grant, derive, secrets_equal};
+use crate::site::{FormFields, SiteContext, url};
 
 /// The name of the session's cookie.
 pub(crate) const SESSION: &str = "session";
@@ -19,17 +19,17 @@ pub(crate) struct Visit {
     pub(crate) me: Identity,
     /// The path below the console's root.
     pub(crate) path: String,
-    pub(crate) query: Fields,
+    pub(crate) query: FormFields,
     csrf: String,
 }
 
 impl Visit {
     /// Authenticates a request for `page`, which is a path with an optional query.
-    pub(crate) async fn open(site: &Site, page: &str) -> Result<Self, UserError> {
+    pub(crate) async fn open(site: &SiteContext, page: &str) -> Result<Self, UserError> {
         let token = site.cookie(SESSION).unwrap_or_default();
         let (mut api, me) = identify(site, token).await?;
         let (path, query) = page.split_once('?').unwrap_or((page, ""));
-        let query = Fields::parse(query.as_bytes());
+        let query = FormFields::parse(query.as_bytes());
         query.get("tenant").clone_into(&mut api.tenant);
         Ok(Self {
             api,
@@ -40,18 +40,18 @@ impl Visit {
         })
     }
 
-    pub(crate) fn is(&self, role: Role) -> bool {
+    pub(crate) fn has_role(&self, role: CallerRole) -> bool {
         self.me.role >= role
     }
 
     /// Fails early for a page or form whose requests the API would reject.
-    pub(crate) fn require(&self, role: Role) -> Result<(), UserError> {
+    pub(crate) fn require(&self, role: CallerRole) -> Result<(), UserError> {
         let message = format!(
             "this requires the role {}, and you have the role {}",
             role.as_str(),
             self.me.role.as_str()
         );
-        self.is(role)
+        self.has_role(role)
             .then_some(())
             .ok_or_else(|| UserError::new(&codes::CALLER_REFUSED, message))
     }
@@ -62,7 +62,7 @@ impl Visit {
     }
 
     /// Returns a link to `path` with this page's query parameters, overridden by `changes`.
-    pub(crate) fn changed(&self, path: &str, changes: &[(&str, &str)]) -> String {
+    pub(crate) fn link_with_query(&self, path: &str, changes: &[(&str, &str)]) -> String {
         let all = self
             .query
             .0
@@ -80,7 +80,7 @@ impl Visit {
         html! {
             form method="post" action=(action) {
                 (self.csrf_field())
-                input type="hidden" name="back" value=(self.changed(&self.path, &[]));
+                input type="hidden" name="back" value=(self.link_with_query(&self.path, &[]));
                 (content)
             }
         }
@@ -92,18 +92,22 @@ impl Visit {
 
     pub(crate) fn check_csrf(&self, sent: &str) -> Result<(), UserError> {
         let message = "the form has no valid CSRF token: reload the page and send it again";
-        is_same(sent, &self.csrf)
+        secrets_equal(sent, &self.csrf)
             .then_some(())
             .ok_or_else(|| UserError::new(&codes::CALLER_REFUSED, message))
     }
 }
 
-async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError> {
+async fn identify(site: &SiteContext, token: &str) -> Result<(Api, Identity), UserError> {
     let mut renewing = None;
     let mut is_renewed = false;
     loop {
         let ended = || UserError::new(&codes::CALLER_UNKNOWN, "your session has ended: sign in again");
-        let mut stored = site.console.find(Kind::Session, token).await?.ok_or_else(ended)?;
+        let mut stored = site
+            .console
+            .find_grant(AuthTokenKind::Session, token)
+            .await?
+            .ok_or_else(ended)?;
         let api = Api::new(&site.api, stored.grant.credential());
         let problem = match api.get("me", &[]).await {
             Ok(me) => return Ok((api, me)),
@@ -136,7 +140,7 @@ async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError
             match oidc::renew(&site, &provider, &refresh).await {
                 Ok(grant) => {
                     stored.grant = grant;
-                    site.console.update(&stored).await?;
+                    site.console.update_grant(&stored).await?;
                 }
                 Err(problem) => tracing::info!(
                     provider,

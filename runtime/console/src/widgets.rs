@@ -4,11 +4,11 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::{Amount, Usd};
-use anthill_contracts::job::why::{Kind, Why};
+use anthill_contracts::job::explanation::{JobExplanation, ReasonKind};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::operations::{Hold, Scope, TenantRow};
+use anthill_contracts::ports::operations::{Hold, TenantRow, WorkScope};
 use anthill_contracts::ports::store::JobScore;
-use anthill_text::figures::{count, counted};
+use anthill_text::humanize::{count, counted};
 use maud::{Markup, html};
 
 use crate::visit::Visit;
@@ -132,17 +132,17 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
 }
 
 /// Whether the home page has a card for this kind of reason.
-pub(crate) const fn is_answerable(kind: Kind) -> bool {
+pub(crate) const fn is_answerable(kind: ReasonKind) -> bool {
     matches!(
         kind,
-        Kind::Approval | Kind::InDoubt | Kind::Question | Kind::JobBudget
+        ReasonKind::Approval | ReasonKind::InDoubt | ReasonKind::Question | ReasonKind::JobBudget
     )
 }
 
-pub(crate) fn reasons(why: &Why) -> Markup {
+pub(crate) fn reasons(why: &JobExplanation) -> Markup {
     html! {
         ul.reasons { @for reason in &why.reasons { li {
-            p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != Kind::Ended) { span.muted { " · since " (time(since)) } } }
+            p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != ReasonKind::Ended) { span.muted { " · since " (time(since)) } } }
             // The console has its own buttons for these.
             @if let Some(remedy) = reason.remedy.as_ref().filter(|_| !is_answerable(reason.kind)) { p.muted { (sentence(remedy)) } }
         } } }
@@ -164,7 +164,7 @@ pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
     if visit.me.tenant.is_some() {
         return html! {};
     }
-    let tenants: Vec<TenantRow> = visit.api.of_tenant("").rows("tenants").await.unwrap_or_default();
+    let tenants: Vec<TenantRow> = visit.api.for_tenant("").rows("tenants").await.unwrap_or_default();
     html! {
         label { "Tenant" input name="tenant" value=(visit.api.tenant) placeholder=(unchosen) list="tenant-names" size="12"; }
         datalist #tenant-names { @for row in &tenants { option value=(row.tenant) {} } }
@@ -174,9 +174,9 @@ pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
 /// Renders a notice of the holds that are in effect, other than those on single jobs.
 pub(crate) async fn holds_notice(visit: &Visit) -> Markup {
     let mut holds: Vec<Hold> = visit.api.rows("holds").await.unwrap_or_default();
-    holds.retain(|hold| !matches!(hold.scope, Scope::Job(_)));
+    holds.retain(|hold| !matches!(hold.scope, WorkScope::Job(_)));
     html! { @if !holds.is_empty() { p.banner #holds {
-        @if holds.iter().any(|hold| hold.scope == Scope::Draft) { "Draft mode is on: new jobs record their writes without executing them. " }
+        @if holds.iter().any(|hold| hold.scope == WorkScope::Draft) { "Draft mode is on: new jobs record their writes without executing them. " }
         "On hold: " @for hold in &holds { code { (hold.scope) } @if let Some(tenant) = &hold.tenant { " for " (tenant) } " · " }
         a href="fleet" { "See Fleet" }
     } } }

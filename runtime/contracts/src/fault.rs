@@ -1,6 +1,6 @@
 //! Error classification and user-facing errors.
 //!
-//! A [`Fault`] determines whether the runtime retries, notifies a person, restarts a component or stops the node. A
+//! A [`FaultKind`] determines whether the runtime retries, notifies a person, restarts a component or stops the node. A
 //! [`UserError`] is an error as a person sees it: one line with a stable code and a remedy. `anthill explain CODE`
 //! prints its page.
 
@@ -29,7 +29,7 @@ pub fn is_out_of_descriptors(error: &(dyn Error + 'static)) -> bool {
 
 /// The class of an error, which determines how the runtime reacts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Fault {
+pub enum FaultKind {
     /// A retry may succeed.
     Transient,
     /// A policy, a budget or invalid input prevents the operation. A person must change something.
@@ -62,7 +62,7 @@ impl AgentFailure {
 }
 
 /// Codes of host failures. Their messages may reveal paths and any tenant's work.
-static OF_MACHINE: [&Code; 11] = [
+static HOST_FAILURE_CODES: [&Code; 11] = [
     &codes::DATA_CORRUPT,
     &codes::DATA_MISSING,
     &codes::DATA_NOT_WRITABLE,
@@ -99,7 +99,7 @@ impl UserError {
     /// Redacts the error for remote callers. The message of a host failure is replaced by its code's title.
     #[must_use]
     pub fn for_callers(self) -> Self {
-        if OF_MACHINE.contains(&self.code) {
+        if HOST_FAILURE_CODES.contains(&self.code) {
             return self.in_short();
         }
         self
@@ -133,7 +133,8 @@ impl Error for UserError {}
 
 /// An error in machine-readable form.
 #[derive(Serialize, Deserialize, JsonSchema)]
-struct WrittenError {
+#[schemars(rename = "WrittenError")]
+struct UserErrorRepr {
     /// Stable error code.
     code: String,
     /// One-line error message.
@@ -142,7 +143,7 @@ struct WrittenError {
 
 impl Serialize for UserError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let written = WrittenError {
+        let written = UserErrorRepr {
             code: self.code.id.to_owned(),
             message: self.message.clone(),
         };
@@ -153,7 +154,7 @@ impl Serialize for UserError {
 impl<'de> Deserialize<'de> for UserError {
     /// An unknown code, such as one from a newer release, is preserved in the message.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let WrittenError { code, message } = WrittenError::deserialize(deserializer)?;
+        let UserErrorRepr { code, message } = UserErrorRepr::deserialize(deserializer)?;
         Ok(match codes::find(&code) {
             Some(code) => Self { code, message },
             None => Self::new(&codes::ANSWER_UNKNOWN, format!("{code}: {message}")),
@@ -167,9 +168,13 @@ impl JsonSchema for UserError {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        WrittenError::json_schema(generator)
+        UserErrorRepr::json_schema(generator)
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::FaultKind as Fault;
 
 #[cfg(test)]
 mod tests;

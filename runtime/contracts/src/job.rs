@@ -1,6 +1,7 @@
 //! The data model of a job: its spec, plan and roles, its journal events, and the state that is folded from them.
 
 pub mod artifact;
+pub mod blocker;
 pub mod budget;
 pub mod bundle;
 pub mod call;
@@ -10,16 +11,17 @@ pub mod choice;
 pub mod comparison;
 pub mod conversation;
 pub mod coverage;
+pub mod degradation;
 pub mod document;
 pub mod event;
-pub mod extracted;
+pub mod explanation;
+pub mod extracted_text;
+pub mod failures;
 pub mod forecast;
 mod format;
-pub mod level;
-pub mod listed;
-pub mod obstacle;
+pub mod listed_inputs;
 pub mod plan;
-pub mod posted;
+pub mod posted_versions;
 pub mod prompts;
 pub mod protocol;
 pub mod provenance;
@@ -35,7 +37,12 @@ pub mod supervision;
 pub mod table;
 pub mod task;
 pub mod tool_names;
-pub mod trouble;
 pub mod wait;
-pub mod why;
 pub mod workspace;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    blocker as obstacle, degradation as level, explanation as why, extracted_text as extracted,
+    failures as trouble, listed_inputs as listed, posted_versions as posted,
+};

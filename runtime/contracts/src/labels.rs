@@ -23,16 +23,16 @@ pub static TOOLS: Labels = Labels::new(100);
 
 /// A bounded set of metric label values of one kind, filled in order of first use.
 pub struct Labels {
-    most: usize,
+    capacity: usize,
     /// The names that have their own label, each with the tenant that added it, if any.
     known: Mutex<BTreeMap<Arc<str>, Option<TenantId>>>,
 }
 
 impl Labels {
     /// Creates an empty set that holds up to `most` names.
-    const fn new(most: usize) -> Self {
+    const fn new(capacity: usize) -> Self {
         Self {
-            most,
+            capacity,
             known: Mutex::new(BTreeMap::new()),
         }
     }
@@ -53,7 +53,7 @@ impl Labels {
             return Arc::clone(label);
         }
         let own = known.values().flatten().filter(|by| Some(*by) == tenant);
-        if own.count() >= self.most - known.len() {
+        if own.count() >= self.capacity - known.len() {
             return OTHER.into();
         }
         let label = Arc::<str>::from(name);

@@ -1,11 +1,9 @@
 //! Ports: traits that one crate implements and another uses, wired together by the composition root.
 
 pub mod actor_tree;
-pub mod answers;
 pub mod calls;
 pub mod clock;
 pub mod cluster;
-pub mod colony;
 pub mod control;
 pub mod conversations;
 pub mod erasure;
@@ -14,6 +12,7 @@ pub mod files;
 pub mod fleet;
 pub mod gateway;
 pub mod guards;
+pub mod idempotency;
 pub mod identity;
 pub mod inspection;
 pub mod knowledge;
@@ -24,8 +23,13 @@ pub mod operations;
 pub mod policy;
 pub mod program;
 pub mod rollouts;
+pub mod services;
 pub mod sources;
 pub mod store;
 pub mod tool;
 pub mod transport;
 pub mod workspace;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{idempotency as answers, services as colony};

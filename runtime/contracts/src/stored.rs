@@ -28,7 +28,7 @@ pub fn encode(
 
 /// Decodes a `MessagePack` record. `what` names it in the error, which is `TooNew` or `Corrupt`.
 pub fn decode<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Result<T, StoreError> {
-    rmp_serde::from_slice(bytes).map_err(|error| mismatch(&what, bytes, &error))
+    rmp_serde::from_slice(bytes).map_err(|error| classify_decode_error(&what, bytes, &error))
 }
 
 /// Decodes the events of a frame, and returns whether there are trailing bytes.
@@ -37,8 +37,8 @@ pub fn decode<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Result<T
 /// types' decoders.
 pub fn decode_events(bytes: &[u8]) -> Result<(Vec<JobEvent>, bool), StoreError> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
-    let events =
-        Vec::deserialize(&mut decoder).map_err(|error| mismatch(&"a journal frame", bytes, &error))?;
+    let events = Vec::deserialize(&mut decoder)
+        .map_err(|error| classify_decode_error(&"a journal frame", bytes, &error))?;
     Ok((events, !is_at_end(&mut decoder)))
 }
 
@@ -53,7 +53,7 @@ pub fn decode_json<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Res
     })
 }
 
-fn mismatch(what: &dyn Display, bytes: &[u8], error: &DecodeError) -> StoreError {
+fn classify_decode_error(what: &dyn Display, bytes: &[u8], error: &DecodeError) -> StoreError {
     if is_record(bytes) {
         too_new(what, error)
     } else {

@@ -44,19 +44,19 @@ impl FromStr for TraceParent {
     /// read.
     fn from_str(text: &str) -> Result<Self, String> {
         let read = || {
-            let (known, more) = text.split_at_checked(KNOWN_BYTES)?;
+            let (known, more) = text.split_at_checked(VERSION_0_BYTES)?;
             let fields: Vec<&str> = known.split('-').collect();
             let [version, trace_id, span_id, flags] = fields[..] else {
                 return None;
             };
-            let is_whole = match number(version, 2)? {
+            let is_whole = match parse_hex(version, 2)? {
                 0 => more.is_empty(),
                 0xff => false,
                 _ => more.is_empty() || more.starts_with('-'),
             };
-            number(flags, 2)?;
-            let trace_id = number(trace_id, 32)?;
-            let span_id = number(span_id, 16)?;
+            parse_hex(flags, 2)?;
+            let trace_id = parse_hex(trace_id, 32)?;
+            let span_id = parse_hex(span_id, 16)?;
             let span_id = u64::try_from(span_id).ok()?;
             (is_whole && trace_id != 0 && span_id != 0).then_some(Self { trace_id, span_id })
         };
@@ -68,10 +68,10 @@ impl FromStr for TraceParent {
 }
 
 /// The length of a version 0 `traceparent`, in bytes.
-const KNOWN_BYTES: usize = 55;
+const VERSION_0_BYTES: usize = 55;
 
 /// Parses exactly `count` lowercase hexadecimal digits.
-fn number(digits: &str, count: usize) -> Option<u128> {
+fn parse_hex(digits: &str, count: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_number = digits.len() == count && digits.bytes().all(is_digit);
     is_number.then(|| u128::from_str_radix(digits, 16).ok())?
@@ -98,7 +98,7 @@ pub struct JobTrace(u128);
 impl JobTrace {
     /// Joins the trace of the span that submitted the job, or else derives a new trace from the job's ID.
     pub fn new(job_id: JobId, asked_by: Option<&TraceParent>) -> Self {
-        let own = || u128::from_be_bytes(hashed([b"trace", job_id.as_bytes(), &[]]));
+        let own = || u128::from_be_bytes(hash_prefix([b"trace", job_id.as_bytes(), &[]]));
         Self(asked_by.map_or_else(own, |parent| parent.trace_id))
     }
 
@@ -128,13 +128,13 @@ impl JobTrace {
     fn span(self, parts: [&[u8]; 3]) -> TraceParent {
         TraceParent {
             trace_id: self.0,
-            span_id: u64::from_be_bytes(hashed(parts)),
+            span_id: u64::from_be_bytes(hash_prefix(parts)),
         }
     }
 }
 
 /// Returns the first `N` bytes of a hash. The standard forbids an all-zero ID, which occurs once in 2^64.
-fn hashed<const N: usize>(parts: [&[u8]; 3]) -> [u8; N] {
+fn hash_prefix<const N: usize>(parts: [&[u8]; 3]) -> [u8; N] {
     let digest = Digest::of_parts(parts);
     std::array::from_fn(|at| digest.as_bytes()[at])
 }

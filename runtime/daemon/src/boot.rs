@@ -17,24 +17,24 @@ use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
-use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
+use anthill_contracts::ports::store::{AuditLogReport, Store, StoreError};
 use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_documents::{FolderSources, SourceLimits};
 use anthill_formats::ChildExtractor;
-use anthill_knowledge::{Archive, node_number};
+use anthill_knowledge::{ArchiveClient, node_number};
 use anthill_mcp::client::OpenControl;
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_postgres::control::PgControl;
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
-use anthill_programs::Host;
+use anthill_programs::ProgramHost;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
-use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_artifact_spec};
+use anthill_tools::toolbox::{BundleToolPorts, StandardToolbox, http_client, post_artifact_spec};
 
 use crate::config::{self, Config};
 pub use crate::entropy::random;
-use crate::{learning, notices, own_output, policy, prices, static_model};
+use crate::{generated_files, learning, notices, policy, prices, static_model};
 
 pub use anthill_formats::extract_if_requested;
 pub use anthill_mcp as mcp;
@@ -84,8 +84,8 @@ pub fn check_formats(config: &Config) -> Result<(), UserError> {
 }
 
 /// Verifies the hash chains of the operators' audit log; `None` if the data directory has no such log.
-pub fn verify_trail(config: &Config) -> Result<Option<TrailReport>, UserError> {
-    Ok(anthill_store::verify_trail(&config.data.dir)?)
+pub fn verify_trail(config: &Config) -> Result<Option<AuditLogReport>, UserError> {
+    Ok(anthill_store::verify_audit_log(&config.data.dir)?)
 }
 
 /// Opens the knowledge store for exclusive use by this process.
@@ -183,7 +183,7 @@ pub struct NodeDependencies {
     /// The knowledge store.
     pub knowledge: Arc<dyn KnowledgeStore>,
     /// The fact archive of the node's cluster, if it has one.
-    pub archive: Option<Archive>,
+    pub archive: Option<ArchiveClient>,
     pub models: Arc<Registry>,
     /// The embedding model, if one is configured.
     pub embedder: Option<Arc<dyn Embedder>>,
@@ -256,9 +256,9 @@ pub(crate) fn arguments(
     } = ground;
     let mcp = mcp_client(Arc::clone(&bundles.programs), config, control).with_store(Arc::clone(&store));
     let host = Arc::new(crate::bundles::host(&config.data.dir).with_network(config.network.rules()));
-    let own_tools = OwnToolPorts {
+    let own_tools = BundleToolPorts {
         programs: Arc::clone(&bundles.programs),
-        vault: Arc::<Host>::clone(&host),
+        vault: Arc::<ProgramHost>::clone(&host),
         mcp: Some(Arc::new(mcp)),
         network: config.network.rules(),
         functions,
@@ -276,7 +276,11 @@ pub(crate) fn arguments(
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
         embedder,
-        toolbox: Arc::new(StandardToolbox::new().with_own(own_tools).with_workspaces(host)),
+        toolbox: Arc::new(
+            StandardToolbox::new()
+                .with_bundle_tools(own_tools)
+                .with_workspaces(host),
+        ),
         answer_tool: post_artifact_spec(),
         open_sources: {
             let data_dir = config.data.dir.clone();
@@ -326,7 +330,7 @@ pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenCon
         http: http_client,
         network: config.network.rules(),
         control,
-        packages: crate::bundles::packages(),
+        packages: crate::bundles::mcp_packages_dir(),
     })
 }
 
@@ -339,13 +343,14 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
             input.path = path;
         }
     }
-    let own = own_output::known(data_dir, &inputs).map_err(|problem| SourceError::Unreadable {
-        path: data_dir.display().to_string(),
-        detail: problem.message,
-    })?;
+    let own =
+        generated_files::excluded_paths(data_dir, &inputs).map_err(|problem| SourceError::Unreadable {
+            path: data_dir.display().to_string(),
+            detail: problem.message,
+        })?;
     // Mark the uploads as in use before the job is known to be running: a garbage collection in progress may already
     // have listed the open jobs.
-    UploadFolder::mark(data_dir, inputs.iter().map(|input| input.path.as_path()));
+    UploadFolder::mark_used(data_dir, inputs.iter().map(|input| input.path.as_path()));
     let sources = open_inputs(&inputs, SourceLimits::of(&spec.work), data_dir)?;
     Ok(Arc::new(match spec.workspace {
         Some(_) => sources.without(own).obeying_ignore_files(),

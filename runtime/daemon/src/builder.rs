@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use anthill_actors::gate::Gate;
-use anthill_actors::gate::lease::Trust;
+use anthill_actors::gate::lease::LeaseValidity;
 use anthill_actors::gate::workers::LocalAgents;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
@@ -19,15 +19,15 @@ use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
 use anthill_supervisors::node::{BundlePorts, NodeArguments, OpenSources};
 
-use crate::booked_embedder::BookedEmbedder;
 use crate::boot::{self, NodeDependencies};
 use crate::config::Config;
-use crate::own_node::OwnNode;
+use crate::gate_config::GateComponents;
+use crate::local_node::LocalNode;
+use crate::metered_embedder::MeteredEmbedder;
 use crate::services::conversations::writes;
 use crate::services::fleet::enroll;
 use crate::services::holds;
-use crate::services::traces::Traces;
-use crate::shares::Shares;
+use crate::services::traces::TraceExportHandle;
 use crate::{bundles, policy};
 
 /// The stores that a node shares with its cluster.
@@ -47,7 +47,7 @@ pub(crate) struct SharedStores {
 pub(crate) struct DaemonParts {
     pub(crate) policy: Arc<LivePolicy>,
     pub(crate) node_id: NodeId,
-    pub(crate) trust: Trust,
+    pub(crate) lease_validity: LeaseValidity,
     pub(crate) clock: Arc<dyn Clock>,
     /// `None` outside a cluster.
     pub(crate) stores: Option<SharedStores>,
@@ -63,9 +63,9 @@ pub struct NodeBuilder<'a> {
     functions: ToolFunctions,
 }
 
-struct Stores {
+struct NodeStores {
     prompt: Arc<dyn Engine>,
-    of_jobs: Arc<dyn Engine>,
+    patient: Arc<dyn Engine>,
     local: Option<Arc<SqliteStore>>,
     knowledge: Arc<KnowledgeDb>,
 }
@@ -89,19 +89,19 @@ impl<'a> NodeBuilder<'a> {
         self
     }
 
-    pub(crate) fn of_daemon(mut self, parts: DaemonParts) -> Self {
+    pub(crate) fn with_daemon_parts(mut self, parts: DaemonParts) -> Self {
         self.daemon = Some(parts);
         self
     }
 
-    pub(crate) fn with_rust(mut self, agents: LocalAgents, functions: ToolFunctions) -> Self {
+    pub(crate) fn with_rust_extensions(mut self, agents: LocalAgents, functions: ToolFunctions) -> Self {
         self.agents = agents;
         self.functions = functions;
         self
     }
 
     /// Opens the stores for exclusive use and starts the node.
-    pub async fn start(self) -> Result<OwnNode, UserError> {
+    pub async fn start(self) -> Result<LocalNode, UserError> {
         self.start_with(|arguments| arguments).await
     }
 
@@ -110,16 +110,16 @@ impl<'a> NodeBuilder<'a> {
     pub async fn start_with(
         self,
         wrap: impl FnOnce(NodeArguments) -> NodeArguments,
-    ) -> Result<OwnNode, UserError> {
+    ) -> Result<LocalNode, UserError> {
         let real = self.config;
         let mut config = real.clone();
         config.data.dir = self.trial_dir.unwrap_or(&real.data.dir).to_owned();
         let is_daemon = self.daemon.is_some();
-        let parts = self.daemon.map_or_else(|| parts_of_command(real), Ok)?;
+        let parts = self.daemon.map_or_else(|| default_parts(real), Ok)?;
         let clock = parts.clock;
         // Must run before any database is migrated.
         boot::check_formats(&config)?;
-        anthill_signals::facts::redact::mask_also(config.knowledge.masks()?);
+        anthill_signals::facts::redact::add_mask_patterns(config.knowledge.masks()?);
         let (holds, restored_at) = stored_holds(real, is_daemon).await?;
         let models = boot::models(real, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(real, Arc::clone(&clock))?;
@@ -128,7 +128,7 @@ impl<'a> NodeBuilder<'a> {
         let stores = open_stores(&config, of_cluster, &clock)?;
         let control = of_cluster.map(|shared| Arc::clone(&shared.control));
         let traces = match self.trial_dir {
-            None => Traces::start(&config, Arc::clone(&stores.of_jobs), control, &clock)?,
+            None => TraceExportHandle::start(&config, Arc::clone(&stores.patient), control, &clock)?,
             Some(_) => None,
         };
         let (enrollment, archive) = match of_cluster {
@@ -139,13 +139,13 @@ impl<'a> NodeBuilder<'a> {
             None => (None, None),
         };
 
-        let store = Arc::clone(&stores.of_jobs) as _;
+        let store = Arc::clone(&stores.patient) as _;
         let has_limits = self.trial_dir.is_none() && policy::limits_tenants(real);
         let is_bound = has_limits || !holds.is_empty() || restored_at.is_some() || !self.agents.is_empty();
         let shares = if is_daemon {
-            Some(Shares::new(&config, store, Arc::clone(&clock)))
+            Some(GateComponents::new(&config, store, Arc::clone(&clock)))
         } else {
-            is_bound.then(|| Shares::of_command(&config, store, Arc::clone(&clock), self.agents))
+            is_bound.then(|| GateComponents::for_command(&config, store, Arc::clone(&clock), self.agents))
         };
         if let Some(shares) = shares.as_ref().filter(|_| !is_daemon) {
             shares.holds.set_restored_at(restored_at);
@@ -153,10 +153,10 @@ impl<'a> NodeBuilder<'a> {
         }
         let booked = embeddings
             .as_ref()
-            .map(|client| BookedEmbedder::start(client, &models, shares.as_ref(), &stores.prompt, &clock));
+            .map(|client| MeteredEmbedder::start(client, &models, shares.as_ref(), &stores.prompt, &clock));
         let programs = Arc::new(bundles::host(&config.data.dir).with_network(config.network.rules()));
         let dependencies = NodeDependencies {
-            store: Arc::clone(&stores.of_jobs) as _,
+            store: Arc::clone(&stores.patient) as _,
             knowledge: Arc::clone(&stores.knowledge) as _,
             archive,
             models: Arc::clone(&models),
@@ -168,9 +168,9 @@ impl<'a> NodeBuilder<'a> {
             },
             gate: shares
                 .as_ref()
-                .map_or_else(Gate::open, |shares| shares.gate(parts.trust)),
+                .map_or_else(Gate::open, |shares| shares.gate(parts.lease_validity)),
         };
-        let logins = logins(real, of_cluster);
+        let logins = mcp_token_store(real, of_cluster);
 
         let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions, logins);
         arguments.node_id = parts.node_id;
@@ -178,13 +178,13 @@ impl<'a> NodeBuilder<'a> {
             arguments.open_sources = cluster.open_sources;
         }
         let node = boot::start(wrap(arguments)).await?;
-        node.offer_turn_writes(writes::source(boot::lazy_control(real), Arc::clone(&clock)));
-        Ok(OwnNode {
+        node.offer_turn_writes(writes::loader(boot::lazy_control(real), Arc::clone(&clock)));
+        Ok(LocalNode {
             node,
             store: stores.prompt,
-            local: stores.local,
+            local_store: stores.local,
             knowledge: stores.knowledge,
-            shares: shares.map(Arc::new),
+            gate_components: shares.map(Arc::new),
             enrollment,
             models,
             embeddings,
@@ -196,28 +196,32 @@ impl<'a> NodeBuilder<'a> {
 }
 
 /// Applies the holds and loads the budgets. Must be called before any job runs.
-async fn load_controls(shares: &Shares, holds: Vec<Hold>, policy: &LivePolicy) -> Result<(), UserError> {
+async fn load_controls(
+    shares: &GateComponents,
+    holds: Vec<Hold>,
+    policy: &LivePolicy,
+) -> Result<(), UserError> {
     for hold in holds {
         shares.holds.set(hold);
     }
-    shares.switch_drafts_of(policy);
-    Ok(shares.accounts.open().await?)
+    shares.connect_policy(policy);
+    Ok(shares.budgets.open().await?)
 }
 
 /// Returns a function that opens the store of MCP server tokens. A trial uses the tokens of the real data directory.
-fn logins(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControl {
+fn mcp_token_store(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControl {
     match cluster.map(|shared| Arc::clone(&shared.control)) {
         Some(control) => Arc::new(move || Ok(Arc::clone(&control))),
         None => boot::lazy_control(config),
     }
 }
 
-fn parts_of_command(config: &Config) -> Result<DaemonParts, UserError> {
+fn default_parts(config: &Config) -> Result<DaemonParts, UserError> {
     let clock = boot::clock();
     Ok(DaemonParts {
         policy: boot::policy(config)?,
         node_id: boot::new_node_id(&*clock),
-        trust: Trust::default(),
+        lease_validity: LeaseValidity::default(),
         clock,
         stores: None,
     })
@@ -228,10 +232,10 @@ fn open_stores(
     config: &Config,
     shared: Option<&SharedStores>,
     clock: &Arc<dyn Clock>,
-) -> Result<Stores, UserError> {
+) -> Result<NodeStores, UserError> {
     thread::scope(|scope| {
         let knowledge = scope.spawn(|| boot::open_knowledge(config));
-        let (prompt, of_jobs, local) = if let Some(shared) = shared {
+        let (prompt, patient, local) = if let Some(shared) = shared {
             (Arc::clone(&shared.prompt), Arc::clone(&shared.patient), None)
         } else {
             let local = boot::open_store(config, Arc::clone(clock))?;
@@ -240,9 +244,9 @@ fn open_stores(
         // Retry on failure: an exiting process may still have had the knowledge store locked while this one waited for
         // the job store.
         let knowledge = knowledge.join().unwrap_or_else(|panic| resume_unwind(panic));
-        Ok(Stores {
+        Ok(NodeStores {
             prompt,
-            of_jobs,
+            patient,
             local,
             knowledge: knowledge.or_else(|_| boot::open_knowledge(config))?,
         })

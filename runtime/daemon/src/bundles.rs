@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anthill_actors::{lead_tools, planner};
-use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
-use anthill_bundle::folder::lock::{LOCK, Lock};
-use anthill_bundle::folder::{self, Files, Flaw, Known, MANIFEST, Reading, SERVERS};
+use anthill_bundle::checks::{ANSWERS, KnownAnswersCheck, QUOTES, QuotesCheck};
+use anthill_bundle::folder::lock::{LOCK, McpLockFile};
+use anthill_bundle::folder::{
+    self, BundleDiagnostic, Files, MANIFEST, ParsedBundle, RuntimeCatalog, SERVERS,
+};
 use anthill_bundle::join::{JOIN, Join};
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::codes;
@@ -20,14 +22,14 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::program::ProgramFiles;
-use anthill_contracts::ports::tool::{OwnTool, ToolSpec, Toolbox as _};
+use anthill_contracts::ports::tool::{BundleTool, ToolSpec, Toolbox as _};
 use anthill_contracts::{stored, text_file};
-use anthill_programs::{Host, is_noexec};
+use anthill_programs::{ProgramHost, is_noexec};
 use anthill_store::BundleFolder;
 use anthill_supervisors::node::BundlePorts;
 use anthill_tools::toolbox::{StandardToolbox, post_artifact_spec};
 
-use self::files::{files_of, name_of};
+use self::files::{default_name, load_files};
 use crate::config;
 
 pub(crate) mod archive;
@@ -36,13 +38,13 @@ mod files;
 pub use archive::pack;
 
 /// The subdirectory of the data directory into which bundle files are unpacked for their programs.
-pub(crate) const LAID_OUT: &str = "programs";
+pub(crate) const PROGRAMS_DIR: &str = "programs";
 
 /// The name of the built-in bundle that writes lessons.
 pub(crate) const LESSONS: &str = "anthill-lessons";
 
 /// The placeholder parent directory of built-in bundles. No such directory can exist.
-const BUILT_IN: &str = "/dev/null";
+const BUILT_IN_DIR: &str = "/dev/null";
 
 const CALL_FILES: [(&str, &str); 3] = [
     (MANIFEST, include_str!("../shipped/endpoint/bundle.toml")),
@@ -89,15 +91,15 @@ const LESSONS_FILES: [(&str, &str); 5] = [
 ];
 
 /// The search path for programs if `PATH` is unset.
-const USUAL_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// Maximum number of cached bundles.
-const OPENED_MAX: usize = 64;
+const CACHED_BUNDLES_MAX: usize = 64;
 
 /// Builds the bundle ports for a node on `data_dir`.
 pub fn ports(data_dir: &Path) -> BundlePorts {
     BundlePorts {
-        usual: Bundle::clone(own().bundle()),
+        usual: Bundle::clone(default_bundle().bundle()),
         open: Arc::new(|path| {
             let roles = open(path)?;
             Ok((Bundle::clone(roles.bundle()), ProgramFiles::clone(roles.files())))
@@ -108,14 +110,14 @@ pub fn ports(data_dir: &Path) -> BundlePorts {
 }
 
 /// Returns a program host that unpacks bundle files into `data_dir`.
-pub fn host(data_dir: &Path) -> Host {
+pub fn host(data_dir: &Path) -> ProgramHost {
     // Programs run in a different working directory, so the path must be absolute.
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    Host::new(data_dir.join(LAID_OUT), environment().clone()).hiding(data_dir)
+    ProgramHost::new(data_dir.join(PROGRAMS_DIR), environment().clone()).hiding(data_dir)
 }
 
 /// Returns the directory of MCP server packages. It is outside the data directory, which programs cannot read.
-pub(crate) fn packages() -> PathBuf {
+pub(crate) fn mcp_packages_dir() -> PathBuf {
     let folder = |name| {
         environment()
             .get(name)
@@ -134,7 +136,7 @@ pub fn noexec_warnings(data_dir: &Path) -> Vec<String> {
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let directories = [
         (
-            data_dir.join(LAID_OUT),
+            data_dir.join(PROGRAMS_DIR),
             "the data directory",
             "the executable files of bundles",
         ),
@@ -143,7 +145,11 @@ pub fn noexec_warnings(data_dir: &Path) -> Vec<String> {
             "the temporary directory",
             "what a workspace builds",
         ),
-        (packages(), "the directory of MCP packages", "their servers"),
+        (
+            mcp_packages_dir(),
+            "the directory of MCP packages",
+            "their servers",
+        ),
     ];
     let forbidden = directories.iter().filter(|(path, ..)| is_noexec(path));
     let warnings = forbidden.map(|(_, directory, files)| {
@@ -161,38 +167,38 @@ fn environment() -> &'static BTreeMap<String, OsString> {
         let mut environment = config::environment();
         // A system service may be started without a `PATH`.
         let path = environment.entry("PATH".to_owned());
-        path.or_insert_with(|| USUAL_PATH.into());
+        path.or_insert_with(|| DEFAULT_PATH.into());
         environment
     })
 }
 
 /// Native role components registered by an application that embeds this crate.
-static REGISTERED: OnceLock<Natives> = OnceLock::new();
+static REGISTERED_NATIVES: OnceLock<Natives> = OnceLock::new();
 
 /// Registers additional native role components. Call this once, before anything else; later calls are ignored.
 pub fn register(natives: Natives) {
     // A second registration would not apply to bundles that are already loaded.
-    let _ = REGISTERED.set(natives);
+    let _ = REGISTERED_NATIVES.set(natives);
 }
 
 /// Returns the built-in and the registered native role components.
 pub fn natives() -> Natives {
-    match REGISTERED.get() {
-        Some(registered) => own_natives().with(registered),
-        None => own_natives(),
+    match REGISTERED_NATIVES.get() {
+        Some(registered) => built_in_natives().with(registered),
+        None => built_in_natives(),
     }
 }
 
 /// Returns the built-in native role components. They can access a job's documents, but nothing else on the machine.
-fn own_natives() -> Natives {
+fn built_in_natives() -> Natives {
     anthill_brief::natives()
         .role(JOIN, Join)
-        .check(QUOTES, Quotes)
-        .check(ANSWERS, Answers)
+        .check(QUOTES, QuotesCheck)
+        .check(ANSWERS, KnownAnswersCheck)
 }
 
 /// Returns the default bundle, used by jobs that specify none.
-pub fn own() -> &'static Arc<Roles> {
+pub fn default_bundle() -> &'static Arc<Roles> {
     static OWN: OnceLock<Arc<Roles>> = OnceLock::new();
     OWN.get_or_init(|| {
         let bundle = Arc::new(anthill_brief::bundle());
@@ -205,16 +211,16 @@ pub fn own() -> &'static Arc<Roles> {
 pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     match &spec.bundle {
         Some(BundleRef::Folder(path)) => borrowed(path).cloned().map_or_else(|| open(path), Ok),
-        Some(BundleRef::Kept { .. }) | None => Ok(Arc::clone(own())),
+        Some(BundleRef::Kept { .. }) | None => Ok(Arc::clone(default_bundle())),
     }
 }
 
 /// The bundle that was last loaded from a path.
-struct Opened {
+struct CachedBundle {
     /// The digest of its files.
-    content: Digest,
+    digest: Digest,
     /// The programs that it requires to be installed.
-    installed: BTreeSet<String>,
+    required_programs: BTreeSet<String>,
     roles: Arc<Roles>,
 }
 
@@ -228,24 +234,24 @@ fn built_in_files(name: &str) -> Option<&'static [(&'static str, &'static str)]>
 }
 
 /// Returns the placeholder path of the built-in bundle `name`, if there is one.
-pub(crate) fn built_in(name: &str) -> Option<PathBuf> {
-    built_in_files(name).map(|_| Path::new(BUILT_IN).join(name))
+pub(crate) fn built_in_path(name: &str) -> Option<PathBuf> {
+    built_in_files(name).map(|_| Path::new(BUILT_IN_DIR).join(name))
 }
 
 /// A bundle obtained from a daemon, and the name by which this command's job refers to it.
-static BORROWED: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
+static DAEMON_BUNDLE: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
 
 /// Registers a daemon's bundle under `name`, so that a command can validate a job and write its result.
 pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
-    BORROWED.get_or_init(|| (name, Arc::new(roles.with_node_tools(node_tools()))));
+    DAEMON_BUNDLE.get_or_init(|| (name, Arc::new(roles.with_node_tools(node_tools()))));
     Ok(())
 }
 
 /// Returns the daemon's bundle that was registered under `name`.
 pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
-    BORROWED
+    DAEMON_BUNDLE
         .get()
         .filter(|(known, _)| known == name)
         .map(|(_, roles)| roles)
@@ -256,10 +262,10 @@ pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
 /// The files are read on every call, so edits apply immediately. They are parsed and validated only when they have
 /// changed.
 pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
-    static OPENED: Mutex<BTreeMap<PathBuf, Arc<Opened>>> = Mutex::new(BTreeMap::new());
+    static OPENED: Mutex<BTreeMap<PathBuf, Arc<CachedBundle>>> = Mutex::new(BTreeMap::new());
     let lock = || OPENED.lock().unwrap_or_else(PoisonError::into_inner);
     let built_in = path
-        .strip_prefix(BUILT_IN)
+        .strip_prefix(BUILT_IN_DIR)
         .ok()
         .and_then(|name| built_in_files(name.to_str()?));
     let pushed = if built_in.is_some() {
@@ -275,36 +281,36 @@ pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     } else if pushed.is_some() {
         Files::new()
     } else {
-        files_of(path)?
+        load_files(path)?
     };
     let parts = files.iter().flat_map(|(name, bytes)| [name.as_bytes(), bytes]);
-    let content = pushed
+    let digest = pushed
         .as_ref()
         .map_or_else(|| Digest::of_parts(parts), Blob::digest);
     let last = lock().get(path).cloned();
-    if let Some(last) = last.filter(|last| last.content == content)
-        && last.installed.iter().all(|name| has_program(name))
+    if let Some(last) = last.filter(|last| last.digest == digest)
+        && last.required_programs.iter().all(|name| has_program(name))
     {
         return Ok(Arc::clone(&last.roles));
     }
     let reading = match pushed {
-        Some(body) => Reading {
-            bundle: bundle_of(&body)?,
-            ..Reading::default()
+        Some(body) => ParsedBundle {
+            bundle: decode_bundle(&body)?,
+            ..ParsedBundle::default()
         },
         None => read_folder(path, &files),
     };
-    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    ensure_valid(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     let roles = Roles::new(Arc::new(reading.bundle));
     let roles = roles.map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     let roles = Arc::new(roles.with_files(reading.files).with_node_tools(node_tools()));
     let mut opened = lock();
-    if opened.len() >= OPENED_MAX {
+    if opened.len() >= CACHED_BUNDLES_MAX {
         opened.clear();
     }
-    let last = Opened {
-        content,
-        installed: reading.installed,
+    let last = CachedBundle {
+        digest,
+        required_programs: reading.installed,
         roles: Arc::clone(&roles),
     };
     opened.insert(path.to_owned(), Arc::new(last));
@@ -312,14 +318,18 @@ pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
 }
 
 /// Loads a bundle and adds an application's tools to it. Reads the directory at `path` unless `files` is given.
-pub(crate) fn with_tools(
+pub(crate) fn open_with_tools(
     path: &Path,
     files: Option<Files>,
-    tools: &BTreeMap<String, OwnTool>,
+    tools: &BTreeMap<String, BundleTool>,
 ) -> Result<(Bundle, ProgramFiles), UserError> {
-    let files = files.map_or_else(|| files_of(path), Ok)?;
-    let reading = checked(path, &files, folder::read_with_tools(&files, &known(), tools));
-    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    let files = files.map_or_else(|| load_files(path), Ok)?;
+    let reading = check_directory_bundle(
+        path,
+        &files,
+        folder::read_with_tools(&files, &known_names(), tools),
+    );
+    ensure_valid(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     Ok((reading.bundle, reading.files))
 }
 
@@ -337,7 +347,7 @@ pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<R
 }
 
 /// Fails with the first of `flaws`, if there are any.
-fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
+fn ensure_valid(named: &str, flaws: &[BundleDiagnostic]) -> Result<(), UserError> {
     let Some((flaw, others)) = flaws.split_first() else {
         return Ok(());
     };
@@ -352,11 +362,11 @@ fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
 /// Returns the files of a directory's bundle, if it is valid.
 pub fn valid_files(path: &Path) -> Result<Files, UserError> {
     open(path)?;
-    files_of(path)
+    load_files(path)
 }
 
 /// Reads the bundle in a directory and collects all of its problems, including those in its plans.
-pub fn read(path: &Path) -> Result<Reading, UserError> {
+pub fn read(path: &Path) -> Result<ParsedBundle, UserError> {
     let (files, omitted) = files::files_and_omissions(path)?;
     let mut reading = read_folder(path, &files);
     reading.warnings.extend(omitted);
@@ -364,7 +374,7 @@ pub fn read(path: &Path) -> Result<Reading, UserError> {
 }
 
 /// Reads a directory's MCP servers and its optional lock file. Problems elsewhere in the bundle are ignored.
-pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
+pub fn read_servers(path: &Path) -> Result<(ParsedBundle, McpLockFile), UserError> {
     if !path.join(SERVERS).is_file() {
         let message = format!(
             "`{}` has no `{SERVERS}`: name the directory that has it",
@@ -372,22 +382,22 @@ pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
         );
         return Err(UserError::new(&codes::USAGE, message));
     }
-    let mut files = files_of(path)?;
-    files.insert(SERVERS.to_owned(), files::file_in(path, SERVERS)?);
+    let mut files = load_files(path)?;
+    files.insert(SERVERS.to_owned(), files::read_file_in(path, SERVERS)?);
     let lock = files
         .entry(LOCK.to_owned())
         .or_insert_with(|| br#"{"servers": {}}"#.into());
     let lock = text_file::decode(lock.clone()).unwrap_or_default();
-    let mut reading = folder::read(&files, &known());
+    let mut reading = folder::read(&files, &known_names());
     for list in [&mut reading.flaws, &mut reading.warnings] {
         list.retain(|flaw| [SERVERS, LOCK].contains(&flaw.file.as_str()));
     }
-    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    ensure_valid(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     Ok((reading, serde_json::from_str(&lock).unwrap_or_default()))
 }
 
 /// Returns the warnings about the agent files that define any of `roles` in the bundle at `path`.
-pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
+pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<BundleDiagnostic> {
     let agents: Vec<_> = roles.iter().filter(|role| role.spec.verbatim).collect();
     if agents.is_empty() {
         return Vec::new();
@@ -402,7 +412,7 @@ pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
 }
 
 /// Returns the warnings for the plan files of the bundle at `path`, if any plan skips a role's checks.
-pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<Flaw> {
+pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<BundleDiagnostic> {
     let mut unreviewed = bundle
         .plans
         .values()
@@ -421,30 +431,30 @@ pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<Flaw> {
     warnings
 }
 
-fn read_folder(path: &Path, files: &Files) -> Reading {
-    checked(path, files, folder::read(files, &known()))
+fn read_folder(path: &Path, files: &Files) -> ParsedBundle {
+    check_directory_bundle(path, files, folder::read(files, &known_names()))
 }
 
 /// Checks the plans of a directory's bundle, and names it after the directory if it has no manifest.
-fn checked(path: &Path, files: &Files, reading: Reading) -> Reading {
-    let mut reading = with_plan_flaws(reading);
+fn check_directory_bundle(path: &Path, files: &Files, reading: ParsedBundle) -> ParsedBundle {
+    let mut reading = check_plans(reading);
     if !files.contains_key(MANIFEST) {
-        reading.bundle.name = name_of(path);
+        reading.bundle.name = default_name(path);
     }
     reading
 }
 
-fn read_files(files: &Files, known: &Known) -> Reading {
-    with_plan_flaws(folder::read(files, known))
+fn read_files(files: &Files, known: &RuntimeCatalog) -> ParsedBundle {
+    check_plans(folder::read(files, known))
 }
 
-fn with_plan_flaws(mut reading: Reading) -> Reading {
+fn check_plans(mut reading: ParsedBundle) -> ParsedBundle {
     // Skip this if a role or plan failed to parse, because references to it would be reported as errors too.
     if !reading.is_partial
         && let Ok(roles) = Roles::new(Arc::new(reading.bundle.clone()))
     {
         let roles = roles.with_node_tools(node_tools());
-        reading.flaws.extend(plan_flaws(&roles, &reading.lines));
+        reading.flaws.extend(plan_problems(&roles, &reading.lines));
     }
     reading
 }
@@ -462,8 +472,8 @@ pub(crate) fn node_tools() -> &'static [ToolSpec] {
 }
 
 /// Returns the native components, tools and programs that a bundle may refer to.
-fn known() -> Known {
-    Known {
+fn known_names() -> RuntimeCatalog {
+    RuntimeCatalog {
         natives: natives().names(),
         tools: node_tools().iter().map(|tool| tool.name.clone()).collect(),
         has_program: Some(has_program),
@@ -473,11 +483,11 @@ fn known() -> Known {
 
 /// Whether a program is installed on this machine.
 pub(crate) fn has_program(name: &str) -> bool {
-    Host::has(name, environment().get("PATH"))
+    ProgramHost::has(name, environment().get("PATH"))
 }
 
 /// Returns the problems that prevent the bundle's roles from executing its plans.
-fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) -> Vec<Flaw> {
+fn plan_problems(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) -> Vec<BundleDiagnostic> {
     // Plans are validated against a placeholder job, which only sets the number of documents.
     const DOCUMENTS: usize = 2;
     let Ok(spec) = serde_json::from_value::<JobSpec>(serde_json::json!({ "name": "check", "goal": "check" }))
@@ -494,7 +504,7 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
         };
         flaws.into_iter().map(move |flaw| {
             let of_node = flaw.node.and_then(|node| lines.get(name)?.get(&node).copied());
-            Flaw {
+            BundleDiagnostic {
                 file: format!("plans/{name}.toml"),
                 line: of_node.unwrap_or(0),
                 message: flaw.message,
@@ -506,9 +516,13 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
 }
 
 /// Decodes a pushed bundle from its stored blob.
-pub(crate) fn bundle_of(body: &Blob) -> Result<Bundle, UserError> {
+pub(crate) fn decode_bundle(body: &Blob) -> Result<Bundle, UserError> {
     Ok(stored::decode_json("a pushed bundle", body.bytes())?)
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::default_bundle as own;
 
 #[cfg(test)]
 mod tests;

@@ -17,10 +17,10 @@ use tokio::time::{self, MissedTickBehavior};
 use tracing::{info, warn};
 
 use crate::config::TlsConfig;
-use crate::read_file::{self, Bound};
-use crate::words;
+use crate::display;
+use crate::read_file::{self, FileConstraints};
 
-const LOOK_EVERY: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Maximum size of the certificate file and of the key file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -36,18 +36,18 @@ pub(crate) struct DaemonCertificate {
     /// The TLS server configuration that uses this certificate.
     pub(crate) tls: ServerTls,
     clock: Arc<dyn Clock>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<CertificateState>>,
 }
 
 /// The configured files and the result of the last reload.
-struct State {
+struct CertificateState {
     files: TlsConfig,
     /// The last reported reason why the files are unusable, or `None` if they are usable.
     problem: Option<UserError>,
 }
 
 /// A loaded certificate and the files that it came from.
-pub(crate) struct Renewal {
+pub(crate) struct CertificateRenewal {
     files: TlsConfig,
     certificate: Certificate,
 }
@@ -55,11 +55,11 @@ pub(crate) struct Renewal {
 impl DaemonCertificate {
     /// Loads the certificate at startup.
     pub(crate) fn open(files: TlsConfig, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
-        let certificate = certificate_of(&files, clock.now())?;
+        let certificate = load_certificate(&files, clock.now())?;
         Ok(Self {
             tls: ServerTls::new(certificate),
             clock,
-            state: Arc::new(Mutex::new(State { files, problem: None })),
+            state: Arc::new(Mutex::new(CertificateState { files, problem: None })),
         })
     }
 
@@ -67,12 +67,12 @@ impl DaemonCertificate {
     ///
     /// Returns `None` if the certificate has expired and the paths are unchanged, so that it does not block other
     /// settings from reloading. Clients still see the expiry, and its warning remains.
-    pub(crate) fn read(&self, files: &TlsConfig) -> Result<Option<Renewal>, UserError> {
-        match certificate_of(files, self.clock.now()) {
+    pub(crate) fn read(&self, files: &TlsConfig) -> Result<Option<CertificateRenewal>, UserError> {
+        match load_certificate(files, self.clock.now()) {
             Err(problem) if problem.code == &codes::CERTIFICATE_ENDED && self.state().files == *files => {
                 Ok(None)
             }
-            read => Ok(Some(Renewal {
+            read => Ok(Some(CertificateRenewal {
                 certificate: read?,
                 files: files.clone(),
             })),
@@ -80,9 +80,9 @@ impl DaemonCertificate {
     }
 
     /// Starts serving a loaded certificate. Returns whether it differs from the previous one.
-    pub(crate) fn take(&self, renewal: Renewal) -> bool {
+    pub(crate) fn apply(&self, renewal: CertificateRenewal) -> bool {
         let mut state = self.state();
-        *state = State {
+        *state = CertificateState {
             files: renewal.files,
             problem: None,
         };
@@ -90,21 +90,21 @@ impl DaemonCertificate {
     }
 
     /// Polls the files for renewals for as long as the daemon runs.
-    pub(crate) async fn follow(self) {
-        let mut rounds = time::interval(LOOK_EVERY);
+    pub(crate) async fn watch_files(self) {
+        let mut rounds = time::interval(POLL_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
             let certificate = self.clone();
             // A panic is already logged, and the next tick tries again.
-            let _ = tokio::task::spawn_blocking(move || certificate.look()).await;
+            let _ = tokio::task::spawn_blocking(move || certificate.reload()).await;
         }
     }
 
     /// Reloads the files. A persistent problem is logged only once.
-    fn look(&self) {
+    fn reload(&self) {
         let files = self.state().files.clone();
-        let read = certificate_of(&files, self.clock.now());
+        let read = load_certificate(&files, self.clock.now());
         let mut state = self.state();
         if state.files != files {
             // A configuration reload has switched to other files in the meantime.
@@ -127,53 +127,53 @@ impl DaemonCertificate {
 
     /// Returns warnings for the operator about expiry or unusable files.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let ending = ending(self.tls.ends(), self.clock.now());
+        let ending = expiry_warning(self.tls.expires_at(), self.clock.now());
         let problem = self.state().problem.as_ref().map(ToString::to_string);
         ending.into_iter().chain(problem).collect()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, CertificateState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns a warning if a certificate has expired or is about to.
-fn ending(ends: Timestamp, now: Timestamp) -> Option<String> {
+fn expiry_warning(ends: Timestamp, now: Timestamp) -> Option<String> {
     let left = ends.0.saturating_sub(now.0);
-    let when = words::moment(ends);
+    let when = display::moment(ends);
     let remedy = codes::CERTIFICATE_ENDED.remedy;
     if left == 0 {
         return Some(format!("the TLS certificate expired at {when}: {remedy}"));
     }
     let days = left / DAY_MS;
     (days < WARNING_DAYS).then(|| {
-        let days = words::counted(days, "day");
+        let days = display::counted(days, "day");
         format!("the TLS certificate expires in {days}, at {when}: {remedy}")
     })
 }
 
 /// Reads a certificate and its key, and rejects one that no client would trust.
-fn certificate_of(files: &TlsConfig, now: Timestamp) -> Result<Certificate, UserError> {
+fn load_certificate(files: &TlsConfig, now: Timestamp) -> Result<Certificate, UserError> {
     let TlsConfig { certificate, key } = files;
-    read_file::demand_private(key, &codes::CERTIFICATE_INVALID)?;
-    let read = Certificate::read(&bytes_of(certificate)?, &bytes_of(key)?).map_err(|error| {
+    read_file::ensure_private(key, &codes::CERTIFICATE_INVALID)?;
+    let read = Certificate::from_pem(&read_pem(certificate)?, &read_pem(key)?).map_err(|error| {
         let files = format!("`{}` and `{}`", certificate.display(), key.display());
         invalid(&format!("{files}: {error}"))
     })?;
-    if read.ends() <= now {
-        let when = words::moment(read.ends());
+    if read.expires_at() <= now {
+        let when = display::moment(read.expires_at());
         let message = format!("the certificate in `{}` expired at {when}", certificate.display());
         return Err(UserError::new(&codes::CERTIFICATE_ENDED, message));
     }
     Ok(read)
 }
 
-fn bytes_of(file: &Path) -> Result<Vec<u8>, UserError> {
-    let bound = Bound {
+fn read_pem(file: &Path) -> Result<Vec<u8>, UserError> {
+    let bound = FileConstraints {
         bytes_max: FILE_BYTES_MAX,
-        begins: &[],
+        prefix: &[],
     };
-    read_file::bytes(file, bound).map_err(|error| error.of(file, &codes::CERTIFICATE_INVALID))
+    read_file::bytes(file, bound).map_err(|error| error.to_user_error(file, &codes::CERTIFICATE_INVALID))
 }
 
 fn invalid(message: &str) -> UserError {

@@ -23,9 +23,9 @@ use crate::document;
 
 mod cluster;
 mod degrade;
+mod directory_entry;
 mod fleet;
 mod knowledge;
-mod listed;
 mod live;
 mod network;
 mod oidc;
@@ -39,9 +39,9 @@ mod webhooks;
 pub use anthill_postgres::DatabaseUrl;
 pub use cluster::ClusterConfig;
 pub use degrade::DegradeConfig;
-pub use fleet::{FleetConfig, reachable};
+pub use directory_entry::ServedDirectory;
+pub use fleet::{FleetConfig, parse_reachable_address};
 pub use knowledge::{KnowledgeConfig, ReflectionConfig};
-pub use listed::Listed;
 pub use live::LiveConfig;
 pub use network::NetworkConfig;
 pub use oidc::OidcConfig;
@@ -49,7 +49,7 @@ pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};
 pub use tenants::{KeepConfig, TenantConfig};
 pub use traces::{ExportOptions, Sampler, TracesConfig, traceparent};
-pub use triggers::{Overlap, Schedule, SignatureForm, TriggerConfig};
+pub use triggers::{CronSchedule, Overlap, SignatureForm, TriggerConfig};
 pub use webhooks::{EventType, MessageForm, WebhookConfig};
 
 /// The port of the health endpoint if no metrics address is configured.
@@ -181,7 +181,7 @@ impl Config {
         if let Some(embeddings) = &mut config.knowledge.embeddings {
             embeddings.resolve_folder(folder);
         }
-        config.serve.place(folder);
+        config.serve.resolve_paths(folder);
         Ok(config)
     }
 
@@ -255,7 +255,7 @@ impl TelemetryConfig {
         let Some(text) = &self.metrics_addr else {
             return Ok(None);
         };
-        address(text).map(Some).ok_or_else(|| {
+        parse_listen_address(text).map(Some).ok_or_else(|| {
             UserError::new(
                 &codes::SPEC_VALUE,
                 format!("invalid metrics address `{text}`: expected `:9464` or `127.0.0.1:9464`"),
@@ -265,7 +265,7 @@ impl TelemetryConfig {
 }
 
 /// Parses a listen address. A bare port such as `:9464` means loopback.
-fn address(text: &str) -> Option<SocketAddr> {
+fn parse_listen_address(text: &str) -> Option<SocketAddr> {
     match text.strip_prefix(':') {
         Some(port) => {
             let port = port.parse().ok()?;
@@ -314,6 +314,10 @@ pub fn key_from_environment(variable: &str) -> Option<String> {
         Some(key).filter(is_there)
     })
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{CronSchedule as Schedule, ServedDirectory as Listed, parse_reachable_address as reachable};
 
 #[cfg(test)]
 mod tests;

@@ -8,32 +8,32 @@ use std::time::Duration;
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::operations::{Degradation, Scope};
-use anthill_scheduling::degrade::{Figures, Regulators};
+use anthill_contracts::ports::operations::{Degradation, WorkScope};
+use anthill_scheduling::degrade::{LoadSample, Regulators};
 use tokio::time::{self, MissedTickBehavior};
 use tracing::warn;
 
 use crate::config::LiveConfig;
-use crate::shares::Shares;
+use crate::gate_config::GateComponents;
 
-const ROUND: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Adjusts the tenants' degradation levels for as long as the node runs.
-pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<Shares>, clock: Arc<dyn Clock>) {
-    let mut rounds = time::interval(ROUND);
+pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<GateComponents>, clock: Arc<dyn Clock>) {
+    let mut rounds = time::interval(SAMPLE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut regulators = Regulators::default();
     loop {
         rounds.tick().await;
         let rule = serve.now().degrade.rule();
-        for (tenant, level) in regulators.regulate(&rule, &figures(&shares), clock.mono()) {
+        for (tenant, level) in regulators.regulate(&rule, &sample_tenants(&shares), clock.mono()) {
             warn!(
                 %tenant,
                 level = u8::from(level),
                 "`serve.degrade` changed the degradation level"
             );
-            shares.levels.set_by_rule(Degradation {
-                scope: Scope::Tenant(tenant.clone()),
+            shares.degradation.set_by_rule(Degradation {
+                scope: WorkScope::Tenant(tenant.clone()),
                 tenant: Some(tenant),
                 level,
                 by: "the `serve.degrade` rule".to_owned(),
@@ -47,12 +47,12 @@ pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<Shares>, clock: Arc<
 
 /// Returns the longest queue wait and the call counts of each tenant that is waiting or has made calls since the last
 /// sample. Resets the call counts.
-fn figures(shares: &Shares) -> BTreeMap<TenantId, Figures> {
-    let calls = shares.levels.take_calls().into_iter();
-    let mut figures: BTreeMap<TenantId, Figures> = calls
+fn sample_tenants(shares: &GateComponents) -> BTreeMap<TenantId, LoadSample> {
+    let calls = shares.degradation.take_calls().into_iter();
+    let mut figures: BTreeMap<TenantId, LoadSample> = calls
         .map(|(tenant, calls)| (tenant, (Duration::ZERO, calls)))
         .collect();
-    for (tenant, wait) in shares.turns.longest_waits() {
+    for (tenant, wait) in shares.scheduler.longest_waits() {
         figures.entry(tenant).or_default().0 = wait;
     }
     figures

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use anthill_bundle::written::{self, Format};
+use anthill_bundle::parse_file::{self, FileSyntax};
 use anthill_contracts::codes::Code;
 use anthill_contracts::fault::UserError;
 use serde::de::DeserializeOwned;
@@ -17,12 +17,12 @@ pub const BYTES_MAX: u64 = 1024 * 1024;
 
 /// Reads and parses a hand-written file. `unreadable` is the error code to use if the file cannot be read.
 pub fn load<T: DeserializeOwned>(path: &Path, unreadable: &'static Code) -> Result<T, UserError> {
-    let text = read_file::text(path, BYTES_MAX).map_err(|error| error.of(path, unreadable))?;
-    let parsed = match Format::of(path, &text) {
-        Format::Json => written::parse_json(&text),
-        _ => written::parse_toml(&text),
+    let text = read_file::text(path, BYTES_MAX).map_err(|error| error.to_user_error(path, unreadable))?;
+    let parsed = match FileSyntax::detect(path, &text) {
+        FileSyntax::Json => parse_file::parse_json(&text),
+        _ => parse_file::parse_toml(&text),
     };
-    parsed.map_err(|error| error.of(&path.display().to_string()))
+    parsed.map_err(|error| error.in_file(&path.display().to_string()))
 }
 
 #[cfg(test)]

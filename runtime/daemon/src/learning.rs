@@ -10,7 +10,7 @@
 use anthill_brief::extract::STRATEGIES;
 use anthill_contracts::knowledge::signal::{Polarity, SignalBody, Trigger};
 use anthill_knowledge::Builtin;
-use anthill_signals::base::{SHIPPED_RUNS_MAX, Shipped};
+use anthill_signals::base::{SHIPPED_RUNS_MAX, ShippedMeasurement};
 use serde::Deserialize;
 
 /// The measured score of each strategy for each kind of document. A test repeats the measurements and compares them.
@@ -22,7 +22,7 @@ const MEASURED_RUNS: u16 = SHIPPED_RUNS_MAX;
 /// The score of one strategy on one kind of document.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Measure {
+struct StrategyMeasurement {
     /// The strategy, as canonical JSON.
     strategy: String,
     /// The kind of document.
@@ -35,7 +35,7 @@ struct Measure {
 
 /// Returns the built-in signals. If `measured` is set, they include the shipped measurements.
 pub fn builtins(measured: bool) -> Vec<Builtin> {
-    let table: Vec<Measure> = if measured {
+    let table: Vec<StrategyMeasurement> = if measured {
         serde_json::from_str(EVIDENCE).expect("a test reads the file that the program is built with")
     } else {
         Vec::new()
@@ -55,7 +55,7 @@ pub fn builtins(measured: bool) -> Vec<Builtin> {
 }
 
 /// Returns a strategy's gain over the mean of all strategies, for each kind of document.
-fn gains(measures: &[Measure], strategy: &str) -> Vec<Shipped> {
+fn gains(measures: &[StrategyMeasurement], strategy: &str) -> Vec<ShippedMeasurement> {
     let own = measures.iter().filter(|measure| measure.strategy == strategy);
     own.filter(|measure| measure.documents > 0)
         .map(|measure| {
@@ -63,7 +63,7 @@ fn gains(measures: &[Measure], strategy: &str) -> Vec<Shipped> {
             let scores: Vec<i64> = alike.map(|other| i64::from(other.score_milli)).collect();
             let count = i64::try_from(scores.len()).unwrap_or(1).max(1);
             let mean = scores.iter().sum::<i64>() / count;
-            Shipped {
+            ShippedMeasurement {
                 scope: scope(&format!("read/{}", measure.kind)),
                 runs: MEASURED_RUNS,
                 gain_milli: i16::try_from(i64::from(measure.score_milli) - mean).unwrap_or_default(),

@@ -2,23 +2,25 @@
 //!
 //! This crate may depend on every crate except the CLI, and contains no terminal code.
 
-mod booked_embedder;
 pub mod boot;
 pub mod builder;
 pub mod bundles;
 mod certificate;
 pub mod config;
 mod degrade;
+pub mod display;
 pub mod document;
 mod entropy;
+mod gate_config;
+pub mod generated_files;
 pub mod learning;
 pub mod library;
-mod manager;
+pub mod local_node;
+mod metered_embedder;
 pub mod metrics;
 pub mod notices;
 pub mod open_files;
-pub mod own_node;
-pub mod own_output;
+pub mod os_signals;
 pub mod policy;
 pub mod prices;
 pub mod read_file;
@@ -26,10 +28,8 @@ pub mod reload;
 pub mod results;
 pub mod serve;
 pub mod services;
-mod shares;
-pub mod signals;
 pub mod static_model;
+mod systemd;
 pub mod table_file;
 pub mod telemetry;
 pub mod version;
-pub mod words;

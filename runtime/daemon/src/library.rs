@@ -13,10 +13,10 @@ use anthill_contracts::id::{JobId, ModelName, is_name};
 use anthill_contracts::job::bundle::WorkerRun;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::supervision::Supervision;
-use anthill_contracts::ports::colony::{Admission, JobControl, JobReads, Submission};
 use anthill_contracts::ports::conversations::{ConversationSettings, Conversations};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::services::{JobAdmission, JobControl, JobReads, Submission};
 use anthill_contracts::ports::tool::ToolFunctions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::builder::NodeBuilder;
 use crate::config::Config;
-use crate::own_node::OwnNode;
+use crate::local_node::LocalNode;
 use crate::services::cluster::Cluster;
 use crate::services::conversations::ConversationService;
 use crate::services::jobs::{JobService, JobServiceArguments};
@@ -53,7 +53,7 @@ const GOAL_CHARS_MAX: usize = 4000;
 
 /// An in-process node with its own data directory. Call [`Self::shutdown`] to release the directory.
 pub struct Runtime {
-    node: OwnNode,
+    node: LocalNode,
     jobs: JobService,
     agents: Vec<String>,
     drain: Duration,
@@ -99,7 +99,7 @@ impl Builder {
         name: &str,
         agent: impl Agent<Input>,
     ) -> Self {
-        self.agents.push((name.to_owned(), agent::erased(agent)));
+        self.agents.push((name.to_owned(), agent::erase(agent)));
         self
     }
 
@@ -133,7 +133,8 @@ impl Builder {
             ));
         }
         // If the directory has no daemon key, the earlier controls were this application's own, so it may remove them.
-        if let Some(control) = policy::missing(&config).filter(|_| config.data.dir.join("admin.key").exists())
+        if let Some(control) =
+            policy::missing_restriction(&config).filter(|_| config.data.dir.join("admin.key").exists())
         {
             let message = format!(
                 "the daemon of this data directory has {control}: pass its configuration, or use another directory"
@@ -162,14 +163,14 @@ impl Builder {
         let names: Vec<String> = agents.keys().cloned().collect();
         let open = bundles::opener(&names, &self.teams, tools, &self.worker)?;
         let starting = NodeBuilder::new(&config)
-            .with_rust(agents, functions)
+            .with_rust_extensions(agents, functions)
             .start_with(|mut arguments| {
                 arguments.bundles.open = open;
                 arguments.models = self.models.unwrap_or(arguments.models);
                 arguments
             });
         let node = Box::pin(starting).await?;
-        match open_jobs(&config, &node, model).await {
+        match start_services(&config, &node, model).await {
             Ok((jobs, conversations)) => Ok(Runtime {
                 driver: JoinSet::from_iter([Arc::clone(&conversations).run()]),
                 conversations,
@@ -214,7 +215,7 @@ impl Runtime {
         input: impl Serialize,
         change: impl FnOnce(&mut Submission),
     ) -> Result<Job, UserError> {
-        let mut spec = self.job_of(agent)?;
+        let mut spec = self.spec_for_agent(agent)?;
         let input = serde_json::to_value(input).map_err(invalid)?;
         let printable = |text: &str| text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
         let text = input
@@ -229,24 +230,25 @@ impl Runtime {
         Ok(self.job(self.control().submit(submission).await?))
     }
 
-    fn job_of(&self, agent: &str) -> Result<JobSpec, UserError> {
+    fn spec_for_agent(&self, agent: &str) -> Result<JobSpec, UserError> {
         if !self.agents.iter().any(|name| name == agent) {
             return Err(invalid(format!(
                 "unknown agent `{agent}`; the runtime has: [{}]",
                 self.agents.join(", ")
             )));
         }
-        serde_json::from_value(json!({ "name": agent, "bundle": bundles::path_of(agent) })).map_err(invalid)
+        serde_json::from_value(json!({ "name": agent, "bundle": bundles::agent_bundle_path(agent) }))
+            .map_err(invalid)
     }
 
     /// Returns the settings for a conversation with `agent`, whose input type must be `String`.
     pub fn conversation_settings(&self, agent: &str) -> Result<ConversationSettings, UserError> {
-        self.job_of(agent).map(ConversationSettings::new)
+        self.spec_for_agent(agent).map(ConversationSettings::new)
     }
 
     /// Returns the conversation API, for example to send a message and watch for its reply.
     pub fn conversations(&self) -> Arc<dyn Conversations> {
-        self.conversations.of(&Caller::owner())
+        self.conversations.for_caller(&Caller::owner())
     }
 
     /// Returns a handle to a job, which may have been submitted by an earlier process.
@@ -274,20 +276,20 @@ impl Runtime {
     }
 }
 
-async fn open_jobs(
+async fn start_services(
     config: &Config,
-    node: &OwnNode,
+    node: &LocalNode,
     model: Option<ModelName>,
 ) -> Result<(JobService, Arc<ConversationService>), UserError> {
-    policy::mark(config)?;
-    let cluster = Cluster::alone(node.node.id(), Arc::clone(&node.clock));
+    policy::write_markers(config)?;
+    let cluster = Cluster::standalone(node.node.id(), Arc::clone(&node.clock));
     let control = Arc::new(boot::open_control(&config.data.dir)?);
     let jobs = JobService::new(JobServiceArguments {
         node: node.node.clone(),
         cluster: cluster.clone(),
         store: Arc::clone(&node.store) as _,
         control: Some(Arc::clone(&control) as _),
-        admission: Arc::new(OfApplication { model }),
+        admission: Arc::new(ApplicationAdmission { model }),
         clock: Arc::clone(&node.clock),
         jobs_max: config.serve.jobs_max,
     });
@@ -297,12 +299,12 @@ async fn open_jobs(
 }
 
 /// Admits every job, and sets its submitter so that it is resumed after a restart.
-struct OfApplication {
+struct ApplicationAdmission {
     /// The default model for jobs.
     model: Option<ModelName>,
 }
 
-impl Admission for OfApplication {
+impl JobAdmission for ApplicationAdmission {
     fn admit(&self, _: &Caller, mut spec: JobSpec) -> Result<JobSpec, UserError> {
         spec.submitter = Some(SUBMITTER.to_owned());
         if spec.model == ModelName::default() {
@@ -310,7 +312,7 @@ impl Admission for OfApplication {
                 Some(model) => spec.model = model.clone(),
                 // The built-in default model only extracts sentences, so it would silently give wrong responses to a
                 // prompt.
-                None if bundles::is_of_agent(&spec) => {
+                None if bundles::uses_agent_bundle(&spec) => {
                     spec.params.insert(context::NO_MODEL.to_owned(), true.into());
                 }
                 None => {}

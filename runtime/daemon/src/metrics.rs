@@ -63,7 +63,7 @@ pub const START_TIME_SECONDS: &str = "process_start_time_seconds";
 /// Threads in the process.
 pub const THREADS: &str = "process_threads";
 
-const DISK_EVERY: Duration = Duration::from_secs(5);
+const DISK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Describes every metric of this crate to the installed recorder.
 pub fn describe() {
@@ -159,7 +159,7 @@ fn describe_process() {
 }
 
 /// Records the number of live tasks in the current tokio runtime.
-pub(crate) fn count_tasks() {
+pub(crate) fn record_task_count() {
     gauge!(TASKS).set(Handle::current().metrics().num_alive_tasks() as f64);
 }
 
@@ -192,7 +192,7 @@ fn describe_automation() {
 
 /// Initializes the metrics of webhooks, conversations, triggers and rollouts to 0, so that their first increase is
 /// visible.
-pub(crate) fn start_automation() {
+pub(crate) fn init_automation() {
     let outcomes = [
         (WEBHOOKS, &["delivered", "failed", "abandoned"][..]),
         (MESSAGES, &["accepted", "succeeded", "failed", "cancelled"]),
@@ -204,7 +204,7 @@ pub(crate) fn start_automation() {
     ];
     gauge!(ROLLOUTS).increment(0);
     for (is_candidate, has_succeeded) in [(false, false), (false, true), (true, false), (true, true)] {
-        rollout_jobs(is_candidate, has_succeeded).increment(0);
+        rollout_job_counter(is_candidate, has_succeeded).increment(0);
     }
     for (name, outcomes) in outcomes {
         for outcome in outcomes {
@@ -214,26 +214,26 @@ pub(crate) fn start_automation() {
 }
 
 /// Returns the counter of a rollout's jobs.
-pub(crate) fn rollout_jobs(is_candidate: bool, has_succeeded: bool) -> metrics::Counter {
+pub(crate) fn rollout_job_counter(is_candidate: bool, has_succeeded: bool) -> metrics::Counter {
     let arm = if is_candidate { "candidate" } else { "stable" };
     counter!(ROLLOUT_JOBS, "arm" => arm, "outcome" => if has_succeeded { "succeeded" } else { "failed" })
 }
 
-pub(crate) fn rollout_ended(state: RolloutState) {
+pub(crate) fn record_rollout_end(state: RolloutState) {
     counter!(ROLLOUT_ENDS, "outcome" => state.as_str()).increment(1);
 }
 
-pub(crate) fn rollouts_active(count: usize) {
+pub(crate) fn set_active_rollouts(count: usize) {
     gauge!(ROLLOUTS).set(count as f64);
 }
 
 /// Counts an outgoing webhook.
-pub(crate) fn webhook(outcome: &'static str) {
+pub(crate) fn record_webhook(outcome: &'static str) {
     counter!(WEBHOOKS, "outcome" => outcome).increment(1);
 }
 
 /// Counts a message or its reply.
-pub(crate) fn conversation(event: &ConversationEvent) {
+pub(crate) fn record_conversation_event(event: &ConversationEvent) {
     let outcome = match event {
         ConversationEvent::Message { .. } => "accepted",
         ConversationEvent::Reply { end, .. } => end.status.as_str(),
@@ -243,26 +243,26 @@ pub(crate) fn conversation(event: &ConversationEvent) {
 }
 
 /// Counts a scheduled time or an incoming webhook.
-pub(crate) fn trigger(outcome: &'static str) {
+pub(crate) fn record_trigger(outcome: &'static str) {
     counter!(TRIGGERS, "outcome" => outcome).increment(1);
 }
 
 /// Counts spans that the collector accepted or rejected, or whose delivery was delayed.
-pub(crate) fn spans(outcome: &'static str, count: u64) {
+pub(crate) fn record_spans(outcome: &'static str, count: u64) {
     counter!(SPANS, "outcome" => outcome).increment(count);
 }
 
-pub(crate) fn panicked() {
+pub(crate) fn record_panic() {
     counter!(PANICS).increment(1);
 }
 
 /// Updates the gauges that are sampled at scrape time. Does not depend on the main loop, which may be stalled.
 ///
 /// `hindrances` are the reasons why the daemon is not ready, and `loop_age` is the time since the loop's last tick.
-pub(crate) fn measure(hindrances: &[String], loop_age: Duration) {
+pub(crate) fn sample_gauges(hindrances: &[String], loop_age: Duration) {
     gauge!(READY).set(u8::from(hindrances.is_empty()));
     gauge!(LOOP_AGE_SECONDS).set(loop_age);
-    for (name, value) in process::figures() {
+    for (name, value) in process::sample() {
         gauge!(name).set(value);
     }
 }
@@ -270,7 +270,7 @@ pub(crate) fn measure(hindrances: &[String], loop_age: Duration) {
 /// Periodically records the free space on the disk of `folder`. Uses a blocking thread, so that a hung disk stalls
 /// nothing else.
 pub(crate) async fn watch_disk(folder: PathBuf) {
-    let mut rounds = time::interval(DISK_EVERY);
+    let mut rounds = time::interval(DISK_POLL_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
@@ -283,12 +283,16 @@ pub(crate) async fn watch_disk(folder: PathBuf) {
 }
 
 /// Counts a panic and logs it as a single error line. Recovery from an actor's panic is left to its supervisor.
-pub fn tell_panic(panic: &PanicHookInfo<'_>) {
-    panicked();
+pub fn log_panic(panic: &PanicHookInfo<'_>) {
+    record_panic();
     let place = panic.location().map(ToString::to_string);
     let detail = panic.payload_as_str().unwrap_or("no message");
     tracing::error!(place, detail, "a component panicked");
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::log_panic as tell_panic;
 
 #[cfg(test)]
 mod tests;

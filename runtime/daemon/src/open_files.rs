@@ -13,12 +13,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub const NEEDED: u64 = 64;
 
 /// The highest limit to request. Systems whose hard limit is unlimited reject a request for that value.
-const WANTED_MAX: u64 = 1 << 20;
+const SOFT_LIMIT_MAX: u64 = 1 << 20;
 
 /// Raises the soft limit to the maximum, and fails if it is still too low.
 pub fn prepare() -> Result<(), UserError> {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = wanted(limit.maximum);
+    let wanted = target_limit(limit.maximum);
     if limit.current.is_some_and(|current| current < wanted) {
         // If this fails, the existing limit is checked below.
         let _ = setrlimit(
@@ -34,26 +34,26 @@ pub fn prepare() -> Result<(), UserError> {
 
 /// Fails if the open file limit is below `needed`.
 pub fn demand(needed: u64) -> Result<(), UserError> {
-    verdict(getrlimit(Resource::Nofile).current, needed)
+    check_limit(getrlimit(Resource::Nofile).current, needed)
 }
 
 /// Caps the `wanted` connections of each of the two listeners at a quarter of the open file limit. This leaves half for
 /// the store, models and programs.
 pub fn connections(wanted: usize) -> usize {
-    within_quarter(wanted, getrlimit(Resource::Nofile).current)
+    cap_at_quarter(wanted, getrlimit(Resource::Nofile).current)
 }
 
-fn within_quarter(wanted: usize, limit: Option<u64>) -> usize {
+fn cap_at_quarter(wanted: usize, limit: Option<u64>) -> usize {
     let quarter = limit.and_then(|limit| usize::try_from(limit / 4).ok());
     quarter.map_or(wanted, |quarter| wanted.min(quarter))
 }
 
 /// Returns the soft limit to request, given the hard limit.
-fn wanted(maximum: Option<u64>) -> u64 {
-    maximum.unwrap_or(WANTED_MAX).min(WANTED_MAX)
+fn target_limit(maximum: Option<u64>) -> u64 {
+    maximum.unwrap_or(SOFT_LIMIT_MAX).min(SOFT_LIMIT_MAX)
 }
 
-fn verdict(limit: Option<u64>, needed: u64) -> Result<(), UserError> {
+fn check_limit(limit: Option<u64>, needed: u64) -> Result<(), UserError> {
     match limit {
         Some(limit) if limit < needed => {
             let message = format!("the open file limit is {limit}, but this process needs {needed}");

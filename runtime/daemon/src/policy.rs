@@ -15,7 +15,8 @@ use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::operations::PeriodLimits;
 pub use anthill_rules::{
-    Author, Case, Explanation, Flaw, LivePolicy, PolicyFile, RuleResult, Settings, Spent, explain,
+    Author, Case, CaseUsage, Explanation, LivePolicy, PolicyFile, PolicyFileError, PolicySettings,
+    RuleResult, explain,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,14 +27,14 @@ mod shared;
 
 pub(crate) use shared::SharedPolicy;
 
-/// The name of the empty marker file that [`mark`] maintains in the data directory.
+/// The name of the empty marker file that [`write_markers`] maintains in the data directory.
 const MARKER: &str = "has-policy";
 
 /// A `[policy]` section with the text of its rules file. A cluster stores it as JSON. Unknown fields are rejected,
 /// because they may be restrictions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Source {
+pub(crate) struct PolicySource {
     rules: Option<String>,
     self_approval: bool,
     draft: bool,
@@ -41,9 +42,9 @@ pub(crate) struct Source {
     draft_safe: BTreeSet<String>,
 }
 
-impl Source {
+impl PolicySource {
     /// Reads and compiles the policy of a configuration.
-    pub(crate) fn load(config: &PolicyConfig) -> Result<(Self, Settings), UserError> {
+    pub(crate) fn load(config: &PolicyConfig) -> Result<(Self, PolicySettings), UserError> {
         let source = Self {
             rules: config.file.as_deref().map(read).transpose()?,
             self_approval: config.self_approval,
@@ -56,14 +57,14 @@ impl Source {
     }
 
     /// Compiles the rules. `origin` identifies them in error messages.
-    fn compile(self, origin: impl Display) -> Result<Settings, UserError> {
+    fn compile(self, origin: impl Display) -> Result<PolicySettings, UserError> {
         let file = self
             .rules
             .map(|rules| PolicyFile::parse(&rules, Author::Operator));
         let file = file
             .transpose()
-            .map_err(|flaws| invalid(Flaw::summary(origin, &flaws)))?;
-        Ok(Settings {
+            .map_err(|flaws| invalid(PolicyFileError::summary(origin, &flaws)))?;
+        Ok(PolicySettings {
             file: file.unwrap_or_default(),
             self_approval: self.self_approval,
             draft: self.draft,
@@ -73,7 +74,7 @@ impl Source {
     }
 
     /// Returns the configuration keys in which two policies differ.
-    fn differing(&self, other: &Self) -> Vec<String> {
+    fn differing_keys(&self, other: &Self) -> Vec<String> {
         let keys = [
             ("draft", self.draft != other.draft),
             ("draft_safe", self.draft_safe != other.draft_safe),
@@ -87,8 +88,8 @@ impl Source {
 }
 
 /// Loads the policy settings, including the rules file.
-pub fn load(config: &PolicyConfig) -> Result<Settings, UserError> {
-    Ok(Source::load(config)?.1)
+pub fn load(config: &PolicyConfig) -> Result<PolicySettings, UserError> {
+    Ok(PolicySource::load(config)?.1)
 }
 
 /// Reads the text of the operator's rules file.
@@ -105,7 +106,7 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
     PolicyFile::parse(text, Author::Bundle)
         .map(drop)
         .map_err(|flaws| {
-            let summary = Flaw::summary(PolicyFile::IN_BUNDLE, &flaws);
+            let summary = PolicyFileError::summary(PolicyFile::IN_BUNDLE, &flaws);
             invalid(format!("the bundle `{}`: {summary}", bundle.name))
         })
 }
@@ -121,9 +122,9 @@ pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
 }
 
 /// Returns a warning for each of [`unknown_names`].
-pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
+pub fn unknown_tool_warnings(file: &PolicyFile, roles: &Roles) -> Vec<folder::BundleDiagnostic> {
     let unknown = unknown_names(file, roles).into_iter();
-    let warnings = unknown.map(|tool| folder::Flaw {
+    let warnings = unknown.map(|tool| folder::BundleDiagnostic {
         file: folder::POLICY.to_owned(),
         line: 0,
         message: format!("the bundle has no tool `{tool}`"),
@@ -134,8 +135,8 @@ pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
 
 /// Writes marker files that record whether the daemon restricts calls or tenants, so that its jobs cannot be continued
 /// without those restrictions while it is stopped.
-pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
-    for (name, _, is_set) in controls(config) {
+pub(crate) fn write_markers(config: &Config) -> Result<(), UserError> {
+    for (name, _, is_set) in restrictions(config) {
         let marker = config.data.dir.join(name);
         let written = if is_set {
             fs::write(&marker, "")
@@ -155,14 +156,14 @@ pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
 }
 
 /// Describes a restriction that the last daemon on the data directory had but `config` lacks.
-pub fn missing(config: &Config) -> Option<&'static str> {
-    let mut controls = controls(config).into_iter();
+pub fn missing_restriction(config: &Config) -> Option<&'static str> {
+    let mut controls = restrictions(config).into_iter();
     controls
         .find_map(|(name, words, is_set)| (!is_set && config.data.dir.join(name).exists()).then_some(words))
 }
 
 /// Returns the marker file and description of each restriction, and whether `config` has it.
-fn controls(config: &Config) -> [(&'static str, &'static str, bool); 2] {
+fn restrictions(config: &Config) -> [(&'static str, &'static str, bool); 2] {
     [
         (MARKER, "a policy", restricts(&config.policy)),
         ("has-limits", "budgets or lists of models", limits_tenants(config)),

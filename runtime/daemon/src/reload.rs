@@ -14,22 +14,22 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::operations::{AuditEntry, Reloaded};
+use anthill_contracts::ports::operations::{AuditEntry, ReloadOutcome};
 use anthill_models::{ModelsConfig, PriceTable};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tracing::{info, warn};
 
-use crate::certificate::{DaemonCertificate, Renewal};
+use crate::certificate::{CertificateRenewal, DaemonCertificate};
 use crate::config::{Config, LiveConfig, Overrides, ServeConfig, TelemetryConfig};
-use crate::manager::Manager;
-use crate::own_node::OwnNode;
-use crate::policy::{self, LivePolicy, Settings, SharedPolicy, Source};
+use crate::gate_config::GateComponents;
+use crate::local_node::LocalNode;
+use crate::policy::{self, LivePolicy, PolicySettings, PolicySource, SharedPolicy};
 use crate::services::cluster::Cluster;
-use crate::services::keys::KeysAndTokens;
-use crate::services::peers::Peers;
-use crate::services::settings::{self, Hashes};
-use crate::shares::Shares;
-use crate::telemetry::{self, Log};
+use crate::services::keys::KeyAndTokenAuthenticator;
+use crate::services::peers::CurrentMembership;
+use crate::services::settings::{self, SettingHashes};
+use crate::systemd::SystemdNotifier;
+use crate::telemetry::{self, LogFilterHandle};
 
 /// The configuration that a daemon starts with, and the sources that a reload reads again.
 pub struct Startup {
@@ -40,28 +40,28 @@ pub struct Startup {
     /// The flags that override the file.
     pub overrides: Overrides,
     /// The handle to the log filter.
-    pub log: Log,
+    pub log: LogFilterHandle,
 }
 
 /// The configuration key of the certificate files.
-const TLS: &str = "serve.tls";
+const TLS_KEY: &str = "serve.tls";
 
 /// The configuration key of the policy's rules file.
-const POLICY_FILE: &str = "policy.file";
+const POLICY_FILE_KEY: &str = "policy.file";
 
 /// The contents of all files that a reload reads.
-struct Loaded {
+struct ReloadedFiles {
     config: Config,
-    renewal: Option<Renewal>,
+    renewal: Option<CertificateRenewal>,
     prices: Option<PriceTable>,
-    policy: Settings,
+    policy: PolicySettings,
 }
 
 /// The reload state that is shared with the other nodes of a cluster.
 pub(crate) struct SharedSettings {
     policy: Arc<SharedPolicy>,
-    hashes: watch::Sender<Hashes>,
-    peers: Peers,
+    hashes: watch::Sender<SettingHashes>,
+    peers: CurrentMembership,
 }
 
 impl SharedSettings {
@@ -71,19 +71,23 @@ impl SharedSettings {
         control: Arc<dyn ControlStore>,
         live: Arc<LivePolicy>,
     ) -> Result<Self, UserError> {
-        let (own, settings) = Source::load(&config.policy)?;
+        let (own, settings) = PolicySource::load(&config.policy)?;
         live.replace(settings);
         let hashes = settings::hashes(config, prices::load(&config.data.dir)?.as_ref());
         let node = config.cluster.node_name(&config.data.dir);
         Ok(Self {
             policy: SharedPolicy::open(control, live, node, own).await?,
             hashes: watch::Sender::new(hashes),
-            peers: Peers::default(),
+            peers: CurrentMembership::default(),
         })
     }
 
     /// Publishes a policy, and replaces the `policy.*` keys in `reloaded` with the keys that changed for the cluster.
-    async fn publish(&self, own: Source, mut reloaded: Reloaded) -> Result<Reloaded, UserError> {
+    async fn publish(
+        &self,
+        own: PolicySource,
+        mut reloaded: ReloadOutcome,
+    ) -> Result<ReloadOutcome, UserError> {
         reloaded.changed.retain(|key| !key.starts_with("policy."));
         let changed = self.policy.publish(own).await.map_err(|problem| {
             let message = format!(
@@ -101,9 +105,9 @@ impl SharedSettings {
 pub(crate) struct Reloader {
     file: Option<PathBuf>,
     overrides: Overrides,
-    log: Log,
+    log: LogFilterHandle,
     live: LiveConfig,
-    manager: Manager,
+    systemd: SystemdNotifier,
     /// The audit log, which records who requested each reload.
     control: Arc<dyn AuditedControl>,
     clock: Arc<dyn Clock>,
@@ -112,28 +116,28 @@ pub(crate) struct Reloader {
     /// `None` on a single daemon.
     shared: Option<SharedSettings>,
     /// Locked from reading the files until the new configuration is fully applied.
-    ruled: Mutex<Ruled>,
+    active: Mutex<ActiveConfig>,
 }
 
 /// The configuration in effect and the components that it is applied to.
-pub(crate) struct Ruled {
+pub(crate) struct ActiveConfig {
     pub(crate) config: Config,
     /// `None` until the daemon has started its node.
-    pub(crate) parts: Option<RuledParts>,
+    pub(crate) targets: Option<ReloadTargets>,
     /// The most recently loaded store size limit. It takes effect when the stores are next opened.
     journal_bytes_max: Option<u64>,
 }
 
 /// The components that a reload reconfigures.
-pub(crate) struct RuledParts {
+pub(crate) struct ReloadTargets {
     /// The node, with its models and stores.
-    pub(crate) own: OwnNode,
+    pub(crate) local_node: LocalNode,
     /// Concurrency limits and budgets.
-    pub(crate) shares: Arc<Shares>,
+    pub(crate) gate_components: Arc<GateComponents>,
     /// The job service, which resumes jobs that a budget may have paused.
     pub(crate) jobs: JobService,
     /// The authentication of callers.
-    pub(crate) identities: KeysAndTokens,
+    pub(crate) identities: KeyAndTokenAuthenticator,
     /// The rules for tool calls.
     pub(crate) policy: Arc<LivePolicy>,
 }
@@ -143,7 +147,7 @@ impl Reloader {
         startup: &Startup,
         live: LiveConfig,
         certificate: Option<DaemonCertificate>,
-        manager: Manager,
+        systemd: SystemdNotifier,
         control: Arc<dyn AuditedControl>,
         clock: Arc<dyn Clock>,
         shared: Option<SharedSettings>,
@@ -154,22 +158,22 @@ impl Reloader {
             overrides: startup.overrides.clone(),
             log: startup.log.clone(),
             live,
-            manager,
+            systemd,
             control,
             clock,
             certificate,
             shared,
-            ruled: Mutex::new(Ruled {
+            active: Mutex::new(ActiveConfig {
                 journal_bytes_max: config.data.journal_bytes_max,
                 config,
-                parts: None,
+                targets: None,
             }),
         }
     }
 
     /// Subscribes to the cluster's policy. Returns the hashes of the settings that should match on all nodes, or `None`
     /// outside a cluster.
-    pub(crate) fn follow(&self, cluster: &Cluster) -> Option<watch::Receiver<Hashes>> {
+    pub(crate) fn follow(&self, cluster: &Cluster) -> Option<watch::Receiver<SettingHashes>> {
         let shared = self.shared.as_ref()?;
         shared.peers.set(cluster);
         shared.policy.follow(cluster);
@@ -196,20 +200,20 @@ impl Reloader {
 
     /// Locks the active configuration before the daemon opens its stores, and applies the pending size limit. Reloads
     /// wait until the guard is dropped.
-    pub(crate) async fn hold(&self) -> MutexGuard<'_, Ruled> {
-        let mut ruled = self.ruled.lock().await;
+    pub(crate) async fn lock_active(&self) -> MutexGuard<'_, ActiveConfig> {
+        let mut ruled = self.active.lock().await;
         ruled.config.data.journal_bytes_max = ruled.journal_bytes_max;
         ruled
     }
 
     /// Returns the size limit that the stores will have when they are next opened.
     pub(crate) async fn journal_bytes_max(&self) -> Option<u64> {
-        self.ruled.lock().await.journal_bytes_max
+        self.active.lock().await.journal_bytes_max
     }
 
     /// Reloads the configuration on behalf of `caller`, and returns what changed.
-    pub(crate) async fn reload(&self, caller: &Caller) -> Result<Reloaded, UserError> {
-        let mut ruled = self.ruled.lock().await;
+    pub(crate) async fn reload(&self, caller: &Caller) -> Result<ReloadOutcome, UserError> {
+        let mut ruled = self.active.lock().await;
         let file = self.file.clone();
         let overrides = self.overrides.clone();
         let certificate = self.certificate.clone();
@@ -221,10 +225,10 @@ impl Reloader {
             let renewal = pair.map(|(certificate, files)| certificate.read(files));
             let renewal = renewal.transpose()?.flatten();
             let prices = prices::load(&data_dir)?;
-            let (source, policy) = Source::load(&config.policy)?;
+            let (source, policy) = PolicySource::load(&config.policy)?;
             Ok((
                 source,
-                Loaded {
+                ReloadedFiles {
                     config,
                     renewal,
                     prices,
@@ -236,9 +240,9 @@ impl Reloader {
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)));
         // Applying does not await, so a caller that disconnects cannot leave this node half reconfigured.
-        self.manager.reloading();
-        let taken = read.and_then(|(source, loaded)| Ok((source, self.take_over(&mut ruled, loaded)?)));
-        self.manager.ready();
+        self.systemd.notify_reloading();
+        let taken = read.and_then(|(source, loaded)| Ok((source, self.apply(&mut ruled, loaded)?)));
+        self.systemd.notify_ready();
         let reloaded = match (taken, &self.shared) {
             (Ok((source, reloaded)), Some(shared)) => shared.publish(source, reloaded).await,
             (taken, _) => taken.map(|(_, reloaded)| reloaded),
@@ -248,19 +252,19 @@ impl Reloader {
             Err(problem) => warn!(%problem, "cannot reload the configuration; keeping the current one"),
         }
         drop(ruled);
-        self.record(caller, &reloaded).await;
+        self.audit(caller, &reloaded).await;
         let reloaded = reloaded?;
         if let Some(cluster) = self.shared.as_ref().and_then(|shared| shared.peers.cluster())
             && reloaded.changed.iter().any(|key| key.starts_with("policy."))
         {
-            cluster.applied_everywhere().await?;
+            cluster.wait_until_applied().await?;
         }
         Ok(reloaded)
     }
 
     /// Records the outcome of a reload in the audit log. Once started, the write completes even if the caller
     /// disconnects. A failure is only logged, so that a full disk cannot block a reload that would fix it.
-    async fn record(&self, caller: &Caller, reloaded: &Result<Reloaded, UserError>) {
+    async fn audit(&self, caller: &Caller, reloaded: &Result<ReloadOutcome, UserError>) {
         let outcome = match reloaded {
             Ok(told) if told.changed.is_empty() => AuditEntry::DONE.to_owned(),
             Ok(told) => format!("changed {}", told.changed.join(", ")),
@@ -274,27 +278,27 @@ impl Reloader {
     }
 
     /// Applies the settings that can change at runtime, or rejects the whole configuration.
-    fn take_over(&self, ruled: &mut Ruled, loaded: Loaded) -> Result<Reloaded, UserError> {
+    fn apply(&self, ruled: &mut ActiveConfig, loaded: ReloadedFiles) -> Result<ReloadOutcome, UserError> {
         let read = &loaded.config;
-        let Some(parts) = &ruled.parts else {
+        let Some(parts) = &ruled.targets else {
             return Err(UserError::new(&codes::SERVER_BUSY, "the daemon is starting"));
         };
         read.health_socket()?;
         let filter = telemetry::filter_of(&read.telemetry, telemetry::DAEMON_LOG)?;
-        let mut next = taking_effect(&ruled.config, read);
-        if parts.own.failure().is_some() {
+        let mut next = merge_reloadable(&ruled.config, read);
+        if parts.local_node.failure().is_some() {
             // The failed stores are reopened as soon as possible, so the new limit needs no restart.
             next.data.journal_bytes_max = read.data.journal_bytes_max;
         }
-        let embeddings = parts.own.embeddings.as_ref();
+        let embeddings = parts.local_node.embeddings.as_ref();
         let renewed = embeddings.map(|embeddings| embeddings.renewed(&next.models));
         let renewed = renewed.transpose().map_err(|error| {
             let message = format!("`knowledge.embeddings` would become unusable: {error}");
             UserError::new(&codes::CONFIG_INVALID, message)
         });
         let renewed = embeddings.zip(renewed?);
-        parts.own.models.change(next.models.clone())?;
-        if let Err(problem) = policy::mark(&next) {
+        parts.local_node.models.change(next.models.clone())?;
+        if let Err(problem) = policy::write_markers(&next) {
             warn!(%problem, "cannot record whether the daemon has a policy");
         }
         let has_new_rules = parts.policy.settings().file.digest() != loaded.policy.file.digest();
@@ -306,24 +310,24 @@ impl Reloader {
             ),
             None => parts.policy.replace(loaded.policy),
         }
-        parts.own.models.import(loaded.prices);
+        parts.local_node.models.import(loaded.prices);
         if let Some((embeddings, server)) = renewed {
-            embeddings.take(server);
+            embeddings.set_server(server);
         }
         self.log.change(filter);
         self.live.set(next.serve.clone());
-        parts.identities.change();
-        parts.shares.change(&next);
+        parts.identities.reload();
+        parts.gate_components.reconfigure(&next);
         parts.jobs.set_jobs_max(next.serve.jobs_max);
-        parts.jobs.go_on_with_held();
-        let mut reloaded = Reloaded {
-            changed: differing(&ruled.config, &next),
-            needs_restart: differing(&next, read),
+        parts.jobs.resume_held_jobs();
+        let mut reloaded = ReloadOutcome {
+            changed: differing_keys(&ruled.config, &next),
+            needs_restart: differing_keys(&next, read),
         };
         let renewed = self.certificate.as_ref().zip(loaded.renewal);
-        let is_renewed = renewed.is_some_and(|(certificate, renewal)| certificate.take(renewal));
+        let is_renewed = renewed.is_some_and(|(certificate, renewal)| certificate.apply(renewal));
         // A file's content may have changed although its path has not.
-        for (key, has_changed) in [(POLICY_FILE, has_new_rules), (TLS, is_renewed)] {
+        for (key, has_changed) in [(POLICY_FILE_KEY, has_new_rules), (TLS_KEY, is_renewed)] {
             if has_changed && !reloaded.changed.iter().any(|known| known == key) {
                 reloaded.changed.push(key.to_owned());
             }
@@ -335,7 +339,7 @@ impl Reloader {
 }
 
 /// Returns the `running` configuration with its reloadable settings taken from `read`.
-fn taking_effect(running: &Config, read: &Config) -> Config {
+fn merge_reloadable(running: &Config, read: &Config) -> Config {
     Config {
         data: running.data.clone(),
         telemetry: TelemetryConfig {
@@ -366,7 +370,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
 }
 
 /// Returns the keys in which two configurations differ, such as `serve.tenants`.
-fn differing(one: &Config, other: &Config) -> Vec<String> {
+fn differing_keys(one: &Config, other: &Config) -> Vec<String> {
     let [one, other] = [one, other].map(|config| serde_json::to_value(config).unwrap_or_default());
     let mut keys = Vec::new();
     for (section, values) in one.as_object().into_iter().flatten() {

@@ -20,10 +20,10 @@ use serde::de::IgnoredAny;
 pub const REPORT: &str = "result.json";
 
 /// The parent directory of the output folders of jobs that specify none.
-pub const DEFAULT_FOLDERS: &str = "anthill-out";
+pub const OUTPUT_ROOT: &str = "anthill-out";
 
 /// The names of all files that older versions wrote.
-pub(crate) const OLDER_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "result.txt"];
+pub(crate) const LEGACY_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "result.txt"];
 
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
@@ -38,7 +38,7 @@ pub type ResultFile = (String, Vec<u8>);
 const BRIEF: &str = "brief";
 
 /// Returns the possible names of a job's result files, given its bundle.
-pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
+pub fn possible_names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
     if spec.rows.is_some() {
         return TableFormat::ALL
             .map(|format| table_name(spec, format))
@@ -51,7 +51,7 @@ pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
     let mut roles = bundle.roles.values();
     let makes_brief = roles.any(|role| role.output == BRIEF || is_briefs(role.compose.as_deref()));
     let briefs = BRIEF_NAMES.iter().filter(|_| makes_brief);
-    let others = [true, false].map(|is_data| name(job_name, is_data));
+    let others = [true, false].map(|is_data| result_name(job_name, is_data));
     let names = briefs.copied().chain([REPORT]).map(str::to_owned);
     let patch = spec.workspace.iter().map(|_| patch_name(job_name));
     names
@@ -83,7 +83,7 @@ pub fn patch_name(job_name: &str) -> String {
 }
 
 /// Returns the file name for a result that is not a brief.
-fn name(job_name: &str, is_data: bool) -> String {
+fn result_name(job_name: &str, is_data: bool) -> String {
     let ending = if is_data { "json" } else { "md" };
     match format!("{job_name}.{ending}") {
         // This name is reserved for the report.
@@ -98,17 +98,17 @@ pub fn default_folder(job_name: &str, number: usize) -> PathBuf {
         1 => job_name.to_owned(),
         _ => format!("{job_name}-{number}"),
     };
-    Path::new(DEFAULT_FOLDERS).join(name)
+    Path::new(OUTPUT_ROOT).join(name)
 }
 
 /// Returns the parent directory of the default output folders.
-pub fn default_folders() -> PathBuf {
-    PathBuf::from(DEFAULT_FOLDERS)
+pub fn output_root() -> PathBuf {
+    PathBuf::from(OUTPUT_ROOT)
 }
 
 /// Whether `folder` already contains exactly these files. It may not if the process was killed after the job's last
 /// frame but before the files were written.
-pub fn holds(folder: &Path, files: &[ResultFile]) -> bool {
+pub fn is_written(folder: &Path, files: &[ResultFile]) -> bool {
     let is_there = |(name, bytes): &ResultFile| {
         let path = folder.join(name);
         let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
@@ -121,23 +121,23 @@ pub fn holds(folder: &Path, files: &[ResultFile]) -> bool {
 pub fn unchanged_brief(folder: &Path) -> Option<Brief> {
     let json = fs::read(folder.join(BRIEF_NAMES[1])).ok()?;
     let brief: Brief = serde_json::from_slice(&json).ok()?;
-    let files = files_of_brief(&brief).ok()?;
-    holds(folder, &files).then_some(brief)
+    let files = brief_files(&brief).ok()?;
+    is_written(folder, &files).then_some(brief)
 }
 
 /// Returns the files for a result. A brief becomes Markdown and JSON; anything else is written as is.
-pub fn files_of(job_name: &str, body: &[u8]) -> Result<Vec<ResultFile>, UserError> {
+pub fn result_files(job_name: &str, body: &[u8]) -> Result<Vec<ResultFile>, UserError> {
     if let Ok(brief) = serde_json::from_slice::<Brief>(body) {
-        return files_of_brief(&brief);
+        return brief_files(&brief);
     }
     // Plain text such as a number is also valid JSON, but must not get the `.json` name.
     let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
     let is_data = begins_data && serde_json::from_slice::<IgnoredAny>(body).is_ok();
-    Ok(vec![(name(job_name, is_data), body.to_vec())])
+    Ok(vec![(result_name(job_name, is_data), body.to_vec())])
 }
 
 /// Returns the files of a brief: Markdown for people and JSON for programs.
-pub fn files_of_brief(brief: &Brief) -> Result<Vec<ResultFile>, UserError> {
+pub fn brief_files(brief: &Brief) -> Result<Vec<ResultFile>, UserError> {
     let mut json = serde_json::to_vec_pretty(brief).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     json.push(b'\n');
     Ok(vec![

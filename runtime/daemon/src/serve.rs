@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_api::metrics::MetricsPage;
-use anthill_api::{Listener, Server, ServerArguments, ServerLimits};
+use anthill_api::metrics::MetricsRenderer;
+use anthill_api::{ApiServer, Listener, ServerArguments, ServerLimits};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -19,53 +19,53 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::identity::Caller;
 use anthill_store::NodeDirectory;
-use incarnation::{Ground, Incarnation};
+use incarnation::{DaemonContext, Incarnation};
 use serde::Serialize;
 use sockets::SocketFile;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::info;
 
-use crate::config::{Config, Listed, ServeConfig};
+use crate::config::{Config, ServeConfig, ServedDirectory};
+use crate::os_signals::{OsSignals, SignalAction};
 use crate::reload::Reloader;
 use crate::reload::Startup;
-use crate::services::answers::KeptAnswers;
 use crate::services::health::Vitals;
 use crate::services::keys;
-use crate::signals::{Request, Signals};
+use crate::services::response_cache::IdempotentResponses;
 use crate::telemetry::{self, MetricsServer};
 use crate::{boot, bundles, metrics, notices, open_files};
 
 mod database;
-mod fronts;
+mod front_handlers;
 mod incarnation;
 mod membership;
 mod readiness;
 mod recovery;
-mod resource;
+mod resource_metadata;
 mod sockets;
 
 /// The time that requests get to finish after the jobs have drained.
-const LAST_REQUESTS: Duration = Duration::from_secs(5);
+const REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The status reported to the service manager during normal operation.
 const SERVING: &str = "serving";
 
 /// A running daemon.
 pub struct Daemon {
-    ground: Ground,
+    context: DaemonContext,
     /// `None` if the data directory could not be reopened.
     incarnation: Option<Incarnation>,
-    server: Server,
+    server: ApiServer,
     socket: SocketFile,
-    ready: Ready,
+    start_info: DaemonStartInfo,
     _watching: JoinSet<()>,
     _health: MetricsServer,
 }
 
 /// The addresses and initial state of a daemon that has started.
 #[derive(Debug, Serialize)]
-pub struct Ready {
+pub struct DaemonStartInfo {
     /// The Unix socket, for the user who runs the daemon.
     pub socket: PathBuf,
     /// The address for callers with an API key.
@@ -96,7 +96,7 @@ impl Daemon {
             // The directory's owner may also be using the same ports. Fail with the error that identifies the owner,
             // which is more useful than "address in use".
             match config.cluster.store {
-                Some(_) => drop(NodeDirectory::claim(&config.data.dir)?),
+                Some(_) => drop(NodeDirectory::lock(&config.data.dir)?),
                 None => drop(boot::open_store(config, Arc::clone(&clock))?),
             }
         }
@@ -108,25 +108,25 @@ impl Daemon {
             }
             started => started,
         }?;
-        metrics::start_automation();
-        vitals.warn_of(bundles::noexec_warnings(&config.data.dir));
-        let mut watching = vitals.watch();
-        let ground = Ground::open(startup, clock, vitals).await?;
-        if let Some(certificate) = &ground.certificate {
-            watching.spawn(certificate.clone().follow());
+        metrics::init_automation();
+        vitals.set_warnings(bundles::noexec_warnings(&config.data.dir));
+        let mut watching = vitals.start_heartbeat();
+        let context = DaemonContext::open(startup, clock, vitals).await?;
+        if let Some(certificate) = &context.certificate {
+            watching.spawn(certificate.clone().watch_files());
         }
-        watching.spawn(metrics::watch_disk(ground.data_dir.clone()));
+        watching.spawn(metrics::watch_disk(context.data_dir.clone()));
         // Bind before resuming any job: calls aborted by a failed start are billed, and would be billed again by the
         // next start.
         let port = open_port(&config.serve).await?;
         if let Some((_, address)) = &port {
-            ground
-                .own_url
-                .get_or_init(|| fronts::url_of(*address, ground.certificate.is_some()));
+            context
+                .local_url
+                .get_or_init(|| front_handlers::local_url(*address, context.certificate.is_some()));
         }
-        let incarnation = recovery::begin(&ground).await?;
-        let metrics = health.page(ground.vitals.clone());
-        let listening = match listen(config, &ground, port, metrics, before_serving).await {
+        let incarnation = recovery::start_with_retry(&context).await?;
+        let metrics = health.page(context.vitals.clone());
+        let listening = match listen(config, &context, port, metrics, before_serving).await {
             Ok(listening) => listening,
             Err(problem) => {
                 // Pause the jobs that have already resumed. The next start resumes them again.
@@ -136,29 +136,32 @@ impl Daemon {
                 return Err(problem);
             }
         };
-        ground.vitals.opened();
-        for text in missing(config).into_iter().chain(ground.vitals.warnings()) {
+        context.vitals.opened();
+        for text in unavailable_entry_warnings(config)
+            .into_iter()
+            .chain(context.vitals.warnings())
+        {
             notices::notice(&text);
         }
         let open_jobs = incarnation.open_jobs;
         info!(open_jobs, "the daemon is ready");
-        ground.manager.status(SERVING);
-        ground.manager.ready();
+        context.systemd.notify_status(SERVING);
+        context.systemd.notify_ready();
         Ok(Self {
-            ready: Ready {
+            start_info: DaemonStartInfo {
                 socket: listening.socket.path.clone(),
                 http: listening.http,
                 console: config
                     .serve
-                    .url_or(ground.own_url.get().map(String::as_str))
+                    .url_or(context.local_url.get().map(String::as_str))
                     .filter(|_| config.serve.console)
                     .map(|url| format!("{url}/console/")),
-                is_encrypted: ground.certificate.is_some(),
+                is_encrypted: context.certificate.is_some(),
                 health: health.address(),
                 admin_key: listening.admin_key,
                 open_jobs,
             },
-            ground,
+            context,
             incarnation: Some(incarnation),
             server: listening.server,
             socket: listening.socket,
@@ -168,23 +171,27 @@ impl Daemon {
     }
 
     /// Returns the daemon's addresses and initial state.
-    pub const fn ready(&self) -> &Ready {
-        &self.ready
+    pub const fn start_info(&self) -> &DaemonStartInfo {
+        &self.start_info
     }
 
     /// Runs until a signal requests shutdown, or returns the error that prevents the daemon from continuing.
-    pub async fn work(&mut self, signals: &mut Signals) -> Result<(), UserError> {
+    pub async fn run(&mut self, signals: &mut OsSignals) -> Result<(), UserError> {
         let mut reloads = JoinSet::new();
 
-        let mut lost = Box::pin(lost_part(&self.ground, &mut self.incarnation, &self.server));
+        let mut lost = Box::pin(wait_for_fatal_error(
+            &self.context,
+            &mut self.incarnation,
+            &self.server,
+        ));
         loop {
             tokio::select! {
                 problem = &mut lost => return Err(problem),
                 request = signals.next_request() => match request {
-                    Request::Stop => return Ok(()),
-                    Request::Reload => {
+                    SignalAction::Stop => return Ok(()),
+                    SignalAction::Reload => {
                         while reloads.try_join_next().is_some() {}
-                        reloads.spawn(reload(Arc::clone(&self.ground.reloader)));
+                        reloads.spawn(reload(Arc::clone(&self.context.reloader)));
                     }
                 },
             }
@@ -194,25 +201,25 @@ impl Daemon {
     /// Waits up to `serve.drain` for in-flight calls, pauses the remaining jobs, and releases all resources.
     /// `on_drained` receives the outcome of each job that was running.
     pub async fn stop(self, on_drained: impl FnOnce(&[(JobId, JobEnd)])) -> Result<(), UserError> {
-        self.ground.vitals.draining();
-        self.ground.manager.stopping();
-        let patience = self.ground.live.now().drain.duration();
+        self.context.vitals.draining();
+        self.context.systemd.notify_stopping();
+        let patience = self.context.live.now().drain.duration();
         let draining = async {
             match &self.incarnation {
                 Some(incarnation) => incarnation.drain(patience).await,
                 None => Vec::new(),
             }
         };
-        let (ends, ()) = tokio::join!(draining, recovery::wait_for_journal(&self.ground, patience));
+        let (ends, ()) = tokio::join!(draining, recovery::wait_for_journal(&self.context, patience));
         on_drained(&ends);
-        self.server.stop(LAST_REQUESTS).await;
+        self.server.stop(REQUEST_GRACE_PERIOD).await;
         // Remove the socket while the directory is still locked, when it cannot yet belong to the next daemon.
         drop(self.socket);
         if let Some(incarnation) = &self.incarnation {
             match incarnation.close().await {
                 // The journal has been put back in the meantime. Reporting it as missing could lead someone to
                 // overwrite it with an older copy.
-                Err(problem) if problem.code == &codes::JOURNAL_GONE && self.ground.has_journal() => {}
+                Err(problem) if problem.code == &codes::JOURNAL_GONE && self.context.has_journal() => {}
                 closed => closed?,
             }
         }
@@ -223,10 +230,14 @@ impl Daemon {
 
 /// Waits until a component fails that cannot be restarted in this process, and returns the error. Otherwise the daemon
 /// would continue to run without serving its callers.
-async fn lost_part(ground: &Ground, present: &mut Option<Incarnation>, server: &Server) -> UserError {
+async fn wait_for_fatal_error(
+    ground: &DaemonContext,
+    present: &mut Option<Incarnation>,
+    server: &ApiServer,
+) -> UserError {
     tokio::select! {
-        problem = recovery::keep_open(ground, present) => problem,
-        () = server.listens_no_longer() => {
+        problem = recovery::restart_on_failure(ground, present) => problem,
+        () = server.listeners_stopped() => {
             let message = "no longer accepting connections because a listener panicked repeatedly; see the log for the location";
             UserError::new(&codes::DEFECT, message)
         }
@@ -243,18 +254,18 @@ async fn reload(reloader: Arc<Reloader>) {
 }
 
 /// A running server and its endpoints.
-struct Listening {
-    server: Server,
+struct ActiveListeners {
+    server: ApiServer,
     socket: SocketFile,
     http: Option<SocketAddr>,
     admin_key: Option<PathBuf>,
 }
 
 /// The TCP listener for callers with an API key, and its address.
-type Port = (TcpListener, SocketAddr);
+type BoundPort = (TcpListener, SocketAddr);
 
 /// Binds the TCP port, if one is configured. Early connections wait until the server starts accepting.
-async fn open_port(serve: &ServeConfig) -> Result<Option<Port>, UserError> {
+async fn open_port(serve: &ServeConfig) -> Result<Option<BoundPort>, UserError> {
     let Some(address) = serve.socket()? else {
         return Ok(None);
     };
@@ -268,14 +279,14 @@ async fn open_port(serve: &ServeConfig) -> Result<Option<Port>, UserError> {
 /// Creates the first admin key if needed, and starts serving the Unix socket and the TCP port.
 async fn listen(
     config: &Config,
-    ground: &Ground,
-    port: Option<Port>,
-    metrics: MetricsPage,
+    ground: &DaemonContext,
+    port: Option<BoundPort>,
+    metrics: MetricsRenderer,
     before_serving: impl FnOnce(),
-) -> Result<Listening, UserError> {
+) -> Result<ActiveListeners, UserError> {
     let (listener, socket) = sockets::listen_for_owner(&config.data.dir)?;
     // The key's location is reported only once, so create it when nothing else can make the start fail.
-    let given = keys::given_key_file();
+    let given = keys::admin_key_file();
     let admin_key = ground.keys.bootstrap(&ground.data_dir, given.as_deref()).await?;
     let mut listeners = vec![Listener::Unix(listener)];
     let mut http = None;
@@ -296,16 +307,16 @@ async fn listen(
     }
     let live = ground.live.clone();
     let arguments = ServerArguments {
-        gate: Arc::new(ground.gate.clone()),
+        services: Arc::new(ground.gate.clone()),
         identities: Arc::new(ground.identities.clone()),
-        answers: Arc::new(KeptAnswers::new(
+        responses: Arc::new(IdempotentResponses::new(
             Arc::clone(&ground.control) as _,
             ground.keys.peers(),
             Arc::clone(&ground.clock),
         )),
         metrics,
         mcp: boot::mcp::respond,
-        fronts: fronts::all(ground),
+        fronts: front_handlers::build(ground),
         request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
             connections_max,
@@ -314,8 +325,8 @@ async fn listen(
         clock: Arc::clone(&ground.clock),
     };
     before_serving();
-    Ok(Listening {
-        server: Server::start(listeners, &arguments).await?,
+    Ok(ActiveListeners {
+        server: ApiServer::start(listeners, &arguments).await?,
         socket,
         http,
         admin_key,
@@ -330,12 +341,12 @@ const fn any_port(usual: SocketAddr) -> SocketAddr {
 
 /// Returns a warning for each configured folder or bundle that is currently unavailable. This does not prevent startup,
 /// because it may appear later, for example when a disk is mounted. Until then, jobs that use it are rejected.
-fn missing(config: &Config) -> Vec<String> {
+fn unavailable_entry_warnings(config: &Config) -> Vec<String> {
     let folders = config
         .serve
         .folders
         .iter()
-        .filter_map(|(name, Listed { path, .. })| {
+        .filter_map(|(name, ServedDirectory { path, .. })| {
             let error = fs::metadata(path).err()?;
             Some(format!("`serve.folders.{name}`: `{}`: {error}", path.display()))
         });
@@ -343,7 +354,7 @@ fn missing(config: &Config) -> Vec<String> {
         .serve
         .bundles
         .iter()
-        .filter_map(|(name, Listed { path, .. })| {
+        .filter_map(|(name, ServedDirectory { path, .. })| {
             let problem = bundles::open(path).err()?;
             Some(format!("`serve.bundles.{name}`: {}", problem.message))
         });

@@ -28,7 +28,7 @@ pub struct StaticModelSource {
 
 impl StaticModelSource {
     /// Returns `None` unless the configuration names an embedding model without a provider.
-    pub fn of(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config) -> Option<Self> {
         let embeddings = config.knowledge.embeddings.as_ref()?;
         let hub_name = embeddings.hub_name().map(str::to_owned);
         let folder = match &hub_name {
@@ -52,19 +52,19 @@ impl StaticModelSource {
                      or set `provider` for an embedding server"
             }
         };
-        explain(read(&self.folder), &self.folder.to_string_lossy(), remedy)
+        with_load_context(read(&self.folder), &self.folder.to_string_lossy(), remedy)
     }
 }
 
 /// Loads the configured static model, if there is one, and downloads it first if necessary.
 pub async fn load(config: &Config) -> Result<Option<Arc<dyn Embedder>>, UserError> {
-    let Some(source) = StaticModelSource::of(config) else {
+    let Some(source) = StaticModelSource::from_config(config) else {
         return Ok(None);
     };
     if let Some(name) = source.pending_download() {
         let remedy =
             "check `knowledge.embeddings.model` and the connection to the hub, or name a local folder";
-        return explain(download(name, source.folder.clone()).await, name, remedy).map(Some);
+        return with_load_context(download(name, source.folder.clone()).await, name, remedy).map(Some);
     }
     let loaded = spawn_blocking(move || source.read()).await;
     loaded
@@ -72,7 +72,7 @@ pub async fn load(config: &Config) -> Result<Option<Arc<dyn Embedder>>, UserErro
         .map(Some)
 }
 
-fn explain(loaded: LoadResult, model: &str, remedy: &str) -> Result<Arc<dyn Embedder>, UserError> {
+fn with_load_context(loaded: LoadResult, model: &str, remedy: &str) -> Result<Arc<dyn Embedder>, UserError> {
     let embedder = loaded.map_err(|error| {
         let message = format!("cannot load the embedding model `{model}`: {error}; {remedy}");
         UserError::new(&codes::CONFIG_INVALID, message)

@@ -7,7 +7,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_formats::TableWriter;
 
 pub use anthill_formats::unescaped;

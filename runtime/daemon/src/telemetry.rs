@@ -52,11 +52,11 @@ pub const DAEMON_LOG: &str = "warn";
 
 /// A handle for replacing the log filter at run time. Clones control the same log.
 #[derive(Clone)]
-pub struct Log(Arc<dyn Fn(EnvFilter) + Send + Sync>);
+pub struct LogFilterHandle(Arc<dyn Fn(EnvFilter) + Send + Sync>);
 
-impl Log {
+impl LogFilterHandle {
     /// Wraps the reload handle of an installed subscriber.
-    pub fn behind<S: 'static>(filter: reload::Handle<EnvFilter, S>) -> Self {
+    pub fn from_reload_handle<S: 'static>(filter: reload::Handle<EnvFilter, S>) -> Self {
         Self(Arc::new(move |other| {
             // This fails only if the subscriber is gone, and then there is nothing to filter.
             let _ = filter.reload(other);
@@ -123,6 +123,17 @@ pub fn describe() {
     anthill_knowledge::metrics::describe();
     anthill_supervisors::metrics::describe();
     crate::metrics::describe();
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::LogFilterHandle as Log;
+
+#[doc(hidden)]
+impl LogFilterHandle {
+    pub fn behind<S: 'static>(filter: reload::Handle<EnvFilter, S>) -> Self {
+        Self::from_reload_handle(filter)
+    }
 }
 
 #[cfg(test)]

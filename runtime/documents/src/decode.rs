@@ -4,22 +4,22 @@ use anthill_contracts::job::document::Encoding;
 use anthill_text::encoding;
 
 /// The decoded text of a range of a file.
-pub(super) struct Decoded {
-    inner: encoding::Decoded,
+pub(super) struct DecodedRange {
+    inner: encoding::DecodedText,
     base: u64,
 }
 
-impl Decoded {
+impl DecodedRange {
     /// Decodes `bytes`, which start at file offset `base`. Returns `None` if they are not valid in `encoding`. A byte
     /// order mark at the start of the file is omitted from the text but counts towards file offsets.
     pub(super) fn new(mut bytes: Vec<u8>, mut base: u64, encoding: Encoding) -> Option<Self> {
-        let mark = mark(encoding);
+        let mark = byte_order_mark(encoding);
         if base == 0 && !mark.is_empty() && bytes.starts_with(mark) {
             bytes.drain(..mark.len());
             base = mark.len() as u64;
         }
         Some(Self {
-            inner: encoding::Decoded::new(bytes, encoding)?,
+            inner: encoding::DecodedText::new(bytes, encoding)?,
             base,
         })
     }
@@ -29,18 +29,18 @@ impl Decoded {
     }
 
     /// Returns the file offset of the character that starts at text offset `at`.
-    pub(super) fn start(&self, at: usize) -> u64 {
-        self.base + self.inner.start(at) as u64
+    pub(super) fn file_start(&self, at: usize) -> u64 {
+        self.base + self.inner.source_start(at) as u64
     }
 
     /// Returns the file offset just past the character that ends at text offset `at`.
-    pub(super) fn end(&self, at: usize) -> u64 {
-        self.base + self.inner.end(at) as u64
+    pub(super) fn file_end(&self, at: usize) -> u64 {
+        self.base + self.inner.source_end(at) as u64
     }
 }
 
 /// Returns the encoding's byte order mark, or an empty slice if it has none.
-pub(super) const fn mark(encoding: Encoding) -> &'static [u8] {
+pub(super) const fn byte_order_mark(encoding: Encoding) -> &'static [u8] {
     match encoding {
         Encoding::Utf8 => b"\xef\xbb\xbf",
         Encoding::Utf16Le => b"\xff\xfe",

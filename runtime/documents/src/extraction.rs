@@ -8,34 +8,34 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::document::Place;
-use anthill_contracts::ports::extractor::{Extracted, Extractor, Location};
+use anthill_contracts::job::document::SourceRange;
+use anthill_contracts::ports::extractor::{ExtractedText, Extractor, Location};
 use tempfile::SpooledTempFile;
 
 /// Bytes of text that stay in memory before a temporary file is created.
 const MEMORY_BYTES_MAX: usize = 128 * 1024;
 
 /// An extractor and the texts that it has produced.
-pub(super) struct Extraction {
+pub(super) struct ExtractionStore {
     pub(super) extractor: Arc<dyn Extractor>,
     spool: Mutex<SpooledTempFile>,
 }
 
 /// A handle to a document's text and locations in the temporary file.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Spooled {
+pub(super) struct SpooledText {
     pub(super) digest: Digest,
-    text: Place,
-    locations: Place,
+    text: SourceRange,
+    locations: SourceRange,
 }
 
 /// A reader over a range of the temporary file.
 pub(super) struct SpoolReader<'a> {
     spool: &'a Mutex<SpooledTempFile>,
-    rest: Place,
+    rest: SourceRange,
 }
 
-impl Extraction {
+impl ExtractionStore {
     /// Uses `folder` for the temporary file.
     pub(super) fn new(extractor: Arc<dyn Extractor>, folder: &Path) -> Self {
         Self {
@@ -45,8 +45,8 @@ impl Extraction {
     }
 
     /// Stores a text and its locations.
-    pub(super) fn store(&self, extracted: &Extracted) -> io::Result<Spooled> {
-        Ok(Spooled {
+    pub(super) fn store(&self, extracted: &ExtractedText) -> io::Result<SpooledText> {
+        Ok(SpooledText {
             digest: Digest::of(extracted.text.as_bytes()),
             text: self.append(extracted.text.as_bytes())?,
             locations: self.append(&serde_json::to_vec(&extracted.locations)?)?,
@@ -54,41 +54,41 @@ impl Extraction {
     }
 
     /// Reads a text from the offset `start` to its end.
-    pub(super) fn text(&self, spooled: &Spooled, start: u64) -> SpoolReader<'_> {
-        let Place { start: first, end } = spooled.text;
-        self.reader(Place {
+    pub(super) fn text(&self, spooled: &SpooledText, start: u64) -> SpoolReader<'_> {
+        let SourceRange { start: first, end } = spooled.text;
+        self.reader(SourceRange {
             start: first.saturating_add(start).min(end),
             end,
         })
     }
 
     /// Reads the locations of a text.
-    pub(super) fn locations(&self, spooled: &Spooled) -> io::Result<Vec<Location>> {
+    pub(super) fn locations(&self, spooled: &SpooledText) -> io::Result<Vec<Location>> {
         let mut json = Vec::new();
         self.reader(spooled.locations).read_to_end(&mut json)?;
         Ok(serde_json::from_slice(&json)?)
     }
 
-    const fn reader(&self, rest: Place) -> SpoolReader<'_> {
+    const fn reader(&self, rest: SourceRange) -> SpoolReader<'_> {
         SpoolReader {
             spool: &self.spool,
             rest,
         }
     }
 
-    fn append(&self, bytes: &[u8]) -> io::Result<Place> {
+    fn append(&self, bytes: &[u8]) -> io::Result<SourceRange> {
         let mut spool = self.spool.lock().unwrap_or_else(PoisonError::into_inner);
         let start = spool.seek(SeekFrom::End(0))?;
         spool.write_all(bytes)?;
         let end = start + bytes.len() as u64;
-        Ok(Place { start, end })
+        Ok(SourceRange { start, end })
     }
 }
 
-impl Spooled {
+impl SpooledText {
     /// Combines the file's digest with the text's to form the document's digest. Including the text prevents reuse of
     /// work that was based on another version's extraction of the same file.
-    pub(super) fn with_file(&self, file: Digest) -> Digest {
+    pub(super) fn document_digest(&self, file: Digest) -> Digest {
         Digest::of_parts([file.as_bytes().as_slice(), self.digest.as_bytes()])
     }
 }

@@ -5,7 +5,7 @@
 
 use anthill_contracts::job::document::DocumentKind;
 
-use super::parse::settings::Dialect;
+use super::parse::settings::SettingsDialect;
 use super::parse::{html, json};
 
 /// Markup with more tags is read as plain text, because each tag needs about 100 bytes of memory during splitting.
@@ -13,7 +13,7 @@ const TAGS_MAX: usize = 4 * 1024 * 1024;
 
 /// The comment syntax of a family of languages.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Comments {
+pub(super) struct CommentSyntax {
     /// Markers that make the rest of the line a comment.
     pub(super) line: &'static [&'static str],
     pub(super) block: &'static [(&'static str, &'static str)],
@@ -21,37 +21,37 @@ pub(super) struct Comments {
     pub(super) docstrings: &'static [&'static str],
 }
 
-const SLASH: Comments = Comments {
+const SLASH: CommentSyntax = CommentSyntax {
     line: &["//"],
     block: &[("/*", "*/")],
     docstrings: &[],
 };
-const SLASH_AND_HASH: Comments = Comments {
+const SLASH_AND_HASH: CommentSyntax = CommentSyntax {
     line: &["//", "#"],
     block: &[("/*", "*/")],
     docstrings: &[],
 };
-const HASH: Comments = Comments {
+const HASH: CommentSyntax = CommentSyntax {
     line: &["#"],
     block: &[],
     docstrings: &[],
 };
-const PYTHON: Comments = Comments {
+const PYTHON: CommentSyntax = CommentSyntax {
     line: &["#"],
     block: &[],
     docstrings: &["\"\"\"", "'''"],
 };
-const DASH: Comments = Comments {
+const DASH: CommentSyntax = CommentSyntax {
     line: &["--"],
     block: &[("/*", "*/"), ("--[[", "]]"), ("{-", "-}")],
     docstrings: &[],
 };
-const SEMICOLON: Comments = Comments {
+const SEMICOLON: CommentSyntax = CommentSyntax {
     line: &[";"],
     block: &[("#|", "|#")],
     docstrings: &[],
 };
-const PERCENT: Comments = Comments {
+const PERCENT: CommentSyntax = CommentSyntax {
     line: &["%"],
     block: &[],
     docstrings: &[],
@@ -59,7 +59,7 @@ const PERCENT: Comments = Comments {
 
 /// The format of an input file, which selects its parser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum InputFormat {
     Markdown,
     /// Markdown with components, in which indentation does not mark code.
     Mdx,
@@ -68,11 +68,11 @@ pub(super) enum Format {
     Component,
     /// Markup whose element names have no known meaning.
     Xml,
-    Source(&'static Comments),
+    Source(&'static CommentSyntax),
     /// JSON and related formats.
     Json,
     /// YAML, TOML, INI and related formats.
-    Settings(Dialect),
+    Settings(SettingsDialect),
     /// Delimiter-separated values.
     Table,
     Subtitles,
@@ -87,12 +87,12 @@ pub(super) enum Format {
     Extracted,
 }
 
-impl Format {
+impl InputFormat {
     /// Detects the format of a file from its path and content.
-    pub(super) fn of(path: &str, text: &[u8]) -> Self {
-        match Self::by_look(path, text) {
-            Self::Json if !json::is_data(text) => Self::Text,
-            Self::Html if html::is_program(text) => Self::Source(&SLASH_AND_HASH),
+    pub(super) fn detect(path: &str, text: &[u8]) -> Self {
+        match Self::guess(path, text) {
+            Self::Json if !json::is_json_like(text) => Self::Text,
+            Self::Html if html::is_php_only(text) => Self::Source(&SLASH_AND_HASH),
             Self::Html | Self::Component | Self::Xml
                 if memchr::memchr_iter(b'<', text).nth(TAGS_MAX).is_some() =>
             {
@@ -102,7 +102,7 @@ impl Format {
         }
     }
 
-    fn by_look(path: &str, text: &[u8]) -> Self {
+    fn guess(path: &str, text: &[u8]) -> Self {
         let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
         if let Some(format) = by_whole_name(&name) {
             return format;
@@ -112,20 +112,20 @@ impl Format {
     }
 
     /// Returns the formats to try, in order, until one yields text. A source file without comments is read verbatim.
-    pub(super) fn attempts(self) -> impl Iterator<Item = Self> {
+    pub(super) fn with_fallback(self) -> impl Iterator<Item = Self> {
         let otherwise = matches!(self, Self::Source(_)).then_some(Self::Listing);
         std::iter::once(self).chain(otherwise)
     }
 
     /// Whether the parser reports the construct that a segment leaves open for the next. If not, the splitter does.
-    pub(super) const fn hands_on(self) -> bool {
+    pub(super) const fn parser_tracks_open_construct(self) -> bool {
         !matches!(
             self,
             Self::Markdown | Self::Mdx | Self::Html | Self::Component | Self::Xml | Self::Table
         )
     }
 
-    pub(super) const fn kind(self) -> DocumentKind {
+    pub(super) const fn document_kind(self) -> DocumentKind {
         match self {
             Self::Markdown | Self::Mdx => DocumentKind::Markdown,
             Self::Html | Self::Component | Self::Xml => DocumentKind::Html,
@@ -142,68 +142,72 @@ impl Format {
     }
 }
 
-fn by_whole_name(name: &str) -> Option<Format> {
+fn by_whole_name(name: &str) -> Option<InputFormat> {
     match name {
         "makefile" | "gnumakefile" | "dockerfile" | "containerfile" | "cmakelists.txt" | "justfile"
-        | "gemfile" | "rakefile" => Some(Format::Source(&HASH)),
-        "jenkinsfile" => Some(Format::Source(&SLASH)),
+        | "gemfile" | "rakefile" => Some(InputFormat::Source(&HASH)),
+        "jenkinsfile" => Some(InputFormat::Source(&SLASH)),
         _ => None,
     }
 }
 
-fn by_extension(extension: &str) -> Option<Format> {
+fn by_extension(extension: &str) -> Option<InputFormat> {
     let format = match extension {
-        "md" | "markdown" | "mdown" | "mkd" | "qmd" | "rmd" => Format::Markdown,
-        "mdx" => Format::Mdx,
-        "html" | "htm" | "xhtml" | "shtml" | "mhtml" | "php" | "phtml" => Format::Html,
-        "vue" | "svelte" => Format::Component,
+        "md" | "markdown" | "mdown" | "mkd" | "qmd" | "rmd" => InputFormat::Markdown,
+        "mdx" => InputFormat::Mdx,
+        "html" | "htm" | "xhtml" | "shtml" | "mhtml" | "php" | "phtml" => InputFormat::Html,
+        "vue" | "svelte" => InputFormat::Component,
         "xml" | "svg" | "rss" | "atom" | "xsd" | "xsl" | "xslt" | "opml" | "dita" | "docbook" | "tei"
-        | "xlf" | "xliff" | "kml" | "gpx" | "plist" => Format::Xml,
-        "adoc" | "asciidoc" => Format::AsciiDoc,
-        "txt" | "text" | "rst" | "org" | "tex" | "eml" | "mbox" | "textile" | "wiki" | "man" => Format::Text,
+        | "xlf" | "xliff" | "kml" | "gpx" | "plist" => InputFormat::Xml,
+        "adoc" | "asciidoc" => InputFormat::AsciiDoc,
+        "txt" | "text" | "rst" | "org" | "tex" | "eml" | "mbox" | "textile" | "wiki" | "man" => {
+            InputFormat::Text
+        }
         "json" | "jsonc" | "json5" | "jsonl" | "ndjson" | "ipynb" | "geojson" | "har" | "webmanifest"
-        | "topojson" => Format::Json,
-        "yaml" | "yml" => Format::Settings(Dialect::Yaml),
-        "toml" => Format::Settings(Dialect::Toml),
+        | "topojson" => InputFormat::Json,
+        "yaml" | "yml" => InputFormat::Settings(SettingsDialect::Yaml),
+        "toml" => InputFormat::Settings(SettingsDialect::Toml),
         "ini" | "cfg" | "conf" | "properties" | "env" | "po" | "pot" | "desktop" | "editorconfig"
-        | "strings" => Format::Settings(Dialect::Ini),
-        "csv" | "tsv" | "psv" => Format::Table,
-        "srt" | "vtt" => Format::Subtitles,
-        "log" => Format::Log,
+        | "strings" => InputFormat::Settings(SettingsDialect::Ini),
+        "csv" | "tsv" | "psv" => InputFormat::Table,
+        "srt" | "vtt" => InputFormat::Subtitles,
+        "log" => InputFormat::Log,
         "rs" | "c" | "h" | "cc" | "cpp" | "cxx" | "hh" | "hpp" | "hxx" | "java" | "js" | "mjs" | "cjs"
         | "jsx" | "ts" | "tsx" | "go" | "swift" | "kt" | "kts" | "scala" | "cs" | "proto" | "zig"
         | "dart" | "css" | "scss" | "less" | "groovy" | "gradle" | "m" | "mm" | "v" | "sv" | "glsl"
-        | "wgsl" => Format::Source(&SLASH),
-        "tf" | "hcl" => Format::Source(&SLASH_AND_HASH),
-        "py" | "pyi" | "pyx" => Format::Source(&PYTHON),
+        | "wgsl" => InputFormat::Source(&SLASH),
+        "tf" | "hcl" => InputFormat::Source(&SLASH_AND_HASH),
+        "py" | "pyi" | "pyx" => InputFormat::Source(&PYTHON),
         "sh" | "bash" | "zsh" | "fish" | "rb" | "pl" | "pm" | "r" | "jl" | "cmake" | "mk" | "ps1" | "nix"
-        | "ex" | "exs" | "tcl" | "awk" | "lock" => Format::Source(&HASH),
-        "sql" | "lua" | "hs" | "elm" | "adb" | "ads" | "vhd" | "vhdl" => Format::Source(&DASH),
-        "lisp" | "cl" | "el" | "clj" | "cljs" | "scm" | "rkt" | "asm" | "s" => Format::Source(&SEMICOLON),
-        "erl" | "hrl" | "sty" | "cls" => Format::Source(&PERCENT),
+        | "ex" | "exs" | "tcl" | "awk" | "lock" => InputFormat::Source(&HASH),
+        "sql" | "lua" | "hs" | "elm" | "adb" | "ads" | "vhd" | "vhdl" => InputFormat::Source(&DASH),
+        "lisp" | "cl" | "el" | "clj" | "cljs" | "scm" | "rkt" | "asm" | "s" => {
+            InputFormat::Source(&SEMICOLON)
+        }
+        "erl" | "hrl" | "sty" | "cls" => InputFormat::Source(&PERCENT),
         _ => return None,
     };
     Some(format)
 }
 
-fn by_content(text: &[u8]) -> Format {
+fn by_content(text: &[u8]) -> InputFormat {
     let text = text.trim_ascii_start();
     let begins = |word: &[u8]| {
         text.get(..word.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(word))
     };
     if begins(b"<!doctype html") || begins(b"<html") {
-        Format::Html
+        InputFormat::Html
     } else if begins(b"<?xml") {
-        Format::Xml
+        InputFormat::Xml
     } else if begins(b"{") || begins(b"[{") {
-        Format::Json
+        InputFormat::Json
     } else if begins(b"WEBVTT") {
-        Format::Subtitles
+        InputFormat::Subtitles
     } else if begins(b"#!") {
-        Format::Source(&HASH)
+        InputFormat::Source(&HASH)
     } else {
-        Format::Text
+        InputFormat::Text
     }
 }
 

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use anthill_contracts::job::document::{SkipReason, Skipped};
+use anthill_contracts::job::document::{SkipReason, SkippedFile};
 
 /// Maximum number of parts that one skipped entry names.
-const NAMED_MAX: usize = 3;
+const NAMED_PARTS_MAX: usize = 3;
 
 /// Reasons that a note can give.
 const REASONS: [SkipReason; 8] = [
@@ -23,17 +23,17 @@ const REASONS: [SkipReason; 8] = [
 
 /// The unread parts of one document, grouped by reason.
 #[derive(Debug, Default)]
-pub(super) struct Gaps(Vec<(SkipReason, String)>);
+pub(super) struct UnreadParts(Vec<(SkipReason, String)>);
 
-impl Gaps {
+impl UnreadParts {
     /// Finds the notes in an extracted text.
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn from_text(text: &str) -> Self {
         let mut parts: BTreeMap<SkipReason, Vec<&str>> = BTreeMap::new();
-        for (part, reason) in text.lines().filter_map(note) {
+        for (part, reason) in text.lines().filter_map(parse_note) {
             parts.entry(reason).or_default().push(part);
         }
         let described = parts.into_iter().map(|(reason, parts)| {
-            let (named, rest) = parts.split_at(parts.len().min(NAMED_MAX));
+            let (named, rest) = parts.split_at(parts.len().min(NAMED_PARTS_MAX));
             match rest.len() {
                 0 => (reason, named.join(", ")),
                 more => (reason, format!("{} and {more} more", named.join(", "))),
@@ -43,8 +43,8 @@ impl Gaps {
     }
 
     /// Returns the entries for a listing, such as `lease.pdf (page 3)`.
-    pub(super) fn skipped<'a>(&'a self, path: &'a str) -> impl Iterator<Item = Skipped> + 'a {
-        self.0.iter().map(move |(reason, parts)| Skipped {
+    pub(super) fn skipped<'a>(&'a self, path: &'a str) -> impl Iterator<Item = SkippedFile> + 'a {
+        self.0.iter().map(move |(reason, parts)| SkippedFile {
             path: format!("{path} ({parts})"),
             reason: *reason,
         })
@@ -52,7 +52,7 @@ impl Gaps {
 }
 
 /// Parses `[PART was not read: REASON.]`.
-pub(super) fn note(line: &str) -> Option<(&str, SkipReason)> {
+pub(super) fn parse_note(line: &str) -> Option<(&str, SkipReason)> {
     let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
     let (part, words) = inner.rsplit_once(" was not read: ")?;
     // Earlier releases stored texts with this wording.
@@ -61,7 +61,7 @@ pub(super) fn note(line: &str) -> Option<(&str, SkipReason)> {
         .then_some(SkipReason::OldFormat);
     let reason = REASONS
         .into_iter()
-        .find(|reason| reason.words() == words)
+        .find(|reason| reason.description() == words)
         .or(stored)?;
     Some((part.trim_start_matches("Content of "), reason))
 }

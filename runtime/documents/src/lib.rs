@@ -1,4 +1,4 @@
-//! The file system implementation of the [`Sources`] port, which reads a job's input documents.
+//! The file system implementation of the [`InputSources`] port, which reads a job's input documents.
 //!
 //! Each document is scanned once and then read in segments. A whole file is only in memory during its scan, and scans
 //! run one at a time, so the largest file limits memory use regardless of the number of concurrent readers. Memory
@@ -14,44 +14,44 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ::metrics::counter;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
-use anthill_contracts::job::extracted::{Provenance, TextRef};
+use anthill_contracts::job::document::{DocumentSlice, Passage, SkipReason, SkippedFile, SourceRange};
+use anthill_contracts::job::extracted_text::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
 use anthill_contracts::job::table::{Batches, TableHeader, TableRequest};
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
-use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
 use anthill_text::quotation::Quotation;
 use anthill_text::{encoding, name};
 
-use self::decode::Decoded;
-use self::extraction::Extraction;
-use self::render::{Range, Rendering};
-use self::roots::{FILES_MAX, Roots, refusal};
-use self::scan::{Fingerprint, Scan, Segment, Verdict};
-use self::spread::{Page, Spread, Text};
-use crate::workspace::tree::Kind;
+use self::decode::DecodedRange;
+use self::extraction::ExtractionStore;
+use self::render::{RenderedBlock, TextRange};
+use self::roots::{FILES_MAX, InputRoots, source_error};
+use self::scan::{DocumentScan, DocumentSegment, FileFingerprint, ScanOutcome};
+use self::segment_window::{AdjacentText, RenderedSegment, SegmentWindow};
+use crate::workspace::tree::TreeEntryKind;
 
-pub use self::own::OwnOutput;
+pub use self::generated::GeneratedPaths;
 
-mod cut;
+mod byte_search;
 mod decode;
 mod extraction;
 mod format;
 mod gaps;
+mod generated;
 mod location;
 pub mod metrics;
-mod own;
 mod parse;
 mod quote;
 pub mod reading;
 mod render;
 mod roots;
 mod scan;
+mod segment_window;
 pub(crate) mod sniff;
-mod spread;
+mod split;
 mod table;
-mod window;
 pub mod workspace;
 
 /// Size limits for input files and their chunks.
@@ -78,7 +78,7 @@ impl SourceLimits {
         }
     }
 
-    fn chunk(&self) -> usize {
+    fn chunk_size(&self) -> usize {
         let bytes = self
             .chunk_bytes
             .clamp(Self::CHUNK_BYTES_MIN, Self::CHUNK_BYTES_MAX);
@@ -99,30 +99,30 @@ impl Default for SourceLimits {
 /// files have no effect by default. Symbolic links are reported as skipped and never followed, but the path of an input
 /// itself may contain one.
 pub struct FolderSources {
-    roots: Roots,
+    roots: InputRoots,
     limits: SourceLimits,
-    extraction: Option<Extraction>,
+    extraction: Option<ExtractionStore>,
     /// Mail files that an earlier release listed as plain text. The job's recorded offsets refer to the file.
     unextracted: Mutex<HashSet<String>>,
-    judged: Mutex<HashMap<String, (Fingerprint, Verdict)>>,
+    scan_cache: Mutex<HashMap<String, (FileFingerprint, ScanOutcome)>>,
     /// Cached input paths, used to resolve inexact file names.
-    names: Mutex<Option<Arc<[String]>>>,
+    cached_paths: Mutex<Option<Arc<[String]>>>,
     /// Held while a whole file is in memory.
-    whole_file: Mutex<()>,
+    scan_lock: Mutex<()>,
 }
 
 impl FolderSources {
-    /// Opens the inputs without reading them, which is left to [`Sources::list`]. Fails if an input does not exist or a
+    /// Opens the inputs without reading them, which is left to [`InputSources::list`]. Fails if an input does not exist or a
     /// glob is invalid.
     pub fn open(inputs: &[InputSpec], limits: SourceLimits) -> Result<Self, SourceError> {
         Ok(Self {
-            roots: Roots::open(inputs)?,
+            roots: InputRoots::open(inputs)?,
             limits,
             extraction: None,
             unextracted: Mutex::default(),
-            judged: Mutex::new(HashMap::new()),
-            names: Mutex::new(None),
-            whole_file: Mutex::new(()),
+            scan_cache: Mutex::new(HashMap::new()),
+            cached_paths: Mutex::new(None),
+            scan_lock: Mutex::new(()),
         })
     }
 
@@ -130,21 +130,21 @@ impl FolderSources {
     /// inputs.
     #[must_use]
     pub fn labelled(mut self, labels: &[Option<&str>]) -> Self {
-        self.roots.label(labels);
+        self.roots.assign_labels(labels);
         self
     }
 
     /// Excludes the files that anthill itself generated.
     #[must_use]
-    pub fn without(mut self, own: OwnOutput) -> Self {
-        self.roots.leave_out(own);
+    pub fn without(mut self, own: GeneratedPaths) -> Self {
+        self.roots.exclude_generated(own);
         self
     }
 
     /// Returns the paths and contents of the files that a workspace would hold, excluding symbolic links.
     pub fn workspace_files(&self, workspace: &WorkspaceSpec) -> Result<Vec<(String, Vec<u8>)>, SourceError> {
-        let files = self.roots.copy(workspace)?.0.into_iter();
-        let files = files.filter(|(_, entry)| entry.kind != Kind::Link);
+        let files = self.roots.read_workspace_tree(workspace)?.0.into_iter();
+        let files = files.filter(|(_, entry)| entry.kind != TreeEntryKind::Link);
         Ok(files
             .map(|(path, entry)| (path.to_string(), entry.bytes.clone()))
             .collect())
@@ -161,28 +161,28 @@ impl FolderSources {
     /// `temporary`.
     #[must_use]
     pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
-        self.extraction = Some(Extraction::new(extractor, temporary));
+        self.extraction = Some(ExtractionStore::new(extractor, temporary));
         self
     }
 
     /// Scans a file, or returns the cached result if the file has not changed.
-    fn judge(&self, path: &str) -> Result<Verdict, SourceError> {
+    fn scan_cached(&self, path: &str) -> Result<ScanOutcome, SourceError> {
         let (file, metadata) = self.roots.open_file(path)?;
-        let fingerprint = Fingerprint::of(&metadata);
-        if let Some(verdict) = self.known(path, fingerprint) {
+        let fingerprint = FileFingerprint::of(&metadata);
+        if let Some(verdict) = self.cached_scan(path, fingerprint) {
             return Ok(verdict);
         }
-        let _alone = lock(&self.whole_file);
+        let _alone = lock(&self.scan_lock);
         // Another reader may have scanned the file while this one waited for the lock.
-        if let Some(verdict) = self.known(path, fingerprint) {
+        if let Some(verdict) = self.cached_scan(path, fingerprint) {
             return Ok(verdict);
         }
-        let verdict = self.look(path, &file)?;
+        let verdict = self.scan_file(path, &file)?;
         let unchanged = file
             .metadata()
-            .is_ok_and(|now| Fingerprint::of(&now) == fingerprint);
+            .is_ok_and(|now| FileFingerprint::of(&now) == fingerprint);
         if unchanged {
-            let mut judged = lock(&self.judged);
+            let mut judged = lock(&self.scan_cache);
             if judged.len() >= FILES_MAX {
                 judged.clear();
             }
@@ -192,23 +192,23 @@ impl FolderSources {
     }
 
     fn stop_extracting(&self, path: &str) {
-        let _alone = lock(&self.whole_file);
+        let _alone = lock(&self.scan_lock);
         lock(&self.unextracted).insert(path.to_owned());
-        lock(&self.judged).remove(path);
+        lock(&self.scan_cache).remove(path);
     }
 
-    fn known(&self, path: &str, fingerprint: Fingerprint) -> Option<Verdict> {
-        let judged = lock(&self.judged);
+    fn cached_scan(&self, path: &str, fingerprint: FileFingerprint) -> Option<ScanOutcome> {
+        let judged = lock(&self.scan_cache);
         let (known, verdict) = judged.get(path)?;
         (*known == fingerprint).then(|| verdict.clone())
     }
 
     /// Reads and scans a whole file. The caller must hold `whole_file`.
-    fn look(&self, path: &str, file: &File) -> Result<Verdict, SourceError> {
-        let failed = |error: &io::Error| refusal(path, error);
+    fn scan_file(&self, path: &str, file: &File) -> Result<ScanOutcome, SourceError> {
+        let failed = |error: &io::Error| source_error(path, error);
         let length = file.metadata().map_err(|error| failed(&error))?.len();
         if length > self.limits.file_bytes_max {
-            return Ok(Verdict::Skipped(SkipReason::TooLarge));
+            return Ok(ScanOutcome::Skipped(SkipReason::TooLarge));
         }
         let mut bytes = Vec::new();
         bytes
@@ -219,10 +219,10 @@ impl FolderSources {
             .read_to_end(&mut bytes)
             .map_err(|error| failed(&error))?;
         if bytes.len() as u64 >= bound {
-            return Ok(Verdict::Skipped(SkipReason::TooLarge));
+            return Ok(ScanOutcome::Skipped(SkipReason::TooLarge));
         }
         counter!(metrics::FILE_BYTES).increment(bytes.len() as u64);
-        let chunk = self.limits.chunk();
+        let chunk = self.limits.chunk_size();
         let extraction = self
             .extraction
             .as_ref()
@@ -237,18 +237,18 @@ impl FolderSources {
             _ => scan::scan(path, &bytes, chunk),
         };
         let outcome = match verdict {
-            Verdict::Document(_) => "document",
-            Verdict::Skipped(_) => "skipped",
+            ScanOutcome::Document(_) => "document",
+            ScanOutcome::Skipped(_) => "skipped",
         };
         counter!(metrics::FILES, "outcome" => outcome).increment(1);
         Ok(verdict)
     }
 
     /// Opens a document's content at offset `start`: its extracted text if it has one, otherwise its file.
-    fn content(
+    fn open_content(
         &self,
         path: &str,
-        scan: Option<&Scan>,
+        scan: Option<&DocumentScan>,
         start: u64,
     ) -> Result<Box<dyn Read + '_>, SourceError> {
         let spooled = scan.and_then(|scan| scan.spooled.as_ref());
@@ -257,13 +257,18 @@ impl FolderSources {
         }
         let (mut file, _) = self.roots.open_file(path)?;
         file.seek(SeekFrom::Start(start))
-            .map_err(|error| refusal(path, &error))?;
+            .map_err(|error| source_error(path, &error))?;
         Ok(Box::new(file))
     }
 
     /// Returns the header of the table row at `place`, if any.
-    fn header(&self, path: &str, scan: &Scan, place: Place) -> Result<Option<String>, SourceError> {
-        let page = self.page(path, scan, &scan.segments[scan.segment_at(place.start)])?;
+    fn table_header_at(
+        &self,
+        path: &str,
+        scan: &DocumentScan,
+        place: SourceRange,
+    ) -> Result<Option<String>, SourceError> {
+        let page = self.render_segment(path, scan, &scan.segments[scan.segment_at(place.start)])?;
         let renderings = page.renderings.iter();
         let mut passages = renderings.flat_map(|rendering| passages_of(path, &page.decoded, rendering));
         let row = passages.find(|passage| passage.start < place.end && place.start < passage.end);
@@ -271,26 +276,36 @@ impl FolderSources {
     }
 
     /// Reads and decodes a segment. Fails if it has changed since the file was scanned.
-    fn segment(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Decoded, SourceError> {
+    fn read_segment(
+        &self,
+        path: &str,
+        scan: &DocumentScan,
+        segment: &DocumentSegment,
+    ) -> Result<DecodedRange, SourceError> {
         let changed = || SourceError::Changed {
             path: path.to_owned(),
         };
-        let content = self.content(path, Some(scan), segment.start)?;
+        let content = self.open_content(path, Some(scan), segment.start)?;
         let bytes = read_at_most(path, content, segment.end - segment.start)?;
         if Digest::of(&bytes) != segment.digest {
             return Err(changed());
         }
-        Decoded::new(bytes, segment.start, scan.encoding).ok_or_else(changed)
+        DecodedRange::new(bytes, segment.start, scan.encoding).ok_or_else(changed)
     }
 
     /// Reads a segment and parses its passages.
-    fn page(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Page, SourceError> {
-        let decoded = self.segment(path, scan, segment)?;
+    fn render_segment(
+        &self,
+        path: &str,
+        scan: &DocumentScan,
+        segment: &DocumentSegment,
+    ) -> Result<RenderedSegment, SourceError> {
+        let decoded = self.read_segment(path, scan, segment)?;
         let renderings = parse::parse(scan.format, decoded.text(), &segment.context).renderings;
-        Ok(Page {
+        Ok(RenderedSegment {
             decoded,
             renderings,
-            place: Place {
+            file_range: SourceRange {
                 start: segment.start,
                 end: segment.end,
             },
@@ -301,15 +316,15 @@ impl FolderSources {
     fn locate_bytes(
         &self,
         path: &str,
-        scan: &Scan,
+        scan: &DocumentScan,
         wanted: &Quotation<'_>,
-    ) -> Result<Option<(Place, String)>, SourceError> {
+    ) -> Result<Option<(SourceRange, String)>, SourceError> {
         // A byte match proves nothing if one character's encoding can occur inside another's.
-        let is_sure = encoding::is_self_synchronous(scan.encoding);
+        let is_sure = encoding::is_self_synchronizing(scan.encoding);
         let Some(needle) = encoding::encode(wanted.text(), scan.encoding).filter(|_| is_sure) else {
             return Ok(None);
         };
-        let around = spread::AROUND_BYTES as u64;
+        let around = segment_window::CONTEXT_BYTES as u64;
         let mut looked_at = None;
         let mut found = None;
         let mut takes = |start: u64| {
@@ -318,56 +333,56 @@ impl FolderSources {
             let last = scan.segment_at(end);
             // Search each range of segments only once, because one search covers all of its matches.
             if looked_at.replace((first, last)) != Some((first, last)) {
-                found = self.find_exactly(path, scan, first, last, wanted);
+                found = self.find_exact(path, scan, first, last, wanted);
             }
             found.is_some()
         };
-        let content = self.content(path, Some(scan), 0)?;
-        window::find(content, &needle, &mut takes).map_err(|error| refusal(path, &error))?;
+        let content = self.open_content(path, Some(scan), 0)?;
+        byte_search::find(content, &needle, &mut takes).map_err(|error| source_error(path, &error))?;
         found.transpose()
     }
 
     /// Searches the segments `first..=last` for an exact match of a quotation.
-    fn find_exactly(
+    fn find_exact(
         &self,
         path: &str,
-        scan: &Scan,
+        scan: &DocumentScan,
         first: usize,
         last: usize,
         wanted: &Quotation<'_>,
-    ) -> Option<Result<(Place, String), SourceError>> {
-        let mut spread: Option<Spread> = None;
+    ) -> Option<Result<(SourceRange, String), SourceError>> {
+        let mut spread: Option<SegmentWindow> = None;
         for segment in &scan.segments[first..=last] {
-            let page = match self.page(path, scan, segment) {
+            let page = match self.render_segment(path, scan, segment) {
                 Ok(page) => page,
                 Err(error) => return Some(Err(error)),
             };
             spread = Some(match spread {
-                Some(before) => before.followed_by(page, usize::MAX),
-                None => Spread::new(page),
+                Some(before) => before.slide(page, usize::MAX),
+                None => SegmentWindow::new(page),
             });
         }
         let before = first.checked_sub(1);
-        let before = before.map_or(Text::Nothing, |before| scan.text_behind(before));
-        let beside = (before, scan.text_behind(last));
-        spread?.find_exactly(wanted, beside).map(Ok)
+        let before = before.map_or(AdjacentText::Absent, |before| scan.text_after(before));
+        let beside = (before, scan.text_after(last));
+        spread?.find_exact(wanted, beside).map(Ok)
     }
 
     /// Searches the parsed text of every segment for a quotation, allowing inexact matches.
     fn locate_words(
         &self,
         path: &str,
-        scan: &Scan,
+        scan: &DocumentScan,
         wanted: &Quotation<'_>,
-    ) -> Result<Option<(Place, String)>, SourceError> {
-        let mut spread: Option<Spread> = None;
+    ) -> Result<Option<(SourceRange, String)>, SourceError> {
+        let mut spread: Option<SegmentWindow> = None;
         for (number, segment) in scan.segments.iter().enumerate() {
-            let page = self.page(path, scan, segment)?;
+            let page = self.render_segment(path, scan, segment)?;
             let seen = match spread {
-                Some(before) => before.followed_by(page, spread::kept(wanted)),
-                None => Spread::new(page),
+                Some(before) => before.slide(page, segment_window::overlap_bytes(wanted)),
+                None => SegmentWindow::new(page),
             };
-            let beside = (seen.before(), scan.text_behind(number));
+            let beside = (seen.text_before(), scan.text_after(number));
             if let Some(found) = seen.find(wanted, beside) {
                 return Ok(Some(found));
             }
@@ -377,17 +392,17 @@ impl FolderSources {
     }
 
     /// Returns the input paths found by the most recent directory walk.
-    fn names(&self) -> Result<Arc<[String]>, SourceError> {
-        if let Some(names) = lock(&self.names).as_ref() {
+    fn input_paths(&self) -> Result<Arc<[String]>, SourceError> {
+        if let Some(names) = lock(&self.cached_paths).as_ref() {
             return Ok(Arc::clone(names));
         }
         let names: Arc<[String]> = self.roots.walk()?.files.into();
-        *lock(&self.names) = Some(Arc::clone(&names));
+        *lock(&self.cached_paths) = Some(Arc::clone(&names));
         Ok(names)
     }
 }
 
-impl Sources for FolderSources {
+impl InputSources for FolderSources {
     fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
         table::read(
             &self.roots,
@@ -409,17 +424,20 @@ impl Sources for FolderSources {
     }
 
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
-        Ok(self.roots.copy(workspace)?.packs())
+        Ok(self.roots.read_workspace_tree(workspace)?.encode_packs())
     }
 
-    fn list(&self) -> Result<Listing, SourceError> {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
         self.list_until(&|_| false)
     }
 
-    fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
+    fn list_until(
+        &self,
+        is_enough: &dyn Fn(&DocumentListing) -> bool,
+    ) -> Result<DocumentListing, SourceError> {
         let walked = self.roots.walk()?;
-        *lock(&self.names) = Some(walked.files.clone().into());
-        let mut listing = Listing {
+        *lock(&self.cached_paths) = Some(walked.files.clone().into());
+        let mut listing = DocumentListing {
             documents: Vec::new(),
             skipped: walked.skipped,
         };
@@ -427,13 +445,13 @@ impl Sources for FolderSources {
             if is_enough(&listing) {
                 break;
             }
-            let reason = match self.judge(&path) {
-                Ok(Verdict::Document(scan)) => {
-                    listing.skipped.extend(scan.gaps.skipped(&path));
+            let reason = match self.scan_cached(&path) {
+                Ok(ScanOutcome::Document(scan)) => {
+                    listing.skipped.extend(scan.unread_parts.skipped(&path));
                     listing.documents.push(scan.document(path));
                     continue;
                 }
-                Ok(Verdict::Skipped(reason)) => reason,
+                Ok(ScanOutcome::Skipped(reason)) => reason,
                 // This error is not caused by the file, so it must not be reported as skipped.
                 Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(error),
                 // The file was deleted during the listing, so there is nothing to read or report.
@@ -444,7 +462,7 @@ impl Sources for FolderSources {
                     SkipReason::Unreadable
                 }
             };
-            listing.skipped.push(Skipped { path, reason });
+            listing.skipped.push(SkippedFile { path, reason });
         }
         listing.documents.sort_by(|one, other| one.path.cmp(&other.path));
         listing.skipped.sort_by(|one, other| one.path.cmp(&other.path));
@@ -452,26 +470,26 @@ impl Sources for FolderSources {
     }
 
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
-        let scan = match self.judge(&slice.path)? {
-            Verdict::Document(scan) if scan.digest == slice.digest => scan,
-            Verdict::Document(scan)
+        let scan = match self.scan_cached(&slice.path)? {
+            ScanOutcome::Document(scan) if scan.digest == slice.digest => scan,
+            ScanOutcome::Document(scan)
                 if scan
                     .spooled
-                    .is_some_and(|text| text.with_file(slice.digest) == scan.digest) =>
+                    .is_some_and(|text| text.document_digest(slice.digest) == scan.digest) =>
             {
                 self.stop_extracting(&slice.path);
                 return self.read(slice);
             }
-            Verdict::Document(_) | Verdict::Skipped(_) => {
+            ScanOutcome::Document(_) | ScanOutcome::Skipped(_) => {
                 return Err(SourceError::Changed {
                     path: slice.path.clone(),
                 });
             }
         };
         let mut passages = Vec::new();
-        let overlaps = |segment: &&Segment| segment.start < slice.end && slice.start < segment.end;
+        let overlaps = |segment: &&DocumentSegment| segment.start < slice.end && slice.start < segment.end;
         for segment in scan.segments.iter().filter(overlaps) {
-            let decoded = self.segment(&slice.path, &scan, segment)?;
+            let decoded = self.read_segment(&slice.path, &scan, segment)?;
             let parsed = parse::parse(scan.format, decoded.text(), &segment.context);
             for rendering in &parsed.renderings {
                 passages.extend(passages_of(&slice.path, &decoded, rendering));
@@ -479,22 +497,27 @@ impl Sources for FolderSources {
         }
         passages.retain(|passage| (slice.start..slice.end).contains(&passage.start));
         if scan.spooled.is_some() {
-            passages.retain(|passage| gaps::note(&passage.text).is_none());
+            passages.retain(|passage| gaps::parse_note(&passage.text).is_none());
         }
         Ok(passages)
     }
 
     fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
-        let scan = match self.extraction.as_ref().map(|_| self.judge(path)).transpose()? {
-            Some(Verdict::Document(scan)) => Some(scan),
-            Some(Verdict::Skipped(_)) | None => None,
+        let scan = match self
+            .extraction
+            .as_ref()
+            .map(|_| self.scan_cached(path))
+            .transpose()?
+        {
+            Some(ScanOutcome::Document(scan)) => Some(scan),
+            Some(ScanOutcome::Skipped(_)) | None => None,
         };
-        read_at_most(path, self.content(path, scan.as_deref(), start)?, bytes_max)
+        read_at_most(path, self.open_content(path, scan.as_deref(), start)?, bytes_max)
     }
 
     /// Ignores quotations shorter than 8 characters (4 in scripts without spaces) or longer than 2000.
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError> {
-        let Verdict::Document(scan) = self.judge(path)? else {
+        let ScanOutcome::Document(scan) = self.scan_cached(path)? else {
             return Ok(None);
         };
         let Some(wanted) = Quotation::new(quote) else {
@@ -511,19 +534,19 @@ impl Sources for FolderSources {
         }))
     }
 
-    fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
-        let Verdict::Document(scan) = self.judge(path)? else {
+    fn provenance(&self, path: &str, place: SourceRange) -> Result<Provenance, SourceError> {
+        let ScanOutcome::Document(scan) = self.scan_cached(path)? else {
             return Ok(Provenance::default());
         };
         let mut provenance = Provenance {
-            header: self.header(path, &scan, place)?,
+            header: self.table_header_at(path, &scan, place)?,
             ..Provenance::default()
         };
         if let Some((extraction, spooled)) = self.extraction.as_ref().zip(scan.spooled.as_ref()) {
-            let failed = |error| refusal(path, &error);
+            let failed = |error| source_error(path, &error);
             let locations = extraction.locations(spooled).map_err(failed)?;
             let text = |start| extraction.text(spooled, start);
-            provenance.location = location::name(&locations, place, text).map_err(failed)?;
+            provenance.location = location::describe(&locations, place, text).map_err(failed)?;
             provenance.extracted = Some(TextRef::new(path, spooled.digest));
         }
         Ok(provenance)
@@ -533,7 +556,7 @@ impl Sources for FolderSources {
         if self.roots.open_file(path).is_ok() {
             return Ok(path.to_owned());
         }
-        let names = self.names()?;
+        let names = self.input_paths()?;
         let known: Vec<&str> = names.iter().map(String::as_str).collect();
         Ok(name::resolve(&known, path).unwrap_or(path).to_owned())
     }
@@ -542,13 +565,13 @@ impl Sources for FolderSources {
 fn read_at_most(path: &str, content: impl Read, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
     let mut bytes = Vec::new();
     let read = content.take(bytes_max).read_to_end(&mut bytes);
-    read.map_err(|error| refusal(path, &error))?;
+    read.map_err(|error| source_error(path, &error))?;
     Ok(bytes)
 }
 
-fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Passage> {
-    let passage = |(text, range): (&str, Range)| {
-        let Place { start, end } = place(decoded, range);
+fn passages_of(path: &str, decoded: &DecodedRange, rendering: &RenderedBlock) -> Vec<Passage> {
+    let passage = |(text, range): (&str, TextRange)| {
+        let SourceRange { start, end } = file_range(decoded, range);
         Passage {
             path: path.to_owned(),
             start,
@@ -558,13 +581,13 @@ fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Pass
             structure: rendering.structure(),
         }
     };
-    rendering.pieces().into_iter().map(passage).collect()
+    rendering.split_passages().into_iter().map(passage).collect()
 }
 
-fn place(decoded: &Decoded, (start, end): Range) -> Place {
-    Place {
-        start: decoded.start(start),
-        end: decoded.end(end),
+fn file_range(decoded: &DecodedRange, (start, end): TextRange) -> SourceRange {
+    SourceRange {
+        start: decoded.file_start(start),
+        end: decoded.file_end(end),
     }
 }
 

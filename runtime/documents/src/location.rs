@@ -2,41 +2,41 @@
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
-use anthill_contracts::job::document::Place;
-use anthill_contracts::ports::extractor::{Location, Part};
+use anthill_contracts::job::document::SourceRange;
+use anthill_contracts::ports::extractor::{DocumentPart, Location};
 
 /// Returns a name such as `page 3`, `slides 2-3` or `Prices!B3:D3`, if the original has parts. `text` reads the text from an
 /// offset.
-pub(super) fn name<R: Read>(
+pub(super) fn describe<R: Read>(
     locations: &[Location],
-    place: Place,
+    place: SourceRange,
     text: impl Fn(u64) -> R,
 ) -> io::Result<Option<String>> {
     let last_byte = place.end.saturating_sub(1).max(place.start);
-    let point = |offset: u64, edge: Edge| {
+    let point = |offset: u64, edge: RangeEdge| {
         let before = &locations[..locations.partition_point(|location| location.start <= offset)];
         let Some(Location { start, part }) = before.last() else {
             return Ok(None);
         };
-        Point::of(part, text(*start).take(offset - start + 1), edge)
+        DocumentPoint::locate(part, text(*start).take(offset - start + 1), edge)
     };
-    let first = point(place.start, Edge::First)?;
-    let last = point(last_byte, Edge::Last)?;
+    let first = point(place.start, RangeEdge::First)?;
+    let last = point(last_byte, RangeEdge::Last)?;
     Ok(match (first, last) {
-        (Some(first), Some(last)) => Some(first.until(&last)),
+        (Some(first), Some(last)) => Some(first.range_name(&last)),
         (first, last) => first.or(last).map(|point| point.name()),
     })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Edge {
+enum RangeEdge {
     First,
     Last,
 }
 
 /// The smallest part of the original document that contains a given byte of the extracted text.
 #[derive(Debug, PartialEq, Eq)]
-enum Point<'a> {
+enum DocumentPoint<'a> {
     Numbered(&'static str, u32),
     Cell {
         sheet: &'a str,
@@ -46,14 +46,14 @@ enum Point<'a> {
     Named(&'a str),
 }
 
-impl<'a> Point<'a> {
+impl<'a> DocumentPoint<'a> {
     /// Returns the point of the last byte of `text`, which starts where `part` starts.
-    fn of(part: &'a Part, text: impl Read, edge: Edge) -> io::Result<Option<Self>> {
+    fn locate(part: &'a DocumentPart, text: impl Read, edge: RangeEdge) -> io::Result<Option<Self>> {
         Ok(match part {
-            Part::Page(number) => Some(Self::Numbered("page", *number)),
-            Part::Slide(number) => Some(Self::Numbered("slide", *number)),
-            Part::Named(name) => (!name.is_empty()).then_some(Self::Named(name)),
-            Part::Rows { sheet, row, column } => {
+            DocumentPart::Page(number) => Some(Self::Numbered("page", *number)),
+            DocumentPart::Slide(number) => Some(Self::Numbered("slide", *number)),
+            DocumentPart::Named(name) => (!name.is_empty()).then_some(Self::Named(name)),
+            DocumentPart::Rows { sheet, row, column } => {
                 let (rows, columns) = cells_before(text, edge)?;
                 Some(Self::Cell {
                     sheet,
@@ -67,19 +67,21 @@ impl<'a> Point<'a> {
     fn name(&self) -> String {
         match self {
             Self::Numbered(unit, number) => format!("{unit} {number}"),
-            Self::Cell { sheet, row, column } => format!("{}!{}{row}", quoted(sheet), letters(*column)),
+            Self::Cell { sheet, row, column } => {
+                format!("{}!{}{row}", quote_sheet_name(sheet), column_letters(*column))
+            }
             Self::Named(name) => (*name).to_owned(),
         }
     }
 
-    fn until(&self, last: &Self) -> String {
+    fn range_name(&self, last: &Self) -> String {
         match (self, last) {
             _ if self == last => self.name(),
             (Self::Numbered(unit, first), Self::Numbered(same, last)) if unit == same => {
                 format!("{unit}s {first}-{last}")
             }
             (Self::Cell { sheet: same, .. }, Self::Cell { sheet, row, column }) if sheet == same => {
-                format!("{}:{}{row}", self.name(), letters(*column))
+                format!("{}:{}{row}", self.name(), column_letters(*column))
             }
             _ => format!("{} to {}", self.name(), last.name()),
         }
@@ -87,21 +89,21 @@ impl<'a> Point<'a> {
 }
 
 /// Counts the rows above the last byte of a table's text, and the cells to its left.
-fn cells_before(text: impl Read, edge: Edge) -> io::Result<(usize, usize)> {
+fn cells_before(text: impl Read, edge: RangeEdge) -> io::Result<(usize, usize)> {
     let mut rows = 0;
     let mut line = Vec::new();
     for (number, next) in BufReader::new(text).split(b'\n').enumerate() {
         (rows, line) = (number, next?);
     }
     // A range that ends at a cell's border does not include the next cell.
-    while edge == Edge::Last && matches!(line.last(), Some(b' ' | b'|')) {
+    while edge == RangeEdge::Last && matches!(line.last(), Some(b' ' | b'|')) {
         line.pop();
     }
     Ok((rows, memchr::memchr_iter(b'|', &line).count().saturating_sub(1)))
 }
 
 /// Returns the letters of a column: `A` for 1, `AA` for 27.
-fn letters(mut column: usize) -> String {
+fn column_letters(mut column: usize) -> String {
     let mut letters = String::new();
     while let Some(index) = column.checked_sub(1) {
         letters.insert(0, ('A'..='Z').nth(index % 26).unwrap_or('A'));
@@ -111,7 +113,7 @@ fn letters(mut column: usize) -> String {
 }
 
 /// Quotes a sheet name as a spreadsheet formula would.
-fn quoted(sheet: &str) -> String {
+fn quote_sheet_name(sheet: &str) -> String {
     let is_word = sheet
         .chars()
         .all(|letter| letter.is_alphanumeric() || letter == '_');

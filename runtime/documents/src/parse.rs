@@ -1,6 +1,6 @@
 //! Parses document segments into passages: paragraphs, list items and table rows, with their offsets and headings.
 //!
-//! Everything that a segment inherits from the preceding text is in its [`Context`], which parsing the previous segment
+//! Everything that a segment inherits from the preceding text is in its [`ParseContext`], which parsing the previous segment
 //! produces. Any segment can therefore be parsed alone, in any order, with the same result.
 
 use std::borrow::Cow;
@@ -9,10 +9,11 @@ use std::sync::Arc;
 use anthill_text::script;
 
 use self::headings::Headings;
-use self::table::Tables;
-use super::format::Format;
-use super::render::{Builder, Rendering, Role};
+use self::table::TableStack;
+use super::format::InputFormat;
+use super::render::{BlockRole, RenderedBlock, RenderedBlockBuilder};
 
+pub(super) mod delimited;
 mod extracted;
 pub(super) mod fields;
 pub(super) mod header;
@@ -27,155 +28,159 @@ pub(super) mod settings;
 mod source;
 mod subtitles;
 mod table;
-pub(super) mod values;
 
 /// The parser state that a segment inherits from the preceding text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Context {
+pub(super) struct ParseContext {
     /// The nearest preceding heading.
     pub(super) heading: Option<Arc<str>>,
-    pub(super) place: Position,
-    pub(super) inside: Option<Inside>,
+    pub(super) position: SegmentPosition,
+    pub(super) open_construct: Option<OpenConstruct>,
     /// Whether the segment starts in the middle of a line, so that leading spaces are not indentation.
-    is_in_line: bool,
+    starts_mid_line: bool,
     headings: Headings,
-    tables: Tables,
-    merged: html::Merged,
-    markdown: markdown::Open,
+    tables: TableStack,
+    merged_cells: html::MergedCells,
+    markdown: markdown::MarkdownContext,
 }
 
 /// A construct that one segment leaves open for the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Inside {
+pub(super) enum OpenConstruct {
     /// A comment or string in source code.
-    Source(source::Inside),
-    Page(html::Around),
-    Listing(markdown::Fences),
-    String(json::OpenString),
+    Source(source::OpenSourceToken),
+    Markup(html::MarkupContext),
+    CodeFence(markdown::OpenFences),
+    JsonString(json::OpenString),
     /// A multi-line string in a settings file.
-    Text(settings::OpenText),
-    Values(values::Resume),
+    SettingsString(settings::OpenMultilineString),
+    Csv(delimited::CsvResumeState),
     /// Code or a table in plain text.
-    Prose(prose::Block),
-    Extracted(extracted::Block),
+    Prose(prose::ProseBlock),
+    Extracted(extracted::ExtractedBlock),
 }
 
 /// The position of a segment in its document.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Position {
+pub(super) enum SegmentPosition {
     /// The only segment that can have front matter.
     #[default]
     First,
     Later,
 }
 
-pub(super) struct Parsed {
+pub(super) struct ParsedSegment {
     /// The passages, in reading order.
-    pub(super) renderings: Vec<Rendering>,
+    pub(super) renderings: Vec<RenderedBlock>,
     /// The context for the next segment. For some formats, the splitter supplies the open construct instead.
-    pub(super) context: Context,
+    pub(super) context: ParseContext,
     /// The cost of parsing, counted in characters, tokens and steps.
     pub(super) work: u64,
 }
 
-pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
-    let text = with_line_feeds(text);
-    let mut page = Page {
+pub(super) fn parse(format: InputFormat, text: &str, context: &ParseContext) -> ParsedSegment {
+    let text = normalize_line_endings(text);
+    let mut page = PassageWriter {
         renderings: Vec::new(),
-        current: Builder::default(),
+        current: RenderedBlockBuilder::default(),
         heading: context.heading.clone(),
         headings: context.headings.clone(),
         tables: context.tables.clone(),
-        merged: context.merged.clone(),
+        merged_cells: context.merged_cells.clone(),
         markdown: context.markdown,
-        is_in_line: context.is_in_line,
-        is_code: format == Format::Listing,
-        unreported: None,
+        starts_mid_line: context.starts_mid_line,
+        is_code: format == InputFormat::Listing,
+        pending_heading: None,
         work: text.len() as u64,
     };
-    let inside = parse_as(format, &text, context, &mut page);
+    let open_construct = parse_as(format, &text, context, &mut page);
     page.end_block();
-    page.renderings.extend(page.unreported.take());
-    Parsed {
+    page.renderings.extend(page.pending_heading.take());
+    ParsedSegment {
         renderings: page.renderings,
-        context: Context {
+        context: ParseContext {
             heading: page.heading,
-            place: Position::Later,
-            inside,
-            is_in_line: !text.ends_with('\n'),
+            position: SegmentPosition::Later,
+            open_construct,
+            starts_mid_line: !text.ends_with('\n'),
             headings: page.headings,
             tables: page.tables,
-            merged: page.merged,
+            merged_cells: page.merged_cells,
             markdown: page.markdown,
         },
         work: page.work,
     }
 }
 
-fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> Option<Inside> {
-    let inside = context.inside.as_ref();
+fn parse_as(
+    format: InputFormat,
+    text: &str,
+    context: &ParseContext,
+    page: &mut PassageWriter,
+) -> Option<OpenConstruct> {
+    let inside = context.open_construct.as_ref();
     match format {
-        Format::Markdown | Format::Mdx => {
-            if format == Format::Mdx {
-                page.markdown.indented = markdown::Indented::Prose;
+        InputFormat::Markdown | InputFormat::Mdx => {
+            if format == InputFormat::Mdx {
+                page.markdown.indented = markdown::IndentMode::Prose;
             }
             let fences = match inside {
-                Some(Inside::Listing(fences)) => fences.clone(),
-                _ => markdown::Fences::default(),
+                Some(OpenConstruct::CodeFence(fences)) => fences.clone(),
+                _ => markdown::OpenFences::default(),
             };
-            markdown::parse(text, context.place, &fences, page);
+            markdown::parse(text, context.position, &fences, page);
         }
-        Format::Html | Format::Component | Format::Xml => {
+        InputFormat::Html | InputFormat::Component | InputFormat::Xml => {
             let dialect = match format {
-                Format::Xml => html::Dialect::Xml,
-                Format::Component => html::Dialect::Component,
-                _ => html::Dialect::Html,
+                InputFormat::Xml => html::MarkupDialect::Xml,
+                InputFormat::Component => html::MarkupDialect::Component,
+                _ => html::MarkupDialect::Html,
             };
             let around = match inside {
-                Some(Inside::Page(around)) => Some(around),
+                Some(OpenConstruct::Markup(around)) => Some(around),
                 _ => None,
             };
             html::parse(text, dialect, around, page);
         }
-        Format::Source(comments) => {
+        InputFormat::Source(comments) => {
             let open = match inside {
-                Some(Inside::Source(open)) => Some(*open),
+                Some(OpenConstruct::Source(open)) => Some(*open),
                 _ => None,
             };
-            return source::parse(comments, text, open, page).map(Inside::Source);
+            return source::parse(comments, text, open, page).map(OpenConstruct::Source);
         }
-        Format::Json => {
+        InputFormat::Json => {
             let open = match inside {
-                Some(Inside::String(open)) => Some(open),
+                Some(OpenConstruct::JsonString(open)) => Some(open),
                 _ => None,
             };
-            return json::parse(text, open, page).map(Inside::String);
+            return json::parse(text, open, page).map(OpenConstruct::JsonString);
         }
-        Format::Settings(dialect) => {
+        InputFormat::Settings(dialect) => {
             let open = match inside {
-                Some(Inside::Text(open)) => Some(open.clone()),
+                Some(OpenConstruct::SettingsString(open)) => Some(open.clone()),
                 _ => None,
             };
-            return settings::parse(dialect, text, open, page).map(Inside::Text);
+            return settings::parse(dialect, text, open, page).map(OpenConstruct::SettingsString);
         }
-        Format::Table => {
+        InputFormat::Table => {
             let resume = match inside {
-                Some(Inside::Values(resume)) => Some(*resume),
+                Some(OpenConstruct::Csv(resume)) => Some(*resume),
                 _ => None,
             };
-            values::parse(text, resume, page);
+            delimited::parse(text, resume, page);
         }
-        Format::Subtitles => subtitles::parse(text, page),
-        Format::Log => plain::parse(text, lines::Style::Records, page),
-        Format::Listing => plain::parse(text, lines::Style::Listing, page),
-        Format::Text => return parse_prose(text, prose::Dialect::Plain, inside, page),
-        Format::AsciiDoc => return parse_prose(text, prose::Dialect::AsciiDoc, inside, page),
-        Format::Extracted => {
+        InputFormat::Subtitles => subtitles::parse(text, page),
+        InputFormat::Log => plain::parse(text, lines::LineStyle::Records, page),
+        InputFormat::Listing => plain::parse(text, lines::LineStyle::Listing, page),
+        InputFormat::Text => return parse_prose(text, prose::ProseDialect::Plain, inside, page),
+        InputFormat::AsciiDoc => return parse_prose(text, prose::ProseDialect::AsciiDoc, inside, page),
+        InputFormat::Extracted => {
             let open = match inside {
-                Some(Inside::Extracted(block)) => Some(*block),
+                Some(OpenConstruct::Extracted(block)) => Some(*block),
                 _ => None,
             };
-            return extracted::parse(text, open, page).map(Inside::Extracted);
+            return extracted::parse(text, open, page).map(OpenConstruct::Extracted);
         }
     }
     None
@@ -183,20 +188,20 @@ fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> O
 
 fn parse_prose(
     text: &str,
-    dialect: prose::Dialect,
-    inside: Option<&Inside>,
-    page: &mut Page,
-) -> Option<Inside> {
+    dialect: prose::ProseDialect,
+    inside: Option<&OpenConstruct>,
+    page: &mut PassageWriter,
+) -> Option<OpenConstruct> {
     let open = match inside {
-        Some(Inside::Prose(block)) => Some(block.clone()),
+        Some(OpenConstruct::Prose(block)) => Some(block.clone()),
         _ => None,
     };
-    prose::parse(text, dialect, open, page).map(Inside::Prose)
+    prose::parse(text, dialect, open, page).map(OpenConstruct::Prose)
 }
 
 /// Replaces lone carriage returns, NEL, and the Unicode line and paragraph separators with line feeds, preserving byte
 /// offsets. CRLF is unchanged, because all parsers handle it.
-pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
+pub(super) fn normalize_line_endings(text: &str) -> Cow<'_, str> {
     let is_other_end = |letter: char| script::is_line_end(letter) && letter != '\n';
     if !text.contains(is_other_end) {
         return Cow::Borrowed(text);
@@ -207,7 +212,7 @@ pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
         match letter {
             // Some programs write two carriage returns before a line feed. Treat that as one line ending.
             '\r' if matches!(letters.peek(), Some('\n')) => fed.push('\r'),
-            '\r' if is_doubled(&letters) => fed.push(' '),
+            '\r' if is_crlf_next(&letters) => fed.push(' '),
             '\r' => fed.push('\n'),
             '\u{85}' => fed.push_str(" \n"),
             '\u{2028}' => fed.push_str("  \n"),
@@ -218,7 +223,7 @@ pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
     Cow::Owned(fed)
 }
 
-fn is_doubled(letters: &std::iter::Peekable<std::str::Chars<'_>>) -> bool {
+fn is_crlf_next(letters: &std::iter::Peekable<std::str::Chars<'_>>) -> bool {
     let mut ahead = letters.clone();
     ahead.next() == Some('\r') && ahead.next() == Some('\n')
 }
@@ -227,22 +232,22 @@ fn is_doubled(letters: &std::iter::Peekable<std::str::Chars<'_>>) -> bool {
 const HEADING_BYTES_MAX: usize = 300;
 
 /// Collects the passages of a segment during parsing.
-struct Page {
-    renderings: Vec<Rendering>,
-    current: Builder,
+struct PassageWriter {
+    renderings: Vec<RenderedBlock>,
+    current: RenderedBlockBuilder,
     heading: Option<Arc<str>>,
     headings: Headings,
-    tables: Tables,
-    merged: html::Merged,
-    markdown: markdown::Open,
-    is_in_line: bool,
+    tables: TableStack,
+    merged_cells: html::MergedCells,
+    markdown: markdown::MarkdownContext,
+    starts_mid_line: bool,
     is_code: bool,
     /// The last heading, until text follows it. If none does, the heading becomes a passage itself.
-    unreported: Option<Rendering>,
+    pending_heading: Option<RenderedBlock>,
     work: u64,
 }
 
-impl Page {
+impl PassageWriter {
     /// Ends the current passage.
     fn end_block(&mut self) {
         self.end_passage(None);
@@ -251,18 +256,18 @@ impl Page {
     /// Ends the current passage. `header` is set for a table row.
     fn end_passage(&mut self, header: Option<Arc<str>>) {
         if let Some(mut rendering) = self.current.take(self.heading.as_ref()) {
-            rendering.role = Role {
+            rendering.role = BlockRole {
                 headings: self.headings.titles(),
                 is_code: self.is_code,
                 header,
             };
-            self.unreported = None;
+            self.pending_heading = None;
             self.renderings.push(rendering);
         }
     }
 
     /// Marks the passages that `read` adds as code.
-    fn code(&mut self, read: impl FnOnce(&mut Self)) {
+    fn write_code(&mut self, read: impl FnOnce(&mut Self)) {
         self.end_block();
         let outside = std::mem::replace(&mut self.is_code, true);
         read(self);
@@ -284,13 +289,13 @@ impl Page {
     fn end_title(&mut self) -> Option<Arc<str>> {
         let mut rendering = self.current.take(None)?;
         rendering.role.headings = self.headings.titles();
-        self.heading = Some(heading(&rendering.text));
-        self.renderings.extend(self.unreported.replace(rendering));
+        self.heading = Some(truncate_heading(&rendering.text));
+        self.renderings.extend(self.pending_heading.replace(rendering));
         self.heading.clone()
     }
 }
 
-fn heading(text: &str) -> Arc<str> {
+fn truncate_heading(text: &str) -> Arc<str> {
     Arc::from(&text[..text.floor_char_boundary(HEADING_BYTES_MAX)])
 }
 

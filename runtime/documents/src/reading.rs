@@ -5,13 +5,13 @@
 
 use anthill_text::quotation::Quotation;
 
-use super::format::Format;
-use super::parse::{self, Context};
-use super::quote::Searched;
+use super::format::InputFormat;
+use super::parse::{self, ParseContext};
+use super::quote::QuoteSearcher;
 
 /// A passage of an in-memory text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stretch {
+pub struct TextPassage {
     /// The rendered text, without markup.
     pub text: String,
     /// Start offset in the input, in bytes.
@@ -22,25 +22,25 @@ pub struct Stretch {
 
 /// A result with the cost of computing it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Counted<T> {
+pub struct WithCost<T> {
     pub value: T,
     /// The cost, counted in characters, tokens and steps.
     pub work: u64,
 }
 
 /// Parses `text` into passages, as if it were a file called `name`.
-pub fn passages(name: &str, text: &str) -> Counted<Vec<Stretch>> {
-    let parsed = parse::parse(format(name, text), text, &Context::default());
+pub fn passages(name: &str, text: &str) -> WithCost<Vec<TextPassage>> {
+    let parsed = parse::parse(detect_format(name, text), text, &ParseContext::default());
     let pieces = parsed
         .renderings
         .iter()
-        .flat_map(super::render::Rendering::pieces);
-    let stretches = pieces.map(|(words, (start, end))| Stretch {
+        .flat_map(super::render::RenderedBlock::split_passages);
+    let stretches = pieces.map(|(words, (start, end))| TextPassage {
         text: words.to_owned(),
         start,
         end,
     });
-    Counted {
+    WithCost {
         value: stretches.collect(),
         work: parsed.work,
     }
@@ -48,20 +48,20 @@ pub fn passages(name: &str, text: &str) -> Counted<Vec<Stretch>> {
 
 /// Finds the byte range of `quote` in `text`, which is parsed as if it were a file called `name`. The value is `None`
 /// if there is no match, or if the quotation is too short or too long.
-pub fn locate(name: &str, text: &str, quote: &str) -> Counted<Option<(usize, usize)>> {
+pub fn locate(name: &str, text: &str, quote: &str) -> WithCost<Option<(usize, usize)>> {
     let Some(wanted) = Quotation::new(quote) else {
-        return Counted { value: None, work: 0 };
+        return WithCost { value: None, work: 0 };
     };
-    let parsed = parse::parse(format(name, text), text, &Context::default());
-    let (value, work) = Searched::new(text, parsed.renderings).find(&wanted, (0, text.len()));
-    Counted {
+    let parsed = parse::parse(detect_format(name, text), text, &ParseContext::default());
+    let (value, work) = QuoteSearcher::new(text, parsed.renderings).find(&wanted, (0, text.len()));
+    WithCost {
         value,
         work: parsed.work + work,
     }
 }
 
-fn format(name: &str, text: &str) -> Format {
-    Format::of(name, text.as_bytes())
+fn detect_format(name: &str, text: &str) -> InputFormat {
+    InputFormat::detect(name, text.as_bytes())
 }
 
 #[cfg(test)]

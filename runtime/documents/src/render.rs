@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::job::document::Structure;
-use anthill_text::fold::Folded;
+use anthill_text::fold::FoldedText;
 use anthill_text::{script, sentence};
 
 /// Longer paragraphs are split into several passages.
@@ -21,34 +21,34 @@ const HEADER_BYTES_MIN: usize = 512;
 const HEADER_BYTES_PER_ROW_BYTE: usize = 32;
 
 /// A half-open byte range in the decoded text.
-pub(super) type Range = (usize, usize);
+pub(super) type TextRange = (usize, usize);
 
 /// One paragraph, list item or table row, rendered as plain text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rendering {
+pub(super) struct RenderedBlock {
     /// Never empty, and without leading or trailing whitespace.
     pub(super) text: String,
     /// The nearest preceding heading.
     pub(super) heading: Option<Arc<str>>,
-    pub(super) role: Role,
+    pub(super) role: BlockRole,
     /// The source range of each character of `text`.
-    places: Vec<Range>,
+    source_ranges: Vec<TextRange>,
     /// Source ranges of inline markup, such as bold text and links, including the markers.
-    inline: Vec<Range>,
+    inline_markup: Vec<TextRange>,
     /// Ascending indices of the characters that replace whitespace containing a line break.
     line_ends: Vec<u32>,
 }
 
 /// A block's position in the document structure, in a form that blocks can share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Role {
+pub(super) struct BlockRole {
     /// The open headings, outermost first. The last one may be the nearest heading.
     pub(super) headings: Arc<[Arc<str>]>,
     pub(super) is_code: bool,
     pub(super) header: Option<Arc<str>>,
 }
 
-impl Rendering {
+impl RenderedBlock {
     /// Returns the structure for this block's passages.
     pub(super) fn structure(&self) -> Structure {
         let mut outline: Vec<&str> = self.role.headings.iter().map(|title| &**title).collect();
@@ -72,7 +72,7 @@ impl Rendering {
     }
 
     /// Appends the text to `folded` for comparison, numbering its characters from `first`.
-    pub(super) fn fold_into(&self, folded: &mut Folded, first: usize) {
+    pub(super) fn fold_into(&self, folded: &mut FoldedText, first: usize) {
         let mut line_ends = self.line_ends.iter().peekable();
         for (number, letter) in self.text.chars().enumerate() {
             if line_ends.next_if(|at| **at as usize == number).is_some() {
@@ -85,39 +85,39 @@ impl Rendering {
 
     /// Adds `bytes` to all source ranges.
     pub(super) fn shift_by(&mut self, bytes: usize) {
-        for (start, end) in self.places.iter_mut().chain(&mut self.inline) {
+        for (start, end) in self.source_ranges.iter_mut().chain(&mut self.inline_markup) {
             *start += bytes;
             *end += bytes;
         }
     }
 
     /// Returns the source range from the first character to the last.
-    pub(super) fn range(&self) -> Range {
-        let first = self.places.first().map_or(0, |place| place.0);
-        (first, self.places.last().map_or(first, |place| place.1))
+    pub(super) fn range(&self) -> TextRange {
+        let first = self.source_ranges.first().map_or(0, |place| place.0);
+        (first, self.source_ranges.last().map_or(first, |place| place.1))
     }
 
     /// Returns the source range of the character at index `number`.
-    pub(super) fn place(&self, number: usize) -> Range {
-        self.places[number]
+    pub(super) fn char_range(&self, number: usize) -> TextRange {
+        self.source_ranges[number]
     }
 
     /// Returns the number of characters that start before source offset `at`.
     pub(super) fn chars_before(&self, at: usize) -> usize {
-        self.places.partition_point(|place| place.0 < at)
+        self.source_ranges.partition_point(|place| place.0 < at)
     }
 
-    pub(super) const fn chars(&self) -> usize {
-        self.places.len()
+    pub(super) const fn char_count(&self) -> usize {
+        self.source_ranges.len()
     }
 
     /// Returns the source range of the characters `first..=last`, widened to include the markers of inline markup whose
     /// text it fully contains: `**bold** word`, not `bold** word`.
-    pub(super) fn range_of(&self, first: usize, last: usize) -> Range {
-        let mut range = (self.places[first].0, self.places[last].1);
-        for _ in 0..self.inline.len().min(8) {
+    pub(super) fn range_with_markup(&self, first: usize, last: usize) -> TextRange {
+        let mut range = (self.source_ranges[first].0, self.source_ranges[last].1);
+        for _ in 0..self.inline_markup.len().min(8) {
             let widened = self
-                .inline
+                .inline_markup
                 .iter()
                 .fold(range, |found, markup| self.widen(found, *markup));
             if widened == range {
@@ -128,15 +128,15 @@ impl Rendering {
         range
     }
 
-    fn widen(&self, range: Range, markup: Range) -> Range {
+    fn widen(&self, range: TextRange, markup: TextRange) -> TextRange {
         let overlaps = markup.0 < range.1 && range.0 < markup.1;
         let sticks_out_once = (markup.0 < range.0) != (markup.1 > range.1);
         if !overlaps || !sticks_out_once {
             return range;
         }
-        let from = self.places.partition_point(|place| place.0 < markup.0);
-        let until = self.places.partition_point(|place| place.0 < markup.1);
-        let holds_all_words = self.places[from..until]
+        let from = self.source_ranges.partition_point(|place| place.0 < markup.0);
+        let until = self.source_ranges.partition_point(|place| place.0 < markup.1);
+        let holds_all_words = self.source_ranges[from..until]
             .iter()
             .all(|place| range.0 <= place.0 && place.1 <= range.1);
         if holds_all_words {
@@ -147,16 +147,16 @@ impl Rendering {
     }
 
     /// Splits the text into passages within the size limit, at sentence boundaries if possible.
-    pub(super) fn pieces(&self) -> Vec<(&str, Range)> {
+    pub(super) fn split_passages(&self) -> Vec<(&str, TextRange)> {
         let mut pieces = Vec::new();
         let mut rest = self.text.as_str();
         let mut first = 0;
         while !rest.is_empty() {
-            let cut = piece_end(rest);
+            let cut = first_passage_len(rest);
             let (piece, after) = rest.split_at(cut);
             let text = piece.trim_end();
             let last = first + text.chars().count() - 1;
-            pieces.push((text, (self.places[first].0, self.places[last].1)));
+            pieces.push((text, (self.source_ranges[first].0, self.source_ranges[last].1)));
             let gap = after.len() - after.trim_start().len();
             first += piece.chars().count() + after[..gap].chars().count();
             rest = &after[gap..];
@@ -168,7 +168,7 @@ impl Rendering {
 }
 
 /// Returns the length of the first passage of `text`, which includes at least one non-space character.
-fn piece_end(text: &str) -> usize {
+fn first_passage_len(text: &str) -> usize {
     if text.len() <= PASSAGE_BYTES_MAX {
         return text.len();
     }
@@ -186,7 +186,7 @@ fn piece_end(text: &str) -> usize {
 
 /// The kind of whitespace between two words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum White {
+enum WhitespaceKind {
     Space,
     /// A line break that is rendered as a space.
     LineEnd,
@@ -196,58 +196,66 @@ enum White {
 
 /// Builds a rendered block from characters in reading order.
 #[derive(Debug, Default)]
-pub(super) struct Builder {
+pub(super) struct RenderedBlockBuilder {
     text: String,
-    places: Vec<Range>,
-    inline: Vec<Range>,
+    source_ranges: Vec<TextRange>,
+    inline_markup: Vec<TextRange>,
     line_ends: Vec<u32>,
-    white: Option<(Range, White)>,
+    pending_whitespace: Option<(TextRange, WhitespaceKind)>,
     /// The offset that is added to each source range, for parsers that work on a substring.
     shift: usize,
 }
 
-impl Builder {
+impl RenderedBlockBuilder {
     /// Adds a character with the source range `place`. Collapses whitespace and drops control characters.
-    pub(super) fn push(&mut self, letter: char, place: Range) {
+    pub(super) fn push(&mut self, letter: char, place: TextRange) {
         let place = self.shifted(place);
         if letter.is_whitespace() {
             let is_line_end = script::is_line_end(letter);
-            return self.add_white(place, if is_line_end { White::LineEnd } else { White::Space });
+            return self.add_whitespace(
+                place,
+                if is_line_end {
+                    WhitespaceKind::LineEnd
+                } else {
+                    WhitespaceKind::Space
+                },
+            );
         }
         if letter.is_control() {
             return;
         }
-        if let Some((range, white)) = self.white.take() {
-            if white != White::Space {
+        if let Some((range, white)) = self.pending_whitespace.take() {
+            if white != WhitespaceKind::Space {
                 self.line_ends
-                    .push(u32::try_from(self.places.len()).unwrap_or(u32::MAX));
+                    .push(u32::try_from(self.source_ranges.len()).unwrap_or(u32::MAX));
             }
-            self.text.push(if white == White::Break { '\n' } else { ' ' });
-            self.places.push(range);
+            self.text
+                .push(if white == WhitespaceKind::Break { '\n' } else { ' ' });
+            self.source_ranges.push(range);
         }
         self.text.push(letter);
-        self.places.push(place);
+        self.source_ranges.push(place);
     }
 
     /// Adds a line break that is rendered as a space.
-    pub(super) fn push_line_end(&mut self, place: Range) {
-        self.add_white(self.shifted(place), White::LineEnd);
+    pub(super) fn push_line_end(&mut self, place: TextRange) {
+        self.add_whitespace(self.shifted(place), WhitespaceKind::LineEnd);
     }
 
     /// Adds a line break that is preserved.
-    pub(super) fn push_break(&mut self, place: Range) {
-        self.add_white(self.shifted(place), White::Break);
+    pub(super) fn push_break(&mut self, place: TextRange) {
+        self.add_whitespace(self.shifted(place), WhitespaceKind::Break);
     }
 
-    fn add_white(&mut self, place: Range, white: White) {
+    fn add_whitespace(&mut self, place: TextRange, white: WhitespaceKind) {
         if !self.text.is_empty() {
-            let (range, kind) = self.white.get_or_insert((place, white));
+            let (range, kind) = self.pending_whitespace.get_or_insert((place, white));
             range.1 = range.1.max(place.1);
             *kind = white.max(*kind);
         }
     }
 
-    const fn shifted(&self, place: Range) -> Range {
+    const fn shifted(&self, place: TextRange) -> TextRange {
         (place.0 + self.shift, place.1 + self.shift)
     }
 
@@ -259,7 +267,7 @@ impl Builder {
     }
 
     /// Adds text that was decoded from the source range `place`. Each character maps to the whole range.
-    pub(super) fn push_decoded(&mut self, text: &str, place: Range) {
+    pub(super) fn push_decoded(&mut self, text: &str, place: TextRange) {
         for letter in text.chars() {
             self.push(letter, place);
         }
@@ -267,13 +275,13 @@ impl Builder {
 
     /// Adds text that is not in the source. It maps to an empty range at the end of the current text, or at `start` if
     /// there is none.
-    pub(super) fn push_unplaced(&mut self, text: &str, start: usize) {
-        let (text, at) = match self.places.last() {
+    pub(super) fn push_synthetic(&mut self, text: &str, start: usize) {
+        let (text, at) = match self.source_ranges.last() {
             Some((_, end)) => (text, *end),
             None => (text.trim_start(), start),
         };
         self.text.push_str(text);
-        self.places.extend(text.chars().map(|_| (at, at)));
+        self.source_ranges.extend(text.chars().map(|_| (at, at)));
     }
 
     /// Takes the current text as a table cell. A `|` that would look like a separator is replaced with a broken bar.
@@ -292,22 +300,22 @@ impl Builder {
 
     /// Appends a table cell.
     pub(super) fn append(&mut self, mut cell: Self) {
-        let before = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
+        let before = u32::try_from(self.source_ranges.len()).unwrap_or(u32::MAX);
         let line_ends = cell.line_ends.iter().map(|at| at.saturating_add(before));
         self.line_ends.extend(line_ends);
         self.text.push_str(&cell.text);
-        self.places.append(&mut cell.places);
-        self.inline.append(&mut cell.inline);
+        self.source_ranges.append(&mut cell.source_ranges);
+        self.inline_markup.append(&mut cell.inline_markup);
     }
 
     /// Returns the source offset of the first character.
     pub(super) fn start(&self) -> Option<usize> {
-        self.places.first().map(|(start, _)| *start)
+        self.source_ranges.first().map(|(start, _)| *start)
     }
 
     /// Records a range of inline markup.
-    pub(super) fn mark_inline(&mut self, range: Range) {
-        self.inline.push(self.shifted(range));
+    pub(super) fn mark_inline(&mut self, range: TextRange) {
+        self.inline_markup.push(self.shifted(range));
     }
 
     /// Increases the offset that is added to subsequent source ranges.
@@ -330,16 +338,16 @@ impl Builder {
 
     /// Finishes the current block and resets the builder. Returns `None` if the text has no letter or digit, because
     /// horizontal rules, bullets and table borders are not passages.
-    pub(super) fn take(&mut self, heading: Option<&Arc<str>>) -> Option<Rendering> {
+    pub(super) fn take(&mut self, heading: Option<&Arc<str>>) -> Option<RenderedBlock> {
         let shift = self.shift;
         let built = std::mem::take(self);
         self.shift = shift;
-        built.text.contains(char::is_alphanumeric).then(|| Rendering {
+        built.text.contains(char::is_alphanumeric).then(|| RenderedBlock {
             text: built.text,
             heading: heading.cloned(),
-            role: Role::default(),
-            places: built.places,
-            inline: built.inline,
+            role: BlockRole::default(),
+            source_ranges: built.source_ranges,
+            inline_markup: built.inline_markup,
             line_ends: built.line_ends,
         })
     }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::fault::is_out_of_descriptors;
-use anthill_contracts::job::document::{SkipReason, Skipped};
+use anthill_contracts::job::document::{SkipReason, SkippedFile};
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::sources::SourceError;
@@ -23,10 +23,10 @@ use ignore::WalkBuilder;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use rustix::fs::FileType;
 
-use super::own::OwnOutput;
-use crate::workspace::ignored::{IGNORE_FILE, IgnoreRules, tracked};
-use crate::workspace::scan::{Seen, scan};
-use crate::workspace::tree::{Kind, Tree};
+use super::generated::GeneratedPaths;
+use crate::workspace::ignored::{IGNORE_FILE, IgnoreRules, tracked_paths};
+use crate::workspace::scan::{DirectorySnapshot, scan};
+use crate::workspace::tree::{FileTree, TreeEntryKind};
 
 mod volume;
 
@@ -37,15 +37,15 @@ pub(super) const FILES_MAX: usize = 100_000;
 const PATH_BYTES_MAX: usize = 4096;
 
 /// The inputs of a job on disk.
-pub(super) struct Roots {
-    all: Vec<Root>,
-    own: Arc<OwnOutput>,
+pub(super) struct InputRoots {
+    all: Vec<InputRoot>,
+    generated: Arc<GeneratedPaths>,
     /// Whether the listing excludes the same ignored files as a workspace.
     pub(super) obeys_ignore_files: bool,
 }
 
 /// One input folder or file.
-struct Root {
+struct InputRoot {
     /// The name on disk.
     name: String,
     /// The prefix of this input's paths, if the job has several inputs.
@@ -54,30 +54,30 @@ struct Root {
     base: PathBuf,
     /// The file name, if the input is a single file.
     file: Option<String>,
-    filter: Filter,
+    filter: InputFilter,
 }
 
 /// The result of walking the inputs.
 #[derive(Default)]
-pub(super) struct Walked {
+pub(super) struct WalkResult {
     pub(super) files: Vec<String>,
-    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped: Vec<SkippedFile>,
 }
 
-impl Roots {
+impl InputRoots {
     /// Resolves the input paths and compiles their globs.
     pub(super) fn open(inputs: &[InputSpec]) -> Result<Self, SourceError> {
         let mut roots = Self {
-            all: inputs.iter().map(Root::open).collect::<Result<_, _>>()?,
-            own: Arc::default(),
+            all: inputs.iter().map(InputRoot::open).collect::<Result<_, _>>()?,
+            generated: Arc::default(),
             obeys_ignore_files: false,
         };
-        roots.label(&[]);
+        roots.assign_labels(&[]);
         Ok(roots)
     }
 
     /// Gives each input a unique label if there are several: the given one, or else its name on disk.
-    pub(super) fn label(&mut self, labels: &[Option<&str>]) {
+    pub(super) fn assign_labels(&mut self, labels: &[Option<&str>]) {
         if self.all.len() < 2 {
             return;
         }
@@ -87,30 +87,31 @@ impl Roots {
                 .copied()
                 .flatten()
                 .unwrap_or(&self.all[index].name);
-            self.all[index].label = Some(free_label(&self.all[..index], name));
+            self.all[index].label = Some(unique_label(&self.all[..index], name));
         }
     }
 
     /// Excludes the files that anthill itself generated.
-    pub(super) fn leave_out(&mut self, own: OwnOutput) {
-        self.own = Arc::new(own);
+    pub(super) fn exclude_generated(&mut self, own: GeneratedPaths) {
+        self.generated = Arc::new(own);
     }
 
     /// Lists the files, unsorted.
-    pub(super) fn walk(&self) -> Result<Walked, SourceError> {
-        let mut walked = Walked::default();
+    pub(super) fn walk(&self) -> Result<WalkResult, SourceError> {
+        let mut walked = WalkResult::default();
         if self.obeys_ignore_files {
             let visible = WorkspaceSpec {
                 hidden: false,
                 ..WorkspaceSpec::default()
             };
-            let files = self.copy(&visible)?.0.into_iter();
-            let files = files.filter(|(path, entry)| is_plain(path) && entry.kind != Kind::Link);
+            let files = self.read_workspace_tree(&visible)?.0.into_iter();
+            let files =
+                files.filter(|(path, entry)| is_visible_relative(path) && entry.kind != TreeEntryKind::Link);
             walked.files.extend(files.map(|(path, _)| path.to_string()));
             return Ok(walked);
         }
         for root in &self.all {
-            root.walk(&self.own, &mut walked)?;
+            root.walk(&self.generated, &mut walked)?;
         }
         Ok(walked)
     }
@@ -120,7 +121,8 @@ impl Roots {
     }
 
     pub(super) fn is_upload(&self) -> bool {
-        self.directory().is_some_and(|base| self.own.is_received(base))
+        self.directory()
+            .is_some_and(|base| self.generated.is_upload(base))
     }
 
     pub(super) fn selects(&self, path: &str, is_directory: bool) -> bool {
@@ -128,15 +130,15 @@ impl Roots {
             let is_selected = if is_directory {
                 !root.filter.exclude.matched(path, true).is_ignore()
             } else {
-                root.filter.takes(path)
+                root.filter.selects_file(path)
             };
-            is_selected && !self.own.holds(&root.base, &root.base.join(path))
+            is_selected && !self.generated.excludes(&root.base, &root.base.join(path))
         })
     }
 
     /// Reads the files for a workspace. Fails unless the only input is a directory.
-    pub(super) fn copy(&self, workspace: &WorkspaceSpec) -> Result<Tree, SourceError> {
-        let [root @ Root { file: None, .. }] = self.all.as_slice() else {
+    pub(super) fn read_workspace_tree(&self, workspace: &WorkspaceSpec) -> Result<FileTree, SourceError> {
+        let [root @ InputRoot { file: None, .. }] = self.all.as_slice() else {
             let name = self.all.first().map_or("", |root| &root.name);
             return Err(unreadable(name, "a workspace needs one directory as its input"));
         };
@@ -146,9 +148,16 @@ impl Roots {
                 && (workspace.hidden || !name.starts_with('.') || name == IGNORE_FILE)
         };
         let local = Some(root.base.as_path()).filter(|_| !self.is_upload());
-        let rules = local.map(IgnoreRules::around).unwrap_or_default();
-        let tracked = local.map(tracked).unwrap_or_default();
-        let seen = scan(&root.base, &Seen::default(), &rules, &tracked, &takes).map_err(|problem| {
+        let rules = local.map(IgnoreRules::inherited_by).unwrap_or_default();
+        let tracked = local.map(tracked_paths).unwrap_or_default();
+        let seen = scan(
+            &root.base,
+            &DirectorySnapshot::default(),
+            &rules,
+            &tracked,
+            &takes,
+        )
+        .map_err(|problem| {
             unreadable(
                 &root.name,
                 &format!("{problem}; leave files out with `exclude` or `{IGNORE_FILE}`"),
@@ -158,9 +167,9 @@ impl Roots {
     }
 
     /// Opens the only file in the inputs. A file that is named directly is allowed even if it is a job's output.
-    pub(super) fn only_file(&self) -> Result<(String, (File, Metadata)), SourceError> {
-        if let [root @ Root { file: Some(name), .. }] = self.all.as_slice() {
-            return Ok((name.clone(), root.open_plain(name, name)?));
+    pub(super) fn open_only_file(&self) -> Result<(String, (File, Metadata)), SourceError> {
+        if let [root @ InputRoot { file: Some(name), .. }] = self.all.as_slice() {
+            return Ok((name.clone(), root.open_regular(name, name)?));
         }
         match self.walk()?.files.as_slice() {
             [name] => Ok((name.clone(), self.open_file(name)?)),
@@ -177,7 +186,7 @@ impl Roots {
     /// Opens a file, rejecting any path outside the inputs.
     pub(super) fn open_file(&self, path: &str) -> Result<(File, Metadata), SourceError> {
         let (root, below) = self.resolve(path)?;
-        let mut opened = root.open_plain(below, path);
+        let mut opened = root.open_regular(below, path);
         // Kubernetes may replace the volume's directory between resolving and opening. The second attempt finds the new
         // one.
         for _ in 0..2 {
@@ -188,35 +197,37 @@ impl Roots {
             let Some(real) = is_linked.then(|| volume::real_path(&root.base, below)).flatten() else {
                 break;
             };
-            opened = root.open_plain(&real, path);
+            opened = root.open_regular(&real, path);
         }
         opened
     }
 
-    fn resolve<'a>(&'a self, path: &'a str) -> Result<(&'a Root, &'a str), SourceError> {
+    fn resolve<'a>(&'a self, path: &'a str) -> Result<(&'a InputRoot, &'a str), SourceError> {
         if path.is_empty() || path.len() > PATH_BYTES_MAX || path.contains('\0') {
             return Err(outside(path));
         }
         self.all
             .iter()
-            .find_map(|root| root.below(path).map(|below| (root, below)))
-            .filter(|(root, below)| root.file.is_some() || (is_plain(below) && root.filter.takes(below)))
-            .filter(|(root, below)| !self.own.holds(&root.base, &root.base.join(below)))
+            .find_map(|root| root.relative_path(path).map(|below| (root, below)))
+            .filter(|(root, below)| {
+                root.file.is_some() || (is_visible_relative(below) && root.filter.selects_file(below))
+            })
+            .filter(|(root, below)| !self.generated.excludes(&root.base, &root.base.join(below)))
             .ok_or_else(|| outside(path))
     }
 }
 
-impl Root {
+impl InputRoot {
     fn open(input: &InputSpec) -> Result<Self, SourceError> {
         let shown = input.path.display().to_string();
-        let full = fs::canonicalize(&input.path).map_err(|error| refusal(&shown, &error))?;
-        let metadata = fs::metadata(&full).map_err(|error| refusal(&shown, &error))?;
+        let full = fs::canonicalize(&input.path).map_err(|error| source_error(&shown, &error))?;
+        let metadata = fs::metadata(&full).map_err(|error| source_error(&shown, &error))?;
         // Only the root of the file system has no name.
         let name = full
             .file_name()
             .map_or_else(|| "root".into(), |name| name.to_string_lossy());
         let name = name.into_owned();
-        let filter = Filter::new(input)?;
+        let filter = InputFilter::new(input)?;
         if metadata.is_dir() {
             return Ok(Self {
                 name,
@@ -242,15 +253,15 @@ impl Root {
     }
 
     /// Opens a regular file whose path has no symbolic links. `path` is the name used in errors.
-    fn open_plain(&self, below: &str, path: &str) -> Result<(File, Metadata), SourceError> {
+    fn open_regular(&self, below: &str, path: &str) -> Result<(File, Metadata), SourceError> {
         let full = self.base.join(below);
         #[cfg(target_os = "linux")]
         if let Some(opened) = open_without_links(&full, path)? {
             return Ok(opened);
         }
         let checked = check_on_disk(&self.base, below, path)?;
-        let file = open_now(&full).map_err(|error| refusal(path, &error))?;
-        let metadata = file.metadata().map_err(|error| refusal(path, &error))?;
+        let file = open_nonblocking(&full).map_err(|error| source_error(path, &error))?;
+        let metadata = file.metadata().map_err(|error| source_error(path, &error))?;
         let again = check_on_disk(&self.base, below, path)?;
         if !same_file(&checked, &metadata) || !same_file(&again, &metadata) {
             return Err(outside(path));
@@ -259,7 +270,7 @@ impl Root {
     }
 
     /// Returns `path` relative to this input's folder, if it belongs to this input.
-    fn below<'a>(&'a self, path: &'a str) -> Option<&'a str> {
+    fn relative_path<'a>(&'a self, path: &'a str) -> Option<&'a str> {
         match (&self.label, &self.file) {
             (None, None) => Some(path),
             (None, Some(file)) => (path == file).then_some(path),
@@ -268,7 +279,7 @@ impl Root {
         }
     }
 
-    fn shown(&self, below: &str) -> String {
+    fn labelled_path(&self, below: &str) -> String {
         match (&self.label, &self.file) {
             (None, _) => below.to_owned(),
             (Some(label), None) => format!("{label}/{below}"),
@@ -276,16 +287,16 @@ impl Root {
         }
     }
 
-    fn walk(&self, own: &Arc<OwnOutput>, walked: &mut Walked) -> Result<(), SourceError> {
+    fn walk(&self, own: &Arc<GeneratedPaths>, walked: &mut WalkResult) -> Result<(), SourceError> {
         if let Some(file) = &self.file {
-            if own.holds(&self.base, &self.base.join(file)) {
-                walked.skip(self.shown(file), SkipReason::OwnOutput);
-            } else if self.filter.takes(file) {
-                walked.files.push(self.shown(file));
+            if own.excludes(&self.base, &self.base.join(file)) {
+                walked.skip(self.labelled_path(file), SkipReason::OwnOutput);
+            } else if self.filter.selects_file(file) {
+                walked.files.push(self.labelled_path(file));
             }
             return Ok(());
         }
-        if own.holds(&self.base, &self.base) {
+        if own.excludes(&self.base, &self.base) {
             let name = self
                 .label
                 .clone()
@@ -304,8 +315,8 @@ impl Root {
     fn walk_from(
         &self,
         start: &Path,
-        own: &Arc<OwnOutput>,
-        walked: &mut Walked,
+        own: &Arc<GeneratedPaths>,
+        walked: &mut WalkResult,
     ) -> Result<Vec<PathBuf>, SourceError> {
         let mut linked = Vec::new();
         let filter = self.filter.clone();
@@ -317,8 +328,8 @@ impl Root {
             .standard_filters(false)
             .follow_links(false)
             .filter_entry(move |entry| {
-                let is_entered = entry.depth() == 0 || filter.enters(&base, entry);
-                let is_own = is_entered && left_out.holds(&base, entry.path());
+                let is_entered = entry.depth() == 0 || filter.should_visit(&base, entry);
+                let is_own = is_entered && left_out.excludes(&base, entry.path());
                 if is_own && !entry.path_is_symlink() {
                     let mut left = leaving.lock().unwrap_or_else(PoisonError::into_inner);
                     left.push(entry.path().to_owned());
@@ -329,8 +340,8 @@ impl Root {
         for entry in walk {
             match entry {
                 Ok(entry) if entry.depth() == 0 => {}
-                Ok(entry) => linked.extend(self.found(&entry, walked)),
-                Err(error) => self.failed(&error, walked)?,
+                Ok(entry) => linked.extend(self.record_entry(&entry, walked)),
+                Err(error) => self.record_error(&error, walked)?,
             }
             if walked.files.len() + walked.skipped.len() > FILES_MAX {
                 let detail =
@@ -341,15 +352,18 @@ impl Root {
         let left = std::mem::take(&mut *left.lock().unwrap_or_else(PoisonError::into_inner));
         for path in left {
             let below = path.strip_prefix(&self.base).unwrap_or(&path);
-            walked.skip(self.shown(&below.to_string_lossy()), SkipReason::OwnOutput);
+            walked.skip(
+                self.labelled_path(&below.to_string_lossy()),
+                SkipReason::OwnOutput,
+            );
         }
         Ok(linked)
     }
 
     /// Records a file. If the entry is a link to a volume directory, returns its path instead.
-    fn found(&self, entry: &ignore::DirEntry, walked: &mut Walked) -> Option<PathBuf> {
+    fn record_entry(&self, entry: &ignore::DirEntry, walked: &mut WalkResult) -> Option<PathBuf> {
         let below = entry.path().strip_prefix(&self.base).ok()?;
-        let name = slashed(below);
+        let name = to_slash_path(below);
         let mut kind = entry.file_type()?;
         if kind.is_symlink()
             && let Some(real) = name.as_ref().and_then(|name| volume::real_path(&self.base, name))
@@ -359,11 +373,14 @@ impl Root {
                 return Some(entry.path().to_owned());
             }
         }
-        if kind.is_dir() || !self.filter.takes(below) {
+        if kind.is_dir() || !self.filter.selects_file(below) {
             return None;
         }
-        match name.map(|name| self.shown(&name)) {
-            None => walked.skip(self.shown(&below.to_string_lossy()), SkipReason::PathNotUtf8),
+        match name.map(|name| self.labelled_path(&name)) {
+            None => walked.skip(
+                self.labelled_path(&below.to_string_lossy()),
+                SkipReason::PathNotUtf8,
+            ),
             Some(path) if kind.is_symlink() => walked.skip(path, SkipReason::SymbolicLink),
             Some(path) if kind.is_file() => walked.files.push(path),
             Some(path) => walked.skip(path, SkipReason::NotAFile),
@@ -371,7 +388,7 @@ impl Root {
         None
     }
 
-    fn failed(&self, error: &ignore::Error, walked: &mut Walked) -> Result<(), SourceError> {
+    fn record_error(&self, error: &ignore::Error, walked: &mut WalkResult) -> Result<(), SourceError> {
         let path = failed_path(error).unwrap_or(&self.base);
         if error.io_error().is_some_and(|error| is_out_of_descriptors(error)) {
             return Err(SourceError::DescriptorsExhausted {
@@ -383,7 +400,10 @@ impl Root {
                 Err(unreadable(&self.base.display().to_string(), &error.to_string()))
             }
             Ok(below) => {
-                walked.skip(self.shown(&below.to_string_lossy()), SkipReason::Unreadable);
+                walked.skip(
+                    self.labelled_path(&below.to_string_lossy()),
+                    SkipReason::Unreadable,
+                );
                 Ok(())
             }
             Err(_) => Ok(()),
@@ -391,14 +411,14 @@ impl Root {
     }
 }
 
-impl Walked {
+impl WalkResult {
     fn skip(&mut self, path: String, reason: SkipReason) {
-        self.skipped.push(Skipped { path, reason });
+        self.skipped.push(SkippedFile { path, reason });
     }
 }
 
 /// Returns `name`, with a numeric suffix if one of `roots` already uses it as its label.
-fn free_label(roots: &[Root], name: &str) -> String {
+fn unique_label(roots: &[InputRoot], name: &str) -> String {
     let taken = |label: &str| roots.iter().any(|other| other.label.as_deref() == Some(label));
     let mut label = name.to_owned();
     let mut number = 1;
@@ -412,30 +432,30 @@ fn free_label(roots: &[Root], name: &str) -> String {
 /// Include and exclude globs with `.gitignore` semantics: a pattern without a slash matches at any depth, and a pattern
 /// that matches a folder matches all of its contents.
 #[derive(Clone)]
-struct Filter {
+struct InputFilter {
     include: Option<Gitignore>,
     exclude: Gitignore,
 }
 
-impl Filter {
+impl InputFilter {
     fn new(input: &InputSpec) -> Result<Self, SourceError> {
         let include = (!input.include.is_empty())
-            .then(|| globs(&input.include))
+            .then(|| compile_globs(&input.include))
             .transpose()?;
         Ok(Self {
             include,
-            exclude: globs(&input.exclude)?,
+            exclude: compile_globs(&input.exclude)?,
         })
     }
 
     /// Whether the globs select the file at this relative path.
-    fn takes(&self, below: impl AsRef<Path>) -> bool {
+    fn selects_file(&self, below: impl AsRef<Path>) -> bool {
         let fits = |globs: &Gitignore| globs.matched_path_or_any_parents(&below, false).is_ignore();
         !fits(&self.exclude) && self.include.as_ref().is_none_or(fits)
     }
 
     /// Whether a walk visits this entry.
-    fn enters(&self, base: &Path, entry: &ignore::DirEntry) -> bool {
+    fn should_visit(&self, base: &Path, entry: &ignore::DirEntry) -> bool {
         if entry.file_name().as_encoded_bytes().starts_with(b".") {
             return false;
         }
@@ -445,7 +465,7 @@ impl Filter {
     }
 }
 
-fn globs(patterns: &[String]) -> Result<Gitignore, SourceError> {
+fn compile_globs(patterns: &[String]) -> Result<Gitignore, SourceError> {
     let wrong = |pattern: &str, detail: &str| SourceError::Pattern {
         pattern: pattern.to_owned(),
         detail: detail.to_owned(),
@@ -469,7 +489,7 @@ fn globs(patterns: &[String]) -> Result<Gitignore, SourceError> {
 }
 
 /// Whether every component of a relative path is non-empty and not hidden, which also rules out `..`.
-fn is_plain(below: &str) -> bool {
+fn is_visible_relative(below: &str) -> bool {
     let foreign = cfg!(windows) && below.contains(['\\', ':']);
     !foreign
         && below
@@ -489,9 +509,9 @@ fn open_without_links(full: &Path, path: &str) -> Result<Option<(File, Metadata)
         let file = match openat2(CWD, full, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
             Err(Errno::NOSYS | Errno::PERM) => return Ok(None),
             Err(Errno::LOOP) => return Err(outside(path)),
-            opened => File::from(opened.map_err(|error| refusal(path, &error.into()))?),
+            opened => File::from(opened.map_err(|error| source_error(path, &error.into()))?),
         };
-        let metadata = file.metadata().map_err(|error| refusal(path, &error))?;
+        let metadata = file.metadata().map_err(|error| source_error(path, &error))?;
         if metadata.is_symlink() {
             Err(outside(path))
         } else if metadata.is_file() {
@@ -514,14 +534,14 @@ fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, Sourc
     let mut last = None;
     for name in below.split('/') {
         full.push(name);
-        let metadata = fs::symlink_metadata(&full).map_err(|error| refusal(path, &error))?;
+        let metadata = fs::symlink_metadata(&full).map_err(|error| source_error(path, &error))?;
         if metadata.is_symlink() {
             return Err(outside(path));
         }
         last = Some(metadata);
     }
     // This also rejects a base that has become a link since the inputs were opened.
-    if fs::canonicalize(&full).map_err(|error| refusal(path, &error))? != full {
+    if fs::canonicalize(&full).map_err(|error| source_error(path, &error))? != full {
         return Err(outside(path));
     }
     last.filter(Metadata::is_file)
@@ -530,7 +550,7 @@ fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, Sourc
 
 /// Opens a file without blocking. If the file was replaced with a pipe after the check, a normal open would wait for a
 /// writer.
-fn open_now(full: &Path) -> io::Result<File> {
+fn open_nonblocking(full: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true);
     #[cfg(unix)]
@@ -553,7 +573,7 @@ fn same_file(one: &Metadata, other: &Metadata) -> bool {
     one.file_type() == other.file_type()
 }
 
-fn slashed(below: &Path) -> Option<String> {
+fn to_slash_path(below: &Path) -> Option<String> {
     let names: Option<Vec<&str>> = below.iter().map(|name| name.to_str()).collect();
     names.map(|names| names.join("/"))
 }
@@ -581,7 +601,7 @@ pub(super) fn unreadable(path: &str, detail: &str) -> SourceError {
 }
 
 /// Converts an I/O error on an input path to a `SourceError`.
-pub(super) fn refusal(path: &str, error: &io::Error) -> SourceError {
+pub(super) fn source_error(path: &str, error: &io::Error) -> SourceError {
     if is_out_of_descriptors(error) {
         return SourceError::DescriptorsExhausted {
             path: path.to_owned(),

@@ -12,51 +12,51 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{Encoding, SkipReason};
 use anthill_contracts::ports::sources::Document;
 
-use super::decode::Decoded;
-use super::extraction::{Extraction, Spooled};
-use super::format::Format;
-use super::gaps::Gaps;
-use super::parse::{self, Context};
-use super::spread::Text;
-use super::{cut, sniff};
+use super::decode::DecodedRange;
+use super::extraction::{ExtractionStore, SpooledText};
+use super::format::InputFormat;
+use super::gaps::UnreadParts;
+use super::parse::{self, ParseContext};
+use super::segment_window::AdjacentText;
+use super::{sniff, split};
 
 /// The result of scanning one file.
 #[derive(Debug, Clone)]
-pub(super) enum Verdict {
-    Document(Arc<Scan>),
+pub(super) enum ScanOutcome {
+    Document(Arc<DocumentScan>),
     Skipped(SkipReason),
 }
 
 /// The metadata and segments of a document at the time of its scan.
 #[derive(Debug)]
-pub(super) struct Scan {
+pub(super) struct DocumentScan {
     pub(super) digest: Digest,
     pub(super) bytes: u64,
     pub(super) encoding: Encoding,
-    pub(super) format: Format,
-    pub(super) segments: Vec<Segment>,
+    pub(super) format: InputFormat,
+    pub(super) segments: Vec<DocumentSegment>,
     /// The extracted text. If set, `bytes` and the segments refer to it instead of the file.
-    pub(super) spooled: Option<Spooled>,
-    pub(super) gaps: Gaps,
+    pub(super) spooled: Option<SpooledText>,
+    pub(super) unread_parts: UnreadParts,
 }
 
 /// A byte range of a document that can be parsed independently.
 #[derive(Debug)]
-pub(super) struct Segment {
+pub(super) struct DocumentSegment {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) digest: Digest,
-    pub(super) context: Context,
-    pub(super) found: Found,
+    pub(super) context: ParseContext,
+    pub(super) content: SegmentContent,
 }
 
-impl Scan {
+impl DocumentScan {
     /// Returns whether the next segment directly continues segment `number`, with nothing omitted in between.
-    pub(super) fn text_behind(&self, number: usize) -> Text {
+    pub(super) fn text_after(&self, number: usize) -> AdjacentText {
         let end = self.segments.get(number).map(|segment| segment.end);
         match self.segments.get(number + 1) {
-            Some(next) if Some(next.start) == end => Text::Unseen,
-            _ => Text::Nothing,
+            Some(next) if Some(next.start) == end => AdjacentText::Present,
+            _ => AdjacentText::Absent,
         }
     }
 
@@ -73,12 +73,12 @@ impl Scan {
             digest: self.digest,
             bytes: self.bytes,
             encoding: self.encoding,
-            kind: self.format.kind(),
+            kind: self.format.document_kind(),
             // Do not create chunks without text, so that no reader receives one.
             cuts: self
                 .segments
                 .iter()
-                .filter(|segment| segment.found == Found::Text)
+                .filter(|segment| segment.content == SegmentContent::Text)
                 .skip(1)
                 .map(|segment| segment.start)
                 .collect(),
@@ -87,18 +87,20 @@ impl Scan {
     }
 }
 
-pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> Verdict {
-    let sniffed = match Format::of(path, b"") {
-        Format::Table => sniff::sniff_padded(bytes),
+pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> ScanOutcome {
+    let sniffed = match InputFormat::detect(path, b"") {
+        InputFormat::Table => sniff::sniff_padded(bytes),
         _ => sniff::sniff(bytes),
     };
     let encoding = match sniffed {
         Ok(encoding) => encoding,
-        Err(reason) => return Verdict::Skipped(reason),
+        Err(reason) => return ScanOutcome::Skipped(reason),
     };
-    match cut_up(bytes, encoding, chunk, |text| Format::of(path, text.as_bytes())) {
-        Ok(scan) => Verdict::Document(Arc::new(scan)),
-        Err(reason) => Verdict::Skipped(reason),
+    match split_into_segments(bytes, encoding, chunk, |text| {
+        InputFormat::detect(path, text.as_bytes())
+    }) {
+        Ok(scan) => ScanOutcome::Document(Arc::new(scan)),
+        Err(reason) => ScanOutcome::Skipped(reason),
     }
 }
 
@@ -108,14 +110,14 @@ pub(super) fn scan_extracted(
     path: &str,
     file: Vec<u8>,
     chunk: usize,
-    extraction: &Extraction,
-) -> io::Result<Verdict> {
+    extraction: &ExtractionStore,
+) -> io::Result<ScanOutcome> {
     let original = Digest::of(&file);
     let extracted = extraction.extractor.extract(path, &file);
     drop(file);
     let scanned = extracted.and_then(|extracted| {
-        let scan = cut_up(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| {
-            Format::Extracted
+        let scan = split_into_segments(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| {
+            InputFormat::Extracted
         })?;
         Ok((extracted, scan))
     });
@@ -124,40 +126,40 @@ pub(super) fn scan_extracted(
         Err(SkipReason::ReaderFailed) => {
             return Err(io::Error::other("the extraction process could not run"));
         }
-        Err(reason) => return Ok(Verdict::Skipped(reason)),
+        Err(reason) => return Ok(ScanOutcome::Skipped(reason)),
     };
-    scan.gaps = Gaps::of(&extracted.text);
+    scan.unread_parts = UnreadParts::from_text(&extracted.text);
     let spooled = extraction.store(&extracted)?;
-    scan.digest = spooled.with_file(original);
+    scan.digest = spooled.document_digest(original);
     scan.spooled = Some(spooled);
-    Ok(Verdict::Document(Arc::new(scan)))
+    Ok(ScanOutcome::Document(Arc::new(scan)))
 }
 
 /// Splits a text into segments, using the format that `format_of` chooses for it.
-fn cut_up(
+fn split_into_segments(
     bytes: &[u8],
     encoding: Encoding,
     chunk: usize,
-    format_of: impl FnOnce(&str) -> Format,
-) -> Result<Scan, SkipReason> {
-    let decoded = Decoded::new(bytes.to_vec(), 0, encoding).ok_or(SkipReason::UnknownEncoding)?;
-    let whole = Whole {
+    format_of: impl FnOnce(&str) -> InputFormat,
+) -> Result<DocumentScan, SkipReason> {
+    let decoded = DecodedRange::new(bytes.to_vec(), 0, encoding).ok_or(SkipReason::UnknownEncoding)?;
+    let whole = LoadedFile {
         bytes,
-        text: parse::with_line_feeds(decoded.text()),
+        text: parse::normalize_line_endings(decoded.text()),
         decoded: &decoded,
         chunk,
     };
-    for format in format_of(decoded.text()).attempts() {
+    for format in format_of(decoded.text()).with_fallback() {
         let (segments, found) = whole.segments(format);
-        if found == Found::Text {
-            return Ok(Scan {
+        if found == SegmentContent::Text {
+            return Ok(DocumentScan {
                 digest: Digest::of(bytes),
                 bytes: bytes.len() as u64,
                 encoding,
                 format,
                 segments,
                 spooled: None,
-                gaps: Gaps::default(),
+                unread_parts: UnreadParts::default(),
             });
         }
     }
@@ -165,28 +167,28 @@ fn cut_up(
 }
 
 /// A whole file as bytes and as text.
-struct Whole<'a> {
+struct LoadedFile<'a> {
     bytes: &'a [u8],
     text: Cow<'a, str>,
-    decoded: &'a Decoded,
+    decoded: &'a DecodedRange,
     chunk: usize,
 }
 
 /// Whether a segment or file has any readable text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Found {
-    Nothing,
+pub(super) enum SegmentContent {
+    Empty,
     Text,
 }
 
-impl Whole<'_> {
-    fn segments(&self, format: Format) -> (Vec<Segment>, Found) {
-        let mut context = Context::default();
-        let mut found = Found::Nothing;
+impl LoadedFile<'_> {
+    fn segments(&self, format: InputFormat) -> (Vec<DocumentSegment>, SegmentContent) {
+        let mut context = ParseContext::default();
+        let mut found = SegmentContent::Empty;
         let mut segments = Vec::new();
-        for piece in cut::segments(format, &self.text, self.chunk) {
-            if piece.inside.is_some() || !format.hands_on() {
-                context.inside = piece.inside;
+        for piece in split::segments(format, &self.text, self.chunk) {
+            if piece.open_construct.is_some() || !format.parser_tracks_open_construct() {
+                context.open_construct = piece.open_construct;
             }
             // Normalization turned a multi-byte line ending into several characters, and no segment may start within
             // it.
@@ -196,26 +198,28 @@ impl Whole<'_> {
                 continue;
             }
             let parsed = parse::parse(format, &self.text[from..until], &context);
-            let here = if parsed
-                .renderings
-                .iter()
-                .all(|passage| parse::fields::is_only_data(&passage.text, matches!(format, Format::Json)))
-            {
-                Found::Nothing
+            let here = if parsed.renderings.iter().all(|passage| {
+                parse::fields::is_only_data(&passage.text, matches!(format, InputFormat::Json))
+            }) {
+                SegmentContent::Empty
             } else {
-                Found::Text
+                SegmentContent::Text
             };
             found = found.max(here);
             // The byte order mark is part of the first segment.
-            let start = if from == 0 { 0 } else { self.decoded.start(from) };
-            let end = self.decoded.end(until);
+            let start = if from == 0 {
+                0
+            } else {
+                self.decoded.file_start(from)
+            };
+            let end = self.decoded.file_end(until);
             let bytes = |offset: u64| usize::try_from(offset).unwrap_or(self.bytes.len());
-            segments.push(Segment {
+            segments.push(DocumentSegment {
                 start,
                 end,
                 digest: Digest::of(&self.bytes[bytes(start)..bytes(end)]),
                 context: std::mem::replace(&mut context, parsed.context),
-                found: here,
+                content: here,
             });
         }
         (segments, found)
@@ -224,14 +228,14 @@ impl Whole<'_> {
 
 /// File metadata that detects a change without reading the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fingerprint {
+pub(super) struct FileFingerprint {
     length: u64,
     modified: Option<std::time::SystemTime>,
     #[cfg(unix)]
     inode: (u64, u64, i64, i64),
 }
 
-impl Fingerprint {
+impl FileFingerprint {
     pub(super) fn of(metadata: &Metadata) -> Self {
         #[cfg(unix)]
         use std::os::unix::fs::MetadataExt as _;

@@ -6,52 +6,54 @@
 //! because a wrong guess would put wrong quotations into a brief that claims to be checked.
 
 use anthill_contracts::job::document::{Encoding, SkipReason};
-use anthill_text::encoding::{self, by_label, by_library};
+use anthill_text::encoding::{self, from_label, from_whatwg};
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 
-use super::decode::mark;
+use super::decode::byte_order_mark;
 
 /// Number of leading bytes that are checked for the signature of a binary format.
 pub(super) const HEAD_BYTES: usize = 8 * 1024;
 
 /// Minimum number of symbols inside words that rules out coincidence.
-const SIGNS_IN_WORDS: usize = 2;
+const SYMBOLS_IN_WORDS_MIN: usize = 2;
 
 /// Number of leading bytes that are searched for an encoding declaration.
 const DECLARATION_BYTES: usize = 2 * 1024;
 
 /// One stray control byte per this many bytes is tolerated, because old logs and manual pages contain some.
-const CONTROL_ONE_IN: usize = 512;
+const BYTES_PER_CONTROL_MIN: usize = 512;
 
 /// Minimum number of non-ASCII bytes for the detector's guess to be trusted, unless it is Windows-1252.
-const LETTERS_MIN: usize = 8;
+const NON_ASCII_BYTES_MIN: usize = 8;
 
 /// Number of leading bytes that are passed to the detector.
-const DETECTED_BYTES: usize = 1024 * 1024;
+const DETECTOR_INPUT_BYTES: usize = 1024 * 1024;
 
 /// Detects the encoding of a whole file, or returns the reason to skip it.
 pub(crate) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
-    let text = bytes.strip_prefix(mark(Encoding::Utf8)).unwrap_or(bytes);
+    let text = bytes
+        .strip_prefix(byte_order_mark(Encoding::Utf8))
+        .unwrap_or(bytes);
     if text.iter().all(u8::is_ascii_whitespace) {
         return Err(SkipReason::Empty);
     }
     if bytes.starts_with(b"\xff\xfe\0\0") || bytes.starts_with(b"\0\0\xfe\xff") {
         return Err(SkipReason::UnknownEncoding);
     }
-    if let Some(wide) = wide(bytes) {
-        return of_wide(bytes, wide);
+    if let Some(wide) = detect_utf16(bytes) {
+        return validate_utf16(bytes, wide);
     }
     if memchr::memchr(0, bytes).is_some() {
         return Err(SkipReason::Binary);
     }
     let controls = bytes.iter().filter(|byte| is_control(**byte)).count();
-    let encoding = of_narrow(bytes);
+    let encoding = detect_byte_encoding(bytes);
     match signature(bytes) {
-        Signature::Binary if controls > 0 || encoding.is_none() => return Err(SkipReason::Binary),
-        Signature::WrittenAsText => return Err(SkipReason::Binary),
-        Signature::Binary | Signature::None => {}
+        FileSignature::Binary if controls > 0 || encoding.is_none() => return Err(SkipReason::Binary),
+        FileSignature::TextEncoded => return Err(SkipReason::Binary),
+        FileSignature::Binary | FileSignature::None => {}
     }
-    if controls * CONTROL_ONE_IN > bytes.len() {
+    if controls * BYTES_PER_CONTROL_MIN > bytes.len() {
         return Err(SkipReason::Binary);
     }
     encoding.ok_or(SkipReason::UnknownEncoding)
@@ -67,10 +69,10 @@ pub(super) fn sniff_padded(bytes: &[u8]) -> Result<Encoding, SkipReason> {
 }
 
 /// Detects UTF-16 by its byte order mark, or by the zero in every other byte of Latin text.
-fn wide(bytes: &[u8]) -> Option<Encoding> {
+fn detect_utf16(bytes: &[u8]) -> Option<Encoding> {
     let by_mark = [Encoding::Utf16Le, Encoding::Utf16Be]
         .into_iter()
-        .find(|encoding| bytes.starts_with(mark(*encoding)));
+        .find(|encoding| bytes.starts_with(byte_order_mark(*encoding)));
     if by_mark.is_some() {
         return by_mark;
     }
@@ -97,7 +99,7 @@ fn wide(bytes: &[u8]) -> Option<Encoding> {
     }
 }
 
-fn of_wide(bytes: &[u8], wide: Encoding) -> Result<Encoding, SkipReason> {
+fn validate_utf16(bytes: &[u8], wide: Encoding) -> Result<Encoding, SkipReason> {
     let text = encoding::decode(bytes, wide).ok_or(SkipReason::UnknownEncoding)?;
     let text = text.trim_start_matches('\u{feff}');
     if text.trim().is_empty() {
@@ -107,27 +109,27 @@ fn of_wide(bytes: &[u8], wide: Encoding) -> Result<Encoding, SkipReason> {
         .chars()
         .filter(|letter| letter.is_control() && !letter.is_whitespace())
         .count();
-    if controls * CONTROL_ONE_IN > text.len() {
+    if controls * BYTES_PER_CONTROL_MIN > text.len() {
         return Err(SkipReason::Binary);
     }
     Ok(wide)
 }
 
-enum Signature {
+enum FileSignature {
     None,
     /// A binary format. Some signatures are just two letters (`BM`, `MZ`), so further evidence is required.
     Binary,
     /// A machine format that is encoded as text: PDF, RTF, PostScript or PEM.
-    WrittenAsText,
+    TextEncoded,
 }
 
-fn signature(bytes: &[u8]) -> Signature {
+fn signature(bytes: &[u8]) -> FileSignature {
     let head = &bytes[..bytes.len().min(HEAD_BYTES)];
     match infer::get(head) {
-        None => Signature::None,
-        Some(kind) if kind.matcher_type() == infer::MatcherType::Text => Signature::None,
-        Some(kind) if matches!(kind.extension(), "pdf" | "rtf" | "ps" | "pem") => Signature::WrittenAsText,
-        Some(_) => Signature::Binary,
+        None => FileSignature::None,
+        Some(kind) if kind.matcher_type() == infer::MatcherType::Text => FileSignature::None,
+        Some(kind) if matches!(kind.extension(), "pdf" | "rtf" | "ps" | "pem") => FileSignature::TextEncoded,
+        Some(_) => FileSignature::Binary,
     }
 }
 
@@ -137,36 +139,36 @@ fn is_control(byte: u8) -> bool {
 }
 
 /// Detects the encoding of text without zero bytes.
-fn of_narrow(bytes: &[u8]) -> Option<Encoding> {
-    if is_japanese_mail(bytes) {
+fn detect_byte_encoding(bytes: &[u8]) -> Option<Encoding> {
+    if is_iso_2022_jp(bytes) {
         return None;
     }
     if std::str::from_utf8(bytes).is_ok() {
         return Some(Encoding::Utf8);
     }
-    let declared = declared(bytes).filter(|declared| reads_well(bytes, *declared));
+    let declared = declared_encoding(bytes).filter(|declared| decodes_cleanly(bytes, *declared));
     if declared.is_some() {
-        return declared.map(|declared| plainest(bytes, declared));
+        return declared.map(|declared| narrow_to_latin1(bytes, declared));
     }
     if is_damaged_utf8(bytes) {
         return None;
     }
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(&bytes[..bytes.len().min(DETECTED_BYTES)], true);
-    let guess = by_library(detector.guess(None, Utf8Detection::Deny))?;
+    detector.feed(&bytes[..bytes.len().min(DETECTOR_INPUT_BYTES)], true);
+    let guess = from_whatwg(detector.guess(None, Utf8Detection::Deny))?;
     let letters = bytes.iter().filter(|byte| !byte.is_ascii()).count();
     let is_western = guess == Encoding::Windows1252;
-    if is_western && has_signs_in_words(bytes) {
+    if is_western && has_symbols_in_words(bytes) {
         return None;
     }
-    if (is_western || letters >= LETTERS_MIN) && reads_well(bytes, guess) {
-        return Some(plainest(bytes, guess));
+    if (is_western || letters >= NON_ASCII_BYTES_MIN) && decodes_cleanly(bytes, guess) {
+        return Some(narrow_to_latin1(bytes, guess));
     }
-    (plainest(bytes, Encoding::Windows1252) == Encoding::Latin1).then_some(Encoding::Latin1)
+    (narrow_to_latin1(bytes, Encoding::Windows1252) == Encoding::Latin1).then_some(Encoding::Latin1)
 }
 
 /// Narrows Windows-1252 to Latin-1 if the text has no bytes in `0x80..=0x9f`, the only range in which the two differ.
-fn plainest(bytes: &[u8], encoding: Encoding) -> Encoding {
+fn narrow_to_latin1(bytes: &[u8], encoding: Encoding) -> Encoding {
     let has_c1 = bytes.iter().any(|byte| (0x80..=0x9f).contains(byte));
     if encoding == Encoding::Windows1252 && !has_c1 {
         Encoding::Latin1
@@ -177,16 +179,21 @@ fn plainest(bytes: &[u8], encoding: Encoding) -> Encoding {
 
 /// Whether decoding as Windows-1252 would put symbols or capitals inside lowercase words. In old Macintosh and DOS
 /// encodings, those bytes are accented letters.
-fn has_signs_in_words(bytes: &[u8]) -> bool {
+fn has_symbols_in_words(bytes: &[u8]) -> bool {
     let is_odd = |byte: u8| matches!(byte, 0x80 | 0x82..=0x84 | 0x87..=0x8c | 0x8e | 0x91 | 0x93..=0x95 | 0x98 | 0x99 | 0x9b | 0x9f);
     let is_in_word = |around: &&[u8]| {
         around[0].is_ascii_lowercase() && is_odd(around[1]) && around[2].is_ascii_lowercase()
     };
-    bytes.windows(3).filter(is_in_word).take(SIGNS_IN_WORDS).count() == SIGNS_IN_WORDS
+    bytes
+        .windows(3)
+        .filter(is_in_word)
+        .take(SYMBOLS_IN_WORDS_MIN)
+        .count()
+        == SYMBOLS_IN_WORDS_MIN
 }
 
 /// Whether the bytes decode without errors or C1 control characters.
-fn reads_well(bytes: &[u8], encoding: Encoding) -> bool {
+fn decodes_cleanly(bytes: &[u8], encoding: Encoding) -> bool {
     encoding::decode(bytes, encoding)
         .is_some_and(|text| !text.contains(|letter: char| matches!(letter, '\u{80}'..='\u{9f}' | '\u{fffd}')))
 }
@@ -204,14 +211,14 @@ fn is_damaged_utf8(bytes: &[u8]) -> bool {
 }
 
 /// Detects ISO-2022-JP, which switches character sets with escape sequences and otherwise looks like ASCII.
-fn is_japanese_mail(bytes: &[u8]) -> bool {
+fn is_iso_2022_jp(bytes: &[u8]) -> bool {
     [b"\x1b$B", b"\x1b$@", b"\x1b(J"]
         .iter()
         .any(|escape| memchr::memmem::find(bytes, *escape).is_some())
 }
 
 /// Returns the encoding that an HTML, XML or source file declares near its start.
-fn declared(bytes: &[u8]) -> Option<Encoding> {
+fn declared_encoding(bytes: &[u8]) -> Option<Encoding> {
     let head = &bytes[..bytes.len().min(DECLARATION_BYTES)];
     let head: String = head
         .iter()
@@ -233,7 +240,7 @@ fn declared(bytes: &[u8]) -> Option<Encoding> {
                 .next()
         })
         .next()??;
-    by_label(label)
+    from_label(label)
 }
 
 #[cfg(test)]

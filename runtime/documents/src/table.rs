@@ -7,12 +7,12 @@ use std::ops::Range;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::document::Encoding;
 use anthill_contracts::job::table::{
-    Batches, Cell, Column, TableFormat, TableHeader, TableRequest, TableRow, invalid,
+    Batches, Column, TableCell, TableFormat, TableHeader, TableRequest, TableRow, invalid,
 };
-use anthill_contracts::ports::extractor::{Extractor, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, Extractor};
 
 use super::parse::header::{self, SAMPLE_ROWS};
-use super::roots::{Roots, refusal};
+use super::roots::{InputRoots, source_error};
 use super::sniff::sniff;
 
 mod json;
@@ -22,10 +22,14 @@ const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const COLUMNS_MAX: usize = 2000;
 const GROUP_BYTES_MAX: usize = 4096;
 
-type Table = Result<(TableHeader, Batches), UserError>;
+type TableResult = Result<(TableHeader, Batches), UserError>;
 
-pub(super) fn read(roots: &Roots, extractor: Option<&dyn Extractor>, request: &TableRequest) -> Table {
-    let (name, (mut file, metadata)) = roots.only_file()?;
+pub(super) fn read(
+    roots: &InputRoots,
+    extractor: Option<&dyn Extractor>,
+    request: &TableRequest,
+) -> TableResult {
+    let (name, (mut file, metadata)) = roots.open_only_file()?;
     if metadata.len() > FILE_BYTES_MAX {
         return Err(invalid(format!(
             "`{name}` exceeds {} MiB: split it",
@@ -34,11 +38,11 @@ pub(super) fn read(roots: &Roots, extractor: Option<&dyn Extractor>, request: &T
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)
-        .map_err(|error| refusal(&name, &error))?;
+        .map_err(|error| source_error(&name, &error))?;
     let table = match extractor.filter(|_| bytes.starts_with(b"PK\x03\x04")) {
-        Some(extractor) => of_workbook(extractor, &bytes, request),
+        Some(extractor) => read_workbook(extractor, &bytes, request),
         None if request.sheet.is_some() => Err(invalid("it is no XLSX file, so it has no sheets")),
-        None => of_text(&name, bytes, request),
+        None => read_text(&name, bytes, request),
     };
     table.map_err(|error| invalid(format!("{name}: {}", error.message)))
 }
@@ -49,13 +53,13 @@ fn unreadable(why: &str) -> UserError {
     ))
 }
 
-fn of_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> Table {
+fn read_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> TableResult {
     let is_utf8 = str::from_utf8(&bytes).is_ok() && !bytes.iter().take(64).any(|byte| *byte == 0);
     let encoding = match &request.encoding {
-        Some(label) => anthill_text::encoding::by_label(label)
+        Some(label) => anthill_text::encoding::from_label(label)
             .ok_or_else(|| invalid(format!("unknown encoding `{label}`: save the file as UTF-8")))?,
         None if is_utf8 => Encoding::Utf8,
-        None => sniff(&bytes).map_err(|reason| unreadable(reason.words()))?,
+        None => sniff(&bytes).map_err(|reason| unreadable(reason.description()))?,
     };
     let is_utf8 = encoding == Encoding::Utf8;
     let whole = if is_utf8 {
@@ -74,7 +78,7 @@ fn of_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> Table {
     } else {
         separated::read(name, text, request)?
     };
-    has_columns(&header, request)?;
+    require_columns(&header, request)?;
     if request.encoding.is_none()
         && !matches!(encoding, Encoding::Utf8 | Encoding::Utf16Le | Encoding::Utf16Be)
     {
@@ -92,16 +96,16 @@ fn of_text(name: &str, bytes: Vec<u8>, request: &TableRequest) -> Table {
     Ok((header, batches))
 }
 
-fn of_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest) -> Table {
+fn read_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest) -> TableResult {
     let mut workbook = extractor
         .cells(bytes)
-        .map_err(|reason| unreadable(reason.words()))?;
+        .map_err(|reason| unreadable(reason.description()))?;
     let mut sheets = Vec::new();
     while let Some(location) = workbook.locations.pop() {
         let text = workbook
             .text
             .split_off(usize::try_from(location.start).map_err(invalid)?);
-        if let Part::Named(name) = location.part
+        if let DocumentPart::Named(name) = location.part
             && !text.is_empty()
         {
             sheets.insert(0, (name, text));
@@ -121,7 +125,7 @@ fn of_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest) 
     });
     let problem = match (fitting.next(), fitting.next(), &request.sheet) {
         (Some((_, text)), None, _) => {
-            let (header, batches) = of_grid(rows_of_sheet(text), request)?;
+            let (header, batches) = read_grid(rows_of_sheet(text), request)?;
             return Ok((
                 TableHeader {
                     format: TableFormat::Xlsx,
@@ -143,22 +147,25 @@ fn of_workbook(extractor: &dyn Extractor, bytes: &[u8], request: &TableRequest) 
     )))
 }
 
-fn rows_of_sheet(text: &str) -> impl Iterator<Item = Result<Vec<Cell>, UserError>> {
+fn rows_of_sheet(text: &str) -> impl Iterator<Item = Result<Vec<TableCell>, UserError>> {
     text.lines()
-        .map(|line| serde_json::from_str::<Vec<Cell>>(line).map_err(invalid))
+        .map(|line| serde_json::from_str::<Vec<TableCell>>(line).map_err(invalid))
         .filter(has_text)
 }
 
-fn has_text(row: &Result<Vec<Cell>, UserError>) -> bool {
+fn has_text(row: &Result<Vec<TableCell>, UserError>) -> bool {
     !row.as_ref().is_ok_and(|cells| {
         cells
             .iter()
-            .all(|cell| matches!(cell, Cell::Text(text) if text.trim().is_empty()))
+            .all(|cell| matches!(cell, TableCell::Text(text) if text.trim().is_empty()))
     })
 }
 
 /// Builds a table from rows that start with optional titles and a header.
-fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request: &TableRequest) -> Table {
+fn read_grid(
+    mut rows: impl Iterator<Item = Result<Vec<TableCell>, UserError>>,
+    request: &TableRequest,
+) -> TableResult {
     let first: Vec<_> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let (mut header, Range { end, .. }) = find_header(&first, request)?;
     let names = first[end - 1].clone();
@@ -188,14 +195,14 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
                 .entry("has fewer cells than the header, perhaps because of a line break outside quotes")
                 .or_insert(number);
         }
-        if cells.contains(&Cell::Missing) {
+        if cells.contains(&TableCell::Missing) {
             doubts
                 .entry("has a formula without a value, which stays empty")
                 .or_insert(number);
         }
-        if (0..cells.len())
-            .any(|column| cells[column] == Cell::Missing && (request.shows_all || wanted.contains(&column)))
-        {
+        if (0..cells.len()).any(|column| {
+            cells[column] == TableCell::Missing && (request.shows_all || wanted.contains(&column))
+        }) {
             return Err(invalid(format!(
                 "row {number} has a formula without a value: open the file in a spreadsheet and save it"
             )));
@@ -213,7 +220,7 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
                 header.columns.len()
             )));
         }
-        cells.resize(header.columns.len(), Cell::Text(String::new()));
+        cells.resize(header.columns.len(), TableCell::Text(String::new()));
         batches.push(&TableRow(number, cells))?;
     }
     header.columns.truncate(used);
@@ -228,7 +235,7 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
 /// Returns the header and the indices of its rows. If the guessed header lacks the requested columns, other rows are
 /// tried.
 fn find_header(
-    first: &[Vec<Cell>],
+    first: &[Vec<TableCell>],
     request: &TableRequest,
 ) -> Result<(TableHeader, Range<usize>), UserError> {
     let rows: Vec<Vec<String>> = first
@@ -253,7 +260,7 @@ fn find_header(
             columns: columns(upper, lower),
             ..TableHeader::default()
         };
-        has_columns(&header, request).map(|()| (header, range))
+        require_columns(&header, request).map(|()| (header, range))
     };
     if let Some(text) = &request.header {
         let (upper, lower) = text.split_once('-').unwrap_or((text, text));
@@ -272,7 +279,7 @@ fn find_header(
     };
     // Far below the guess, a data cell could match by chance, and the rows above it would be lost.
     let others = (0..rows.len().saturating_sub(1))
-        .filter(|row| *row <= guess.end || looks(*row, header::names_numbers));
+        .filter(|row| *row <= guess.end || looks(*row, header::has_label_above_value));
     let (mut found, range) = at(guess.clone()).or_else(|error| {
         others
             .clone()
@@ -283,7 +290,8 @@ fn find_header(
     })?;
     let last = range.end - 1;
     if request.columns.is_empty()
-        && !(looks(last, header::is_header) && (range.start == 0 || looks(last, header::names_numbers)))
+        && !(looks(last, header::is_header)
+            && (range.start == 0 || looks(last, header::has_label_above_value)))
     {
         return Err(invalid(format!(
             "`{:.60}` may be its header, but looks like data: name a column in the role, or set `--header N`",
@@ -305,7 +313,7 @@ fn too_wide() -> UserError {
     invalid(format!("it has more than {COLUMNS_MAX} columns: remove some"))
 }
 
-fn has_columns(header: &TableHeader, request: &TableRequest) -> Result<(), UserError> {
+fn require_columns(header: &TableHeader, request: &TableRequest) -> Result<(), UserError> {
     request
         .columns
         .iter()

@@ -7,7 +7,7 @@ use anthill_contracts::job::document::Encoding;
 use anthill_contracts::ports::sources::Document;
 use anthill_kit::extent::extent;
 
-use super::window::WINDOW_BYTES;
+use super::byte_search::WINDOW_BYTES;
 use super::*;
 
 mod example;
@@ -39,7 +39,7 @@ impl Folder {
         Self { dir, sources }
     }
 
-    fn list(&self) -> Listing {
+    fn list(&self) -> DocumentListing {
         self.sources.list().expect("the input can be listed")
     }
 
@@ -149,11 +149,11 @@ fn a_mixed_folder_is_listed_in_order_with_reasons() {
 
 #[test]
 fn an_empty_folder_lists_nothing() {
-    assert_eq!(Folder::new(&[]).list(), Listing::default());
+    assert_eq!(Folder::new(&[]).list(), DocumentListing::default());
 }
 
 #[test]
-fn quotations_are_placed_in_utf8_with_mark_and_line_ends() {
+fn quotations_are_located_in_utf8_with_bom_and_crlf() {
     let text = "\u{feff}Erste Zeile mit \u{dc}mlaut\r\nund die zweite Zeile.\r\n";
     let folder = Folder::new(&[("a.txt", text.as_bytes())]);
     let exact = folder
@@ -176,7 +176,7 @@ fn quotations_are_placed_in_utf8_with_mark_and_line_ends() {
 }
 
 #[test]
-fn quotations_are_placed_in_latin1() {
+fn quotations_are_located_in_latin1() {
     let folder = Folder::new(&[("a.md", b"Die **Fu\xdfg\xe4nger** gehen\r\n\xfcber die Stra\xdfe.")]);
     let found = folder
         .locate("a.md", "Fu\u{df}g\u{e4}nger gehen \u{fc}ber")
@@ -191,7 +191,7 @@ fn quotations_are_placed_in_latin1() {
 }
 
 #[test]
-fn quotations_are_found_across_the_borders_of_windows_and_segments() {
+fn quotations_span_window_and_segment_boundaries() {
     let needle = "the needle in the haystack";
     for filler in [
         WINDOW_BYTES - 10,
@@ -209,7 +209,7 @@ fn quotations_are_found_across_the_borders_of_windows_and_segments() {
 /// A quotation that went on over a cut was refused where a line end in it was another one, and half a word behind a cut
 /// was taken for a whole one.
 #[test]
-fn quotations_go_on_over_the_cuts_of_a_long_document() {
+fn quotations_span_the_chunks_of_a_long_document() {
     let limits = SourceLimits {
         chunk_bytes: 1024,
         ..SourceLimits::default()
@@ -240,7 +240,7 @@ fn quotations_go_on_over_the_cuts_of_a_long_document() {
 
 /// The marker of a word may begin long before what is kept of the segments before.
 #[test]
-fn long_markers_before_a_cut_do_no_harm() {
+fn long_markup_before_a_split_keeps_matching_correct() {
     let limits = SourceLimits {
         chunk_bytes: 1024,
         ..SourceLimits::default()
@@ -268,7 +268,7 @@ fn long_markers_before_a_cut_do_no_harm() {
 }
 
 #[test]
-fn what_is_not_there_is_not_located() {
+fn absent_quotation_is_not_located() {
     let folder = Folder::new(&[("a.txt", b"Ants walk home."), ("b.bin", b"Ants\0walk home.")]);
     assert_eq!(folder.locate("a.txt", "Ants walk away."), None);
     assert_eq!(
@@ -294,7 +294,7 @@ fn what_is_not_there_is_not_located() {
 }
 
 #[test]
-fn a_changed_or_vanished_file_is_refused() {
+fn changed_or_missing_file_is_rejected() {
     let folder = Folder::new(&[("a.txt", b"First words."), ("b.txt", b"Other words.")]);
     let slices: Vec<DocumentSlice> = folder.list().documents.iter().flat_map(slices).collect();
     fs::write(folder.dir.path().join("a.txt"), "Later words.").expect("the file can be written");
@@ -314,7 +314,7 @@ fn a_changed_or_vanished_file_is_refused() {
 }
 
 #[test]
-fn a_slice_can_be_read_by_a_process_that_never_listed() {
+fn slice_is_readable_without_a_prior_listing() {
     let folder = Folder::new(&[("a.md", b"# Title\n\nSome words.\n")]);
     let slices = slices(&folder.document("a.md"));
     let fresh = FolderSources::open(&[input(folder.dir.path())], SourceLimits::default()).expect("it exists");
@@ -323,7 +323,7 @@ fn a_slice_can_be_read_by_a_process_that_never_listed() {
 }
 
 #[test]
-fn bytes_are_read_within_their_bound() {
+fn byte_reads_are_clamped_to_limit_and_file() {
     let folder = Folder::new(&[("a.txt", b"0123456789")]);
     let bytes = |start, most| folder.sources.bytes("a.txt", start, most);
     assert_eq!(bytes(2, 3), Ok(b"234".to_vec()));
@@ -338,7 +338,7 @@ fn bytes_are_read_within_their_bound() {
 /// Permissions do not stop a privileged user, so a file is taken whose first byte no user can read.
 #[cfg(target_os = "linux")]
 #[test]
-fn an_unreadable_file_is_named() {
+fn unreadable_file_is_reported() {
     let inputs = [input(Path::new("/proc/self/mem"))];
     let sources = FolderSources::open(&inputs, SourceLimits::default()).expect("the file exists");
     let listing = sources.list().expect("the input can be listed");
@@ -358,7 +358,7 @@ const ALONE: &str = "alone-in-its-process";
 fn a_large_file_is_listed_and_read_in_bounded_memory() {
     // Other tests would add to the memory of this process, so the test runs again in one of its own.
     if !std::env::args().any(|argument| argument == ALONE) {
-        let name = "inputs::tests::a_large_file_is_listed_and_read_in_bounded_memory";
+        let name = "tests::a_large_file_is_listed_and_read_in_bounded_memory";
         let mut alone = std::process::Command::new(std::env::current_exe().expect("its own program"));
         let output = alone.args(["--exact", name, ALONE]).output().expect("it starts");
         let report = String::from_utf8_lossy(&output.stdout);
@@ -404,13 +404,13 @@ fn resident_kib() -> Option<u64> {
 }
 
 #[test]
-fn chunks_keep_to_their_bounds() {
+fn chunk_size_is_clamped() {
     let chunk = |chunk_bytes: u64| {
         let limits = SourceLimits {
             chunk_bytes,
             ..SourceLimits::default()
         };
-        limits.chunk() as u64
+        limits.chunk_size() as u64
     };
     let least = SourceLimits::CHUNK_BYTES_MIN;
     let most = SourceLimits::CHUNK_BYTES_MAX;

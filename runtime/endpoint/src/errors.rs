@@ -41,7 +41,7 @@ impl From<UserError> for CallError {
 
 /// Returns the reply that reports a rejected request to the client. `object` holds the known fields of its `error`
 /// object.
-pub fn refused(error: &UserError, status: u16, object: &Object) -> ModelReply {
+pub fn rejection_reply(error: &UserError, status: u16, object: &Object) -> ModelReply {
     let mut reply = ModelReply {
         text: error.message.clone(),
         stop: StopReason::Failed,
@@ -59,12 +59,12 @@ pub fn refused(error: &UserError, status: u16, object: &Object) -> ModelReply {
 
 impl CallError {
     /// Returns the error of a recorded reply, if that reply is a rejection.
-    pub(crate) fn of_refusal(raw: &RawReply, message: &str) -> Option<Self> {
+    pub(crate) fn from_rejection(raw: &RawReply, message: &str) -> Option<Self> {
         let (status, code) = raw.refusal.as_ref()?;
         Some(Self {
             error: UserError::new(codes::find(code).unwrap_or(&codes::MODEL_REFUSED), message),
             status: *status,
-            object: Object::of(&raw.body),
+            object: Object::parse(&raw.body),
         })
     }
 

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 pub type Raw = Box<RawValue>;
 
 /// The result of parsing a request. An error is a message that names the field.
-pub type Read<T> = Result<T, String>;
+pub type ParseResult<T> = Result<T, String>;
 
 /// A JSON object. A `null` field counts as absent, except when the object is serialized.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ pub fn raw(value: &(impl Serialize + ?Sized)) -> Raw {
 }
 
 /// Deserializes the value of the field `name` as `T`.
-pub(crate) fn typed<T: DeserializeOwned>(name: &str, json: &str) -> Read<T> {
+pub(crate) fn parse_field<T: DeserializeOwned>(name: &str, json: &str) -> ParseResult<T> {
     serde_json::from_str(json).map_err(|error| {
         let error = error.to_string();
         let (cause, _) = error.rsplit_once(" at line ").unwrap_or((&error, ""));
@@ -47,7 +47,7 @@ pub(crate) fn is_empty(value: &RawValue) -> bool {
 
 impl Object {
     /// Parses an object. Any other input yields an empty one.
-    pub fn of(json: &str) -> Self {
+    pub fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }
 
@@ -112,14 +112,14 @@ impl Object {
     }
 
     /// Removes an optional field, and fails if it is not a `T`.
-    pub(crate) fn take<T: DeserializeOwned>(&mut self, path: &str) -> Read<Option<T>> {
+    pub(crate) fn take<T: DeserializeOwned>(&mut self, path: &str) -> ParseResult<Option<T>> {
         self.remove(path)
-            .map(|value| typed(path, value.get()))
+            .map(|value| parse_field(path, value.get()))
             .transpose()
     }
 
     /// Removes a required field, and fails if it is missing or not a `T`.
-    pub(crate) fn need<T: DeserializeOwned>(&mut self, path: &str) -> Read<T> {
+    pub(crate) fn take_required<T: DeserializeOwned>(&mut self, path: &str) -> ParseResult<T> {
         self.take(path)?.ok_or_else(|| format!("missing field `{path}`"))
     }
 
@@ -173,7 +173,7 @@ impl Object {
     }
 
     /// Replaces each value for which `change` returns `Some`.
-    pub(crate) fn change(&mut self, change: impl Fn(&str, &RawValue) -> Option<Raw>) {
+    pub(crate) fn replace_values(&mut self, change: impl Fn(&str, &RawValue) -> Option<Raw>) {
         for (name, value) in &mut self.0 {
             if let Some(changed) = change(name, value) {
                 *value = changed;

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::protocol::{AskReply, AskRequest};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::gateway::PendingReply;
-use anthill_contracts::ports::model::{ModelApi, RawRequest, Resolved};
+use anthill_contracts::ports::model::{ModelApi, RawRequest, ResolvedRequestData};
 use anthill_contracts::ports::program::EndpointResponse as Response;
 use futures::StreamExt as _;
 use futures::stream;
@@ -33,10 +33,10 @@ pub mod survey;
 pub mod upstream;
 pub mod view;
 
-pub use errors::{CallError, refused};
+pub use errors::{CallError, rejection_reply};
 pub use live::LiveEvents;
 pub use prompt::ToolUse;
-pub use request::{add_instructions, add_lessons, end_users, latest_prompt, own_items};
+pub use request::{add_instructions, add_lessons, client_items, end_users, latest_prompt};
 pub use stop::StopSequences;
 
 /// The URL path of each model API.
@@ -57,7 +57,7 @@ pub fn api_at(path: &str) -> Option<ModelApi> {
 }
 
 /// A parsed model call from a client.
-pub struct Call {
+pub struct ClientCall {
     pub request: RawRequest,
     /// Maximum number of output tokens.
     pub limit: Option<u32>,
@@ -65,8 +65,8 @@ pub struct Call {
     pub lessons: bool,
 }
 
-impl From<Call> for Question {
-    fn from(call: Call) -> Self {
+impl From<ClientCall> for AskRequest {
+    fn from(call: ClientCall) -> Self {
         Self {
             raw: Some(Box::new(call.request)),
             answer_tokens_max: call.limit,
@@ -76,7 +76,7 @@ impl From<Call> for Question {
     }
 }
 
-impl Call {
+impl ClientCall {
     /// Returns a responder for this call, which retains only the parts of the request that it needs.
     pub fn responder(&self) -> Responder {
         let request = &self.request;
@@ -90,30 +90,30 @@ impl Call {
             items: Vec::new(),
             betas: String::new(),
             delivery: request.delivery.clone(),
-            resolved: Resolved::default(),
+            resolved: ResolvedRequestData::default(),
         })
     }
 }
 
 /// Parses and validates a request body.
-pub fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Result<Call, UserError> {
+pub fn parse_call(api: ModelApi, body: &[u8], now: Timestamp) -> Result<ClientCall, UserError> {
     request::read(api, body, now).map_err(|message| UserError::new(&codes::REQUEST_INVALID, message))
 }
 
 /// Writes the response to one request.
 pub struct Responder(RawRequest);
 
-enum Next {
+enum StreamUpdate {
     Events(String),
-    End(Result<Reply, UserError>),
+    End(Result<AskReply, UserError>),
 }
 
-async fn next(live: &LiveEvents, reply: &mut PendingReply) -> Next {
+async fn next_update(live: &LiveEvents, reply: &mut PendingReply) -> StreamUpdate {
     tokio::select! {
         biased;
-        reply = reply => Next::End(reply),
-        events = live.next() => Next::Events(events),
-        () = tokio::time::sleep(KEEP_ALIVE) => Next::Events(": keep-alive\n\n".to_owned()),
+        reply = reply => StreamUpdate::End(reply),
+        events = live.next() => StreamUpdate::Events(events),
+        () = tokio::time::sleep(KEEP_ALIVE) => StreamUpdate::Events(": keep-alive\n\n".to_owned()),
     }
 }
 
@@ -123,20 +123,20 @@ impl Responder {
     pub async fn respond(self, mut reply: PendingReply, live: Arc<LiveEvents>) -> (Response, Vec<String>) {
         let streams = self.0.delivery.streams;
         let first = if streams {
-            next(&live, &mut reply).await
+            next_update(&live, &mut reply).await
         } else {
-            Next::End((&mut reply).await)
+            StreamUpdate::End((&mut reply).await)
         };
         let first = match first {
-            Next::Events(events) => events,
-            Next::End(reply) => {
+            StreamUpdate::Events(events) => events,
+            StreamUpdate::End(reply) => {
                 let raw = reply.as_ref().ok().and_then(|reply| reply.raw.as_ref());
                 let ignored = raw.map(|raw| raw.ignored.clone()).unwrap_or_default();
                 let response = if streams {
-                    self.rest(reply, &live)
+                    self.final_events(reply, &live)
                         .map(|events| Response::Events(stream::iter([events]).boxed()))
                 } else {
-                    self.whole(reply).map(|body| Response::Json(200, body))
+                    self.complete_body(reply).map(|body| Response::Json(200, body))
                 };
                 return (
                     response.unwrap_or_else(|error| error.response(self.0.api)),
@@ -147,10 +147,10 @@ impl Responder {
         let ignored = live.ignored();
         let rest = stream::unfold(Some((self, live, reply)), |open| async move {
             let (responder, live, mut reply) = open?;
-            Some(match next(&live, &mut reply).await {
-                Next::Events(events) => (events, Some((responder, live, reply))),
-                Next::End(reply) => {
-                    let events = responder.rest(reply, &live);
+            Some(match next_update(&live, &mut reply).await {
+                StreamUpdate::Events(events) => (events, Some((responder, live, reply))),
+                StreamUpdate::End(reply) => {
+                    let events = responder.final_events(reply, &live);
                     (
                         events.unwrap_or_else(|error| error.event(responder.0.api, live.sent())),
                         None,
@@ -164,19 +164,23 @@ impl Responder {
         )
     }
 
-    fn whole(&self, reply: Result<Reply, UserError>) -> Result<String, CallError> {
+    fn complete_body(&self, reply: Result<AskReply, UserError>) -> Result<String, CallError> {
         let mut reply = reply?;
         match reply.raw.take() {
-            Some(raw) => CallError::of_refusal(&raw, &reply.text).map_or(Ok(raw.body), Err),
-            None => Ok(output::Output::of(reply).response(&self.0)),
+            Some(raw) => CallError::from_rejection(&raw, &reply.text).map_or(Ok(raw.body), Err),
+            None => Ok(output::ModelOutput::from_reply(reply).response(&self.0)),
         }
     }
 
     /// Returns the events that end a stream. If none was relayed, as on replay, they are generated from the complete
     /// response.
-    fn rest(&self, reply: Result<Reply, UserError>, live: &LiveEvents) -> Result<String, CallError> {
-        let whole = self.whole(reply)?;
-        match live.rest() {
+    fn final_events(
+        &self,
+        reply: Result<AskReply, UserError>,
+        live: &LiveEvents,
+    ) -> Result<String, CallError> {
+        let whole = self.complete_body(reply)?;
+        match live.remaining() {
             Some(events) if events.is_empty() && live.sent() == 0 => {
                 Ok(output::EventWriter::new(&self.0).end(&whole))
             }

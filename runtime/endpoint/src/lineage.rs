@@ -7,10 +7,10 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ModelReply, RawRequest};
 
 use crate::json::Object;
-use crate::references::{call_in, name_of, name_of_call, previous_response};
+use crate::references::{first_call_key, id_key, previous_response, tool_call_key};
 use crate::request::{end_users, prompts, text_of};
 
-fn name(request: &RawRequest, mark: &[u8]) -> Digest {
+fn lookup_key(request: &RawRequest, mark: &[u8]) -> Digest {
     let opening = prompts(request).next().unwrap_or_default();
     let user = end_users(request).concat();
     Digest::of_parts([b"lessons".as_slice(), user.as_bytes(), opening.as_bytes(), mark])
@@ -22,7 +22,7 @@ fn without_spaces(text: &str) -> String {
 }
 
 /// Returns the keys under which a reply is recorded, if its request has lessons.
-pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
+pub fn reply_keys(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     if !request.delivery.is_receipt {
         return Vec::new();
     }
@@ -35,34 +35,34 @@ pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     let calls = reply
         .tool_calls
         .iter()
-        .map(|call| name_of_call(&call.call, &call.tool, &call.args));
+        .map(|call| tool_call_key(&call.call, &call.tool, &call.args));
     let texts = signature
         .map(str::to_owned)
         .chain(reply.tool_calls.is_empty().then(|| without_spaces(&reply.text)));
-    let texts = texts.map(|text| name(request, text.as_bytes()));
+    let texts = texts.map(|text| lookup_key(request, text.as_bytes()));
     texts
-        .chain(calls.map(|call| name(request, call.as_bytes())))
+        .chain(calls.map(|call| lookup_key(request, call.as_bytes())))
         .collect()
 }
 
 /// Returns the key of the latest response that a request repeats or refers to.
-pub fn continued(request: &RawRequest) -> Option<Digest> {
+pub fn continued_response_key(request: &RawRequest) -> Option<Digest> {
     if let Some(id) = previous_response(request) {
-        return Some(name_of(&id));
+        return Some(id_key(&id));
     }
     request.items.iter().rev().find_map(|item| {
-        let item = Object::of(item);
+        let item = Object::parse(item);
         let is_reply = item.text("role") == "assistant";
         let mut signatures = item
             .list("content")
             .into_iter()
             .map(|block| block.text("signature"));
         if let Some(signature) = signatures.find(|signature| is_reply && !signature.is_empty()) {
-            return Some(name(request, signature.as_bytes()));
+            return Some(lookup_key(request, signature.as_bytes()));
         }
-        match call_in(request.api, &item) {
-            Some(call) => Some(name(request, call.as_bytes())),
-            None => is_reply.then(|| name(request, without_spaces(&text_of(&item)).as_bytes())),
+        match first_call_key(request.api, &item) {
+            Some(call) => Some(lookup_key(request, call.as_bytes())),
+            None => is_reply.then(|| lookup_key(request, without_spaces(&text_of(&item)).as_bytes())),
         }
     })
 }

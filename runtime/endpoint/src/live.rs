@@ -2,18 +2,18 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anthill_contracts::ports::model::{DeltaSink, ModelDelta, Relayed};
+use anthill_contracts::ports::model::{DeltaSink, ModelDelta, RelayedChunk};
 use tokio::sync::Notify;
 
 /// Buffers events until the client reads them, so that a slow client does not delay the model.
 #[derive(Default)]
 pub struct LiveEvents {
-    state: Mutex<State>,
-    grown: Notify,
+    state: Mutex<EventBuffer>,
+    has_events: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct EventBuffer {
     unsent: String,
     held: String,
     ignored: Vec<String>,
@@ -38,20 +38,20 @@ impl LiveEvents {
         };
         let mut state = self.lock();
         match relayed {
-            Relayed::Begin(ignored) => {
-                *state = State {
+            RelayedChunk::Begin(ignored) => {
+                *state = EventBuffer {
                     ignored,
                     sent: state.sent,
                     is_broken: state.sent > 0,
-                    ..State::default()
+                    ..EventBuffer::default()
                 };
             }
             _ if state.is_broken => {}
-            Relayed::Events(events) => {
+            RelayedChunk::Events(events) => {
                 state.unsent += &events;
-                self.grown.notify_one();
+                self.has_events.notify_one();
             }
-            Relayed::Held(events) => state.held += &events,
+            RelayedChunk::Held(events) => state.held += &events,
         }
     }
 
@@ -62,12 +62,12 @@ impl LiveEvents {
             if !events.is_empty() {
                 return events;
             }
-            self.grown.notified().await;
+            self.has_events.notified().await;
         }
     }
 
     /// Returns the remaining events once the response is journaled, or `None` if they would not continue the stream.
-    pub(crate) fn rest(&self) -> Option<String> {
+    pub(crate) fn remaining(&self) -> Option<String> {
         let mut state = self.lock();
         (!state.is_broken).then(|| state.take_unsent() + &state.held)
     }
@@ -80,12 +80,12 @@ impl LiveEvents {
         self.lock().ignored.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, EventBuffer> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl EventBuffer {
     fn take_unsent(&mut self) -> String {
         self.sent += self.unsent.matches("\n\n").count();
         std::mem::take(&mut self.unsent)

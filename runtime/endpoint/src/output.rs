@@ -1,6 +1,6 @@
 //! Responses in a client's protocol: built from a model's output, split into a stream of events, or assembled from one.
 
-use anthill_contracts::job::protocol::Reply;
+use anthill_contracts::job::protocol::AskReply;
 use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, StopReason, Usage};
 
 use serde_json::Value;
@@ -13,7 +13,7 @@ mod messages;
 mod responses;
 
 /// A model's output, independent of any protocol.
-pub struct Output {
+pub struct ModelOutput {
     pub text: String,
     /// The model's message, if it refused to answer.
     pub refusal: Option<String>,
@@ -26,9 +26,9 @@ pub struct Output {
     pub reasoning_tokens: u64,
 }
 
-impl Output {
+impl ModelOutput {
     /// Converts a reply that was recorded without a response body for the client.
-    pub(crate) fn of(reply: Reply) -> Self {
+    pub(crate) fn from_reply(reply: AskReply) -> Self {
         let calls = reply.calls.into_iter().map(|call| ToolUse {
             id: call.id,
             name: call.name,
@@ -58,9 +58,9 @@ impl Output {
     /// Returns the complete response body in the request's protocol.
     pub fn response(&self, request: &RawRequest) -> String {
         let response = match request.api {
-            ModelApi::Chat => chat::whole(&request.delivery, self),
-            ModelApi::Responses => responses::whole(request, self),
-            _ => messages::whole(&request.delivery, self),
+            ModelApi::Chat => chat::response(&request.delivery, self),
+            ModelApi::Responses => responses::response(request, self),
+            _ => messages::response(&request.delivery, self),
         };
         response.to_string()
     }
@@ -103,7 +103,7 @@ impl<'a> EventWriter<'a> {
 
     /// Returns the remaining events for the complete `response`, whose text starts with the text streamed so far.
     pub fn end(mut self, response: &str) -> String {
-        let response = Object::of(response);
+        let response = Object::parse(response);
         match self.request.api {
             ModelApi::Chat => chat::end(&mut self, &response),
             ModelApi::Responses => responses::end(&mut self, &response),
@@ -123,7 +123,7 @@ impl<'a> EventWriter<'a> {
     }
 
     /// Returns the part of a block's text that has not been streamed yet, and resets the streamed text.
-    fn rest_of(&mut self, text: &str) -> String {
+    fn take_unsent_text(&mut self, text: &str) -> String {
         let written = std::mem::take(&mut self.text);
         text.strip_prefix(&written).unwrap_or_default().to_owned()
     }
@@ -141,7 +141,7 @@ pub fn event(name: &str, data: &str) -> String {
 
 /// The role of an event in its stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum StreamStage {
     /// Carries no output, so a retry could still replace it.
     Opening,
     Output,
@@ -156,11 +156,11 @@ pub enum Stage {
 }
 
 /// Assembles the complete response from a provider's events.
-pub struct Gatherer {
+pub struct ResponseAssembler {
     api: ModelApi,
     /// The response's top-level fields.
     head: Object,
-    parts: Vec<Gathered>,
+    parts: Vec<StreamedPart>,
     is_whole: bool,
     /// The tool calls of a chat completion's stream.
     calls: Vec<chat::StreamedCall>,
@@ -168,15 +168,15 @@ pub struct Gatherer {
 
 /// A choice, item or content block of a streamed response.
 #[derive(Default)]
-struct Gathered {
+struct StreamedPart {
     index: u64,
     /// The initial fields.
     start: Object,
     /// The merged deltas.
-    grown: Value,
+    merged: Value,
 }
 
-impl Gatherer {
+impl ResponseAssembler {
     pub fn new(api: ModelApi) -> Self {
         Self {
             api,
@@ -188,23 +188,23 @@ impl Gatherer {
     }
 
     /// Returns an event's data with the required fields that the server omitted, or `None` if none is missing.
-    pub fn completed(&mut self, data: &str, delivery: &Delivery) -> Option<String> {
-        (self.api == ModelApi::Chat).then(|| chat::completed(data, delivery, &mut self.calls))?
+    pub fn fill_missing_fields(&mut self, data: &str, delivery: &Delivery) -> Option<String> {
+        (self.api == ModelApi::Chat).then(|| chat::fill_missing_fields(data, delivery, &mut self.calls))?
     }
 
     /// Merges an event's data into the response, and classifies the event.
-    pub fn take(&mut self, data: &str) -> Stage {
+    pub fn push(&mut self, data: &str) -> StreamStage {
         if data.trim() == "[DONE]" {
-            return Stage::End;
+            return StreamStage::End;
         }
-        let event = Object::of(data);
+        let event = Object::parse(data);
         let stage = match self.api {
-            ModelApi::Chat => chat::gather(self, &event),
-            ModelApi::Responses => responses::gather(self, &event),
-            ModelApi::Messages => messages::gather(self, &event),
-            ModelApi::TokenCount | ModelApi::Embeddings => Stage::Whole,
+            ModelApi::Chat => chat::push_event(self, &event),
+            ModelApi::Responses => responses::push_event(self, &event),
+            ModelApi::Messages => messages::push_event(self, &event),
+            ModelApi::TokenCount | ModelApi::Embeddings => StreamStage::Whole,
         };
-        if stage == Stage::Whole {
+        if stage == StreamStage::Whole {
             self.head = event;
             self.is_whole = true;
         }
@@ -220,18 +220,18 @@ impl Gatherer {
     pub fn finish(self) -> Object {
         match self.api {
             _ if self.is_whole => self.head,
-            ModelApi::Chat => chat::gathered(self),
-            ModelApi::Responses => responses::gathered(self),
-            _ => messages::gathered(self),
+            ModelApi::Chat => chat::assemble(self),
+            ModelApi::Responses => responses::assemble(self),
+            _ => messages::assemble(self),
         }
     }
 
-    fn part(&mut self, index: u64) -> &mut Gathered {
+    fn part(&mut self, index: u64) -> &mut StreamedPart {
         let place = self.parts.iter().rposition(|part| part.index == index);
         let place = place.unwrap_or_else(|| {
-            self.parts.push(Gathered {
+            self.parts.push(StreamedPart {
                 index,
-                ..Gathered::default()
+                ..StreamedPart::default()
             });
             self.parts.len() - 1
         });
@@ -241,7 +241,7 @@ impl Gatherer {
 
 /// Merges a delta into the earlier ones: strings are appended, list entries are matched by their `index`, and a
 /// repeated identifier such as `id` or `role` is ignored.
-fn grow(sum: &mut Value, delta: Value) {
+fn merge_delta(sum: &mut Value, delta: Value) {
     match (sum, delta) {
         (_, Value::Null) => {}
         (Value::String(text), Value::String(more)) => text.push_str(&more),
@@ -259,7 +259,7 @@ fn grow(sum: &mut Value, delta: Value) {
                 .contains(&name.as_str());
                 let field = fields.entry(name).or_insert(Value::Null);
                 if !(is_name && *field == value) {
-                    grow(field, value);
+                    merge_delta(field, value);
                 }
             }
         }
@@ -276,7 +276,7 @@ fn grow(sum: &mut Value, delta: Value) {
                 match place
                     .filter(|place| !differs(&entries[*place], "id") && !differs(&entries[*place], "type"))
                 {
-                    Some(place) => grow(&mut entries[place], entry),
+                    Some(place) => merge_delta(&mut entries[place], entry),
                     None => entries.push(entry),
                 }
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::ports::model::ModelApi;
 
-use crate::json::{Object, Raw, Read, is_empty, object, raw, typed};
+use crate::json::{Object, ParseResult, Raw, is_empty, object, parse_field, raw};
 use crate::stop::StopSequences;
 use crate::survey::is_default;
 
@@ -57,9 +57,9 @@ const ECHOES: [&str; 6] = ["id", "index", "parsed", "parsed_arguments", "status"
 /// A request, independent of any protocol.
 #[derive(Default)]
 pub(crate) struct Prompt {
-    pub(crate) items: Vec<Item>,
-    pub(crate) tools: Vec<Tool>,
-    pub(crate) choice: Option<Choice>,
+    pub(crate) items: Vec<PromptItem>,
+    pub(crate) tools: Vec<PromptTool>,
+    pub(crate) choice: Option<PromptToolChoice>,
     /// The response format, in the shape of the Responses API.
     pub(crate) format: Option<Object>,
     /// The rows of [`SETTINGS`] that are set: the client's path, the row, and the value in its Chat Completions form.
@@ -72,21 +72,21 @@ pub(crate) struct Prompt {
     pub(crate) stops: StopSequences,
 }
 
-pub(crate) enum Item {
-    Message(Role, Vec<Part>),
+pub(crate) enum PromptItem {
+    Message(MessageRole, Vec<PromptContent>),
     Call(ToolUse),
     /// The result of the call with this id.
-    Result(String, Vec<Part>),
+    Result(String, Vec<PromptContent>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum MessageRole {
     System,
     User,
     Assistant,
 }
 
-pub(crate) enum Part {
+pub(crate) enum PromptContent {
     Text(String),
     /// A URL, usually a `data:` URL, and the level of detail.
     Image(String, Option<String>),
@@ -105,7 +105,7 @@ pub struct ToolUse {
     pub is_custom: bool,
 }
 
-pub(crate) struct Tool {
+pub(crate) struct PromptTool {
     pub(crate) name: String,
     pub(crate) description: Option<String>,
     /// The schema of a function's arguments, or a custom tool's format in the shape of the Responses API.
@@ -114,7 +114,7 @@ pub(crate) struct Tool {
     pub(crate) is_custom: bool,
 }
 
-pub(crate) enum Choice {
+pub(crate) enum PromptToolChoice {
     /// `auto`, `none` or `required`.
     Mode(String),
     Named(String),
@@ -138,7 +138,7 @@ pub(crate) fn no_equivalent(name: &str, api: ModelApi) -> String {
 
 impl Prompt {
     /// Parses a request body from which the model and the output limit have been removed.
-    pub(crate) fn read(api: ModelApi, mut body: Object) -> Read<Self> {
+    pub(crate) fn read(api: ModelApi, mut body: Object) -> ParseResult<Self> {
         let mut prompt = Self::default();
         for row in &SETTINGS {
             let path = row[column(api)];
@@ -164,7 +164,7 @@ impl Prompt {
         }
         for (name, value) in body.fields() {
             if ["reasoning", "text", "output_config"].contains(&name) && value.get().starts_with('{') {
-                let inner = Object::of(value.get());
+                let inner = Object::parse(value.get());
                 prompt
                     .foreign
                     .extend(inner.fields().map(|(inner, _)| format!("{name}.{inner}")));
@@ -179,7 +179,7 @@ impl Prompt {
     }
 
     /// Returns the body in another protocol.
-    pub(crate) fn write(&mut self, api: ModelApi) -> Read<Object> {
+    pub(crate) fn write(&mut self, api: ModelApi) -> ParseResult<Object> {
         if let Some(name) = self.foreign.first() {
             return Err(no_equivalent(name, api));
         }
@@ -227,20 +227,20 @@ impl Prompt {
 
     /// Parses content that is a string or a list of parts. `part` parses one part by its type, and returns `None` for a
     /// type that only the client's protocol has.
-    fn content(
+    fn read_content(
         &mut self,
         content: Option<Raw>,
-        part: fn(&str, &mut Object) -> Read<Option<Part>>,
-    ) -> Read<Vec<Part>> {
+        part: fn(&str, &mut Object) -> ParseResult<Option<PromptContent>>,
+    ) -> ParseResult<Vec<PromptContent>> {
         let Some(content) = content else {
             return Ok(Vec::new());
         };
         if !content.get().starts_with('[') {
-            return Ok(vec![Part::Text(typed("content", content.get())?)]);
+            return Ok(vec![PromptContent::Text(parse_field("content", content.get())?)]);
         }
         let mut parts = Vec::new();
-        for mut object in typed::<Vec<Object>>("content", content.get())? {
-            let kind: String = object.need("type")?;
+        for mut object in parse_field::<Vec<Object>>("content", content.get())? {
+            let kind: String = object.take_required("type")?;
             match part(&kind, &mut object)? {
                 Some(part) => parts.push(part),
                 None => self.foreign.push(kind),
@@ -251,9 +251,9 @@ impl Prompt {
     }
 
     /// Adds a tool in the shape of the Responses API. `schema` is the name of the field that holds its schema.
-    fn tool(&mut self, mut tool: Object, schema: &str, is_custom: bool) -> Read<()> {
-        self.tools.push(Tool {
-            name: tool.need("name")?,
+    fn add_tool(&mut self, mut tool: Object, schema: &str, is_custom: bool) -> ParseResult<()> {
+        self.tools.push(PromptTool {
+            name: tool.take_required("name")?,
             description: tool.take("description")?,
             schema: tool.remove(schema),
             strict: tool.take("strict")?,
@@ -264,7 +264,7 @@ impl Prompt {
     }
 
     /// Sets the response format, given in the shape of the Responses API.
-    fn set_format(&mut self, format: Object) -> Read<()> {
+    fn set_format(&mut self, format: Object) -> ParseResult<()> {
         match format.text("type").as_str() {
             "text" => {}
             "json_schema" if format.get("schema").is_none() => {
@@ -277,14 +277,14 @@ impl Prompt {
     }
 
     /// Adds a message. An image or a file outside a user message is marked as untranslatable.
-    fn message(&mut self, role: Role, parts: Vec<Part>) {
-        if role != Role::User && !is_text(&parts) {
+    fn add_message(&mut self, role: MessageRole, parts: Vec<PromptContent>) {
+        if role != MessageRole::User && !is_text(&parts) {
             self.foreign.push(format!(
                 "an image or a file in a message of the role {}",
                 role.name()
             ));
         }
-        self.items.push(Item::Message(role, parts));
+        self.items.push(PromptItem::Message(role, parts));
     }
 
     fn is_custom(&self, name: &str) -> bool {
@@ -292,9 +292,9 @@ impl Prompt {
     }
 
     /// Returns the leading system instructions, and the items after them.
-    fn opening(&self) -> (String, &[Item]) {
+    fn split_instructions(&self) -> (String, &[PromptItem]) {
         let systems = self.items.iter().map_while(|item| match item {
-            Item::Message(Role::System, parts) => Some(text_of(parts, "\n")),
+            PromptItem::Message(MessageRole::System, parts) => Some(text_of(parts, "\n")),
             _ => None,
         });
         let systems: Vec<String> = systems.collect();
@@ -302,9 +302,9 @@ impl Prompt {
     }
 }
 
-impl Role {
-    fn read(object: &mut Object) -> Read<Self> {
-        match object.need::<String>("role")?.as_str() {
+impl MessageRole {
+    fn read(object: &mut Object) -> ParseResult<Self> {
+        match object.take_required::<String>("role")?.as_str() {
             "system" | "developer" => Ok(Self::System),
             "user" => Ok(Self::User),
             "assistant" => Ok(Self::Assistant),
@@ -323,21 +323,21 @@ impl Role {
     }
 }
 
-fn is_text(parts: &[Part]) -> bool {
-    parts.iter().all(|part| matches!(part, Part::Text(_)))
+fn is_text(parts: &[PromptContent]) -> bool {
+    parts.iter().all(|part| matches!(part, PromptContent::Text(_)))
 }
 
 /// Joins the text parts with `gap`.
-pub(crate) fn text_of(parts: &[Part], gap: &str) -> String {
+pub(crate) fn text_of(parts: &[PromptContent], gap: &str) -> String {
     let texts = parts.iter().filter_map(|part| match part {
-        Part::Text(text) => Some(text.as_str()),
+        PromptContent::Text(text) => Some(text.as_str()),
         _ => None,
     });
     texts.collect::<Vec<_>>().join(gap)
 }
 
 /// Returns the media type and the data of a `data:` URL.
-pub(crate) fn inline(url: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_data_url(url: &str) -> Option<(&str, &str)> {
     url.strip_prefix("data:")?.split_once(";base64,")
 }
 

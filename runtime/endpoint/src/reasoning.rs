@@ -12,16 +12,16 @@ use anthill_contracts::ports::tool::ToolCall;
 use serde_json::Value;
 
 use crate::json::Object;
-use crate::references::{first_call, name_of_call};
-use crate::request::{end_users, own_items};
+use crate::references::{first_call, tool_call_key};
+use crate::request::{client_items, end_users};
 
 /// Fields that clients move or rewrite between the requests of one conversation.
 const UNSTABLE_FIELDS: [&str; 5] = ["cache_control", "prompt_cache_breakpoint", "type", "id", "status"];
 
 /// Returns the key of a reply's reasoning, if it has any.
-pub fn key_of(request: &RawRequest, reply: &ModelReply) -> Option<Digest> {
+pub fn reply_key(request: &RawRequest, reply: &ModelReply) -> Option<Digest> {
     let call = reply.tool_calls.first().filter(|_| reply.state.is_some())?;
-    Some(ReasoningKeys::new(request).of(call, usize::MAX))
+    Some(ReasoningKeys::new(request).key(call, usize::MAX))
 }
 
 /// Returns the first tool call of each item that has one, with the item's position, newest first.
@@ -32,7 +32,7 @@ pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = (usize, To
         .enumerate()
         .rev()
         .filter(|_| request.api.generates());
-    items.filter_map(|(position, item)| Some((position, first_call(request.api, &Object::of(item))?)))
+    items.filter_map(|(position, item)| Some((position, first_call(request.api, &Object::parse(item))?)))
 }
 
 /// Computes the keys of one request's turns.
@@ -51,16 +51,16 @@ impl<'a> ReasoningKeys<'a> {
     }
 
     /// Returns the key of the call at `position`. A position past the end means the response.
-    pub fn of(&mut self, call: &ToolCall, position: usize) -> Digest {
-        let mut key = name_of_call(&call.call, &call.tool, &call.args);
+    pub fn key(&mut self, call: &ToolCall, position: usize) -> Digest {
+        let mut key = tool_call_key(&call.call, &call.tool, &call.args);
         for user in end_users(self.request) {
-            key = extended(key, user.as_bytes());
+            key = extend_hash(key, user.as_bytes());
         }
         if has_random_id(call) {
             return key;
         }
         let prefixes = self.prefixes.get_or_insert_with(|| prefixes(self.request));
-        extended(key, prefixes[position.min(prefixes.len() - 1)].as_bytes())
+        extend_hash(key, prefixes[position.min(prefixes.len() - 1)].as_bytes())
     }
 }
 
@@ -72,22 +72,22 @@ pub fn has_random_id(call: &ToolCall) -> bool {
 }
 
 fn prefixes(request: &RawRequest) -> Vec<Digest> {
-    let fields = Object::of(&request.fields);
+    let fields = Object::parse(&request.fields);
     let mut hash = ["system", "instructions"]
         .into_iter()
         .fold(Digest::of(&[]), |hash, name| {
-            with_content(hash, &fields.read(name))
+            hash_values(hash, &fields.read(name))
         });
     let mut prefixes = vec![hash];
     for text in request
         .resolved
         .items
         .clone()
-        .unwrap_or_else(|| own_items(request))
+        .unwrap_or_else(|| client_items(request))
     {
         let item = serde_json::from_str(&text).unwrap_or(Value::String(text));
         // Hash only the content of a system message, so that the hash is the same in every protocol.
-        hash = with_content(
+        hash = hash_values(
             hash,
             if item["role"] == "system" {
                 &item["content"]
@@ -109,18 +109,18 @@ fn prefixes(request: &RawRequest) -> Vec<Digest> {
 }
 
 /// Adds only the leaf values to a hash, so that a string and a list with one text part hash the same.
-fn with_content(hash: Digest, value: &Value) -> Digest {
+fn hash_values(hash: Digest, value: &Value) -> Digest {
     match value {
         Value::Null => hash,
-        Value::Array(items) => items.iter().fold(hash, with_content),
+        Value::Array(items) => items.iter().fold(hash, hash_values),
         Value::Object(fields) => fields
             .iter()
             .filter(|(name, _)| !UNSTABLE_FIELDS.contains(&name.as_str()))
-            .fold(hash, |hash, (_, field)| with_content(hash, field)),
-        scalar => extended(hash, scalar.to_string().as_bytes()),
+            .fold(hash, |hash, (_, field)| hash_values(hash, field)),
+        scalar => extend_hash(hash, scalar.to_string().as_bytes()),
     }
 }
 
-fn extended(hash: Digest, bytes: &[u8]) -> Digest {
+fn extend_hash(hash: Digest, bytes: &[u8]) -> Digest {
     Digest::of_parts([hash.as_bytes().as_slice(), bytes])
 }

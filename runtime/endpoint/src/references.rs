@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::model::{Delivery, ModelApi, ModelReply, RawRequest, Resolved};
+use anthill_contracts::ports::model::{Delivery, ModelApi, ModelReply, RawRequest, ResolvedRequestData};
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use serde_json::Value;
 
@@ -21,12 +21,12 @@ pub struct Reference {
 }
 
 /// Returns the key of a response or an item.
-pub fn name_of(id: &str) -> Digest {
+pub fn id_key(id: &str) -> Digest {
     Digest::of_parts([b"response".as_slice(), id.as_bytes()])
 }
 
 /// Returns the key of a tool call. Some servers number their calls from 0, so it also covers the arguments.
-pub fn name_of_call(id: &str, tool: &str, arguments: &Value) -> Digest {
+pub fn tool_call_key(id: &str, tool: &str, arguments: &Value) -> Digest {
     Digest::of_parts([
         b"call".as_slice(),
         id.as_bytes(),
@@ -36,26 +36,26 @@ pub fn name_of_call(id: &str, tool: &str, arguments: &Value) -> Digest {
 }
 
 /// Parses a call's arguments as a JSON object, or else returns the text as a string.
-pub fn arguments_of(text: &str) -> Value {
+pub fn parse_arguments(text: &str) -> Value {
     let object = serde_json::from_str(text).ok().filter(Value::is_object);
     object.unwrap_or_else(|| text.into())
 }
 
 /// Returns the keys under which a reply is recorded.
-pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
+pub fn reply_keys(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     let mut names = Vec::new();
     if let Some(raw) = reply
         .raw
         .as_ref()
         .filter(|raw| request.api == ModelApi::Responses && raw.refusal.is_none())
     {
-        let response = Object::of(&raw.body);
+        let response = Object::parse(&raw.body);
         let ids = response
             .list("output")
             .into_iter()
             .chain([response])
             .map(|holder| holder.text("id"));
-        names.extend(ids.filter(|id| !id.is_empty()).map(|id| name_of(&id)));
+        names.extend(ids.filter(|id| !id.is_empty()).map(|id| id_key(&id)));
     }
     names.sort();
     names.dedup();
@@ -64,7 +64,7 @@ pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
 
 /// Returns the id of the response that a request continues.
 pub fn previous_response(request: &RawRequest) -> Option<String> {
-    let fields = (request.api == ModelApi::Responses).then(|| Object::of(&request.fields))?;
+    let fields = (request.api == ModelApi::Responses).then(|| Object::parse(&request.fields))?;
     fields
         .read::<Option<String>>("previous_response_id")
         .filter(|id| !id.is_empty())
@@ -72,9 +72,9 @@ pub fn previous_response(request: &RawRequest) -> Option<String> {
 
 /// Returns the request with its references replaced by the items they refer to, or `None` if it has no resolved
 /// references.
-pub fn filled_in(request: &RawRequest) -> Option<RawRequest> {
+pub fn with_references_inlined(request: &RawRequest) -> Option<RawRequest> {
     let items = request.resolved.items.clone()?;
-    let mut fields = Object::of(&request.fields);
+    let mut fields = Object::parse(&request.fields);
     fields.remove("previous_response_id");
     fields.remove("input");
     Some(RawRequest {
@@ -83,22 +83,22 @@ pub fn filled_in(request: &RawRequest) -> Option<RawRequest> {
         items,
         betas: request.betas.clone(),
         delivery: Delivery::default(),
-        resolved: Resolved::default(),
+        resolved: ResolvedRequestData::default(),
     })
 }
 
 /// Returns the items of a recorded response, each with its id.
 pub fn output_items(reply: &ModelReply) -> Vec<(String, String)> {
-    let response = Object::of(reply.raw.as_ref().map_or("", |raw| &raw.body));
+    let response = Object::parse(reply.raw.as_ref().map_or("", |raw| &raw.body));
     let items = response.read::<Vec<Raw>>("output").into_iter();
     items
-        .map(|item| (Object::of(item.get()).text("id"), item.get().to_owned()))
+        .map(|item| (Object::parse(item.get()).text("id"), item.get().to_owned()))
         .collect()
 }
 
 /// Parses an item of a Responses request as a reference. Returns `None` if the item has content of its own.
-pub fn reference_in(item: &str) -> Option<Reference> {
-    let item = Object::of(item);
+pub fn parse_reference(item: &str) -> Option<Reference> {
+    let item = Object::parse(item);
     let id = item.read::<Option<String>>("id")?;
     let is_optional = match item.text("type").as_str() {
         "item_reference" => false,
@@ -110,8 +110,8 @@ pub fn reference_in(item: &str) -> Option<Reference> {
 }
 
 /// Returns the key of the first tool call in an item.
-pub(crate) fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
-    first_call(api, item).map(|call| name_of_call(&call.call, &call.tool, &call.args))
+pub(crate) fn first_call_key(api: ModelApi, item: &Object) -> Option<Digest> {
+    first_call(api, item).map(|call| tool_call_key(&call.call, &call.tool, &call.args))
 }
 
 pub(crate) fn first_call(api: ModelApi, item: &Object) -> Option<ToolCall> {
@@ -140,7 +140,7 @@ pub(crate) fn first_call(api: ModelApi, item: &Object) -> Option<ToolCall> {
     Some(ToolCall {
         call: id,
         tool: call.text("name"),
-        args: arguments_of(&text),
+        args: parse_arguments(&text),
     })
 }
 
@@ -155,7 +155,7 @@ pub fn returns_reasoning(request: &RawRequest) -> bool {
     request
         .conversation()
         .iter()
-        .any(|item| has_reasoning(&Object::of(item)))
+        .any(|item| has_reasoning(&Object::parse(item)))
 }
 
 /// Restores recorded reasoning into the items for the provider, and returns whether there was any.
@@ -165,18 +165,18 @@ pub(crate) fn restore(api: ModelApi, items: &mut Vec<Object>, mut states: BTreeM
     while place > 0 {
         place -= 1;
         // Each state is used only once, or else a small request could repeat a large state without limit.
-        let Some(state) = call_in(api, &items[place]).and_then(|name| states.remove(&name)) else {
+        let Some(state) = first_call_key(api, &items[place]).and_then(|name| states.remove(&name)) else {
             continue;
         };
         let blocks = |kinds: &[&str]| -> Vec<Object> {
             let all = state.as_array().into_iter().flatten();
             let own = all.filter(|block| kinds.iter().any(|kind| block["type"] == *kind));
-            own.map(|block| Object::of(&block.to_string())).collect()
+            own.map(|block| Object::parse(&block.to_string())).collect()
         };
         let item = &mut items[place];
         match api {
             ModelApi::Chat => {
-                let filled = |own: &Object, kept: &Value| Object::of(&kept.to_string()).overlaid(own);
+                let filled = |own: &Object, kept: &Value| Object::parse(&kept.to_string()).overlaid(own);
                 let calls = item.list("tool_calls");
                 let calls = calls
                     .iter()

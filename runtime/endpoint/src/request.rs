@@ -5,11 +5,11 @@ use std::num::NonZeroU32;
 
 use anthill_contracts::job::protocol::LESSONS_HEADING;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, Resolved};
+use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, ResolvedRequestData};
 use serde_json::value::RawValue;
 
-use crate::Call;
-use crate::json::{Object, Raw, Read, object, raw, typed};
+use crate::ClientCall;
+use crate::json::{Object, ParseResult, Raw, object, parse_field, raw};
 
 /// Fields that only label a request. Clients often generate new values each time, so a replay does not compare them.
 const LABELS: [&str; 7] = [
@@ -33,7 +33,7 @@ pub(crate) const fn conversation_field(api: ModelApi) -> &'static str {
     }
 }
 
-pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
+pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> ParseResult<ClientCall> {
     let mut fields: Object = serde_json::from_slice(body)
         .map_err(|error| format!("invalid request body: expected a JSON object: {error}"))?;
     // The checks cannot parse a name or URL with a lone surrogate, but a provider might.
@@ -70,8 +70,8 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
     for name in LIMITS {
         limit = fields.take::<NonZeroU32>(name)?.map(u32::from).or(limit);
     }
-    let items = items_of(api, &mut fields)?;
-    Ok(Call {
+    let items = take_items(api, &mut fields)?;
+    Ok(ClientCall {
         limit,
         lessons: false,
         request: RawRequest {
@@ -80,7 +80,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
             items,
             betas: String::new(),
             delivery,
-            resolved: Resolved::default(),
+            resolved: ResolvedRequestData::default(),
         },
     })
 }
@@ -104,7 +104,7 @@ fn has_lone_surrogate(mut json: &[u8]) -> bool {
 }
 
 /// Removes and returns the conversation if it is a list. A prompt that is a single string stays in `fields`.
-fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
+fn take_items(api: ModelApi, fields: &mut Object) -> ParseResult<Vec<String>> {
     let name = conversation_field(api);
     match fields.get(name).map(RawValue::get) {
         Some(input)
@@ -117,7 +117,7 @@ fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
         }
         _ => {}
     }
-    let items: Vec<Raw> = fields.need(name)?;
+    let items: Vec<Raw> = fields.take_required(name)?;
     if items.is_empty() && api != ModelApi::Responses {
         return Err(format!("invalid `{name}`: expected at least one message"));
     }
@@ -132,10 +132,10 @@ fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
 
 /// Returns the items that the client sent, without resolving references. A prompt that is a single string becomes an
 /// item.
-pub fn own_items(request: &RawRequest) -> Vec<String> {
+pub fn client_items(request: &RawRequest) -> Vec<String> {
     let mut items = request.items.clone();
     if request.api == ModelApi::Responses
-        && let Some(text) = Object::of(&request.fields).get("input")
+        && let Some(text) = Object::parse(&request.fields).get("input")
     {
         items.push(object! { "role" => "user", "content" => text }.to_string());
     }
@@ -144,9 +144,9 @@ pub fn own_items(request: &RawRequest) -> Vec<String> {
 
 /// Returns the body that the client sent, without its model, its output limit and `stream`, and with earlier responses
 /// inlined.
-pub(crate) fn body(request: &RawRequest) -> Read<Object> {
-    let fields: Object = typed("request", &request.fields)?;
-    let mut body = fields.overlaid(&Object::of(&request.delivery.labels));
+pub(crate) fn body(request: &RawRequest) -> ParseResult<Object> {
+    let fields: Object = parse_field("request", &request.fields)?;
+    let mut body = fields.overlaid(&Object::parse(&request.delivery.labels));
     body.remove("previous_response_id");
     let name = conversation_field(request.api);
     if request.resolved.items.is_some() || body.get(name).is_none() {
@@ -172,14 +172,14 @@ pub(crate) fn text_of(item: &Object) -> String {
 
 /// Returns a request's prompts, oldest first.
 pub(crate) fn prompts(request: &RawRequest) -> impl DoubleEndedIterator<Item = String> {
-    let items = request.items.iter().map(|item| Object::of(item));
+    let items = request.items.iter().map(|item| Object::parse(item));
     let prompts = items
         .filter(|item| item.text("role") == "user")
         .map(|item| text_of(&item));
     let only = request
         .items
         .is_empty()
-        .then(|| Object::of(&request.fields).text("input"));
+        .then(|| Object::parse(&request.fields).text("input"));
     prompts.chain(only).filter(|prompt| !prompt.is_empty())
 }
 
@@ -212,7 +212,7 @@ pub fn add_instructions(request: &mut RawRequest, text: &str) {
         ModelApi::Responses => "instructions",
         ModelApi::Messages | ModelApi::TokenCount => "system",
         ModelApi::Chat => {
-            let mut first = Object::of(request.items.first().map_or("", String::as_str));
+            let mut first = Object::parse(request.items.first().map_or("", String::as_str));
             if !["system", "developer"].contains(&first.text("role").as_str()) {
                 first = object! { "role" => "system" };
                 request.items.insert(0, String::new());
@@ -222,14 +222,14 @@ pub fn add_instructions(request: &mut RawRequest, text: &str) {
             return;
         }
     };
-    let mut fields = Object::of(&request.fields);
+    let mut fields = Object::parse(&request.fields);
     append(&mut fields, name);
     request.fields = fields.to_string();
 }
 
 /// Returns the end-user identifiers in a request.
 pub fn end_users(request: &RawRequest) -> Vec<String> {
-    let labels = Object::of(&request.delivery.labels);
+    let labels = Object::parse(&request.delivery.labels);
     let names = [
         labels.text("user"),
         labels.text("safety_identifier"),

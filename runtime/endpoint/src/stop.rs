@@ -1,6 +1,6 @@
 //! Emulates stop sequences for a provider whose protocol has none, by truncating its text at the first match.
 
-use crate::json::{Read, typed};
+use crate::json::{ParseResult, parse_field};
 
 /// Maximum number of sequences, and maximum size of each.
 const SEQUENCES_MAX: usize = 16;
@@ -11,17 +11,17 @@ const SEQUENCE_BYTES_MAX: usize = 256;
 pub struct StopSequences {
     sequences: Vec<String>,
     /// Buffered text that may be the start of a sequence.
-    held: String,
+    pending: String,
     has_stopped: bool,
 }
 
 impl StopSequences {
     /// Parses JSON that is one sequence or a list of them.
-    pub(crate) fn read(name: &str, json: &str) -> Read<Self> {
+    pub(crate) fn read(name: &str, json: &str) -> ParseResult<Self> {
         let sequences: Vec<String> = if json.starts_with('"') {
-            vec![typed(name, json)?]
+            vec![parse_field(name, json)?]
         } else {
-            typed(name, json)?
+            parse_field(name, json)?
         };
         let fits = |sequence: &String| (1..=SEQUENCE_BYTES_MAX).contains(&sequence.len());
         if sequences.len() > SEQUENCES_MAX || !sequences.iter().all(fits) {
@@ -44,19 +44,19 @@ impl StopSequences {
     }
 
     /// Consumes the next chunk of a stream, and returns the text that can be sent to the client now.
-    pub fn pass(&mut self, text: &str) -> String {
+    pub fn push(&mut self, text: &str) -> String {
         if self.has_stopped {
             return String::new();
         }
-        self.held.push_str(text);
-        let end = self.first_in(&self.held).map(|(end, _)| end);
+        self.pending.push_str(text);
+        let end = self.first_in(&self.pending).map(|(end, _)| end);
         self.has_stopped = end.is_some();
         let may_begin = |at: &usize| {
-            let rest = self.held.get(*at..);
+            let rest = self.pending.get(*at..);
             rest.is_some_and(|rest| self.sequences.iter().any(|stop| stop.starts_with(rest)))
         };
-        let length = self.held.len();
+        let length = self.pending.len();
         let end = end.or_else(|| (length.saturating_sub(SEQUENCE_BYTES_MAX)..length).find(may_begin));
-        self.held.drain(..end.unwrap_or(length)).collect()
+        self.pending.drain(..end.unwrap_or(length)).collect()
     }
 }

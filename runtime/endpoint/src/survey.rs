@@ -1,6 +1,6 @@
 //! Inspects a request for cost: its size, and the features that change its price or reach outside the model.
 
-use anthill_contracts::ports::model::{ModelApi, RawRequest, Resolved};
+use anthill_contracts::ports::model::{ModelApi, RawRequest, ResolvedRequestData};
 use anthill_contracts::ports::tool::json_bytes;
 
 use crate::json::{Object, Raw, is_empty};
@@ -75,8 +75,8 @@ pub(crate) fn is_default(name: &str, json: &str) -> bool {
 
 /// Measures a request whose references are resolved, and lists the features that an operator has to allow.
 pub fn survey(request: &mut RawRequest) {
-    let mut found = Resolved::default();
-    let fields = Object::of(&request.fields);
+    let mut found = ResolvedRequestData::default();
+    let fields = Object::parse(&request.fields);
     for (name, value) in fields.fields() {
         if GUARDED_FIELDS.contains(&name)
             && !is_default(name, value.get())
@@ -88,11 +88,11 @@ pub fn survey(request: &mut RawRequest) {
     if fields.object("reasoning").text("mode") == "pro" {
         found.guarded.insert("reasoning.mode".to_owned());
     }
-    tools(&fields, &mut found, 0);
+    scan_tools(&fields, &mut found, 0);
     let mut hidden_bytes = 0;
     if request.api != ModelApi::Embeddings {
         for item in request.conversation() {
-            hidden_bytes += part(&Object::of(item), &mut found, 0);
+            hidden_bytes += scan_part(&Object::parse(item), &mut found, 0);
         }
     }
     let states = request
@@ -109,14 +109,14 @@ pub fn survey(request: &mut RawRequest) {
 }
 
 /// Records the hosted tools in a request, item or namespace. An unknown type counts as hosted.
-fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
+fn scan_tools(holder: &Object, found: &mut ResolvedRequestData, depth: usize) {
     for tool in holder.read::<Vec<Raw>>("tools") {
-        let tool = Object::of(tool.get());
+        let tool = Object::parse(tool.get());
         let kind = tool.text("type");
         let name = kind.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '_');
         let runs_at_client = match name {
             "namespace" if depth < DEPTH_MAX => {
-                tools(&tool, found, depth + 1);
+                scan_tools(&tool, found, depth + 1);
                 true
             }
             "shell" => ["", "local"].contains(&tool.object("environment").text("type").as_str()),
@@ -133,14 +133,14 @@ fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
 }
 
 /// Records the images and files in an item or part, and returns their size in bytes.
-fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
+fn scan_part(part: &Object, found: &mut ResolvedRequestData, depth: usize) -> usize {
     let kind = part.text("type");
     let source = match kind.as_str() {
         "file" => &part.object("file"),
         "image" | "document" => &part.object("source"),
         _ => part,
     };
-    tools(part, found, 0);
+    scan_tools(part, found, 0);
     if source.get("file_id").is_some() {
         found.guarded.insert("file_id".to_owned());
     }
@@ -165,15 +165,15 @@ fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
             + encoded.map_or(0, |data| data.get().len());
         found.images += usize::from(is_image);
         found.file_bytes += if is_image { 0 } else { bytes };
-        return bytes + inner_parts(source, found, depth);
+        return bytes + scan_inner_parts(source, found, depth);
     }
     if ["input_audio", "audio_url", "video_url", "input_video"].contains(&kind.as_str()) {
         found.guarded.insert(kind);
     }
-    inner_parts(part, found, depth)
+    scan_inner_parts(part, found, depth)
 }
 
-fn inner_parts(holder: &Object, found: &mut Resolved, depth: usize) -> usize {
+fn scan_inner_parts(holder: &Object, found: &mut ResolvedRequestData, depth: usize) -> usize {
     let values = ["content", "output"]
         .into_iter()
         .filter_map(|name| holder.get(name));
@@ -185,7 +185,7 @@ fn inner_parts(holder: &Object, found: &mut Resolved, depth: usize) -> usize {
             _ => Vec::new(),
         };
         for inner in parts {
-            bytes += part(&Object::of(inner.get()), found, depth + 1);
+            bytes += scan_part(&Object::parse(inner.get()), found, depth + 1);
         }
     }
     bytes
@@ -205,14 +205,14 @@ pub fn has_hidden_input(request: &RawRequest) -> bool {
 
 /// Whether the provider may summarize the conversation first, which reads the prompt a second time.
 fn compacts(request: &RawRequest) -> bool {
-    Object::of(&request.fields)
+    Object::parse(&request.fields)
         .get("context_management")
         .is_some_and(|edits| edits.get().contains("compact"))
 }
 
 /// Whether a request uses `OpenAI`'s long cache, whose writes cost twice as much and are not reported separately.
 pub fn writes_long_cache(request: &RawRequest) -> bool {
-    let ttl = Object::of(&request.fields)
+    let ttl = Object::parse(&request.fields)
         .object("prompt_cache_options")
         .text("ttl");
     !["", "5m", "30m"].contains(&ttl.as_str())

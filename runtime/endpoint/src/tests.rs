@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use anthill_contracts::ports::model::{ModelDelta, Relayed, StopReason, Usage};
+use anthill_contracts::ports::model::{ModelDelta, RelayedChunk, StopReason, Usage};
 use serde_json::{Value, json};
 
 use super::json::Object;
-use super::output::{EventWriter, Gatherer, Output};
+use super::output::{EventWriter, ModelOutput, ResponseAssembler};
 use super::upstream::Upstream;
 use super::*;
 
@@ -23,7 +23,7 @@ const SCHEMA: &str = r#"{"type":"object","properties":{"why":{"type":"string"},"
 const ARGUMENTS: &str = r#"{"z":123456789012345678901,"a":1.10}"#;
 
 fn request(api: ModelApi, body: &str) -> RawRequest {
-    let mut request = read(api, body.as_bytes(), Timestamp(0))
+    let mut request = parse_call(api, body.as_bytes(), Timestamp(0))
         .expect("a valid request")
         .request;
     survey::survey(&mut request);
@@ -115,7 +115,7 @@ impl Conversation {
 }
 
 #[test]
-fn a_request_reaches_its_own_protocol_as_written_and_any_other_in_order() {
+fn requests_pass_through_verbatim_or_translate_in_order() {
     for (seed, client) in (0..300).zip(APIS.into_iter().cycle()) {
         let conversation = || Conversation {
             api: client,
@@ -129,7 +129,7 @@ fn a_request_reaches_its_own_protocol_as_written_and_any_other_in_order() {
                 .map(|(name, value)| (name.to_owned(), value.get().replace([' ', '\n'], "")))
                 .collect()
         };
-        assert_eq!(fields(&received), fields(&Object::of(&unknown)), "seed {seed}");
+        assert_eq!(fields(&received), fields(&Object::parse(&unknown)), "seed {seed}");
 
         let mut written = conversation();
         let body = written.body("");
@@ -165,8 +165,8 @@ fn with(api: ModelApi, more: &Value) -> String {
         _ => json!({ "name": "f" }),
     };
     let body = json!({ field: [{ "role": "user", "content": "Hi" }], "tools": [tool] });
-    Object::of(&body.to_string())
-        .overlaid(&Object::of(&more.to_string()))
+    Object::parse(&body.to_string())
+        .overlaid(&Object::parse(&more.to_string()))
         .to_string()
 }
 
@@ -175,7 +175,7 @@ fn custom_tool() -> Value {
 }
 
 #[test]
-fn a_setting_gets_its_equivalent() {
+fn settings_are_translated_to_their_equivalents() {
     let translated = [
         (
             Chat,
@@ -249,7 +249,7 @@ fn a_setting_gets_its_equivalent() {
 }
 
 #[test]
-fn what_has_no_equivalent_is_refused_by_name_and_a_hint_is_named() {
+fn untranslatable_fields_are_rejected_and_ignored_hints_listed() {
     let audio = json!({ "messages": [{ "role": "user", "content": [{ "type": "input_audio" }] }] });
     for (client, more, provider, name) in [
         (Chat, json!({ "seed": 1 }), Responses, "`seed`"),
@@ -284,7 +284,7 @@ fn what_has_no_equivalent_is_refused_by_name_and_a_hint_is_named() {
 }
 
 #[test]
-fn what_changes_the_price_or_reaches_stored_objects_is_found_by_name() {
+fn guarded_features_are_detected_by_name() {
     let user = |field: &str, part: Value| json!({ field: [{ "role": "user", "content": [part] }] });
     let linked = json!({ "type": "image", "source": { "type": "url", "url": "https://a.example/b.png" } });
     for (api, more, expected) in [
@@ -360,7 +360,7 @@ fn what_changes_the_price_or_reaches_stored_objects_is_found_by_name() {
 }
 
 #[test]
-fn a_stream_adds_up_to_the_response_that_it_was_written_from() {
+fn a_stream_reassembles_into_its_response() {
     for (seed, api) in (0..300).zip(APIS.into_iter().cycle()) {
         let mut dice = fastrand::Rng::with_seed(seed);
         let pieces: Vec<String> = (0..dice.usize(..4))
@@ -372,7 +372,7 @@ fn a_stream_adds_up_to_the_response_that_it_was_written_from() {
             arguments: ARGUMENTS.to_owned(),
             is_custom: api != Messages && dice.bool(),
         });
-        let output = Output {
+        let output = ModelOutput {
             text: pieces.concat(),
             calls: calls.collect(),
             refusal: (dice.u8(..4) == 0).then(|| "No.".to_owned()),
@@ -400,9 +400,9 @@ fn a_stream_adds_up_to_the_response_that_it_was_written_from() {
             .map(|piece| writer.text(piece))
             .collect();
         let events = early + &writer.end(&whole);
-        let mut gatherer = Gatherer::new(api);
+        let mut gatherer = ResponseAssembler::new(api);
         for data in events.lines().filter_map(|line| line.strip_prefix("data: ")) {
-            gatherer.take(data);
+            gatherer.push(data);
         }
         let sum = gatherer.finish().to_string();
         assert_eq!(
@@ -432,7 +432,7 @@ fn without_nulls(json: &str) -> Value {
 
 /// Journals up to format 11 recorded calls in this form, and are replayed by it.
 #[test]
-fn both_of_openais_formats_are_the_same_question() {
+fn both_openai_formats_parse_to_the_same_request() {
     let png = "data:image/png;base64,AAAA";
     let function = json!({ "name": "look", "description": "Looks.", "parameters": { "type": "object" }, "strict": true });
     let mut flat = function.clone();
@@ -475,16 +475,16 @@ fn both_of_openais_formats_are_the_same_question() {
         "passed": { "fields": { "top_p": 0.9 }, "strict": ["look"] },
     });
     for (api, body) in [(Chat, chat), (Responses, responses)] {
-        let (question, _) = view::question_of(&request(api, &body.to_string())).expect("a question");
+        let (question, _) = view::to_ask_request(&request(api, &body.to_string())).expect("a question");
         assert_eq!(json!(question), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_stream_is_kept_alive_and_a_retry_after_output_ends_it_with_an_error() {
+async fn stream_sends_keepalives_and_fails_on_retry_after_output() {
     let (live, sink) = LiveEvents::new();
     let (finish, finished) = tokio::sync::oneshot::channel();
-    let call = read(
+    let call = parse_call(
         Chat,
         with(Chat, &json!({ "stream": true })).as_bytes(),
         Timestamp(0),
@@ -499,12 +499,12 @@ async fn a_silent_stream_is_kept_alive_and_a_retry_after_output_ends_it_with_an_
         assert_eq!(event.ok().flatten().as_deref(), Some(": keep-alive\n\n"));
     }
     let relay = |relayed| sink(ModelDelta::Relayed(relayed));
-    relay(Relayed::Events("data: Hel\n\n".to_owned()));
-    relay(Relayed::Held("data: [DONE]\n\n".to_owned()));
+    relay(RelayedChunk::Events("data: Hel\n\n".to_owned()));
+    relay(RelayedChunk::Held("data: [DONE]\n\n".to_owned()));
     assert_eq!(events.next().await.as_deref(), Some("data: Hel\n\n"));
-    relay(Relayed::Begin(Vec::new()));
-    relay(Relayed::Events("data: Goodbye\n\n".to_owned()));
-    finish.send(Reply::default()).expect("it is awaited");
+    relay(RelayedChunk::Begin(Vec::new()));
+    relay(RelayedChunk::Events("data: Goodbye\n\n".to_owned()));
+    finish.send(AskReply::default()).expect("it is awaited");
     let rest: String = events.collect().await;
     assert!(
         rest.contains("AH0305") && !rest.contains("Goodbye") && !rest.contains("[DONE]"),
@@ -513,7 +513,7 @@ async fn a_silent_stream_is_kept_alive_and_a_retry_after_output_ends_it_with_an_
 }
 
 #[test]
-fn the_reasoning_context_that_frameworks_send_by_default_is_a_hint() {
+fn default_reasoning_context_is_an_ignored_hint() {
     for provider in [Chat, Messages] {
         let upstream = sent(
             Responses,

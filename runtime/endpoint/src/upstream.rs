@@ -6,7 +6,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ModelApi, RawRequest};
 use serde_json::Value;
 
-use crate::json::{Object, Read};
+use crate::json::{Object, ParseResult};
 use crate::prompt::Prompt;
 use crate::request::{add_instructions, body, conversation_field};
 use crate::{StopSequences, references, survey};
@@ -41,7 +41,7 @@ pub struct Upstream {
 impl Upstream {
     /// Passes a request through if `api` is its own protocol, and otherwise translates it. `states` is the provider's
     /// earlier reasoning.
-    pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> Read<Self> {
+    pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> ParseResult<Self> {
         let mut body = body(request)?;
         let mut ignored = Vec::new();
         let mut stops = StopSequences::default();
@@ -70,9 +70,9 @@ impl Upstream {
 
 /// Returns a request with its response's schema moved into the system prompt, if it has a schema.
 pub fn with_schema_in_prompt(request: &RawRequest) -> Option<RawRequest> {
-    let mut fields = Object::of(&request.fields);
+    let mut fields = Object::parse(&request.fields);
     let paths = ["response_format", "text.format", "output_config.format"];
-    let format = Object::of(paths.into_iter().find_map(|path| fields.remove(path))?.get());
+    let format = Object::parse(paths.into_iter().find_map(|path| fields.remove(path))?.get());
     let format = format.object("json_schema").overlaid(&format);
     let schema = format.get("schema")?;
     let mut request = RawRequest {
@@ -89,7 +89,7 @@ pub fn with_schema_in_prompt(request: &RawRequest) -> Option<RawRequest> {
 /// Returns the first top-level field of a request that anthill does not know.
 pub fn unknown_field(request: &RawRequest) -> Option<String> {
     let name = conversation_field(request.api);
-    let mut fields = Object::of(&request.fields).with(name, &[(); 0]);
+    let mut fields = Object::parse(&request.fields).with(name, &[(); 0]);
     for known in ["previous_response_id", "tools", "tool_choice"] {
         fields.remove(known);
     }
@@ -103,7 +103,7 @@ pub fn unknown_field(request: &RawRequest) -> Option<String> {
 
 /// Returns the names of a request's tools that take free text.
 pub fn custom_tools(request: &RawRequest) -> Vec<String> {
-    let tools = Object::of(&request.fields).list("tools");
+    let tools = Object::parse(&request.fields).list("tools");
     let custom = tools
         .iter()
         .filter(|tool| request.api != ModelApi::Messages && tool.text("type") == "custom");

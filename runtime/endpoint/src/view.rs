@@ -3,25 +3,27 @@
 //! This form loses the order of parts and the text of numbers. It is used for transcripts, for providers without a
 //! protocol, and to replay journals up to format 11, which recorded endpoint calls in it.
 
-use anthill_contracts::job::protocol::{BeginTool, Earlier, Question, RequestedCall};
+use anthill_contracts::job::protocol::{AskRequest, BeginTool, HistoryMessage, RequestedCall};
 use anthill_contracts::ports::model::{
     Image, Message, ModelApi, ModelRequest, PassedFields, RawRequest, ToolChoice,
 };
 use serde_json::{Value, json};
 
-use crate::json::{Object, Read, is_empty, typed};
-use crate::prompt::{Choice, Item, Part, Prompt, Role, inline, text_of};
-use crate::references::arguments_of;
+use crate::json::{Object, ParseResult, is_empty, parse_field};
+use crate::prompt::{
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, split_data_url, text_of,
+};
+use crate::references::parse_arguments;
 use crate::request::body;
 use crate::survey::is_default;
 
-/// Converts a request to a `Question`, and also returns the name of a feature that was lost in the conversion, if any.
-pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
+/// Converts a request to a `AskRequest`, and also returns the name of a feature that was lost in the conversion, if any.
+pub fn to_ask_request(request: &RawRequest) -> ParseResult<(AskRequest, Option<String>)> {
     if request.api == ModelApi::Embeddings {
         return Err("this model has no embeddings".to_owned());
     }
     let prompt = Prompt::read(request.api, body(request)?)?;
-    let mut question = Question::default();
+    let mut question = AskRequest::default();
     let mut lost = None;
     for item in &prompt.items {
         add_item(&mut question, item, &mut lost);
@@ -34,7 +36,7 @@ pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
         let args = tool
             .schema
             .as_ref()
-            .map(|schema| typed("parameters", schema.get()));
+            .map(|schema| parse_field("parameters", schema.get()));
         question.tools.push(BeginTool {
             name: tool.name.clone(),
             description: tool.description.clone().unwrap_or_default(),
@@ -44,16 +46,16 @@ pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
         });
     }
     question.tool_choice = prompt.choice.as_ref().map(|choice| match choice {
-        Choice::Mode(mode) => mode.clone().into(),
-        Choice::Named(name) => ToolChoice::Named(name.clone()),
+        PromptToolChoice::Mode(mode) => mode.clone().into(),
+        PromptToolChoice::Named(name) => ToolChoice::Named(name.clone()),
     });
-    question.temperature = typed("temperature", prompt.setting("temperature").unwrap_or("null"))?;
-    question.reasoning_effort = typed(
+    question.temperature = parse_field("temperature", prompt.setting("temperature").unwrap_or("null"))?;
+    question.reasoning_effort = parse_field(
         "reasoning_effort",
         prompt.setting("reasoning_effort").unwrap_or("null"),
     )?;
     question.schema = prompt.format.as_ref().and_then(|format| format.read("schema"));
-    let mut fields = Object::of(&request.fields);
+    let mut fields = Object::parse(&request.fields);
     let json_mode = prompt.format.is_some() && question.schema.is_none();
     for path in ["response_format", "text.format"] {
         if fields.remove(path).is_some() && json_mode {
@@ -64,7 +66,7 @@ pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
         if request.api.passes(name) && !is_empty(value) && !is_default(name, value.get()) {
             passed
                 .fields
-                .insert(name.to_owned(), typed::<Value>(name, value.get())?);
+                .insert(name.to_owned(), parse_field::<Value>(name, value.get())?);
         }
     }
     let lost = lost.or_else(|| prompt.foreign.first().or(passed.fields.keys().next()).cloned());
@@ -72,49 +74,50 @@ pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
     Ok((question, lost))
 }
 
-fn add_item(question: &mut Question, item: &Item, lost: &mut Option<String>) {
+fn add_item(question: &mut AskRequest, item: &PromptItem, lost: &mut Option<String>) {
     let turns = &mut question.before;
     match item {
-        Item::Message(Role::System, parts) => {
+        PromptItem::Message(MessageRole::System, parts) => {
             let gap = if question.system.is_empty() { "" } else { "\n\n" };
             question.system.extend([gap, &text_of(parts, "\n")]);
         }
-        Item::Message(Role::User, parts) => {
+        PromptItem::Message(MessageRole::User, parts) => {
             let text = text_of(parts, "\n");
             let images = images_of(parts, lost);
             turns.push(if images.is_empty() {
-                Earlier::Asked(text)
+                HistoryMessage::Asked(text)
             } else {
-                Earlier::Shown { text, images }
+                HistoryMessage::Shown { text, images }
             });
         }
-        Item::Message(Role::Assistant, parts) => match turns.last_mut() {
-            Some(Earlier::Called { text, .. }) => text.push_str(&text_of(parts, "\n")),
-            _ => turns.push(Earlier::Replied(text_of(parts, "\n"))),
+        PromptItem::Message(MessageRole::Assistant, parts) => match turns.last_mut() {
+            Some(HistoryMessage::Called { text, .. }) => text.push_str(&text_of(parts, "\n")),
+            _ => turns.push(HistoryMessage::Replied(text_of(parts, "\n"))),
         },
-        Item::Call(call) => {
-            let (text, mut calls) =
-                match turns.pop_if(|last| matches!(last, Earlier::Replied(_) | Earlier::Called { .. })) {
-                    Some(Earlier::Replied(text)) => (text, Vec::new()),
-                    Some(Earlier::Called { text, calls, .. }) => (text, calls),
-                    _ => (String::new(), Vec::new()),
-                };
+        PromptItem::Call(call) => {
+            let (text, mut calls) = match turns
+                .pop_if(|last| matches!(last, HistoryMessage::Replied(_) | HistoryMessage::Called { .. }))
+            {
+                Some(HistoryMessage::Replied(text)) => (text, Vec::new()),
+                Some(HistoryMessage::Called { text, calls, .. }) => (text, calls),
+                _ => (String::new(), Vec::new()),
+            };
             calls.push(RequestedCall {
                 id: call.id.clone(),
                 name: call.name.clone(),
-                args: arguments_of(&call.arguments),
+                args: parse_arguments(&call.arguments),
             });
-            turns.push(Earlier::Called {
+            turns.push(HistoryMessage::Called {
                 text,
                 calls,
                 state: None,
             });
         }
-        Item::Result(id, parts) => {
+        PromptItem::Result(id, parts) => {
             if !images_of(parts, lost).is_empty() {
                 *lost = Some("image".to_owned());
             }
-            turns.push(Earlier::Returned {
+            turns.push(HistoryMessage::Returned {
                 id: id.clone(),
                 text: text_of(parts, "\n"),
             });
@@ -122,9 +125,9 @@ fn add_item(question: &mut Question, item: &Item, lost: &mut Option<String>) {
     }
 }
 
-fn images_of(parts: &[Part], lost: &mut Option<String>) -> Vec<Image> {
+fn images_of(parts: &[PromptContent], lost: &mut Option<String>) -> Vec<Image> {
     let image = |url: &str| {
-        let (kind, data) = inline(url)?;
+        let (kind, data) = split_data_url(url)?;
         Some(Image {
             media_type: serde_json::from_value(kind.into()).ok()?,
             data: data.to_owned(),
@@ -133,12 +136,12 @@ fn images_of(parts: &[Part], lost: &mut Option<String>) -> Vec<Image> {
     let mut images = Vec::new();
     for part in parts {
         match part {
-            Part::Text(_) => {}
-            Part::Image(url, _) => match image(url) {
+            PromptContent::Text(_) => {}
+            PromptContent::Image(url, _) => match image(url) {
                 Some(image) => images.push(image),
                 None => *lost = Some("image_url".to_owned()),
             },
-            Part::File(..) => *lost = Some("file".to_owned()),
+            PromptContent::File(..) => *lost = Some("file".to_owned()),
         }
     }
     images
@@ -147,7 +150,7 @@ fn images_of(parts: &[Part], lost: &mut Option<String>) -> Vec<Image> {
 /// Fills in the system prompt and the messages of a recorded call of the endpoint, for people to read.
 pub fn make_readable(request: &mut ModelRequest) {
     let Some(raw) = &request.raw else { return };
-    match question_of(raw) {
+    match to_ask_request(raw) {
         Ok((question, _)) => {
             request.system = question.system;
             request.messages = question.before.into_iter().map(Message::from).collect();

@@ -30,7 +30,7 @@ use x509_parser::extensions::GeneralName;
 pub(crate) const NODE_NAME: &str = "node.anthill.internal";
 
 /// The TLS server name that only the authority node has, so that a joining node reveals its token to no other node.
-pub(crate) const KEEPER_NAME: &str = "authority.anthill.internal";
+pub(crate) const AUTHORITY_NAME: &str = "authority.anthill.internal";
 
 /// URI prefix that is followed by a tenant's name.
 const TENANT_URI: &str = "anthill:tenant:";
@@ -50,11 +50,11 @@ const LIFETIME_MS: u64 = 30 * 24 * HOUR_MS;
 pub(crate) const RENEWAL_MS: u64 = LIFETIME_MS / 3;
 
 /// Certificates are backdated by this much, to tolerate clocks that run slightly late.
-const BEGINS_EARLIER_MS: u64 = HOUR_MS;
+const BACKDATE_MS: u64 = HOUR_MS;
 
 /// The contents of a node's certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enrolled {
+pub struct CertificateInfo {
     pub node: u64,
     /// The name that the operator gave the node.
     pub name: String,
@@ -72,24 +72,24 @@ pub struct Enrolled {
     pub groups: BTreeSet<u32>,
 }
 
-impl Enrolled {
-    pub(crate) const fn made(&self) -> Timestamp {
-        Timestamp(self.begins.0.saturating_add(BEGINS_EARLIER_MS))
+impl CertificateInfo {
+    pub(crate) const fn issued_at(&self) -> Timestamp {
+        Timestamp(self.begins.0.saturating_add(BACKDATE_MS))
     }
 
     /// Returns whether both certificates grant the same rights to the same node and key.
-    pub(crate) fn says_the_same(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_grant(&self, other: &Self) -> bool {
         (self.node, self.key) == (other.node, other.key)
             && (&self.tenants, &self.groups) == (&other.tenants, &other.groups)
     }
 }
 
 /// The node that a certificate is issued to.
-pub(crate) struct Subject<'a> {
+pub(crate) struct CertificateSubject<'a> {
     pub(crate) node: u64,
     pub(crate) name: &'a str,
-    pub(crate) key: [u8; 32],
-    pub(crate) is_keeper: bool,
+    pub(crate) public_key: [u8; 32],
+    pub(crate) is_authority: bool,
     /// The tenants that the node may serve, or `None` for all.
     pub(crate) tenants: Option<&'a BTreeSet<TenantId>>,
     /// The groups of `tenants`.
@@ -98,10 +98,10 @@ pub(crate) struct Subject<'a> {
 
 /// The certificate authority with its private key, which is never formatted. Clones share the key.
 #[derive(Clone)]
-pub(crate) struct Authority(Arc<CertifiedIssuer<'static, KeyPair>>);
+pub(crate) struct CertificateAuthority(Arc<CertifiedIssuer<'static, KeyPair>>);
 
-impl Authority {
-    pub(crate) fn of(key: KeyPair) -> Self {
+impl CertificateAuthority {
+    pub(crate) fn from_key(key: KeyPair) -> Self {
         let mut params = CertificateParams::default();
         params
             .distinguished_name
@@ -117,11 +117,11 @@ impl Authority {
         self.0.der()
     }
 
-    pub(crate) fn key(&self) -> AuthorityKey {
+    pub(crate) fn public_key(&self) -> AuthorityKey {
         AuthorityKey(public_key(self.0.key()))
     }
 
-    pub(crate) fn secret(&self) -> String {
+    pub(crate) fn private_key_pem(&self) -> String {
         self.0.key().serialize_pem()
     }
 
@@ -130,9 +130,9 @@ impl Authority {
     }
 
     /// Issues a certificate that is valid at `now`.
-    pub(crate) fn issue(&self, subject: &Subject<'_>, now: Timestamp) -> Vec<u8> {
-        let mut names = vec![NODE_NAME.to_owned(), name_of(subject.node)];
-        names.extend(subject.is_keeper.then(|| KEEPER_NAME.to_owned()));
+    pub(crate) fn issue(&self, subject: &CertificateSubject<'_>, now: Timestamp) -> Vec<u8> {
+        let mut names = vec![NODE_NAME.to_owned(), node_dns_name(subject.node)];
+        names.extend(subject.is_authority.then(|| AUTHORITY_NAME.to_owned()));
         let mut params = CertificateParams::new(names).expect("they are names of hosts");
         let tenants = subject.tenants.into_iter().flatten();
         let tenants = tenants.map(|tenant| format!("{TENANT_URI}{tenant}"));
@@ -148,9 +148,9 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         let day = |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_millis(ms);
-        params.not_before = day(now.0.saturating_sub(BEGINS_EARLIER_MS));
+        params.not_before = day(now.0.saturating_sub(BACKDATE_MS));
         params.not_after = day(now.0 + LIFETIME_MS);
-        let signed = params.signed_by(&NodeKey(subject.key), &self.0);
+        let signed = params.signed_by(&NodeKey(subject.public_key), &self.0);
         signed.expect("an authority signs").der().to_vec()
     }
 }
@@ -160,8 +160,8 @@ impl Authority {
 pub(crate) struct AuthorityKey([u8; 32]);
 
 impl AuthorityKey {
-    pub(crate) fn of(certificate: &[u8]) -> Result<Self, CertificateError> {
-        Ok(Self(key_in(&parse(certificate)?)?))
+    pub(crate) fn from_certificate(certificate: &[u8]) -> Result<Self, CertificateError> {
+        Ok(Self(extract_key(&parse(certificate)?)?))
     }
 
     pub(crate) fn has_signed(&self, bytes: &[u8], signature: &[u8]) -> bool {
@@ -169,7 +169,7 @@ impl AuthorityKey {
     }
 
     /// Verifies that the authority signed a certificate, and parses it. Does not check the validity period.
-    pub(crate) fn read(&self, certificate: &[u8]) -> Result<Enrolled, CertificateError> {
+    pub(crate) fn verify_certificate(&self, certificate: &[u8]) -> Result<CertificateInfo, CertificateError> {
         let parsed = parse(certificate)?;
         let signed: &[u8] = parsed.tbs_certificate.as_ref();
         if !self.has_signed(signed, &parsed.signature_value.data) {
@@ -179,15 +179,15 @@ impl AuthorityKey {
         let name = name.and_then(|name| name.as_str().ok());
         let moment = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
         let validity = parsed.validity();
-        let tenants: BTreeSet<TenantId> = named_in(&parsed, TENANT_URI)?;
-        Ok(Enrolled {
-            node: node_in(&parsed).ok_or(CertificateError::BadEncoding)?,
+        let tenants: BTreeSet<TenantId> = extract_uris(&parsed, TENANT_URI)?;
+        Ok(CertificateInfo {
+            node: extract_node(&parsed).ok_or(CertificateError::BadEncoding)?,
             name: name.ok_or(CertificateError::BadEncoding)?.to_owned(),
-            key: key_in(&parsed)?,
+            key: extract_key(&parsed)?,
             begins: moment(validity.not_before.timestamp()),
             ends: moment(validity.not_after.timestamp()),
             tenants: (!tenants.is_empty()).then_some(tenants),
-            groups: named_in(&parsed, GROUP_URI)?,
+            groups: extract_uris(&parsed, GROUP_URI)?,
         })
     }
 }
@@ -206,7 +206,7 @@ impl PublicKeyData for NodeKey {
 }
 
 /// Returns bytes from the operating system's random number generator.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let drawn = generate(&SystemRandom::new());
     drawn.expect("the operating system gives random bytes").expose()
 }
@@ -239,7 +239,7 @@ pub(crate) fn fingerprint(certificate: &[u8]) -> String {
 }
 
 /// Returns the DNS name that identifies a node in its certificate.
-fn name_of(node: u64) -> String {
+fn node_dns_name(node: u64) -> String {
     format!("n{node:016x}.{NODE_NAME}")
 }
 
@@ -250,12 +250,12 @@ fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
     }
 }
 
-fn key_in(certificate: &X509Certificate<'_>) -> Result<[u8; 32], CertificateError> {
+fn extract_key(certificate: &X509Certificate<'_>) -> Result<[u8; 32], CertificateError> {
     let key: &[u8] = &certificate.public_key().subject_public_key.data;
     key.try_into().map_err(|_| CertificateError::BadEncoding)
 }
 
-fn node_in(certificate: &X509Certificate<'_>) -> Option<u64> {
+fn extract_node(certificate: &X509Certificate<'_>) -> Option<u64> {
     let names = certificate.subject_alternative_name().ok()??;
     names.value.general_names.iter().find_map(|name| match name {
         GeneralName::DNSName(name) => {
@@ -267,7 +267,7 @@ fn node_in(certificate: &X509Certificate<'_>) -> Option<u64> {
 }
 
 /// Parses the certificate's subject alternative name URIs that start with `prefix`.
-fn named_in<T: FromStr + Ord>(
+fn extract_uris<T: FromStr + Ord>(
     certificate: &X509Certificate<'_>,
     prefix: &str,
 ) -> Result<BTreeSet<T>, CertificateError> {

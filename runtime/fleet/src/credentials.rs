@@ -3,7 +3,7 @@
 //!
 //! They are stored in the `fleet` folder of the data directory. CLI commands may change it while a daemon runs, which
 //! picks up the changes with [`Credentials::refresh`]. Information from other nodes takes effect at once and is
-//! persisted by [`Credentials::keep_members`]. If that write fails, the information is received again over the next
+//! persisted by [`Credentials::save_members`]. If that write fails, the information is received again over the next
 //! link.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{FROM_NOW_ON, FleetNode, LinkState, Signatures};
 use pem::{EncodeConfig, LineEnding, Pem};
@@ -25,37 +25,38 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 
 use crate::authority::{
-    Authority, AuthorityKey, Enrolled, RENEWAL_MS, Subject, TENANTS_MAX, is_signed, new_key, public_key, sign,
+    AuthorityKey, CertificateAuthority, CertificateInfo, CertificateSubject, RENEWAL_MS, TENANTS_MAX,
+    is_signed, new_key, public_key, sign,
 };
-use crate::folder::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, Folder, NODE_CERTIFICATE, NODE_KEY};
-use crate::membership::{Certificates, in_order};
-use crate::records::{Member, Records};
-use crate::revocation::{Revocation, for_good};
-use crate::tls::{self, Class, Shown, Trust, flaw_in_words};
-use crate::tokens::{Rights, Tokens};
+use crate::fleet_dir::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, FleetDir, NODE_CERTIFICATE, NODE_KEY};
+use crate::membership::{CertificateStore, sorted_by_name};
+use crate::records::{FleetMember, FleetRecords};
+use crate::revocation::{Revocation, revoked_error};
+use crate::tls::{self, LinkClass, TlsIdentity, TrustAnchor, describe_certificate_error};
+use crate::tokens::{JoinRights, JoinTokenStore};
 
 /// A node's identity and trust store. Clones share their state, and a renewal applies to new links.
 #[derive(Clone)]
-pub struct Credentials(Arc<Shared>);
+pub struct Credentials(Arc<CredentialsInner>);
 
-struct Shared {
-    folder: Folder,
+struct CredentialsInner {
+    folder: FleetDir,
     clock: Arc<dyn Clock>,
     /// The last directory revision that was loaded.
-    seen: Mutex<Option<Vec<u8>>>,
-    own: Mutex<Arc<Own>>,
+    loaded_revision: Mutex<Option<Vec<u8>>>,
+    identity: Mutex<Arc<NodeIdentity>>,
     /// Shared with the TLS certificate verifiers.
-    records: Arc<Mutex<Records>>,
+    records: Arc<Mutex<FleetRecords>>,
 }
 
 /// This node's keys and certificates as loaded from disk, with the TLS configurations built from them.
-struct Own {
-    fleet: CertificateDer<'static>,
-    fleet_key: AuthorityKey,
+struct NodeIdentity {
+    authority_certificate: CertificateDer<'static>,
+    authority_key: AuthorityKey,
     certificate: CertificateDer<'static>,
-    about: Enrolled,
+    info: CertificateInfo,
     key: KeyPair,
-    authority: Option<Authority>,
+    authority: Option<CertificateAuthority>,
     server: Arc<ServerConfig>,
     control: Arc<ClientConfig>,
     facts: Arc<ClientConfig>,
@@ -64,19 +65,19 @@ struct Own {
 impl Credentials {
     /// Loads the credentials from `folder`. Returns `None` if the node is not in a fleet.
     pub fn open(folder: &Path, clock: Arc<dyn Clock>) -> Result<Option<Self>, UserError> {
-        let folder = Folder::new(folder);
+        let folder = FleetDir::new(folder);
         let seen = folder.revision()?;
         let records = Arc::default();
-        let Some(own) = Own::read(&folder, &records, &clock)? else {
+        let Some(own) = NodeIdentity::load(&folder, &records, &clock)? else {
             return Ok(None);
         };
-        let known = own.records(&folder)?;
+        let known = own.load_records(&folder)?;
         *records.lock().unwrap_or_else(PoisonError::into_inner) = known;
-        Ok(Some(Self(Arc::new(Shared {
+        Ok(Some(Self(Arc::new(CredentialsInner {
             folder,
             clock,
-            seen: Mutex::new(seen),
-            own: Mutex::new(Arc::new(own)),
+            loaded_revision: Mutex::new(seen),
+            identity: Mutex::new(Arc::new(own)),
             records,
         }))))
     }
@@ -84,7 +85,7 @@ impl Credentials {
     /// Creates a fleet with this node as its authority and first member. Completes an earlier attempt that was
     /// interrupted.
     pub fn create(folder: &Path, node: u64, name: &str, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
-        let place = Folder::new(folder);
+        let place = FleetDir::new(folder);
         place.create("")?;
         let lock = place.lock()?;
         if place.read(NODE_CERTIFICATE)?.is_some() {
@@ -99,12 +100,12 @@ impl Credentials {
             };
             return Err(UserError::new(&codes::USAGE, message));
         }
-        let authority = Authority::of(kept_key(&place, AUTHORITY_KEY)?);
-        let subject = Subject {
+        let authority = CertificateAuthority::from_key(load_or_create_key(&place, AUTHORITY_KEY)?);
+        let subject = CertificateSubject {
             node,
             name,
-            key: public_key(&kept_key(&place, NODE_KEY)?),
-            is_keeper: true,
+            public_key: public_key(&load_or_create_key(&place, NODE_KEY)?),
+            is_authority: true,
             tenants: None,
             groups: &BTreeSet::new(),
         };
@@ -112,15 +113,15 @@ impl Credentials {
         install(
             &place,
             [authority.certificate(), &certificate],
-            &Records::default(),
+            &FleetRecords::default(),
         )?;
         drop(lock);
-        Self::installed(folder, clock)
+        Self::open_installed(folder, clock)
     }
 
     /// Loads credentials that were just installed, and fails if there are none.
-    pub(crate) fn installed(folder: &Path, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
-        Self::open(folder, clock)?.ok_or_else(|| no_fleet(folder))
+    pub(crate) fn open_installed(folder: &Path, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
+        Self::open(folder, clock)?.ok_or_else(|| no_fleet_error(folder))
     }
 
     /// Reloads the credentials if a command has changed them on disk, and returns whether it has. If the directory is
@@ -128,28 +129,33 @@ impl Credentials {
     pub fn refresh(&self) -> Result<bool, UserError> {
         // A concurrent command writes a new revision, so the next call picks up its changes.
         let revision = self.0.folder.revision()?;
-        let mut seen = self.0.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self
+            .0
+            .loaded_revision
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if *seen == revision {
             return Ok(false);
         }
-        self.read_anew()?;
+        self.reload()?;
         *seen = revision;
         Ok(true)
     }
 
-    fn read_anew(&self) -> Result<(), UserError> {
-        let Shared {
+    fn reload(&self) -> Result<(), UserError> {
+        let CredentialsInner {
             folder,
             clock,
             records,
             ..
         } = &*self.0;
-        let own = Own::read(folder, records, clock)?.ok_or_else(|| no_fleet(&folder.path("")))?;
-        let mut known = own.records(folder)?;
-        let mut current = self.0.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let own =
+            NodeIdentity::load(folder, records, clock)?.ok_or_else(|| no_fleet_error(&folder.path("")))?;
+        let mut known = own.load_records(folder)?;
+        let mut current = self.0.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memory = self.records();
-        if own.fleet == current.fleet {
-            known.absorb(&memory);
+        if own.authority_certificate == current.authority_certificate {
+            known.merge(&memory);
         }
         *memory = known;
         *current = Arc::new(own);
@@ -157,57 +163,57 @@ impl Credentials {
     }
 
     /// Returns the authority's certificate in DER, which identifies the fleet.
-    pub fn fleet(&self) -> Vec<u8> {
-        self.own().fleet.to_vec()
+    pub fn authority_certificate(&self) -> Vec<u8> {
+        self.identity().authority_certificate.to_vec()
     }
 
     pub fn node(&self) -> u64 {
-        self.own().about.node
+        self.identity().info.node
     }
 
     pub fn name(&self) -> String {
-        self.own().about.name.clone()
+        self.identity().info.name.clone()
     }
 
     /// Returns this node's certificate in DER.
     pub(crate) fn certificate(&self) -> Vec<u8> {
-        self.own().certificate.to_vec()
+        self.identity().certificate.to_vec()
     }
 
-    pub(crate) fn ends(&self) -> Timestamp {
-        self.own().about.ends
+    pub(crate) fn expires_at(&self) -> Timestamp {
+        self.identity().info.ends
     }
 
     /// Returns the maximum lifetime of a new link to the holder of `shown`: the time until either node's certificate
     /// expires.
-    pub(crate) fn time_with(&self, shown: &Enrolled) -> Duration {
-        let ends = shown.ends.min(self.ends());
+    pub(crate) fn link_lifetime(&self, shown: &CertificateInfo) -> Duration {
+        let ends = shown.ends.min(self.expires_at());
         Duration::from_millis(ends.0.saturating_sub(self.0.clock.now().0))
     }
 
     /// Returns the TLS configuration for accepting links and joins. Only joining nodes may omit their certificate;
     /// [`Credentials::identify`] rejects any other connection without one.
     pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.own().server)
+        Arc::clone(&self.identity().server)
     }
 
     /// Returns the TLS configuration for dialling a link of the given class.
-    pub(crate) fn client_config(&self, class: Class) -> Arc<ClientConfig> {
-        let own = self.own();
+    pub(crate) fn client_config(&self, class: LinkClass) -> Arc<ClientConfig> {
+        let own = self.identity();
         Arc::clone(match class {
-            Class::Control => &own.control,
-            Class::Facts => &own.facts,
+            LinkClass::Control => &own.control,
+            LinkClass::Facts => &own.facts,
         })
     }
 
     /// Identifies a peer by the certificates from its handshake. Rejects revoked nodes and superseded certificates.
-    pub(crate) fn identify(&self, certificates: &[CertificateDer<'_>]) -> Result<Enrolled, String> {
+    pub(crate) fn identify(&self, certificates: &[CertificateDer<'_>]) -> Result<CertificateInfo, String> {
         let shown = certificates
             .first()
             .ok_or("the other node presented no certificate")?;
         let about = self.learn(shown)?;
-        if self.records().refuses(&about) {
-            return Err(flaw_in_words(&CertificateError::Revoked));
+        if self.records().rejects(&about) {
+            return Err(describe_certificate_error(&CertificateError::Revoked));
         }
         Ok(about)
     }
@@ -217,7 +223,7 @@ impl Credentials {
     pub fn nodes(&self) -> Vec<FleetNode> {
         let me = self.node();
         let records = self.records().clone();
-        let row = |one: Enrolled| {
+        let row = |one: CertificateInfo| {
             let revocation = records
                 .revocations
                 .iter()
@@ -236,36 +242,36 @@ impl Credentials {
                 round_trip_us: None,
                 lag: None,
                 certificate_ends: one.ends,
-                version: member.map(Member::release).unwrap_or_default(),
-                commit: member.and_then(Member::commit),
+                version: member.map(FleetMember::release).unwrap_or_default(),
+                commit: member.and_then(FleetMember::commit),
                 problem: None,
                 tenants: one.tenants,
                 cluster: None,
             }
         };
-        in_order(records.nodes().into_iter().map(row).collect())
+        sorted_by_name(records.nodes().into_iter().map(row).collect())
     }
 
     /// Permanently revokes a node. Works only on the authority node. The revocation is durable when this returns.
     pub fn revoke_node(&self, node: u64) -> Result<(), UserError> {
-        let authority = self.demand_authority()?;
+        let authority = self.require_authority()?;
         if node == self.node() {
             let message = "the fleet's authority node cannot revoke itself";
             return Err(UserError::new(&codes::USAGE, message));
         }
         let revocation = Revocation::new(&authority, node, self.0.clock.now());
-        self.change(|records| {
-            records.revoke(revocation);
+        self.update_records(|records| {
+            records.add_revocation(revocation);
             Ok(())
         })?;
         // Without the lock, concurrent commands would overwrite each other's temporary file.
         let _lock = self.lock()?;
-        self.0.folder.revise()
+        self.0.folder.bump_revision()
     }
 
     /// Returns the public key of the authority, and all certificates and revocations.
-    pub(crate) fn known(&self) -> (AuthorityKey, Records) {
-        (self.own().fleet_key, self.records().clone())
+    pub(crate) fn snapshot(&self) -> (AuthorityKey, FleetRecords) {
+        (self.identity().authority_key, self.records().clone())
     }
 
     pub(crate) fn revocations(&self) -> Vec<Revocation> {
@@ -277,14 +283,14 @@ impl Credentials {
     }
 
     /// Returns the members as they were last saved.
-    pub(crate) fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<FleetMember> {
         self.records().members.clone()
     }
 
     /// Saves the members for the next start, along with the certificates and revocations learned from other nodes.
     /// Blocks on disk I/O.
-    pub(crate) fn keep_members(&self, members: Vec<Member>) {
-        let written = self.change(|records| {
+    pub(crate) fn save_members(&self, members: Vec<FleetMember>) {
+        let written = self.update_records(|records| {
             records.members = members;
             Ok(())
         });
@@ -294,8 +300,8 @@ impl Credentials {
     }
 
     /// Returns the certificate authority if this node holds its key.
-    pub(crate) fn authority(&self) -> Option<Authority> {
-        self.own().authority.clone()
+    pub(crate) fn authority(&self) -> Option<CertificateAuthority> {
+        self.identity().authority.clone()
     }
 
     /// Creates a token with which one node can join until `ends`, and returns its text. `returning` names a member that
@@ -304,11 +310,11 @@ impl Credentials {
         &self,
         ends: Timestamp,
         returning: Option<u64>,
-        rights: Rights,
+        rights: JoinRights,
     ) -> Result<String, UserError> {
-        self.demand_authority()?;
+        self.require_authority()?;
         if let Some(node) = returning.filter(|node| self.is_revoked(*node)) {
-            return Err(for_good(node));
+            return Err(revoked_error(node));
         }
         let named = rights.tenants.len() + rights.groups.len();
         if named > TENANTS_MAX {
@@ -318,32 +324,37 @@ impl Credentials {
             return Err(UserError::new(&codes::USAGE, message));
         }
         let _lock = self.0.folder.lock()?;
-        self.tokens()
-            .create(&self.own().fleet, self.0.clock.now(), ends, returning, rights)
+        self.tokens().create(
+            &self.identity().authority_certificate,
+            self.0.clock.now(),
+            ends,
+            returning,
+            rights,
+        )
     }
 
     /// Returns whether the certificate should be renewed: it expires soon, or it is not yet valid because it was issued
     /// by a clock that was ahead.
     pub(crate) fn is_renewal_due(&self) -> bool {
-        let own = self.own();
+        let own = self.identity();
         let now = self.0.clock.now();
-        now < own.about.begins || own.about.ends.0.saturating_sub(now.0) < RENEWAL_MS
+        now < own.info.begins || own.info.ends.0.saturating_sub(now.0) < RENEWAL_MS
     }
 
     /// Issues a new certificate for the same node and key as `certificate`. Works only on the authority node, which
     /// also renews its own this way.
     pub(crate) fn reissue(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
-        let authority = self.demand_authority().map_err(|problem| problem.message)?;
-        let known = self.own().fleet_key.read(certificate);
-        let about = known.map_err(|flaw| flaw_in_words(&flaw))?;
-        if self.records().refuses(&about) {
-            return Err(flaw_in_words(&CertificateError::Revoked));
+        let authority = self.require_authority().map_err(|problem| problem.message)?;
+        let known = self.identity().authority_key.verify_certificate(certificate);
+        let about = known.map_err(|flaw| describe_certificate_error(&flaw))?;
+        if self.records().rejects(&about) {
+            return Err(describe_certificate_error(&CertificateError::Revoked));
         }
-        let subject = Subject {
+        let subject = CertificateSubject {
             node: about.node,
             name: &about.name,
-            key: about.key,
-            is_keeper: about.node == self.node(),
+            public_key: about.key,
+            is_authority: about.node == self.node(),
             tenants: about.tenants.as_ref(),
             groups: &about.groups,
         };
@@ -352,10 +363,10 @@ impl Credentials {
 
     /// Installs a renewed certificate. Blocks on disk I/O.
     pub(crate) fn renew(&self, certificate: &[u8]) -> Result<(), String> {
-        let own = self.own();
-        let read = own.fleet_key.read(certificate);
-        let about = read.map_err(|flaw| flaw_in_words(&flaw))?;
-        if (about.node, about.key) != (own.about.node, own.about.key) {
+        let own = self.identity();
+        let read = own.authority_key.verify_certificate(certificate);
+        let about = read.map_err(|flaw| describe_certificate_error(&flaw))?;
+        if (about.node, about.key) != (own.info.node, own.info.key) {
             return Err("the new certificate is for another node".to_owned());
         }
         let now = self.0.clock.now();
@@ -366,21 +377,21 @@ impl Credentials {
         }
         let renewed = self.lock().and_then(|_lock| {
             let folder = &self.0.folder;
-            let kept = certificate_in(folder, NODE_CERTIFICATE).ok().flatten();
+            let kept = load_certificate(folder, NODE_CERTIFICATE).ok().flatten();
             // If the node has rejoined in the meantime, that certificate supersedes both the old and the renewed one.
             if kept.is_none_or(|kept| kept == own.certificate) {
-                folder.write(NODE_CERTIFICATE, pem_of(certificate).as_bytes())?;
+                folder.write(NODE_CERTIFICATE, certificate_to_pem(certificate).as_bytes())?;
             }
-            self.read_anew()
+            self.reload()
         });
         renewed.map_err(|problem| problem.message)
     }
 
-    pub(crate) fn tokens(&self) -> Tokens<'_> {
-        Tokens(&self.0.folder)
+    pub(crate) fn tokens(&self) -> JoinTokenStore<'_> {
+        JoinTokenStore(&self.0.folder)
     }
 
-    fn demand_authority(&self) -> Result<Authority, UserError> {
+    fn require_authority(&self) -> Result<CertificateAuthority, UserError> {
         self.authority().ok_or_else(|| {
             let message =
                 "this node is not the fleet's authority; use the node on which the fleet was created";
@@ -390,18 +401,18 @@ impl Credentials {
 
     /// Updates the records in memory and on disk, merging concurrent updates from commands and other nodes. If `change`
     /// or the write fails, nothing changes.
-    pub(crate) fn change<T>(
+    pub(crate) fn update_records<T>(
         &self,
-        change: impl FnOnce(&mut Records) -> Result<T, UserError>,
+        change: impl FnOnce(&mut FleetRecords) -> Result<T, UserError>,
     ) -> Result<T, UserError> {
         let _lock = self.lock()?;
-        let mut records = Records::read(&self.0.folder)?;
-        records.absorb(&self.records());
+        let mut records = FleetRecords::read(&self.0.folder)?;
+        records.merge(&self.records());
         let answer = change(&mut records)?;
         records.write(&self.0.folder)?;
         let mut known = self.records();
         // Other nodes may have sent updates in the meantime.
-        records.absorb(&known);
+        records.merge(&known);
         *known = records;
         Ok(answer)
     }
@@ -410,17 +421,19 @@ impl Credentials {
     fn lock(&self) -> Result<File, UserError> {
         let folder = &self.0.folder;
         let lock = folder.lock()?;
-        if certificate_in(folder, AUTHORITY_CERTIFICATE)?.as_ref() == Some(&self.own().fleet) {
+        if load_certificate(folder, AUTHORITY_CERTIFICATE)?.as_ref()
+            == Some(&self.identity().authority_certificate)
+        {
             return Ok(lock);
         }
-        Err(folder.invalid(AUTHORITY_CERTIFICATE, "it now belongs to a different fleet"))
+        Err(folder.invalid_file_error(AUTHORITY_CERTIFICATE, "it now belongs to a different fleet"))
     }
 
-    fn own(&self) -> Arc<Own> {
-        Arc::clone(&self.0.own.lock().unwrap_or_else(PoisonError::into_inner))
+    fn identity(&self) -> Arc<NodeIdentity> {
+        Arc::clone(&self.0.identity.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn records(&self) -> MutexGuard<'_, Records> {
+    fn records(&self) -> MutexGuard<'_, FleetRecords> {
         self.0.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -434,103 +447,115 @@ impl fmt::Debug for Credentials {
 
 impl Signatures for Credentials {
     fn sign(&self, bytes: &[u8]) -> [u8; 64] {
-        sign(&self.own().key, bytes)
+        sign(&self.identity().key, bytes)
     }
 
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool {
         // A node that has replaced a lost key has more than one.
         let keys: BTreeSet<[u8; 32]> = {
             let records = self.records();
-            records.in_force(by).map(|one| one.key).collect()
+            records.certificates_in_force(by).map(|one| one.key).collect()
         };
         keys.iter().any(|key| is_signed(key, bytes, signature))
     }
 
     fn tenants_of(&self, node: (u64, Timestamp)) -> Option<BTreeSet<u128>> {
         let records = self.records();
-        let named = records.in_force(node).map(|one| one.tenants.as_ref());
+        let named = records
+            .certificates_in_force(node)
+            .map(|one| one.tenants.as_ref());
         let named: Vec<&BTreeSet<TenantId>> = named.collect::<Option<_>>()?;
-        Some(named.into_iter().flatten().map(Origin::tenant_number).collect())
+        Some(
+            named
+                .into_iter()
+                .flatten()
+                .map(FactOrigin::tenant_number)
+                .collect(),
+        )
     }
 
     fn groups_of(&self, node: u64) -> BTreeSet<u32> {
         let records = self.records();
-        let named = records.in_force((node, FROM_NOW_ON));
+        let named = records.certificates_in_force((node, FROM_NOW_ON));
         named.flat_map(|one| one.groups.iter().copied()).collect()
     }
 }
 
-impl Certificates for Credentials {
-    fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String> {
-        let read = self.own().fleet_key.read(certificate);
-        let about = read.map_err(|flaw| flaw_in_words(&flaw))?;
-        self.records().learn(about.clone());
+impl CertificateStore for Credentials {
+    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
+        let read = self.identity().authority_key.verify_certificate(certificate);
+        let about = read.map_err(|flaw| describe_certificate_error(&flaw))?;
+        self.records().add_certificate(about.clone());
         Ok(about)
     }
 
     /// Updates only the records in memory.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String> {
-        if !revocation.is_of(self.own().fleet_key) {
+        if !revocation.is_signed_by(self.identity().authority_key) {
             return Err("the revocation is not signed by the fleet's authority".to_owned());
         }
-        self.records().revoke(revocation.clone());
+        self.records().add_revocation(revocation.clone());
         Ok(())
     }
 }
 
-impl Own {
-    fn read(
-        folder: &Folder,
-        records: &Arc<Mutex<Records>>,
+impl NodeIdentity {
+    fn load(
+        folder: &FleetDir,
+        records: &Arc<Mutex<FleetRecords>>,
         clock: &Arc<dyn Clock>,
     ) -> Result<Option<Self>, UserError> {
-        let Some(certificate) = certificate_in(folder, NODE_CERTIFICATE)? else {
+        let Some(certificate) = load_certificate(folder, NODE_CERTIFICATE)? else {
             return Ok(None);
         };
-        let missing = |name: &str| folder.invalid(name, "it is missing");
-        let fleet = certificate_in(folder, AUTHORITY_CERTIFICATE)?;
-        let fleet = fleet.ok_or_else(|| missing(AUTHORITY_CERTIFICATE))?;
-        let fleet_key = AuthorityKey::of(&fleet);
-        let fleet_key = fleet_key.map_err(|_| folder.invalid(AUTHORITY_CERTIFICATE, "it cannot be read"))?;
-        let about = fleet_key.read(&certificate);
-        let about =
-            about.map_err(|_| folder.invalid(NODE_CERTIFICATE, "it does not belong to this fleet"))?;
-        let key = key_in(folder, NODE_KEY)?.ok_or_else(|| missing(NODE_KEY))?;
-        if public_key(&key) != about.key {
-            return Err(folder.invalid(NODE_KEY, "the key does not match the certificate"));
+        let missing = |name: &str| folder.invalid_file_error(name, "it is missing");
+        let fleet = load_certificate(folder, AUTHORITY_CERTIFICATE)?;
+        let authority_certificate = fleet.ok_or_else(|| missing(AUTHORITY_CERTIFICATE))?;
+        let fleet_key = AuthorityKey::from_certificate(&authority_certificate);
+        let authority_key =
+            fleet_key.map_err(|_| folder.invalid_file_error(AUTHORITY_CERTIFICATE, "it cannot be read"))?;
+        let about = authority_key.verify_certificate(&certificate);
+        let info = about
+            .map_err(|_| folder.invalid_file_error(NODE_CERTIFICATE, "it does not belong to this fleet"))?;
+        let key = load_key(folder, NODE_KEY)?.ok_or_else(|| missing(NODE_KEY))?;
+        if public_key(&key) != info.key {
+            return Err(folder.invalid_file_error(NODE_KEY, "the key does not match the certificate"));
         }
-        let authority = key_in(folder, AUTHORITY_KEY)?.map(Authority::of);
-        let shown = || -> Shown {
+        let authority = load_key(folder, AUTHORITY_KEY)?.map(CertificateAuthority::from_key);
+        let shown = || -> TlsIdentity {
             let secret = PrivatePkcs8KeyDer::from(key.serialize_der());
-            (vec![certificate.clone(), fleet.clone()], secret.into())
+            (
+                vec![certificate.clone(), authority_certificate.clone()],
+                secret.into(),
+            )
         };
-        let trust = || Trust::Fleet(fleet_key, Arc::clone(records));
-        let failed = |error: rustls::Error| folder.invalid(NODE_CERTIFICATE, error);
-        let client = |class: Class| {
-            let config = tls::client(trust(), Some(shown()), class.protocol(), Arc::clone(clock));
+        let trust = || TrustAnchor::Fleet(authority_key, Arc::clone(records));
+        let failed = |error: rustls::Error| folder.invalid_file_error(NODE_CERTIFICATE, error);
+        let client = |class: LinkClass| {
+            let config = tls::client_config(trust(), Some(shown()), class.protocol(), Arc::clone(clock));
             config.map(Arc::new).map_err(failed)
         };
         Ok(Some(Self {
-            server: Arc::new(tls::server(trust(), shown(), Arc::clone(clock)).map_err(failed)?),
-            control: client(Class::Control)?,
-            facts: client(Class::Facts)?,
-            authority: authority.filter(|authority| authority.key() == fleet_key),
-            fleet,
-            fleet_key,
+            server: Arc::new(tls::server_config(trust(), shown(), Arc::clone(clock)).map_err(failed)?),
+            control: client(LinkClass::Control)?,
+            facts: client(LinkClass::Facts)?,
+            authority: authority.filter(|authority| authority.public_key() == authority_key),
+            authority_certificate,
+            authority_key,
             certificate,
-            about,
+            info,
             key,
         }))
     }
 
     /// Loads the fleet's records, and adds the certificates of this node and of the members.
-    fn records(&self, folder: &Folder) -> Result<Records, UserError> {
-        let mut records = Records::read(folder)?;
-        records.learn(self.about.clone());
+    fn load_records(&self, folder: &FleetDir) -> Result<FleetRecords, UserError> {
+        let mut records = FleetRecords::read(folder)?;
+        records.add_certificate(self.info.clone());
         for member in records.members.clone() {
             // An invalid certificate is skipped; its node will present another one.
-            if let Ok(about) = self.fleet_key.read(&member.certificate) {
-                records.learn(about);
+            if let Ok(about) = self.authority_key.verify_certificate(&member.certificate) {
+                records.add_certificate(about);
             }
         }
         Ok(records)
@@ -540,19 +565,19 @@ impl Own {
 /// Writes the files that make a node a member: the authority's certificate, the fleet's records and the node's
 /// certificate.
 pub(crate) fn install(
-    folder: &Folder,
+    folder: &FleetDir,
     [fleet, certificate]: [&[u8]; 2],
-    records: &Records,
+    records: &FleetRecords,
 ) -> Result<(), UserError> {
-    folder.write(AUTHORITY_CERTIFICATE, pem_of(fleet).as_bytes())?;
+    folder.write(AUTHORITY_CERTIFICATE, certificate_to_pem(fleet).as_bytes())?;
     records.write(folder)?;
-    folder.write(NODE_CERTIFICATE, pem_of(certificate).as_bytes())?;
-    folder.revise()
+    folder.write(NODE_CERTIFICATE, certificate_to_pem(certificate).as_bytes())?;
+    folder.bump_revision()
 }
 
 /// Loads the key from a file, or generates and saves one if the file does not exist.
-pub(crate) fn kept_key(folder: &Folder, name: &str) -> Result<KeyPair, UserError> {
-    if let Some(key) = key_in(folder, name)? {
+pub(crate) fn load_or_create_key(folder: &FleetDir, name: &str) -> Result<KeyPair, UserError> {
+    if let Some(key) = load_key(folder, name)? {
         return Ok(key);
     }
     let key = new_key();
@@ -560,33 +585,33 @@ pub(crate) fn kept_key(folder: &Folder, name: &str) -> Result<KeyPair, UserError
     Ok(key)
 }
 
-fn key_in(folder: &Folder, name: &str) -> Result<Option<KeyPair>, UserError> {
+fn load_key(folder: &FleetDir, name: &str) -> Result<Option<KeyPair>, UserError> {
     let Some(text) = folder.read_key(name)? else {
         return Ok(None);
     };
     let key = KeyPair::from_pkcs8_pem_and_sign_algo(&text, &PKCS_ED25519);
     // Omit the parse error, which could contain part of the key.
     key.map(Some)
-        .map_err(|_| folder.invalid(name, "it contains no Ed25519 key"))
+        .map_err(|_| folder.invalid_file_error(name, "it contains no Ed25519 key"))
 }
 
-pub(crate) fn certificate_in(
-    folder: &Folder,
+pub(crate) fn load_certificate(
+    folder: &FleetDir,
     name: &str,
 ) -> Result<Option<CertificateDer<'static>>, UserError> {
     let Some(bytes) = folder.read(name)? else {
         return Ok(None);
     };
-    let parsed = pem::parse(bytes).map_err(|error| folder.invalid(name, error))?;
+    let parsed = pem::parse(bytes).map_err(|error| folder.invalid_file_error(name, error))?;
     Ok(Some(parsed.into_contents().into()))
 }
 
-fn pem_of(certificate: &[u8]) -> String {
+fn certificate_to_pem(certificate: &[u8]) -> String {
     let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
     pem::encode_config(&Pem::new("CERTIFICATE", certificate), config)
 }
 
-fn no_fleet(folder: &Path) -> UserError {
+fn no_fleet_error(folder: &Path) -> UserError {
     let message = format!("no fleet found in `{}`", folder.display());
     UserError::new(&codes::FLEET_NONE, message)
 }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use crate::{Class, Member, Revocation};
+use crate::{FleetMember, LinkClass, Revocation};
 
 /// Maximum body size on a control link. It fits a hello with 64 members and 50,000 tenants of the sender.
 pub(crate) const CONTROL_BYTES_MAX: usize = 1024 * 1024;
@@ -26,21 +26,21 @@ pub(crate) const FACTS_BYTES_MAX: usize = 256 * 1024;
 /// Length to which error messages from other nodes are truncated.
 pub(crate) const PROBLEM_CHARS_MAX: usize = 300;
 
-const HEAD_BYTES: usize = 13;
+const HEADER_BYTES: usize = 13;
 
 /// Initial capacity of a body's buffer, which grows as data arrives.
-const FIRST_BYTES: usize = 16 * 1024;
+const INITIAL_BODY_CAPACITY: usize = 16 * 1024;
 
 const HELLO: u8 = 1;
 const PING: u8 = 2;
 const PONG: u8 = 3;
-const QUESTION: u8 = 4;
-const ANSWER: u8 = 5;
+const REQUEST: u8 = 4;
+const RESPONSE: u8 = 5;
 const NACK: u8 = 6;
 const FACTS: u8 = 7;
 const RENEWAL: u8 = 8;
 const CERTIFICATE: u8 = 9;
-const END: u8 = 10;
+const CLOSE: u8 = 10;
 const PROVIDERS: u8 = 11;
 const RELAY: u8 = 12;
 
@@ -48,26 +48,26 @@ const RELAY: u8 = 12;
 /// own entry is trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Hello {
-    pub members: Vec<Member>,
+    pub members: Vec<FleetMember>,
     pub revocations: Vec<Revocation>,
 }
 
 /// A message on a link between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Frame {
+pub enum LinkFrame {
     Hello(Hello),
     /// A heartbeat, with a number that the sender chooses.
     Ping(u64),
     /// The reply to a ping, with the same number.
     Pong(u64),
-    Question {
+    Request {
         /// Echoed in the response.
         number: u64,
         /// The time for which the requester waits for the response.
-        within_ms: u64,
+        timeout_ms: u64,
         question: PeerQuestion,
     },
-    Answer {
+    Response {
         /// The number of the request.
         number: u64,
         answer: PeerAnswer,
@@ -94,7 +94,7 @@ pub enum Frame {
         certificate: Vec<u8>,
     },
     /// Closes the link, with the reason.
-    End(String),
+    Close(String),
     /// The sender's current observations of model providers, at most [`ProviderNews::MODELS_MAX`].
     Providers(Vec<ProviderNews>),
     /// A message between the nodes of a cluster.
@@ -102,28 +102,28 @@ pub enum Frame {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedFrame {
     /// The request number from the header.
     pub(crate) number: u64,
     /// The decoded frame, or the decoding error.
-    pub(crate) frame: Result<Frame, String>,
+    pub(crate) frame: Result<LinkFrame, String>,
     /// The frame's size on the wire.
     pub(crate) bytes: usize,
 }
 
-impl Frame {
+impl LinkFrame {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![0; HEAD_BYTES];
+        let mut bytes = vec![0; HEADER_BYTES];
         let (kind, number) = match self {
             Self::Hello(hello) => (append(&mut bytes, HELLO, hello), 0),
             Self::Ping(number) => (PING, *number),
             Self::Pong(number) => (PONG, *number),
-            Self::Question {
+            Self::Request {
                 number,
-                within_ms,
+                timeout_ms,
                 question,
-            } => (append(&mut bytes, QUESTION, &(within_ms, question)), *number),
-            Self::Answer { number, answer } => (append(&mut bytes, ANSWER, answer), *number),
+            } => (append(&mut bytes, REQUEST, &(timeout_ms, question)), *number),
+            Self::Response { number, answer } => (append(&mut bytes, RESPONSE, answer), *number),
             Self::Nack { number, problem } => (append(&mut bytes, NACK, problem), *number),
             Self::Facts(message) => {
                 bytes.extend_from_slice(message);
@@ -141,14 +141,14 @@ impl Frame {
                 bytes.extend_from_slice(message);
                 (RELAY, 0)
             }
-            Self::End(why) => (append(&mut bytes, END, why), 0),
+            Self::Close(why) => (append(&mut bytes, CLOSE, why), 0),
             Self::Providers(news) => (append(&mut bytes, PROVIDERS, news), 0),
         };
         // An oversized frame is rejected before it is sent.
-        let length = u32::try_from(bytes.len() - HEAD_BYTES).unwrap_or(u32::MAX);
+        let length = u32::try_from(bytes.len() - HEADER_BYTES).unwrap_or(u32::MAX);
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         bytes[4] = kind;
-        bytes[5..HEAD_BYTES].copy_from_slice(&number.to_be_bytes());
+        bytes[5..HEADER_BYTES].copy_from_slice(&number.to_be_bytes());
         bytes
     }
 
@@ -157,21 +157,21 @@ impl Frame {
             HELLO => Self::Hello(read_body(&body)?),
             PING => Self::Ping(number),
             PONG => Self::Pong(number),
-            QUESTION => {
-                let (within_ms, question) = read_body(&body)?;
-                Self::Question {
+            REQUEST => {
+                let (timeout_ms, question) = read_body(&body)?;
+                Self::Request {
                     number,
-                    within_ms,
+                    timeout_ms,
                     question,
                 }
             }
-            ANSWER => Self::Answer {
+            RESPONSE => Self::Response {
                 number,
                 answer: read_body(&body)?,
             },
             NACK => Self::Nack {
                 number,
-                problem: in_one_line(&read_body::<String>(&body)?),
+                problem: sanitize_text(&read_body::<String>(&body)?),
             },
             FACTS => Self::Facts(body),
             RELAY => Self::Relay(body),
@@ -183,7 +183,7 @@ impl Frame {
                 number,
                 certificate: body,
             },
-            END => Self::End(in_one_line(&read_body::<String>(&body)?)),
+            CLOSE => Self::Close(sanitize_text(&read_body::<String>(&body)?)),
             PROVIDERS => {
                 let mut news: Vec<ProviderNews> = read_body(&body)?;
                 news.truncate(ProviderNews::MODELS_MAX);
@@ -206,25 +206,28 @@ fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 }
 
 /// Strips control characters from a peer's text and truncates it, so that it is safe for logs and terminals.
-fn in_one_line(text: &str) -> String {
+fn sanitize_text(text: &str) -> String {
     let plain = text.chars().filter(|letter| !letter.is_control());
     plain.take(PROBLEM_CHARS_MAX).collect()
 }
 
-const fn body_bytes_max(class: Class) -> usize {
+const fn body_bytes_max(class: LinkClass) -> usize {
     match class {
-        Class::Control => CONTROL_BYTES_MAX,
-        Class::Facts => FACTS_BYTES_MAX,
+        LinkClass::Control => CONTROL_BYTES_MAX,
+        LinkClass::Facts => FACTS_BYTES_MAX,
     }
 }
 
 /// Returns whether a link of this class allows a frame of this size, including the header.
-pub(crate) const fn fits(class: Class, bytes: usize) -> bool {
-    bytes <= HEAD_BYTES + body_bytes_max(class)
+pub(crate) const fn fits(class: LinkClass, bytes: usize) -> bool {
+    bytes <= HEADER_BYTES + body_bytes_max(class)
 }
 
 /// Reads the next frame. After an error the link must be closed, because the frame boundaries are lost.
-pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin), class: Class) -> io::Result<Received> {
+pub(crate) async fn read(
+    reader: &mut (impl AsyncRead + Unpin),
+    class: LinkClass,
+) -> io::Result<ReceivedFrame> {
     let length = reader.read_u32().await?;
     let kind = reader.read_u8().await?;
     let number = reader.read_u64().await?;
@@ -234,15 +237,15 @@ pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin), class: Class) ->
         let problem = format!("invalid frame length {length}: expected at most {most}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
     }
-    let mut body = Vec::with_capacity(expected.min(FIRST_BYTES));
+    let mut body = Vec::with_capacity(expected.min(INITIAL_BODY_CAPACITY));
     reader.take(u64::from(length)).read_to_end(&mut body).await?;
     if body.len() < expected {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(Received {
+    Ok(ReceivedFrame {
         number,
-        bytes: HEAD_BYTES + expected,
-        frame: Frame::decode(kind, number, body),
+        bytes: HEADER_BYTES + expected,
+        frame: LinkFrame::decode(kind, number, body),
     })
 }
 

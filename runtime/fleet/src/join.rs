@@ -27,31 +27,32 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::authority::{
-    AuthorityKey, Enrolled, KEEPER_NAME, Subject, fingerprint, is_signed, public_key, random, sign,
+    AUTHORITY_NAME, AuthorityKey, CertificateInfo, CertificateSubject, fingerprint, is_signed, public_key,
+    random_bytes, sign,
 };
-use crate::credentials::{Credentials, certificate_in, install, kept_key};
-use crate::folder::{AUTHORITY_CERTIFICATE, Folder, NODE_CERTIFICATE, NODE_KEY};
-use crate::records::{Member, Records};
-use crate::revocation::for_good;
-use crate::tls::{self, JOIN, Trust, explain};
-use crate::tokens::{Kept, Token, refused};
+use crate::credentials::{Credentials, install, load_certificate, load_or_create_key};
+use crate::fleet_dir::{AUTHORITY_CERTIFICATE, FleetDir, NODE_CERTIFICATE, NODE_KEY};
+use crate::records::{FleetMember, FleetRecords};
+use crate::revocation::revoked_error;
+use crate::tls::{self, JOIN_PROTOCOL, TrustAnchor, describe_connection_error};
+use crate::tokens::{ParsedJoinToken, StoredJoinToken, join_error};
 
 const REQUEST_BYTES_MAX: usize = 4 * 1024;
 
 /// Maximum size of the response, which holds a certificate and the members.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-const TIME_MAX: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum clock skew between the two nodes. Certificates are backdated by an hour.
-const CLOCKS_APART_MS_MAX: u64 = 10 * 60 * 1000;
+const CLOCK_SKEW_MS_MAX: u64 = 10 * 60 * 1000;
 
 /// Offset added to the issue time of a certificate that supersedes one with a different key, tenants or groups. The
 /// newest certificate wins, and the old one may have been renewed at the same moment.
-const REPLACES_LATER_MS: u64 = 60 * 1000;
+const SUPERSEDE_OFFSET_MS: u64 = 60 * 1000;
 
 /// Domain separator for join signatures. It precedes the nonce and the claim.
-const SIGNED_FOR: &[u8] = b"anthill fleet join 1";
+const DOMAIN_SEPARATOR: &[u8] = b"anthill fleet join 1";
 
 /// Random bytes from the authority node, which prevent a request from being replayed.
 type Nonce = [u8; 32];
@@ -59,7 +60,7 @@ type Nonce = [u8; 32];
 /// The identity that a joining node claims. New fields must be appended, with a default. It does not implement `Debug`,
 /// because it holds a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Claim {
+struct JoinClaim {
     /// The token's id and secret.
     token: (String, String),
     node: u64,
@@ -71,7 +72,7 @@ struct Claim {
 
 /// An encoded claim, signed with the key that it contains.
 #[derive(Serialize, Deserialize)]
-struct Request {
+struct JoinRequest {
     #[serde(with = "serde_bytes")]
     claim: Vec<u8>,
     #[serde(with = "serde_bytes")]
@@ -80,36 +81,36 @@ struct Request {
 
 /// The response to a successful join request.
 #[derive(Debug, Serialize, Deserialize)]
-struct Admission {
+struct JoinResponse {
     #[serde(with = "serde_bytes")]
     certificate: Vec<u8>,
     /// The other members, which the new node dials.
-    members: Vec<Member>,
+    members: Vec<FleetMember>,
 }
 
-impl Request {
-    fn new(key: &KeyPair, claim: &Claim, nonce: &Nonce) -> Self {
+impl JoinRequest {
+    fn new(key: &KeyPair, claim: &JoinClaim, nonce: &Nonce) -> Self {
         let claim = encode(claim);
-        let signature = sign(key, &signed(nonce, &claim));
+        let signature = sign(key, &signing_payload(nonce, &claim));
         Self { claim, signature }
     }
 
     /// Decodes the claim, and verifies that the holder of its key signed it with this nonce.
-    fn read(&self, nonce: &Nonce) -> Result<Claim, UserError> {
-        let unreadable = || refused("invalid join request");
-        let claim: Claim = rmp_serde::from_slice(&self.claim).map_err(|_| unreadable())?;
-        if is_signed(&claim.key, &signed(nonce, &self.claim), &self.signature) {
+    fn verify(&self, nonce: &Nonce) -> Result<JoinClaim, UserError> {
+        let unreadable = || join_error("invalid join request");
+        let claim: JoinClaim = rmp_serde::from_slice(&self.claim).map_err(|_| unreadable())?;
+        if is_signed(&claim.key, &signing_payload(nonce, &self.claim), &self.signature) {
             return Ok(claim);
         }
         Err(unreadable())
     }
 }
 
-fn signed(nonce: &Nonce, claim: &[u8]) -> Vec<u8> {
-    [SIGNED_FOR, nonce, claim].concat()
+fn signing_payload(nonce: &Nonce, claim: &[u8]) -> Vec<u8> {
+    [DOMAIN_SEPARATOR, nonce, claim].concat()
 }
 
-/// Serves one join request on a [`JOIN`] connection. If it is rejected, returns the reason, which the joining node also
+/// Serves one join request on a [`JOIN_PROTOCOL`] connection. If it is rejected, returns the reason, which the joining node also
 /// receives.
 pub(crate) async fn serve_join<S>(
     credentials: Credentials,
@@ -119,28 +120,28 @@ pub(crate) async fn serve_join<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let answering = answer(credentials, &mut stream, clock);
-    let answered = timeout(TIME_MAX, answering).await;
+    let answering = handle_request(credentials, &mut stream, clock);
+    let answered = timeout(JOIN_TIMEOUT, answering).await;
     let late = |_| Err("timed out waiting for a joining node".to_owned());
-    let Enrolled { node, name, .. } = answered.unwrap_or_else(late)?;
+    let CertificateInfo { node, name, .. } = answered.unwrap_or_else(late)?;
     tracing::info!(node = format!("{node:016x}"), name, "a node has joined the fleet");
     Ok(())
 }
 
-async fn answer<S>(
+async fn handle_request<S>(
     credentials: Credentials,
     stream: &mut S,
     clock: Arc<dyn Clock>,
-) -> Result<Enrolled, String>
+) -> Result<CertificateInfo, String>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let nonce: Nonce = random();
+    let nonce: Nonce = random_bytes();
     send(stream, &nonce).await?;
-    let request: Request = receive(stream, REQUEST_BYTES_MAX).await?;
+    let request: JoinRequest = receive(stream, REQUEST_BYTES_MAX).await?;
     // `admit` does blocking file I/O.
     let deciding = tokio::task::spawn_blocking(move || admit(&credentials, &request, &nonce, clock.now()));
-    let decided = deciding.await.map_err(in_words)?;
+    let decided = deciding.await.map_err(error_to_string)?;
     match decided {
         Ok((admission, about)) => {
             send(stream, &Ok::<_, String>(admission)).await?;
@@ -154,7 +155,7 @@ where
                 tracing::error!(%problem, "failed to add a node to the fleet");
                 "the authority node failed to add this node; see its log".to_owned()
             };
-            send(stream, &Err::<Admission, _>(told)).await?;
+            send(stream, &Err::<JoinResponse, _>(told)).await?;
             Err(problem.message)
         }
     }
@@ -163,15 +164,15 @@ where
 /// Validates a request, consumes its token and issues the certificate.
 fn admit(
     credentials: &Credentials,
-    request: &Request,
+    request: &JoinRequest,
     nonce: &Nonce,
     now: Timestamp,
-) -> Result<(Admission, Enrolled), UserError> {
+) -> Result<(JoinResponse, CertificateInfo), UserError> {
     let authority = credentials.authority();
-    let authority = authority.ok_or_else(|| refused("this node is not the fleet's authority"))?;
-    let claim = request.read(nonce)?;
-    if claim.at.0.abs_diff(now.0) > CLOCKS_APART_MS_MAX {
-        return Err(refused(format!(
+    let authority = authority.ok_or_else(|| join_error("this node is not the fleet's authority"))?;
+    let claim = request.verify(nonce)?;
+    if claim.at.0.abs_diff(now.0) > CLOCK_SKEW_MS_MAX {
+        return Err(join_error(format!(
             "clock mismatch: the joining node's time is {}, but the authority node's is {now}",
             claim.at
         )));
@@ -180,39 +181,42 @@ fn admit(
     let holder = (claim.node, claim.key);
     let (id, secret) = &claim.token;
     // Anyone can get this far. Require a token before locking the directory and reading all records.
-    tokens.find(id, secret, holder, now)?;
-    credentials.change(|records| {
-        let token = tokens.find(id, secret, holder, now)?;
-        demand_place(records, &claim, token.node)?;
+    tokens.validate(id, secret, holder, now)?;
+    credentials.update_records(|records| {
+        let token = tokens.validate(id, secret, holder, now)?;
+        check_admissible(records, &claim, token.node)?;
         let known = records.nodes().into_iter().find(|one| one.node == claim.node);
-        let (tenants, groups) = allowed(known.as_ref(), &token);
+        let (tenants, groups) = granted_rights(known.as_ref(), &token);
         let at = match known {
             Some(one) if (one.key, &one.tenants, &one.groups) != (claim.key, &tenants, &groups) => {
-                Timestamp(now.max(one.made()).0 + REPLACES_LATER_MS)
+                Timestamp(now.max(one.issued_at()).0 + SUPERSEDE_OFFSET_MS)
             }
             _ => now,
         };
-        tokens.use_up(id, token, holder)?;
-        let subject = Subject {
+        tokens.consume(id, token, holder)?;
+        let subject = CertificateSubject {
             node: claim.node,
             name: &claim.name,
-            key: claim.key,
-            is_keeper: claim.node == credentials.node(),
+            public_key: claim.key,
+            is_authority: claim.node == credentials.node(),
             tenants: tenants.as_ref(),
             groups: &groups,
         };
         let certificate = authority.issue(&subject, at);
-        let about = authority.key().read(&certificate);
+        let about = authority.public_key().verify_certificate(&certificate);
         let about = about.expect("an authority reads what it has signed");
-        records.learn(about.clone());
+        records.add_certificate(about.clone());
         let members = members_for(records, claim.node);
-        Ok((Admission { certificate, members }, about))
+        Ok((JoinResponse { certificate, members }, about))
     })
 }
 
 /// Returns the tenants and groups of a joining node: the token's if it lists tenants, or else the node's previous ones,
 /// or else all tenants.
-fn allowed(known: Option<&Enrolled>, token: &Kept) -> (Option<BTreeSet<TenantId>>, BTreeSet<u32>) {
+fn granted_rights(
+    known: Option<&CertificateInfo>,
+    token: &StoredJoinToken,
+) -> (Option<BTreeSet<TenantId>>, BTreeSet<u32>) {
     if token.tenants.is_empty() {
         let known = known.map(|known| (known.tenants.clone(), known.groups.clone()));
         return known.unwrap_or_default();
@@ -222,20 +226,24 @@ fn allowed(known: Option<&Enrolled>, token: &Kept) -> (Option<BTreeSet<TenantId>
 
 /// Checks the claimed name and number, and the fleet's size limit. `returning` is the node that may rejoin with a
 /// different key.
-fn demand_place(records: &Records, claim: &Claim, returning: Option<u64>) -> Result<(), UserError> {
+fn check_admissible(
+    records: &FleetRecords,
+    claim: &JoinClaim,
+    returning: Option<u64>,
+) -> Result<(), UserError> {
     let node = claim.node;
     if !is_name(&claim.name) || node == 0 {
-        return Err(refused(
+        return Err(join_error(
             "invalid node name: expected lower-case letters, digits, `-` and `_`",
         ));
     }
     if records.is_revoked(node) {
-        return Err(for_good(node));
+        return Err(revoked_error(node));
     }
     let mut others = records.nodes();
     others.retain(|one| one.node != node && !records.is_revoked(one.node));
     if others.iter().any(|one| one.name == claim.name) {
-        return Err(refused(format!(
+        return Err(join_error(format!(
             "the name `{}` is taken; choose another one with `--name`, or revoke the node that has it",
             claim.name
         )));
@@ -249,12 +257,12 @@ fn demand_place(records: &Records, claim: &Claim, returning: Option<u64>) -> Res
         return Ok(());
     }
     if !keys.is_empty() {
-        return Err(refused(format!(
+        return Err(join_error(format!(
             "the node {node:016x} is already in the fleet with a different key; to rejoin, use a token created with `--node {node:016x}`"
         )));
     }
     if others.len() >= MEMBERS_MAX {
-        return Err(refused(format!(
+        return Err(join_error(format!(
             "the fleet has reached its limit of {MEMBERS_MAX} nodes; revoke nodes that are no longer in use"
         )));
     }
@@ -262,7 +270,7 @@ fn demand_place(records: &Records, claim: &Claim, returning: Option<u64>) -> Res
 }
 
 /// Returns the members that a new node should dial. Each reports its own tenants once connected.
-fn members_for(records: &Records, node: u64) -> Vec<Member> {
+fn members_for(records: &FleetRecords, node: u64) -> Vec<FleetMember> {
     let members = records.members.iter();
     let others = members.filter(|one| one.card.node != node && !records.is_revoked(one.card.node));
     others.cloned().collect()
@@ -278,13 +286,13 @@ pub async fn join(
     name: &str,
     clock: Arc<dyn Clock>,
 ) -> Result<Credentials, UserError> {
-    let token = Token::read(token).ok_or_else(|| {
-        refused("invalid token: expected `anthill_join_...`, as printed by `anthill node join-token`")
+    let token = ParsedJoinToken::parse(token).ok_or_else(|| {
+        join_error("invalid token: expected `anthill_join_...`, as printed by `anthill node join-token`")
     })?;
-    let place = Folder::new(folder);
+    let place = FleetDir::new(folder);
     place.create("")?;
-    let fleet = certificate_in(&place, AUTHORITY_CERTIFICATE)?;
-    let is_same = fleet.is_some_and(|fleet| fingerprint(&fleet) == token.authority);
+    let fleet = load_certificate(&place, AUTHORITY_CERTIFICATE)?;
+    let is_same = fleet.is_some_and(|fleet| fingerprint(&fleet) == token.authority_fingerprint);
     if !is_same && place.read(NODE_CERTIFICATE)?.is_some() {
         let message = format!(
             "this node belongs to another fleet; to leave it, rename `{}`, and keep it for its keys",
@@ -293,89 +301,106 @@ pub async fn join(
         return Err(UserError::new(&codes::USAGE, message));
     }
     // Save the key before the authority sees it, so that an interrupted join is retried with the same one.
-    let key = kept_key(&place, NODE_KEY)?;
-    let claim = Claim {
+    let key = load_or_create_key(&place, NODE_KEY)?;
+    let claim = JoinClaim {
         token: (token.id, token.secret),
         node,
         name: name.to_owned(),
         key: public_key(&key),
         at: clock.now(),
     };
-    let asking = Box::pin(ask(address, &token.authority, &key, &claim, Arc::clone(&clock)));
-    let joined = timeout(TIME_MAX, asking).await;
-    let Joined { fleet, admission } =
-        joined.unwrap_or_else(|_| Err(away(address, "the request timed out")))?;
+    let asking = Box::pin(request_join(
+        address,
+        &token.authority_fingerprint,
+        &key,
+        &claim,
+        Arc::clone(&clock),
+    ));
+    let joined = timeout(JOIN_TIMEOUT, asking).await;
+    let JoinOutcome {
+        authority_certificate,
+        response,
+    } = joined.unwrap_or_else(|_| Err(unreachable_error(address, "the request timed out")))?;
     let lock = place.lock()?;
     let mut records = if is_same {
-        Records::read(&place)?
+        FleetRecords::read(&place)?
     } else {
-        Records::default()
+        FleetRecords::default()
     };
-    records.members = admission.members;
-    install(&place, [&fleet, &admission.certificate], &records)?;
+    records.members = response.members;
+    install(&place, [&authority_certificate, &response.certificate], &records)?;
     drop(lock);
-    Credentials::installed(folder, clock)
+    Credentials::open_installed(folder, clock)
 }
 
 /// The result of a successful join.
-struct Joined {
-    fleet: Vec<u8>,
-    admission: Admission,
+struct JoinOutcome {
+    authority_certificate: Vec<u8>,
+    response: JoinResponse,
 }
 
 /// Sends a join request to the authority node at `address`.
-async fn ask(
+async fn request_join(
     address: &str,
     pin: &str,
     key: &KeyPair,
-    claim: &Claim,
+    claim: &JoinClaim,
     clock: Arc<dyn Clock>,
-) -> Result<Joined, UserError> {
-    let mut stream = reach(address, pin, clock).await?;
-    let admitted = be_admitted(&mut stream, address, pin, key, claim).await;
-    admitted.map_err(|reason| refused(format!("{address}: {reason}")))
+) -> Result<JoinOutcome, UserError> {
+    let mut stream = connect_to_authority(address, pin, clock).await?;
+    let admitted = submit_claim(&mut stream, address, pin, key, claim).await;
+    admitted.map_err(|reason| join_error(format!("{address}: {reason}")))
 }
 
 /// Opens a TLS connection to the authority node, pinned to the given certificate fingerprint.
-async fn reach(address: &str, pin: &str, clock: Arc<dyn Clock>) -> Result<TlsStream<TcpStream>, UserError> {
+async fn connect_to_authority(
+    address: &str,
+    pin: &str,
+    clock: Arc<dyn Clock>,
+) -> Result<TlsStream<TcpStream>, UserError> {
     let stream = TcpStream::connect(address).await;
-    let stream = stream.map_err(|error| away(address, format!("cannot connect: {error}")))?;
-    let config = tls::client(Trust::Pinned(pin.to_owned()), None, JOIN, clock);
+    let stream = stream.map_err(|error| unreachable_error(address, format!("cannot connect: {error}")))?;
+    let config = tls::client_config(TrustAnchor::Pinned(pin.to_owned()), None, JOIN_PROTOCOL, clock);
     let config = config.map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    let connecting = TlsConnector::from(Arc::new(config)).connect(tls::host(KEEPER_NAME), stream);
-    connecting.await.map_err(|error| match tls::flaw_of(&error) {
-        Some(flaw) => refused(format!("{address}: {}", tls::flaw_in_words(flaw))),
-        None => away(
-            address,
-            "no fleet node is listening there: expected `HOST:PORT`, usually with port 7702",
-        ),
-    })
+    let connecting =
+        TlsConnector::from(Arc::new(config)).connect(tls::to_server_name(AUTHORITY_NAME), stream);
+    connecting
+        .await
+        .map_err(|error| match tls::certificate_error(&error) {
+            Some(flaw) => join_error(format!("{address}: {}", tls::describe_certificate_error(flaw))),
+            None => unreachable_error(
+                address,
+                "no fleet node is listening there: expected `HOST:PORT`, usually with port 7702",
+            ),
+        })
 }
 
 /// Sends the signed claim and validates the authority node's response.
-async fn be_admitted(
+async fn submit_claim(
     stream: &mut TlsStream<TcpStream>,
     address: &str,
     pin: &str,
     key: &KeyPair,
-    claim: &Claim,
-) -> Result<Joined, String> {
+    claim: &JoinClaim,
+) -> Result<JoinOutcome, String> {
     let nonce: Nonce = receive(stream, REQUEST_BYTES_MAX).await?;
-    send(stream, &Request::new(key, claim, &nonce)).await?;
-    let answer: Result<Admission, String> = receive(stream, ANSWER_BYTES_MAX).await?;
-    let mut admission = answer?;
+    send(stream, &JoinRequest::new(key, claim, &nonce)).await?;
+    let answer: Result<JoinResponse, String> = receive(stream, RESPONSE_BYTES_MAX).await?;
+    let mut response = answer?;
     let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let fleet = shown.iter().find(|certificate| fingerprint(certificate) == pin);
-    let fleet = fleet.expect("the handshake has found it").to_vec();
-    let authority = AuthorityKey::of(&fleet).map_err(in_words)?;
-    let own = authority.read(&admission.certificate).map_err(in_words)?;
+    let authority_certificate = fleet.expect("the handshake has found it").to_vec();
+    let authority = AuthorityKey::from_certificate(&authority_certificate).map_err(error_to_string)?;
+    let own = authority
+        .verify_certificate(&response.certificate)
+        .map_err(error_to_string)?;
     if (own.node, own.key) != (claim.node, claim.key) {
         return Err("it sent a certificate for another node".to_owned());
     }
-    let keeper = authority.read(&shown[0]).map_err(in_words)?;
-    admission.members.retain(|member| member.card.node != keeper.node);
+    let keeper = authority.verify_certificate(&shown[0]).map_err(error_to_string)?;
+    response.members.retain(|member| member.card.node != keeper.node);
     // The address that it advertises may be unreachable from here, whereas this one has just worked.
-    admission.members.push(Member {
+    response.members.push(FleetMember {
         card: PeerCard {
             node: keeper.node,
             ..PeerCard::default()
@@ -388,15 +413,18 @@ async fn be_admitted(
         signature: Vec::new(),
         former: Vec::new(),
     });
-    Ok(Joined { fleet, admission })
+    Ok(JoinOutcome {
+        authority_certificate,
+        response,
+    })
 }
 
 /// Builds the error for an address at which no fleet node responds.
-fn away(address: &str, reason: impl Display) -> UserError {
+fn unreachable_error(address: &str, reason: impl Display) -> UserError {
     UserError::new(&codes::FLEET_AWAY, format!("{address}: {reason}"))
 }
 
-fn in_words(error: impl Display) -> String {
+fn error_to_string(error: impl Display) -> String {
     error.to_string()
 }
 
@@ -408,13 +436,13 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 /// Sends a length-prefixed message.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<(), String> {
     let bytes = encode(message);
-    let length = u32::try_from(bytes.len()).map_err(in_words)?;
+    let length = u32::try_from(bytes.len()).map_err(error_to_string)?;
     let sending = async {
         stream.write_u32(length).await?;
         stream.write_all(&bytes).await?;
         stream.flush().await
     };
-    sending.await.map_err(|error| explain(&error))
+    sending.await.map_err(|error| describe_connection_error(&error))
 }
 
 /// Receives a length-prefixed message. The length is checked before anything is allocated.
@@ -422,7 +450,10 @@ async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
 ) -> Result<T, String> {
-    let length = stream.read_u32().await.map_err(|error| explain(&error))?;
+    let length = stream
+        .read_u32()
+        .await
+        .map_err(|error| describe_connection_error(&error))?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > bytes_max {
         return Err(format!(
@@ -431,7 +462,7 @@ async fn receive<T: DeserializeOwned>(
     }
     let mut bytes = vec![0; length];
     let read = stream.read_exact(&mut bytes).await;
-    read.map_err(|error| explain(&error))?;
+    read.map_err(|error| describe_connection_error(&error))?;
     rmp_serde::from_slice(&bytes).map_err(|error| format!("invalid message: {error}"))
 }
 

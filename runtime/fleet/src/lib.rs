@@ -9,7 +9,7 @@
 
 mod authority;
 mod credentials;
-mod folder;
+mod fleet_dir;
 mod frame;
 mod join;
 mod link;
@@ -24,14 +24,14 @@ mod testing;
 mod tls;
 mod tokens;
 
-pub use authority::Enrolled;
+pub use authority::CertificateInfo;
 pub use credentials::Credentials;
-pub use folder::{FOLDER, is_of_cluster, keep_listen, kept_listen, lacks_certificate};
-pub use frame::{Frame, Hello};
+pub use fleet_dir::{FLEET_DIR, is_cluster_dir, lacks_certificate, load_listen_address, save_listen_address};
+pub use frame::{Hello, LinkFrame};
 pub use join::join;
-pub use links::{AskError, Links, LinksArguments};
-pub use records::Member;
+pub use links::{Links, LinksArguments, PeerRequestError};
+pub use records::FleetMember;
 pub use revocation::Revocation;
 pub use roster::{Enrollment, Roster};
-pub use tls::Class;
-pub use tokens::Rights;
+pub use tls::LinkClass;
+pub use tokens::JoinRights;

@@ -10,10 +10,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{
-    FROM_NOW_ON, FleetNode, LinkState, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion,
+    FROM_NOW_ON, FleetNode, LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler,
     ProviderNews, Signatures as _,
 };
 use anthill_contracts::ports::transport::Transport;
@@ -24,45 +24,47 @@ use tokio::time::{self, MissedTickBehavior};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, info, warn};
 
-use crate::frame::{Frame, Received};
+use crate::frame::{LinkFrame, ReceivedFrame};
 use crate::join::serve_join;
-use crate::link::{self, Open, Outbox, Queue};
-use crate::membership::{Action, Certificates, LinkId, Membership, MembershipArguments, Opened, in_order};
-use crate::tls::{JOIN, explain, server_name};
-use crate::{Class, Credentials, Enrolled, Member, metrics};
+use crate::link::{self, ConnectionGuard, Outbox, OutboxReceiver};
+use crate::membership::{
+    CertificateStore, LinkId, Membership, MembershipAction, MembershipArguments, OpenedLink, sorted_by_name,
+};
+use crate::tls::{JOIN_PROTOCOL, describe_connection_error, server_name};
+use crate::{CertificateInfo, Credentials, FleetMember, LinkClass, metrics};
 
 /// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, or silent connections could lock the fleet
 /// out.
 const HANDSHAKES_MAX: usize = 256;
 
 /// Maximum number of outstanding requests to one node.
-const QUESTIONS_MAX: usize = 256;
+const PENDING_REQUESTS_MAX: usize = 256;
 
 /// Maximum number of one node's requests that are handled concurrently.
-const ANSWERS_MAX: usize = 32;
+const HANDLERS_MAX: usize = 32;
 
 /// Maximum time spent handling another node's request, however long that node is willing to wait.
-const ANSWER_TIME: Duration = Duration::from_secs(30);
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum time to establish TLS and identify the peer. Other attempts do not wait for it.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay after a failed `accept`. Without it, an error such as running out of file descriptors would cause a busy loop.
-const ACCEPT_WAIT: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-const TICK_EVERY: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Minimum time between two writes of the known members. While a fleet starts, each new node changes the list.
-const KEEP_EVERY: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between checks whether the certificate needs renewal.
-const RENEW_EVERY: Duration = Duration::from_mins(1);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Minimum time between two log entries for the same address and rejection reason.
-const TELL_EVERY: Duration = Duration::from_mins(1);
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Maximum number of distinct rejections logged per interval, because any machine can try to connect.
-const TOLD_MAX: usize = 32;
+const LOGGED_REJECTIONS_MAX: usize = 32;
 
 /// Arguments of [`Links::start`].
 pub struct LinksArguments {
@@ -78,78 +80,78 @@ pub struct LinksArguments {
     /// Receives peers' connections, disconnections and messages.
     pub events: Arc<dyn PeerEvents>,
     /// Handles peers' requests.
-    pub desk: Arc<dyn PeerDesk>,
+    pub handler: Arc<dyn PeerRequestHandler>,
     pub clock: Arc<dyn Clock>,
 }
 
 /// The reason why a request to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum PeerRequestError {
     /// There is no link to the node, or the link has failed.
     #[error("the node is unreachable")]
-    Away,
+    Unreachable,
     /// Too many requests or frames are queued for the node.
     #[error("the node's request queue is full")]
     Busy,
     #[error("the request to the node timed out")]
-    Late,
+    TimedOut,
     /// The node responded with an error.
     #[error("the node returned an error: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 /// A handle to a node's links. They are closed when the last clone is dropped.
 #[derive(Clone)]
-pub struct Links(Arc<Owner>);
+pub struct Links(Arc<LinksDropGuard>);
 
 /// Closes the links when dropped. The tasks and the shared state own each other, so they would otherwise never be
 /// freed.
-struct Owner(Arc<Shared>);
+struct LinksDropGuard(Arc<LinksInner>);
 
-impl Drop for Owner {
+impl Drop for LinksDropGuard {
     fn drop(&mut self) {
-        drop(self.0.end());
+        drop(self.0.shut_down());
     }
 }
 
 /// The state shared by all link tasks.
-struct Shared {
+struct LinksInner {
     credentials: Credentials,
     events: Arc<dyn PeerEvents>,
-    desk: Arc<dyn PeerDesk>,
+    handler: Arc<dyn PeerRequestHandler>,
     clock: Arc<dyn Clock>,
-    state: Mutex<State>,
+    state: Mutex<LinksState>,
     /// Notified when a peer event is pending.
-    news: Notify,
+    events_ready: Notify,
     /// The latest member list to persist.
-    members: watch::Sender<Vec<Member>>,
+    members: watch::Sender<Vec<FleetMember>>,
 }
 
-struct State {
+struct LinksState {
     membership: Membership,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, LinkHandle>,
     last_link: LinkId,
     tasks: JoinSet<()>,
     /// The pending event of each node: its card if it connected, or `None` if it disconnected. Only the latest is
     /// retained, which limits the size.
-    news: BTreeMap<u64, Option<PeerCard>>,
+    pending_events: BTreeMap<u64, Option<PeerCard>>,
     /// The time at which each rejection was last logged, by address and reason.
-    refusals: BTreeMap<(IpAddr, String), Duration>,
-    is_ended: bool,
+    logged_rejections: BTreeMap<(IpAddr, String), Duration>,
+    is_stopped: bool,
 }
 
 /// The local end of a link. Dropping it closes the connection and fails all outstanding requests.
-struct Link {
+struct LinkHandle {
     /// The peer's node number and the public key that it presented.
     peer: (u64, [u8; 32]),
     outbox: Outbox,
-    questions: BTreeMap<u64, oneshot::Sender<Frame>>,
-    last_number: u64,
-    _open: Open,
+    pending_requests: BTreeMap<u64, oneshot::Sender<LinkFrame>>,
+    last_request_number: u64,
+    _open: ConnectionGuard,
 }
 
 /// The receiver for a request's response, or the error if the request could not be sent.
-type Asked = Result<oneshot::Receiver<Frame>, AskError>;
+type PendingResponse = Result<oneshot::Receiver<LinkFrame>, PeerRequestError>;
 
 impl Links {
     /// Starts accepting and dialling links. Must be called within a Tokio runtime.
@@ -160,7 +162,7 @@ impl Links {
             card,
             ..
         } = arguments;
-        let me = Member {
+        let me = FleetMember {
             name: credentials.name(),
             address: arguments.address,
             version: arguments.version,
@@ -171,38 +173,38 @@ impl Links {
             card,
         };
         let membership = MembershipArguments {
-            ends: credentials.ends(),
+            certificate_expiry: credentials.expires_at(),
             seeds: arguments.seeds,
             members: credentials.members(),
             revocations: credentials.revocations(),
-            chance: me.card.node ^ me.started,
+            rng_seed: me.card.node ^ me.started,
             certificates: Arc::new(credentials.clone()),
             me,
         };
         let (members, kept) = watch::channel(Vec::new());
-        let state = State {
+        let state = LinksState {
             membership: Membership::new(membership, clock.mono()),
             links: BTreeMap::new(),
             last_link: 0,
             tasks: JoinSet::new(),
-            news: BTreeMap::new(),
-            refusals: BTreeMap::new(),
-            is_ended: false,
+            pending_events: BTreeMap::new(),
+            logged_rejections: BTreeMap::new(),
+            is_stopped: false,
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LinksInner {
             credentials,
             events: arguments.events,
-            desk: arguments.desk,
+            handler: arguments.handler,
             clock,
             state: Mutex::new(state),
-            news: Notify::new(),
+            events_ready: Notify::new(),
             members,
         });
-        shared.begin(arguments.listener, kept);
-        Self(Arc::new(Owner(shared)))
+        shared.spawn_tasks(arguments.listener, kept);
+        Self(Arc::new(LinksDropGuard(shared)))
     }
 
-    fn shared(&self) -> &Arc<Shared> {
+    fn shared(&self) -> &Arc<LinksInner> {
         &self.0.0
     }
 
@@ -223,14 +225,14 @@ impl Links {
         drop(state);
         let mut nodes: BTreeMap<String, FleetNode> = enrolled
             .into_iter()
-            .map(|node| (node.node.clone(), unseen(node)))
+            .map(|node| (node.node.clone(), mark_never_connected(node)))
             .collect();
         for found in seen {
             // The tenants come from the certificate, and everything else from the membership.
             let tenants = nodes.remove(&found.node).and_then(|node| node.tenants);
             nodes.insert(found.node.clone(), FleetNode { tenants, ..found });
         }
-        in_order(nodes.into_values().collect())
+        sorted_by_name(nodes.into_values().collect())
     }
 
     /// Returns the reason why the fleet excludes this node, if it does.
@@ -247,16 +249,16 @@ impl Links {
 
     /// Updates the tenants and groups that this node advertises.
     pub fn set_card(&self, card: PeerCard) {
-        self.shared().step(|membership, _| membership.change_card(card));
+        self.shared().step(|membership, _| membership.set_card(card));
     }
 
     /// Sends this node's observations of model providers to every connected node. A frame that does not fit is dropped,
     /// because the observations are resent soon.
-    pub fn tell_providers(&self, news: Vec<ProviderNews>) {
-        let frame = Frame::Providers(news);
+    pub fn broadcast_provider_status(&self, news: Vec<ProviderNews>) {
+        let frame = LinkFrame::Providers(news);
         let state = self.shared().state();
-        for node in state.membership.others() {
-            let link = state.membership.link_to(node, Class::Control);
+        for node in state.membership.peer_numbers() {
+            let link = state.membership.link_to(node, LinkClass::Control);
             if let Some(link) = link.and_then(|id| state.links.get(&id)) {
                 link.outbox.push(&frame);
             }
@@ -269,52 +271,57 @@ impl Links {
         let state = self.shared().state();
         let link = state
             .membership
-            .link_to(to, Class::Control)
+            .link_to(to, LinkClass::Control)
             .and_then(|id| state.links.get(&id));
         link.is_some_and(|link| {
-            link.outbox.can_spare(message.len()) && link.outbox.push(&Frame::Relay(message))
+            link.outbox.has_spare_capacity(message.len()) && link.outbox.push(&LinkFrame::Relay(message))
         })
     }
 
     /// Applies changes in the credentials: a new certificate for this node, or new revocations.
-    pub fn revised(&self) {
-        self.shared().revise();
+    pub fn apply_credentials(&self) {
+        self.shared().apply_credentials();
     }
 
     /// Sends a request to one node, and waits at most `within` for the response.
-    pub async fn ask(
+    pub async fn request(
         &self,
         node: u64,
         question: PeerQuestion,
         within: Duration,
-    ) -> Result<PeerAnswer, AskError> {
-        let asked = self.shared().ask(node, asking(question, within));
-        reply(asked, within).await.and_then(answer_in)
+    ) -> Result<PeerAnswer, PeerRequestError> {
+        let asked = self.shared().send_request(node, request_frame(question, within));
+        await_response(asked, within).await.and_then(extract_response)
     }
 
     /// Sends a request to all other nodes concurrently. Returns a response or an error for each, after at most
     /// `within`.
-    pub async fn ask_all(
+    pub async fn request_all(
         &self,
         question: PeerQuestion,
         within: Duration,
-    ) -> BTreeMap<u64, Result<PeerAnswer, AskError>> {
+    ) -> BTreeMap<u64, Result<PeerAnswer, PeerRequestError>> {
         let shared = self.shared();
         let until = shared.clock.mono() + within;
-        let nodes = shared.state().membership.others();
-        let ask = |node| (node, shared.ask(node, asking(question.clone(), within)));
-        let asked: Vec<(u64, Asked)> = nodes.into_iter().map(ask).collect();
+        let nodes = shared.state().membership.peer_numbers();
+        let ask = |node| {
+            (
+                node,
+                shared.send_request(node, request_frame(question.clone(), within)),
+            )
+        };
+        let asked: Vec<(u64, PendingResponse)> = nodes.into_iter().map(ask).collect();
         let mut answers = BTreeMap::new();
         for (node, asked) in asked {
             let left = until.saturating_sub(shared.clock.mono());
-            answers.insert(node, reply(asked, left).await.and_then(answer_in));
+            answers.insert(node, await_response(asked, left).await.and_then(extract_response));
         }
         answers
     }
 
     /// Closes all links and waits for their tasks to finish.
     pub async fn stop(self) {
-        let mut tasks = self.shared().end();
+        let mut tasks = self.shared().shut_down();
         tasks.shutdown().await;
     }
 }
@@ -323,19 +330,19 @@ impl Transport for Links {
     fn send(&self, to: u64, message: Vec<u8>) {
         let outbox = {
             let state = self.shared().state();
-            let link = state.membership.link_to(to, Class::Facts);
+            let link = state.membership.link_to(to, LinkClass::Facts);
             let link = link.and_then(|id| state.links.get(&id));
             link.map(|link| link.outbox.clone())
         };
         // Gossip recovers lost messages by itself.
         if let Some(outbox) = outbox {
-            outbox.push(&Frame::Facts(message));
+            outbox.push(&LinkFrame::Facts(message));
         }
     }
 }
 
 /// Marks a node that has a certificate but has never connected as down, unless it was revoked.
-fn unseen(node: FleetNode) -> FleetNode {
+fn mark_never_connected(node: FleetNode) -> FleetNode {
     if node.state == LinkState::Revoked {
         return node;
     }
@@ -347,147 +354,148 @@ fn unseen(node: FleetNode) -> FleetNode {
 }
 
 /// Returns a closure that builds the request frame from its number.
-fn asking(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -> Frame {
-    let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
-    move |number| Frame::Question {
+fn request_frame(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -> LinkFrame {
+    let timeout_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+    move |number| LinkFrame::Request {
         number,
-        within_ms,
+        timeout_ms,
         question,
     }
 }
 
-async fn reply(asked: Asked, within: Duration) -> Result<Frame, AskError> {
+async fn await_response(asked: PendingResponse, within: Duration) -> Result<LinkFrame, PeerRequestError> {
     match time::timeout(within, asked?).await {
-        Ok(Ok(Frame::Nack { problem, .. })) => Err(AskError::Refused(problem)),
+        Ok(Ok(LinkFrame::Nack { problem, .. })) => Err(PeerRequestError::Rejected(problem)),
         Ok(Ok(frame)) => Ok(frame),
-        Ok(Err(_)) => Err(AskError::Away),
-        Err(_) => Err(AskError::Late),
+        Ok(Err(_)) => Err(PeerRequestError::Unreachable),
+        Err(_) => Err(PeerRequestError::TimedOut),
     }
 }
 
-fn answer_in(frame: Frame) -> Result<PeerAnswer, AskError> {
+fn extract_response(frame: LinkFrame) -> Result<PeerAnswer, PeerRequestError> {
     match frame {
-        Frame::Answer { answer, .. } => Ok(answer),
-        _ => Err(AskError::Refused("unexpected response".to_owned())),
+        LinkFrame::Response { answer, .. } => Ok(answer),
+        _ => Err(PeerRequestError::Rejected("unexpected response".to_owned())),
     }
 }
 
-impl Link {
+impl LinkHandle {
     /// Sends a request and returns the receiver for its response.
-    fn ask(&mut self, frame: impl FnOnce(u64) -> Frame) -> Asked {
-        if self.questions.len() >= QUESTIONS_MAX {
-            self.questions.retain(|_, waiting| !waiting.is_closed());
+    fn send_request(&mut self, frame: impl FnOnce(u64) -> LinkFrame) -> PendingResponse {
+        if self.pending_requests.len() >= PENDING_REQUESTS_MAX {
+            self.pending_requests.retain(|_, waiting| !waiting.is_closed());
         }
-        let number = self.last_number + 1;
-        if self.questions.len() >= QUESTIONS_MAX || !self.outbox.push(&frame(number)) {
-            return Err(AskError::Busy);
+        let number = self.last_request_number + 1;
+        if self.pending_requests.len() >= PENDING_REQUESTS_MAX || !self.outbox.push(&frame(number)) {
+            return Err(PeerRequestError::Busy);
         }
         let (waiting, answer) = oneshot::channel();
-        self.last_number = number;
-        self.questions.insert(number, waiting);
+        self.last_request_number = number;
+        self.pending_requests.insert(number, waiting);
         Ok(answer)
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl LinksInner {
+    fn state(&self) -> MutexGuard<'_, LinksState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin(self: &Arc<Self>, listener: TcpListener, members: watch::Receiver<Vec<Member>>) {
+    fn spawn_tasks(self: &Arc<Self>, listener: TcpListener, members: watch::Receiver<Vec<FleetMember>>) {
         let mut state = self.state();
         let tasks = &mut state.tasks;
-        tasks.spawn(Arc::clone(self).accept_all(listener));
-        tasks.spawn(Arc::clone(self).tick_all());
-        tasks.spawn(Arc::clone(self).tell_all());
-        tasks.spawn(Arc::clone(self).keep_all(members));
-        tasks.spawn(Arc::clone(self).renew_all());
+        tasks.spawn(Arc::clone(self).accept_loop(listener));
+        tasks.spawn(Arc::clone(self).tick_loop());
+        tasks.spawn(Arc::clone(self).event_loop());
+        tasks.spawn(Arc::clone(self).save_loop(members));
+        tasks.spawn(Arc::clone(self).renewal_loop());
     }
 
     /// Closes every link. Returns the tasks, which are aborted when the set is dropped.
-    fn end(&self) -> JoinSet<()> {
+    fn shut_down(&self) -> JoinSet<()> {
         let mut state = self.state();
-        state.is_ended = true;
+        state.is_stopped = true;
         state.links.clear();
-        metrics::gauge_fleet([0; 3], Timestamp(0));
+        metrics::set_fleet_gauges([0; 3], Timestamp(0));
         mem::take(&mut state.tasks)
     }
 
     /// Feeds one input to the membership state machine and performs the resulting actions.
-    fn step(self: &Arc<Self>, input: impl FnOnce(&mut Membership, Duration) -> Vec<Action>) {
+    fn step(self: &Arc<Self>, input: impl FnOnce(&mut Membership, Duration) -> Vec<MembershipAction>) {
         let mut state = self.state();
         let actions = input(&mut state.membership, self.clock.mono());
         self.perform(&mut state, actions);
     }
 
-    fn perform(self: &Arc<Self>, state: &mut State, actions: Vec<Action>) {
+    fn perform(self: &Arc<Self>, state: &mut LinksState, actions: Vec<MembershipAction>) {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
-                Action::Dial { address, class } if !state.is_ended => {
+                MembershipAction::Dial { address, class } if !state.is_stopped => {
                     state.tasks.spawn(Arc::clone(self).dial(address, class));
                 }
-                Action::Dial { .. } => {}
-                Action::Send { link, frame } => {
+                MembershipAction::Dial { .. } => {}
+                MembershipAction::Send { link, frame } => {
                     let is_sent = state.links.get(&link).is_none_or(|link| link.outbox.push(&frame));
                     if !is_sent {
-                        actions.extend(state.membership.on_full(link, self.clock.mono()));
+                        actions.extend(state.membership.on_queue_full(link, self.clock.mono()));
                     }
                 }
-                Action::Close { link, why } => {
+                MembershipAction::Close { link, why } => {
                     if let Some(link) = state.links.remove(&link) {
-                        link.outbox.push(&Frame::End(why));
+                        link.outbox.push(&LinkFrame::Close(why));
                     }
                 }
-                Action::Connected(card) => {
-                    state.news.insert(card.node, Some(card));
-                    self.news.notify_one();
+                MembershipAction::Connected(card) => {
+                    state.pending_events.insert(card.node, Some(card));
+                    self.events_ready.notify_one();
                 }
-                Action::Gone(node) => {
-                    state.news.insert(node, None);
-                    self.news.notify_one();
+                MembershipAction::Disconnected(node) => {
+                    state.pending_events.insert(node, None);
+                    self.events_ready.notify_one();
                 }
-                Action::Keep(members) => {
+                MembershipAction::SaveMembers(members) => {
                     self.members.send_replace(members);
                 }
-                Action::Measured(time) => {
+                MembershipAction::RecordRoundTrip(time) => {
                     ::metrics::histogram!(metrics::ROUND_TRIP_SECONDS).record(time.as_secs_f64());
                 }
-                Action::Unreached { address, why } => {
+                MembershipAction::Unreachable { address, why } => {
                     warn!(address, why, "a fleet node is unreachable");
                 }
             }
         }
     }
 
-    async fn tick_all(self: Arc<Self>) {
-        let mut rounds = time::interval(TICK_EVERY);
+    async fn tick_loop(self: Arc<Self>) {
+        let mut rounds = time::interval(TICK_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
             self.step(Membership::on_tick);
-            self.see_to_tasks();
+            self.reap_and_update_gauges();
         }
     }
 
     /// Reaps finished tasks, and updates the gauges of links and unreachable nodes.
-    fn see_to_tasks(&self) {
+    fn reap_and_update_gauges(&self) {
         let mut state = self.state();
         while state.tasks.try_join_next().is_some() {}
-        if state.is_ended {
+        if state.is_stopped {
             return;
         }
         let membership = &state.membership;
-        let [control, facts] = [Class::Control, Class::Facts].map(|class| membership.count(class));
-        let away = membership.others().len().saturating_sub(control);
-        metrics::gauge_fleet([control, facts, away], self.credentials.ends());
+        let [control, facts] =
+            [LinkClass::Control, LinkClass::Facts].map(|class| membership.link_count(class));
+        let away = membership.peer_numbers().len().saturating_sub(control);
+        metrics::set_fleet_gauges([control, facts, away], self.credentials.expires_at());
     }
 
     /// Delivers peer events without holding the lock, because a listener may send a message at once.
-    async fn tell_all(self: Arc<Self>) {
+    async fn event_loop(self: Arc<Self>) {
         loop {
-            self.news.notified().await;
-            let news = mem::take(&mut self.state().news);
+            self.events_ready.notified().await;
+            let news = mem::take(&mut self.state().pending_events);
             for (node, card) in news {
                 let hex = format!("{node:016x}");
                 if let Some(card) = card {
@@ -502,19 +510,19 @@ impl Shared {
     }
 
     /// Persists the member list whenever it changes, skipping intermediate versions.
-    async fn keep_all(self: Arc<Self>, mut members: watch::Receiver<Vec<Member>>) {
+    async fn save_loop(self: Arc<Self>, mut members: watch::Receiver<Vec<FleetMember>>) {
         while members.changed().await.is_ok() {
             let members = members.borrow_and_update().clone();
             let credentials = self.credentials.clone();
             // A panic is already logged, and the next change retries the write.
-            let _ = spawn_blocking(move || credentials.keep_members(members)).await;
-            time::sleep(KEEP_EVERY).await;
+            let _ = spawn_blocking(move || credentials.save_members(members)).await;
+            time::sleep(SAVE_INTERVAL).await;
         }
     }
 
     /// Renews the certificate before it expires.
-    async fn renew_all(self: Arc<Self>) {
-        let mut rounds = time::interval(RENEW_EVERY);
+    async fn renewal_loop(self: Arc<Self>) {
+        let mut rounds = time::interval(RENEWAL_CHECK_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut told = None;
         loop {
@@ -535,50 +543,52 @@ impl Shared {
         let certificate = self.credentials.certificate();
         let renewed = match self.credentials.reissue(&certificate) {
             Ok(renewed) => renewed,
-            Err(_) => self.ask_for_renewal(&certificate).await?,
+            Err(_) => self.request_renewal(&certificate).await?,
         };
         let credentials = self.credentials.clone();
         let renewing = spawn_blocking(move || credentials.renew(&renewed)).await;
         renewing.map_err(|error| error.to_string())??;
         info!("the certificate of this node was renewed");
-        self.revise();
+        self.apply_credentials();
         Ok(())
     }
 
     /// Tries each node in turn, because it is not known which one is the authority. The others reject the request at
     /// once.
-    async fn ask_for_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
-        let nodes = self.state().membership.others();
+    async fn request_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
+        let nodes = self.state().membership.peer_numbers();
         for node in nodes {
             let certificate = certificate.to_vec();
-            let asked = self.ask(node, |number| Frame::Renewal { number, certificate });
-            if let Ok(Frame::Certificate { certificate, .. }) = reply(asked, HANDSHAKE_TIME).await {
+            let asked = self.send_request(node, |number| LinkFrame::Renewal { number, certificate });
+            if let Ok(LinkFrame::Certificate { certificate, .. }) =
+                await_response(asked, HANDSHAKE_TIMEOUT).await
+            {
                 return Ok(certificate);
             }
         }
         Err("the fleet's authority node is unreachable".to_owned())
     }
 
-    fn revise(self: &Arc<Self>) {
+    fn apply_credentials(self: &Arc<Self>) {
         let credentials = &self.credentials;
         let name = credentials.name();
         let certificate = credentials.certificate();
-        let ends = credentials.ends();
+        let ends = credentials.expires_at();
         self.step(|membership, _| membership.renew(name, certificate, ends));
         for revocation in self.credentials.revocations() {
             self.step(|membership, now| membership.revoke(revocation, now));
         }
     }
 
-    fn ask(&self, node: u64, frame: impl FnOnce(u64) -> Frame) -> Asked {
+    fn send_request(&self, node: u64, frame: impl FnOnce(u64) -> LinkFrame) -> PendingResponse {
         let mut state = self.state();
-        let link = state.membership.link_to(node, Class::Control);
+        let link = state.membership.link_to(node, LinkClass::Control);
         let link = link.and_then(|id| state.links.get_mut(&id));
-        link.ok_or(AskError::Away)?.ask(frame)
+        link.ok_or(PeerRequestError::Unreachable)?.send_request(frame)
     }
 
     /// Accepts connections, and limits the number of pending handshakes.
-    async fn accept_all(self: Arc<Self>, listener: TcpListener) {
+    async fn accept_loop(self: Arc<Self>, listener: TcpListener) {
         let mut handshakes = JoinSet::new();
         let mut open: VecDeque<(AbortHandle, SocketAddr)> = VecDeque::new();
         loop {
@@ -592,14 +602,14 @@ impl Shared {
                 }
                 Err(error) => {
                     warn!(%error, "failed to accept a connection from a node");
-                    time::sleep(ACCEPT_WAIT).await;
+                    time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
             if open.len() > HANDSHAKES_MAX
                 && let Some((oldest, from)) = open.pop_front()
             {
                 oldest.abort();
-                self.refuse("room", from, "too many pending handshakes");
+                self.record_rejection("room", from, "too many pending handshakes");
             }
         }
     }
@@ -609,107 +619,113 @@ impl Shared {
         // Frames are usually small and latency-sensitive.
         let _ = stream.set_nodelay(true);
         let accepting = TlsAcceptor::from(self.credentials.server_config()).accept(stream);
-        let stream = match time::timeout(HANDSHAKE_TIME, accepting).await {
+        let stream = match time::timeout(HANDSHAKE_TIMEOUT, accepting).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return self.refuse("tls", from, &explain(&error)),
-            Err(_) => return self.refuse("late", from, "the handshake timed out"),
+            Ok(Err(error)) => return self.record_rejection("tls", from, &describe_connection_error(&error)),
+            Err(_) => return self.record_rejection("late", from, "the handshake timed out"),
         };
         let session = stream.get_ref().1;
         let protocol = session.alpn_protocol();
-        if protocol == Some(JOIN) {
+        if protocol == Some(JOIN_PROTOCOL) {
             let joining = serve_join(self.credentials.clone(), stream, Arc::clone(&self.clock));
             if let Err(why) = joining.await {
-                self.refuse("join", from, &why);
+                self.record_rejection("join", from, &why);
             }
             return;
         }
-        let mut classes = [Class::Control, Class::Facts].into_iter();
+        let mut classes = [LinkClass::Control, LinkClass::Facts].into_iter();
         let Some(class) = classes.find(|class| protocol == Some(class.protocol())) else {
-            return self.refuse("protocol", from, "no protocol was negotiated");
+            return self.record_rejection("protocol", from, "no protocol was negotiated");
         };
         let shown = session.peer_certificates().unwrap_or_default();
         match self.credentials.identify(shown) {
-            Ok(shown) => self.open(stream.into(), &shown, class, None),
-            Err(why) => self.refuse("certificate", from, &why),
+            Ok(shown) => self.open_link(stream.into(), &shown, class, None),
+            Err(why) => self.record_rejection("certificate", from, &why),
         }
     }
 
-    fn refuse(&self, reason: &'static str, from: SocketAddr, why: &str) {
-        ::metrics::counter!(metrics::REFUSED_HANDSHAKES, "reason" => reason).increment(1);
+    fn record_rejection(&self, reason: &'static str, from: SocketAddr, why: &str) {
+        ::metrics::counter!(metrics::REJECTED_HANDSHAKES, "reason" => reason).increment(1);
         let now = self.clock.mono();
-        let is_told = is_news(&mut self.state().refusals, from.ip(), why, now);
+        let is_told = should_log_rejection(&mut self.state().logged_rejections, from.ip(), why, now);
         if is_told {
             warn!(%from, why, "rejected an incoming fleet connection");
         }
     }
 
-    async fn dial(self: Arc<Self>, address: String, class: Class) {
-        let connecting = time::timeout(HANDSHAKE_TIME, self.connect(&address, class)).await;
-        match connecting.unwrap_or_else(|_| Err(format!("no response within {HANDSHAKE_TIME:?}"))) {
-            Ok((stream, shown)) => self.open(stream, &shown, class, Some(address)),
-            Err(why) => self.step(|membership, _| membership.on_failed(&address, &why)),
+    async fn dial(self: Arc<Self>, address: String, class: LinkClass) {
+        let connecting = time::timeout(HANDSHAKE_TIMEOUT, self.connect(&address, class)).await;
+        match connecting.unwrap_or_else(|_| Err(format!("no response within {HANDSHAKE_TIMEOUT:?}"))) {
+            Ok((stream, shown)) => self.open_link(stream, &shown, class, Some(address)),
+            Err(why) => self.step(|membership, _| membership.on_dial_failed(&address, &why)),
         }
     }
 
-    async fn connect(&self, address: &str, class: Class) -> Result<(TlsStream<TcpStream>, Enrolled), String> {
+    async fn connect(
+        &self,
+        address: &str,
+        class: LinkClass,
+    ) -> Result<(TlsStream<TcpStream>, CertificateInfo), String> {
         let stream = TcpStream::connect(address).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let _ = stream.set_nodelay(true);
         let connector = TlsConnector::from(self.credentials.client_config(class));
         let stream = connector.connect(server_name(), stream).await;
-        let stream = stream.map_err(|error| explain(&error))?;
+        let stream = stream.map_err(|error| describe_connection_error(&error))?;
         let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let about = self.credentials.identify(shown)?;
         Ok((stream.into(), about))
     }
 
     /// Turns an authenticated connection into a link. `dialled` is the address, if this node dialled it.
-    fn open(
+    fn open_link(
         self: &Arc<Self>,
         stream: TlsStream<TcpStream>,
-        shown: &Enrolled,
-        class: Class,
+        shown: &CertificateInfo,
+        class: LinkClass,
         dialled: Option<String>,
     ) {
-        let opened = Opened {
+        let opened = OpenedLink {
             node: shown.node,
             class,
             dialled,
-            until: self.clock.mono() + self.credentials.time_with(shown),
+            expires_at: self.clock.mono() + self.credentials.link_lifetime(shown),
         };
         let mut state = self.state();
-        if state.is_ended {
+        if state.is_stopped {
             return;
         }
         let peer = (shown.node, shown.key);
-        self.end_replaced(&mut state, shown.node, shown.key);
+        self.close_superseded_links(&mut state, shown.node, shown.key);
         let id = state.last_link + 1;
         state.last_link = id;
         let (outbox, open, queue) = Outbox::new(opened.class);
-        let reader = Reader {
+        let reader = FrameDispatcher {
             shared: Arc::clone(self),
             link: id,
             node: opened.node,
             outbox: outbox.clone(),
-            answers: JoinSet::new(),
+            handlers: JoinSet::new(),
         };
-        let link = Link {
+        let link = LinkHandle {
             peer,
             outbox,
-            questions: BTreeMap::new(),
-            last_number: 0,
+            pending_requests: BTreeMap::new(),
+            last_request_number: 0,
             _open: open,
         };
         state.links.insert(id, link);
-        state.tasks.spawn(Arc::clone(self).carry(stream, queue, reader));
+        state
+            .tasks
+            .spawn(Arc::clone(self).run_link(stream, queue, reader));
         let actions = state.membership.on_opened(id, opened, self.clock.mono());
         self.perform(&mut state, actions);
     }
 
     /// Closes the node's links that use a key other than `key`. The node has lost that key, which may be compromised,
     /// and handshakes reject it from now on.
-    fn end_replaced(self: &Arc<Self>, state: &mut State, node: u64, key: [u8; 32]) {
-        let is_replaced = |link: &Link| link.peer.0 == node && link.peer.1 != key;
+    fn close_superseded_links(self: &Arc<Self>, state: &mut LinksState, node: u64, key: [u8; 32]) {
+        let is_replaced = |link: &LinkHandle| link.peer.0 == node && link.peer.1 != key;
         let replaced = state.links.iter().filter(|(_, link)| is_replaced(link));
         let replaced: Vec<LinkId> = replaced.map(|(id, _)| *id).collect();
         for id in replaced {
@@ -720,9 +736,14 @@ impl Shared {
         }
     }
 
-    async fn carry(self: Arc<Self>, stream: TlsStream<TcpStream>, queue: Queue, mut reader: Reader) {
+    async fn run_link(
+        self: Arc<Self>,
+        stream: TlsStream<TcpStream>,
+        queue: OutboxReceiver,
+        mut reader: FrameDispatcher,
+    ) {
         let id = reader.link;
-        let why = link::carry(stream, queue, move |received| reader.receive(received)).await;
+        let why = link::run_connection(stream, queue, move |received| reader.receive(received)).await;
         debug!(link = id, why, "a link has ended");
         self.state().links.remove(&id);
         self.step(|membership, now| membership.on_closed(id, &why, now));
@@ -730,97 +751,99 @@ impl Shared {
 }
 
 /// Dispatches the incoming frames of one link.
-struct Reader {
-    shared: Arc<Shared>,
+struct FrameDispatcher {
+    shared: Arc<LinksInner>,
     link: LinkId,
     node: u64,
     outbox: Outbox,
     /// Running request handlers, which are aborted with the link.
-    answers: JoinSet<()>,
+    handlers: JoinSet<()>,
 }
 
-impl Reader {
+impl FrameDispatcher {
     /// Handles a frame. An error closes the link.
-    fn receive(&mut self, received: Received) -> Result<(), String> {
+    fn receive(&mut self, received: ReceivedFrame) -> Result<(), String> {
         let id = self.link;
         let now = self.shared.clock.mono();
-        if !self.shared.state().membership.on_heard(id, now) {
+        if !self.shared.state().membership.on_activity(id, now) {
             // The link is already closed, and is only flushing its queue.
             return Ok(());
         }
         let number = received.number;
         match received.frame {
-            Ok(Frame::Facts(message)) => self.shared.events.arrived(self.node, message),
-            Ok(Frame::Relay(message)) => self.shared.events.relayed(self.node, message),
-            Ok(Frame::Providers(news)) => self.shared.events.provider_news(self.node, news),
-            Ok(Frame::Question {
-                within_ms, question, ..
-            }) => self.answer(number, Duration::from_millis(within_ms), question),
-            Ok(Frame::Renewal { certificate, .. }) => {
-                let frame = match self.renewed(&certificate) {
-                    Ok(certificate) => Frame::Certificate { number, certificate },
-                    Err(problem) => Frame::Nack { number, problem },
+            Ok(LinkFrame::Facts(message)) => self.shared.events.arrived(self.node, message),
+            Ok(LinkFrame::Relay(message)) => self.shared.events.relayed(self.node, message),
+            Ok(LinkFrame::Providers(news)) => self.shared.events.provider_news(self.node, news),
+            Ok(LinkFrame::Request {
+                timeout_ms, question, ..
+            }) => self.handle_request(number, Duration::from_millis(timeout_ms), question),
+            Ok(LinkFrame::Renewal { certificate, .. }) => {
+                let frame = match self.handle_renewal(&certificate) {
+                    Ok(certificate) => LinkFrame::Certificate { number, certificate },
+                    Err(problem) => LinkFrame::Nack { number, problem },
                 };
                 self.outbox.push(&frame);
             }
-            Ok(frame @ (Frame::Answer { .. } | Frame::Certificate { .. } | Frame::Nack { .. })) => {
-                self.answered(number, frame);
+            Ok(
+                frame @ (LinkFrame::Response { .. } | LinkFrame::Certificate { .. } | LinkFrame::Nack { .. }),
+            ) => {
+                self.handle_response(number, frame);
             }
-            Ok(Frame::End(why)) => return Err(why),
+            Ok(LinkFrame::Close(why)) => return Err(why),
             Ok(frame) => self
                 .shared
                 .step(|membership, now| membership.on_frame(id, frame, now)),
             Err(problem) => {
                 debug!(link = id, problem, "a frame cannot be read");
-                self.outbox.push(&Frame::Nack { number, problem });
+                self.outbox.push(&LinkFrame::Nack { number, problem });
             }
         }
         Ok(())
     }
 
     /// Delivers a response to the requester, if it is still waiting.
-    fn answered(&self, number: u64, frame: Frame) {
+    fn handle_response(&self, number: u64, frame: LinkFrame) {
         let mut state = self.shared.state();
         let link = state.links.get_mut(&self.link);
-        if let Some(waiting) = link.and_then(|link| link.questions.remove(&number)) {
+        if let Some(waiting) = link.and_then(|link| link.pending_requests.remove(&number)) {
             let _ = waiting.send(frame);
         }
     }
 
     /// Handles a request in a separate task, so that further frames can be read.
-    fn answer(&mut self, number: u64, within: Duration, question: PeerQuestion) {
-        while self.answers.try_join_next().is_some() {}
-        if self.answers.len() >= ANSWERS_MAX {
+    fn handle_request(&mut self, number: u64, within: Duration, question: PeerQuestion) {
+        while self.handlers.try_join_next().is_some() {}
+        if self.handlers.len() >= HANDLERS_MAX {
             let problem = "too many concurrent requests".to_owned();
-            self.outbox.push(&Frame::Nack { number, problem });
+            self.outbox.push(&LinkFrame::Nack { number, problem });
             return;
         }
         let tenant = match &question {
-            PeerQuestion::Receipt(call) => call.tenant.as_ref().map(Origin::tenant_number),
+            PeerQuestion::Receipt(call) => call.tenant.as_ref().map(FactOrigin::tenant_number),
             // The response counts the runs of all tenants.
             PeerQuestion::Exposed { .. } => None,
         };
         let allowed = self.shared.credentials.tenants_of((self.node, FROM_NOW_ON));
         if allowed.is_some_and(|allowed| tenant.is_none_or(|tenant| !allowed.contains(&tenant))) {
             let problem = "a node that is limited to some tenants cannot query other nodes".to_owned();
-            self.outbox.push(&Frame::Nack { number, problem });
+            self.outbox.push(&LinkFrame::Nack { number, problem });
             return;
         }
-        let desk = Arc::clone(&self.shared.desk);
+        let desk = Arc::clone(&self.shared.handler);
         let outbox = self.outbox.clone();
         let node = self.node;
-        self.answers.spawn(async move {
-            let answer = time::timeout(within.min(ANSWER_TIME), desk.answer(node, question)).await;
+        self.handlers.spawn(async move {
+            let answer = time::timeout(within.min(HANDLER_TIMEOUT), desk.answer(node, question)).await;
             let frame = match answer.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
-                Ok(answer) => Frame::Answer { number, answer },
-                Err(problem) => Frame::Nack { number, problem },
+                Ok(answer) => LinkFrame::Response { number, answer },
+                Err(problem) => LinkFrame::Nack { number, problem },
             };
             outbox.push(&frame);
         });
     }
 
     /// Reissues a certificate, but only for the node at the other end of this link.
-    fn renewed(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
+    fn handle_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let credentials = &self.shared.credentials;
         if credentials.learn(certificate)?.node != self.node {
             return Err("invalid certificate: expected the requesting node's certificate".to_owned());
@@ -831,11 +854,16 @@ impl Reader {
 
 /// Returns whether a rejection should be logged, and if so records it. Recent repeats for the same address and reason
 /// are suppressed.
-fn is_news(told: &mut BTreeMap<(IpAddr, String), Duration>, from: IpAddr, why: &str, now: Duration) -> bool {
-    told.retain(|_, at| now.saturating_sub(*at) < TELL_EVERY);
+fn should_log_rejection(
+    told: &mut BTreeMap<(IpAddr, String), Duration>,
+    from: IpAddr,
+    why: &str,
+    now: Duration,
+) -> bool {
+    told.retain(|_, at| now.saturating_sub(*at) < REJECTION_LOG_INTERVAL);
     // Ignore digits, because times and numbers differ between attempts.
     let refusal = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));
-    let is_news = told.len() < TOLD_MAX && !told.contains_key(&refusal);
+    let is_news = told.len() < LOGGED_REJECTIONS_MAX && !told.contains_key(&refusal);
     if is_news {
         told.insert(refusal, now);
     }

@@ -20,12 +20,12 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{FROM_NOW_ON, FleetNode, LinkState, MEMBERS_MAX, PeerCard, Signatures};
 use serde_bytes::ByteBuf;
 
-use crate::frame::{Frame, Hello};
-use crate::tls::SAYS_REVOKED;
-use crate::{Class, Enrolled, Member, Revocation};
+use crate::frame::{Hello, LinkFrame};
+use crate::tls::PEER_REPORTS_REVOKED;
+use crate::{CertificateInfo, FleetMember, LinkClass, Revocation};
 
 /// Maximum number of concurrent links to one peer, across all classes and including links that are about to close.
-const LINKS_OF_PEER_MAX: usize = 16;
+const LINKS_PER_PEER_MAX: usize = 16;
 
 /// Maximum length of another node's name, address or version.
 const TEXT_BYTES_MAX: usize = 255;
@@ -35,7 +35,7 @@ const PING_AFTER: Duration = Duration::from_secs(1);
 
 /// Minimum time between two pings from one end. It leaves the next ping to the other end, so that both measure the
 /// round-trip time.
-const PING_EVERY: Duration = Duration::from_millis(1250);
+const PING_INTERVAL: Duration = Duration::from_millis(1250);
 
 /// A link is dead after this time without a frame.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
@@ -45,30 +45,30 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// Minimum time between two attempts to dial a node. The maximum is twice this plus one tick, which is less than a
 /// second.
-const DIAL_EVERY_MS: u64 = 400;
+const DIAL_INTERVAL_MS: u64 = 400;
 
 /// Minimum time between two forwarded updates about the same node. A node's address changes only on a restart; one that
 /// sent more updates would make every node write to every other.
-const PASS_ON_EVERY: Duration = Duration::from_secs(1);
+const FORWARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum increase of a node's start time over its previous process's saved one, because that process may have sent
 /// newer descriptions since saving.
-const SUCCESSOR_MS: u64 = 1000;
+const RESTART_MARGIN_MS: u64 = 1000;
 
 /// Close reason: either end of the link was revoked.
 const REVOKED: &str = "the certificate of the node was revoked";
 
 /// Close reason: the link's send queue rejected a frame.
-const NO_ROOM: &str = "a frame could not be queued: it is too long, or the node reads too slowly";
+const QUEUE_FULL: &str = "a frame could not be queued: it is too long, or the node reads too slowly";
 
 /// Close reason: a copy of this node's data directory is running.
 const COPIED: &str = "its data directory was copied, and the copy was started later; run only one of the two";
 
 /// The problem reported for this node if peers reject it before it has received its revocation.
-const TOLD_REVOKED: &str = "another node reports that this node was revoked";
+const REPORTED_REVOKED: &str = "another node reports that this node was revoked";
 
 /// Close reason: a certificate has expired. The next link needs valid ones.
-const OUT_OF_DATE: &str = "a certificate used by the link has expired";
+const CERTIFICATE_EXPIRED: &str = "a certificate used by the link has expired";
 
 /// Close reason: the link was dialled for a different node.
 const OTHER_NODE: &str = "the address belongs to another node";
@@ -80,10 +80,10 @@ const REPLACED: &str = "the link was replaced by another";
 pub type LinkId = u64;
 
 /// Verifies certificates and revocations against the fleet's authority, and remembers them.
-pub trait Certificates: Signatures {
+pub trait CertificateStore: Signatures {
     /// Verifies and parses a certificate. Returns an error if the fleet's authority did not sign it. The key is
     /// remembered for checking the node's signatures, even after the certificate expires.
-    fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String>;
+    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String>;
 
     /// Records a revocation. Returns an error if the authority did not sign it.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String>;
@@ -92,37 +92,37 @@ pub trait Certificates: Signatures {
 /// Arguments of [`Membership::new`].
 pub struct MembershipArguments {
     /// The description that this node advertises.
-    pub me: Member,
-    pub ends: Timestamp,
+    pub me: FleetMember,
+    pub certificate_expiry: Timestamp,
     /// Addresses to dial in addition to the known members.
     pub seeds: Vec<String>,
     /// The members saved by this node's previous process.
-    pub members: Vec<Member>,
+    pub members: Vec<FleetMember>,
     pub revocations: Vec<Revocation>,
     /// Seed for the dial jitter. It should differ between nodes.
-    pub chance: u64,
-    pub certificates: Arc<dyn Certificates>,
+    pub rng_seed: u64,
+    pub certificates: Arc<dyn CertificateStore>,
 }
 
 /// A link whose handshake has just completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedLink {
     /// The peer's node number, from its certificate.
     pub node: u64,
-    pub class: Class,
+    pub class: LinkClass,
     /// The dialled address, or `None` if the peer dialled.
     pub dialled: Option<String>,
     /// The time at which the first of the two certificates expires.
-    pub until: Duration,
+    pub expires_at: Duration,
 }
 
 /// An action that the caller of [`Membership`] must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum MembershipAction {
     /// Dial an address, without waiting for earlier attempts.
-    Dial { address: String, class: Class },
-    /// Send a frame. If the link cannot queue it, call [`Membership::on_full`].
-    Send { link: LinkId, frame: Frame },
+    Dial { address: String, class: LinkClass },
+    /// Send a frame. If the link cannot queue it, call [`Membership::on_queue_full`].
+    Send { link: LinkId, frame: LinkFrame },
     /// Close a link after flushing its queue. The state machine has already forgotten it.
     Close {
         link: LinkId,
@@ -132,18 +132,18 @@ pub enum Action {
     /// Report that facts can now be exchanged with a node, or that its card has changed.
     Connected(PeerCard),
     /// Report that facts can no longer be exchanged with a node.
-    Gone(u64),
+    Disconnected(u64),
     /// Persist the known members for the next start.
-    Keep(Vec<Member>),
+    SaveMembers(Vec<FleetMember>),
     /// Record the round-trip time of a ping.
-    Measured(Duration),
+    RecordRoundTrip(Duration),
     /// Warn the operator that an address is unreachable. Emitted only when the reason changes.
-    Unreached { address: String, why: String },
+    Unreachable { address: String, why: String },
 }
 
 /// A configured address to dial.
 #[derive(Debug)]
-struct Seed {
+struct SeedAddress {
     address: String,
     /// The node that was last found at the address.
     node: Option<u64>,
@@ -153,16 +153,16 @@ struct Seed {
 
 /// The state of another known node.
 #[derive(Debug)]
-struct Peer {
+struct PeerState {
     /// The description as relayed to others, with a blank card.
-    member: Member,
+    member: FleetMember,
     /// The time at which the peer's address was last forwarded.
-    passed_on: Duration,
-    ends: Timestamp,
+    forwarded_at: Duration,
+    certificate_expiry: Timestamp,
     /// The card that the peer has sent, while it has a link.
     card: Option<PeerCard>,
-    /// The card last reported through [`Action::Connected`].
-    told: Option<PeerCard>,
+    /// The card last reported through [`MembershipAction::Connected`].
+    reported_card: Option<PeerCard>,
     dial_at: Duration,
     /// The time at which the control link last came up or went down.
     since: Duration,
@@ -172,32 +172,32 @@ struct Peer {
 }
 
 #[derive(Debug)]
-struct Link {
+struct TrackedLink {
     node: u64,
-    class: Class,
+    class: LinkClass,
     dialled: Option<String>,
     /// Whether the peer has shown that it also has the link. Only then is the link used.
-    is_proven: bool,
-    heard: Duration,
-    pinged: Duration,
-    until: Duration,
+    is_confirmed: bool,
+    received_at: Duration,
+    pinged_at: Duration,
+    expires_at: Duration,
 }
 
 /// The membership state machine. Each input returns actions that must be performed in order.
 pub struct Membership {
-    me: Member,
-    ends: Timestamp,
-    seeds: Vec<Seed>,
-    peers: BTreeMap<u64, Peer>,
+    me: FleetMember,
+    certificate_expiry: Timestamp,
+    seeds: Vec<SeedAddress>,
+    peers: BTreeMap<u64, PeerState>,
     revocations: BTreeMap<u64, Revocation>,
-    links: BTreeMap<LinkId, Link>,
-    chance: fastrand::Rng,
-    certificates: Arc<dyn Certificates>,
-    began: Duration,
-    ticked: Duration,
-    actions: Vec<Action>,
+    links: BTreeMap<LinkId, TrackedLink>,
+    rng: fastrand::Rng,
+    certificates: Arc<dyn CertificateStore>,
+    started_at: Duration,
+    last_tick: Duration,
+    actions: Vec<MembershipAction>,
     /// Whether the known members have changed and must be persisted.
-    is_changed: bool,
+    is_dirty: bool,
     /// Whether a process that started later is using this node's number and key.
     is_copied: bool,
     /// In a cluster, the live nodes. Others are known only while they have a link.
@@ -209,89 +209,90 @@ impl Membership {
     pub fn new(arguments: MembershipArguments, now: Duration) -> Self {
         let mut seeds = arguments.seeds;
         seeds.retain(|address| *address != arguments.me.address);
-        let seeds = seeds.into_iter().map(|address| Seed::new(address, now));
+        let seeds = seeds.into_iter().map(|address| SeedAddress::new(address, now));
         let revocations = arguments.revocations.into_iter();
         let mut me = arguments.me;
         let members = arguments.members;
         if let Some(before) = members.iter().find(|one| one.card.node == me.card.node) {
             // The clock may have gone back since.
-            me.started = me.started.max(before.started.saturating_add(SUCCESSOR_MS));
+            me.started = me.started.max(before.started.saturating_add(RESTART_MARGIN_MS));
         }
         me.sign(&*arguments.certificates);
         let mut machine = Self {
             me,
-            ends: arguments.ends,
+            certificate_expiry: arguments.certificate_expiry,
             seeds: seeds.collect(),
             peers: BTreeMap::new(),
             revocations: revocations.map(|one| (one.node, one)).collect(),
             links: BTreeMap::new(),
-            chance: fastrand::Rng::with_seed(arguments.chance),
+            rng: fastrand::Rng::with_seed(arguments.rng_seed),
             certificates: arguments.certificates,
-            began: now,
-            ticked: now,
+            started_at: now,
+            last_tick: now,
             actions: Vec::new(),
-            is_changed: false,
+            is_dirty: false,
             is_copied: false,
             live: None,
         };
         for member in members {
-            if member.card.node != machine.number() {
+            if member.card.node != machine.local_node() {
                 // Its certificate may come from a previous authority of the fleet.
-                let _ = machine.take(member, None, now);
+                let _ = machine.merge_member(member, None, now);
             }
         }
         // Persist this process's start time for the next process.
-        machine.is_changed = true;
+        machine.is_dirty = true;
         machine
     }
 
     /// Runs the timers. Must be called every 100 ms.
-    pub fn on_tick(&mut self, now: Duration) -> Vec<Action> {
-        if now.saturating_sub(self.ticked) > STALLED_AFTER {
+    pub fn on_tick(&mut self, now: Duration) -> Vec<MembershipAction> {
+        if now.saturating_sub(self.last_tick) > STALLED_AFTER {
             // Frames that peers sent in the meantime have not been read yet.
             for link in self.links.values_mut() {
-                link.heard = now;
+                link.received_at = now;
             }
         }
-        self.ticked = now;
-        let is_silent = |link: &Link| now.saturating_sub(link.heard) >= DEAD_AFTER;
+        self.last_tick = now;
+        let is_silent = |link: &TrackedLink| now.saturating_sub(link.received_at) >= DEAD_AFTER;
         for id in self.links_where(is_silent) {
             self.close(id, "no response for 3 seconds", now);
         }
-        for id in self.links_where(|link| link.until <= now) {
-            self.close(id, OUT_OF_DATE, now);
+        for id in self.links_where(|link| link.expires_at <= now) {
+            self.close(id, CERTIFICATE_EXPIRED, now);
         }
-        let is_due = |link: &Link| {
-            now.saturating_sub(link.heard) >= PING_AFTER && now.saturating_sub(link.pinged) >= PING_EVERY
+        let is_due = |link: &TrackedLink| {
+            now.saturating_sub(link.received_at) >= PING_AFTER
+                && now.saturating_sub(link.pinged_at) >= PING_INTERVAL
         };
         for id in self.links_where(is_due) {
             self.ping(id, now);
         }
         self.forget_departed();
-        if !self.is_revoked(self.number()) && !self.is_copied {
+        if !self.is_revoked(self.local_node()) && !self.is_copied {
             self.dial_due(now);
         }
-        self.finish()
+        self.take_actions()
     }
 
     /// Handles a new link on which both ends have presented valid certificates.
-    pub fn on_opened(&mut self, id: LinkId, opened: Opened, now: Duration) -> Vec<Action> {
-        let Opened {
+    pub fn on_opened(&mut self, id: LinkId, opened: OpenedLink, now: Duration) -> Vec<MembershipAction> {
+        let OpenedLink {
             node,
             class,
             dialled,
-            until,
+            expires_at,
         } = opened;
-        let link = Link {
+        let link = TrackedLink {
             node,
             class,
             dialled,
-            is_proven: false,
-            heard: now,
-            pinged: now,
-            until,
+            is_confirmed: false,
+            received_at: now,
+            pinged_at: now,
+            expires_at,
         };
-        let refusal = self.refusal(&link);
+        let refusal = self.rejection_reason(&link);
         for seed in &mut self.seeds {
             if link.dialled.as_ref() == Some(&seed.address) {
                 seed.node = Some(node);
@@ -301,33 +302,33 @@ impl Membership {
             }
         }
         if let (Some(OTHER_NODE), Some(address)) = (refusal, &link.dialled) {
-            self.note_problem(address, OTHER_NODE);
+            self.record_problem(address, OTHER_NODE);
         }
         self.links.insert(id, link);
         if let Some(why) = refusal {
             self.close(id, why, now);
         } else {
-            if class == Class::Control {
-                self.say_all(id);
+            if class == LinkClass::Control {
+                self.send_full_state(id);
             }
             self.ping(id, now);
         }
-        self.finish()
+        self.take_actions()
     }
 
     /// Returns the reason to reject a new link, if any.
-    fn refusal(&self, link: &Link) -> Option<&'static str> {
-        let Link { node, class, .. } = *link;
-        let is_for_other = |peer: &Peer| {
+    fn rejection_reason(&self, link: &TrackedLink) -> Option<&'static str> {
+        let TrackedLink { node, class, .. } = *link;
+        let is_for_other = |peer: &PeerState| {
             peer.member.card.node != node && Some(&peer.member.address) == link.dialled.as_ref()
         };
-        if node == self.number() {
+        if node == self.local_node() {
             Some("the address belongs to this node")
         } else if self.is_copied {
             Some(COPIED)
-        } else if self.is_revoked(node) || self.is_revoked(self.number()) {
+        } else if self.is_revoked(node) || self.is_revoked(self.local_node()) {
             Some(REVOKED)
-        } else if self.links_where(|link| link.node == node).len() >= LINKS_OF_PEER_MAX {
+        } else if self.links_where(|link| link.node == node).len() >= LINKS_PER_PEER_MAX {
             Some("the node has too many links")
         } else if self.link_to(node, class).is_some() && self.peers.values().any(is_for_other) {
             // Otherwise each attempt to reach the other node would replace a working link.
@@ -338,28 +339,28 @@ impl Membership {
     }
 
     /// Handles a link that has closed or failed.
-    pub fn on_closed(&mut self, id: LinkId, why: &str, now: Duration) -> Vec<Action> {
-        self.forget(id, why, now);
-        self.finish()
+    pub fn on_closed(&mut self, id: LinkId, why: &str, now: Duration) -> Vec<MembershipAction> {
+        self.remove_link(id, why, now);
+        self.take_actions()
     }
 
     /// Handles a frame that did not fit into a link's send queue.
-    pub fn on_full(&mut self, id: LinkId, now: Duration) -> Vec<Action> {
+    pub fn on_queue_full(&mut self, id: LinkId, now: Duration) -> Vec<MembershipAction> {
         // A facts link can afford to lose a ping, but a control link must not lose a revocation.
         let link = self.links.get(&id);
-        if link.is_some_and(|link| link.class == Class::Control) {
-            self.close(id, NO_ROOM, now);
+        if link.is_some_and(|link| link.class == LinkClass::Control) {
+            self.close(id, QUEUE_FULL, now);
         }
-        self.finish()
+        self.take_actions()
     }
 
     /// Handles a failed attempt to dial an address.
-    pub fn on_failed(&mut self, address: &str, why: &str) -> Vec<Action> {
-        self.note_problem(address, why);
-        self.finish()
+    pub fn on_dial_failed(&mut self, address: &str, why: &str) -> Vec<MembershipAction> {
+        self.record_problem(address, why);
+        self.take_actions()
     }
 
-    fn note_problem(&mut self, address: &str, why: &str) {
+    fn record_problem(&mut self, address: &str, why: &str) {
         let peers = self.peers.values_mut();
         let of_peers = peers.filter(|peer| peer.member.address == address);
         let seeds = self.seeds.iter_mut().filter(|seed| seed.address == address);
@@ -372,69 +373,71 @@ impl Membership {
         if is_new {
             let address = address.to_owned();
             let why = why.to_owned();
-            self.actions.push(Action::Unreached { address, why });
+            self.actions.push(MembershipAction::Unreachable { address, why });
         }
     }
 
     /// Records activity on a link. Returns whether the link is still open.
-    pub fn on_heard(&mut self, id: LinkId, now: Duration) -> bool {
+    pub fn on_activity(&mut self, id: LinkId, now: Duration) -> bool {
         let Some(link) = self.links.get_mut(&id) else {
             return false;
         };
         // Activity does not extend the timeout until the link is confirmed, which on a control link takes the peer's
         // card.
-        if link.is_proven {
-            link.heard = now;
+        if link.is_confirmed {
+            link.received_at = now;
         }
         true
     }
 
     /// Handles a frame. Requests, responses and facts are handled elsewhere, and count here only as activity.
-    pub fn on_frame(&mut self, id: LinkId, frame: Frame, now: Duration) -> Vec<Action> {
+    pub fn on_frame(&mut self, id: LinkId, frame: LinkFrame, now: Duration) -> Vec<MembershipAction> {
         let Some(link) = self.links.get(&id) else {
             return Vec::new();
         };
         let node = link.node;
         let class = link.class;
         match frame {
-            Frame::Hello(hello) => {
-                if let Err(problem) = self.believe(id, hello, now) {
+            LinkFrame::Hello(hello) => {
+                if let Err(problem) = self.merge_hello(id, hello, now) {
                     self.close(id, &problem, now);
                 }
             }
-            Frame::Ping(number) => self.send(id, Frame::Pong(number)),
-            Frame::Pong(number) if class == Class::Control => self.measure(node, number, now),
+            LinkFrame::Ping(number) => self.send(id, LinkFrame::Pong(number)),
+            LinkFrame::Pong(number) if class == LinkClass::Control => {
+                self.record_round_trip(node, number, now);
+            }
             _ => {}
         }
-        if class == Class::Facts {
-            self.prove(id, now);
+        if class == LinkClass::Facts {
+            self.confirm_link(id, now);
         }
-        self.on_heard(id, now);
-        self.finish()
+        self.on_activity(id, now);
+        self.take_actions()
     }
 
     /// Updates and advertises the tenants and groups that this node serves.
-    pub fn change_card(&mut self, card: PeerCard) -> Vec<Action> {
+    pub fn set_card(&mut self, card: PeerCard) -> Vec<MembershipAction> {
         self.me.card = card;
-        self.say_anew();
-        self.finish()
+        self.announce_self();
+        self.take_actions()
     }
 
     /// Sets the live nodes of the cluster, with their addresses, which replace the seeds.
-    pub fn set_live(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<Action> {
+    pub fn set_live(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<MembershipAction> {
         let others = nodes
             .iter()
-            .filter(|(node, _)| *node != self.number() && !self.is_revoked(*node));
+            .filter(|(node, _)| *node != self.local_node() && !self.is_revoked(*node));
         let mut addresses: BTreeSet<&String> = others.map(|(_, address)| address).collect();
         addresses.remove(&self.me.address);
         self.seeds.retain(|seed| addresses.remove(&seed.address));
         let added = addresses
             .into_iter()
-            .map(|address| Seed::new(address.clone(), now));
+            .map(|address| SeedAddress::new(address.clone(), now));
         self.seeds.extend(added);
         self.live = Some(nodes.iter().map(|(node, _)| *node).collect());
         self.forget_departed();
-        self.finish()
+        self.take_actions()
     }
 
     /// Returns whether a node is not, or no longer, a live node of this node's cluster.
@@ -450,46 +453,46 @@ impl Membership {
     }
 
     /// Sets this node's name, certificate and expiry time, and advertises them if the certificate has changed.
-    pub fn renew(&mut self, name: String, certificate: Vec<u8>, ends: Timestamp) -> Vec<Action> {
+    pub fn renew(&mut self, name: String, certificate: Vec<u8>, ends: Timestamp) -> Vec<MembershipAction> {
         if self.me.certificate != certificate {
             self.me.name = name;
             self.me.certificate = certificate;
-            self.ends = ends;
-            self.say_anew();
+            self.certificate_expiry = ends;
+            self.announce_self();
         }
-        self.finish()
+        self.take_actions()
     }
 
     /// Applies a revocation from the local records. Does nothing if the node is already revoked.
-    pub fn revoke(&mut self, revocation: Revocation, now: Duration) -> Vec<Action> {
+    pub fn revoke(&mut self, revocation: Revocation, now: Duration) -> Vec<MembershipAction> {
         if !self.is_revoked(revocation.node) {
-            self.cut_off(revocation, None, now);
+            self.apply_revocation(revocation, None, now);
         }
-        self.finish()
+        self.take_actions()
     }
 
     /// Returns the confirmed link of the given class to a node.
-    pub fn link_to(&self, node: u64, class: Class) -> Option<LinkId> {
+    pub fn link_to(&self, node: u64, class: LinkClass) -> Option<LinkId> {
         let mut links = self.links.iter();
-        let found = links.find(|(_, link)| link.node == node && link.class == class && link.is_proven);
+        let found = links.find(|(_, link)| link.node == node && link.class == class && link.is_confirmed);
         found.map(|(id, _)| *id)
     }
 
     /// Returns the number of nodes with a confirmed link of the given class.
-    pub fn count(&self, class: Class) -> usize {
-        self.links_where(|link| link.class == class && link.is_proven)
+    pub fn link_count(&self, class: LinkClass) -> usize {
+        self.links_where(|link| link.class == class && link.is_confirmed)
             .len()
     }
 
     /// Returns the numbers of the other nodes that are not revoked, whether reachable or not.
-    pub fn others(&self) -> Vec<u64> {
+    pub fn peer_numbers(&self) -> Vec<u64> {
         let numbers = self.peers.keys().copied();
         numbers.filter(|node| !self.is_revoked(*node)).collect()
     }
 
     /// Lists every known node, sorted by name. `wall` is the current wall-clock time.
     pub fn nodes(&self, now: Duration, wall: Timestamp) -> Vec<FleetNode> {
-        let row = |member: &Member, ends: Timestamp, (state, since): (LinkState, Duration)| {
+        let row = |member: &FleetMember, ends: Timestamp, (state, since): (LinkState, Duration)| {
             let revocation = self.revocations.get(&member.card.node);
             let since = Timestamp(wall.0.saturating_sub(millis(now.saturating_sub(since))));
             FleetNode {
@@ -508,14 +511,18 @@ impl Membership {
                 cluster: None,
             }
         };
-        let mut me = row(&self.me, self.ends, (LinkState::Here, self.began));
-        me.problem = self.own_problem().map(str::to_owned);
+        let mut me = row(
+            &self.me,
+            self.certificate_expiry,
+            (LinkState::Here, self.started_at),
+        );
+        me.problem = self.local_problem().map(str::to_owned);
         let mut nodes = vec![me];
         for (node, peer) in &self.peers {
             let state = self.state_of(*node, peer);
-            let known = row(&peer.member, peer.ends, (state, peer.since));
+            let known = row(&peer.member, peer.certificate_expiry, (state, peer.since));
             let is_lacking = match known.state {
-                LinkState::Up => self.link_to(*node, Class::Facts).is_none(),
+                LinkState::Up => self.link_to(*node, LinkClass::Facts).is_none(),
                 LinkState::Down => true,
                 LinkState::Here | LinkState::Revoked | LinkState::Unknown => false,
             };
@@ -525,14 +532,14 @@ impl Membership {
                 ..known
             });
         }
-        in_order(nodes)
+        sorted_by_name(nodes)
     }
 
     /// Returns the link state of a peer that is not revoked.
-    fn state_of(&self, node: u64, peer: &Peer) -> LinkState {
-        if self.link_to(node, Class::Control).is_some() {
+    fn state_of(&self, node: u64, peer: &PeerState) -> LinkState {
+        if self.link_to(node, LinkClass::Control).is_some() {
             LinkState::Up
-        } else if self.is_copied || self.is_revoked(self.number()) || peer.refuses_this_node() {
+        } else if self.is_copied || self.is_revoked(self.local_node()) || peer.reports_us_revoked() {
             LinkState::Unknown
         } else {
             LinkState::Down
@@ -541,24 +548,24 @@ impl Membership {
 
     /// Returns the reason why the fleet excludes this node, if it does. Peers being down is not such a reason.
     pub fn exclusion(&self, wall: Timestamp) -> Option<&'static str> {
-        if self.is_revoked(self.number()) {
+        if self.is_revoked(self.local_node()) {
             return Some("it was revoked; its machine can join as a new node with a different `--data-dir`");
         }
         let expired = "its certificate has expired; join again with `anthill node join ADDRESS TOKEN`";
-        self.own_problem()
-            .or_else(|| (self.ends <= wall).then_some(expired))
+        self.local_problem()
+            .or_else(|| (self.certificate_expiry <= wall).then_some(expired))
     }
 
     /// Returns the problem, if any, that makes this node itself the cause of its missing links.
-    fn own_problem(&self) -> Option<&'static str> {
+    fn local_problem(&self) -> Option<&'static str> {
         if self.is_copied {
             return Some(COPIED);
         }
-        let is_told = self.peers.values().any(Peer::refuses_this_node);
-        (is_told && !self.is_revoked(self.number())).then_some(TOLD_REVOKED)
+        let is_told = self.peers.values().any(PeerState::reports_us_revoked);
+        (is_told && !self.is_revoked(self.local_node())).then_some(REPORTED_REVOKED)
     }
 
-    const fn number(&self) -> u64 {
+    const fn local_node(&self) -> u64 {
         self.me.card.node
     }
 
@@ -566,77 +573,78 @@ impl Membership {
         self.revocations.contains_key(&node)
     }
 
-    fn links_where(&self, is_meant: impl Fn(&Link) -> bool) -> Vec<LinkId> {
+    fn links_where(&self, is_meant: impl Fn(&TrackedLink) -> bool) -> Vec<LinkId> {
         let meant = self.links.iter().filter(|(_, link)| is_meant(link));
         meant.map(|(id, _)| *id).collect()
     }
 
-    fn finish(&mut self) -> Vec<Action> {
-        if mem::take(&mut self.is_changed) {
-            let me = Member {
-                card: blank(self.number()),
+    fn take_actions(&mut self) -> Vec<MembershipAction> {
+        if mem::take(&mut self.is_dirty) {
+            let me = FleetMember {
+                card: blank_card(self.local_node()),
                 ..self.me.clone()
             };
             let others = self.peers.values().map(|peer| peer.member.clone());
             let members = [me].into_iter().chain(others);
-            self.actions.push(Action::Keep(members.collect()));
+            self.actions
+                .push(MembershipAction::SaveMembers(members.collect()));
         }
         mem::take(&mut self.actions)
     }
 
-    fn send(&mut self, link: LinkId, frame: Frame) {
-        self.actions.push(Action::Send { link, frame });
+    fn send(&mut self, link: LinkId, frame: LinkFrame) {
+        self.actions.push(MembershipAction::Send { link, frame });
     }
 
     fn ping(&mut self, id: LinkId, now: Duration) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.pinged = now;
-            self.send(id, Frame::Ping(micros(now)));
+            link.pinged_at = now;
+            self.send(id, LinkFrame::Ping(micros(now)));
         }
     }
 
-    fn measure(&mut self, node: u64, number: u64, now: Duration) {
+    fn record_round_trip(&mut self, node: u64, number: u64, now: Duration) {
         let time = now.saturating_sub(Duration::from_micros(number));
         if let Some(peer) = self.peers.get_mut(&node).filter(|_| time < DEAD_AFTER) {
             peer.round_trip = Some(time);
-            self.actions.push(Action::Measured(time));
+            self.actions.push(MembershipAction::RecordRoundTrip(time));
         }
     }
 
     /// Sends all known members and revocations over a control link.
-    fn say_all(&mut self, id: LinkId) {
+    fn send_full_state(&mut self, id: LinkId) {
         let others = self.peers.values().map(|peer| &peer.member);
         // A description that its node has not signed is trusted only locally.
         let others = others.filter(|member| !member.signature.is_empty()).cloned();
         let hello = Hello {
-            members: [self.described()].into_iter().chain(others).collect(),
+            members: [self.advertised_member()].into_iter().chain(others).collect(),
             revocations: self.revocations.values().cloned().collect(),
         };
-        self.send(id, Frame::Hello(hello));
+        self.send(id, LinkFrame::Hello(hello));
     }
 
     /// Signs this node's changed description and broadcasts it.
-    fn say_anew(&mut self) {
+    fn announce_self(&mut self) {
         self.me.started += 1;
         self.me.sign(&*self.certificates);
-        self.is_changed = true;
+        self.is_dirty = true;
         let hello = Hello {
-            members: vec![self.described()],
+            members: vec![self.advertised_member()],
             revocations: Vec::new(),
         };
-        self.spread(&hello, None);
+        self.broadcast(&hello, None);
     }
 
     /// Returns this node's description as it is advertised.
-    fn described(&self) -> Member {
-        Member {
-            card: self.allowed(self.me.card.clone()),
+    fn advertised_member(&self) -> FleetMember {
+        FleetMember {
+            card: self.restrict_card(self.me.card.clone()),
             ..self.me.clone()
         }
     }
 
     /// Removes the tenants and groups that the node's certificate does not allow from its card.
-    fn allowed(&self, mut card: PeerCard) -> PeerCard {
+    fn restrict_card(&self, mut card: PeerCard) -> PeerCard {
         if let Some(allowed) = self.certificates.tenants_of((card.node, FROM_NOW_ON)) {
             card.tenants.retain(|tenant| allowed.contains(tenant));
             let groups = self.certificates.groups_of(card.node);
@@ -647,35 +655,35 @@ impl Membership {
 
     /// Sends an update over all control links except `source`. Unconfirmed links are included, because they have
     /// already been sent the full state.
-    fn spread(&mut self, news: &Hello, source: Option<LinkId>) {
-        for id in self.links_where(|link| link.class == Class::Control) {
+    fn broadcast(&mut self, news: &Hello, source: Option<LinkId>) {
+        for id in self.links_where(|link| link.class == LinkClass::Control) {
             if Some(id) != source {
-                self.send(id, Frame::Hello(news.clone()));
+                self.send(id, LinkFrame::Hello(news.clone()));
             }
         }
     }
 
     /// Merges a peer's hello. Returns an error if it contains anything invalid, such as data that the authority has not
     /// signed.
-    fn believe(&mut self, id: LinkId, hello: Hello, now: Duration) -> Result<(), String> {
+    fn merge_hello(&mut self, id: LinkId, hello: Hello, now: Duration) -> Result<(), String> {
         let Some(by) = self.links.get(&id).map(|link| link.node) else {
             return Ok(());
         };
         for revocation in hello.revocations {
             if !self.is_revoked(revocation.node) {
                 self.certificates.revoke(&revocation)?;
-                self.cut_off(revocation, Some(id), now);
+                self.apply_revocation(revocation, Some(id), now);
             }
         }
         let mut news = Hello::default();
         for member in hello.members.into_iter().take(MEMBERS_MAX) {
             let node = member.card.node;
-            if node == self.number() {
-                self.give_way_to(&member, now);
+            if node == self.local_node() {
+                self.yield_to_copy(&member, now);
             }
             // A revoked node's facts remain, so nodes that join later need its key. No updates about it are accepted.
             let is_closed = self.is_revoked(node) && self.peers.contains_key(&node);
-            if node == self.number() || is_closed || !self.links.contains_key(&id) {
+            if node == self.local_node() || is_closed || !self.links.contains_key(&id) {
                 continue;
             }
             if node != by && self.has_departed(node) {
@@ -690,58 +698,63 @@ impl Membership {
             let former: Vec<ByteBuf> = member
                 .former
                 .iter()
-                .take(Member::FORMER_MAX)
+                .take(FleetMember::FORMER_MAX)
                 .cloned()
                 .chain(before)
                 .collect();
-            let is_news = self.take(member, Some(by), now)?;
+            let is_news = self.merge_member(member, Some(by), now)?;
             if let Some(peer) = self.peers.get_mut(&node) {
-                self.is_changed |= peer
+                self.is_dirty |= peer
                     .member
-                    .keep_former(former, |one| self.certificates.learn(one).ok());
+                    .add_former_certificates(former, |one| self.certificates.learn(one).ok());
             }
             if is_news {
                 news.members.push(self.peers[&node].member.clone());
             }
             if node == by {
-                self.prove(id, now);
-                self.tell(node);
+                self.confirm_link(id, now);
+                self.report_connectivity(node);
             }
         }
         if !news.members.is_empty() {
-            self.spread(&news, Some(id));
+            self.broadcast(&news, Some(id));
         }
         Ok(())
     }
 
     /// Merges a member's description, which was sent by the node `by`, or loaded from disk if that is `None`. Returns
     /// whether it should be forwarded.
-    fn take(&mut self, mut member: Member, by: Option<u64>, now: Duration) -> Result<bool, String> {
+    fn merge_member(
+        &mut self,
+        mut member: FleetMember,
+        by: Option<u64>,
+        now: Duration,
+    ) -> Result<bool, String> {
         let node = member.card.node;
         let is_own = by == Some(node);
-        let card = mem::replace(&mut member.card, blank(node));
+        let card = mem::replace(&mut member.card, blank_card(node));
         let known = self.peers.get(&node);
         if by.is_some() {
             // Retain only former certificates that have already been verified.
             member.former = known.map_or_else(Vec::new, |peer| peer.member.former.clone());
         }
-        let is_older = |peer: &Peer| peer.card.is_some() || member.started <= peer.member.started;
+        let is_older = |peer: &PeerState| peer.card.is_some() || member.started <= peer.member.started;
         if !is_own && known.is_some_and(is_older) {
             return Ok(false);
         }
         let texts = [&member.name, &member.address, &member.version];
-        if !texts.into_iter().all(|text| is_plain(text)) {
+        if !texts.into_iter().all(|text| is_safe_text(text)) {
             return Err("invalid node description: expected short, single-line names".to_owned());
         }
-        if known.is_none() && !self.make_room(is_own) {
+        if known.is_none() && !self.ensure_peer_capacity(is_own) {
             let problem = format!("the fleet has reached its limit of {MEMBERS_MAX} nodes");
             return if is_own { Err(problem) } else { Ok(false) };
         }
         let known = self.peers.get(&node);
         let checked = known.filter(|peer| peer.member.certificate == member.certificate);
-        let ends = match checked {
-            Some(peer) => peer.ends,
-            None => self.check(&member)?,
+        let certificate_expiry = match checked {
+            Some(peer) => peer.certificate_expiry,
+            None => self.verify_certificate(&member)?,
         };
         // Also check a node's description of itself, because the nodes that it is forwarded to must be able to verify
         // it.
@@ -749,27 +762,27 @@ impl Membership {
             return Err("invalid node description: not signed by that node".to_owned());
         }
         let is_news = known.is_none_or(|peer| {
-            peer.member.address != member.address && now >= peer.passed_on + PASS_ON_EVERY
+            peer.member.address != member.address && now >= peer.forwarded_at + FORWARD_INTERVAL
         });
-        self.is_changed |= known.is_none_or(|peer| peer.member != member);
+        self.is_dirty |= known.is_none_or(|peer| peer.member != member);
         // Only now is the node's newest certificate known.
-        let card = is_own.then(|| self.allowed(card));
-        let dial_at = self.soon(now);
-        let peer = self.peers.entry(node).or_insert_with(|| Peer {
+        let card = is_own.then(|| self.restrict_card(card));
+        let dial_at = self.first_dial_time(now);
+        let peer = self.peers.entry(node).or_insert_with(|| PeerState {
             member: member.clone(),
-            passed_on: Duration::ZERO,
-            ends,
+            forwarded_at: Duration::ZERO,
+            certificate_expiry,
             card: None,
-            told: None,
+            reported_card: None,
             dial_at,
             since: now,
             round_trip: None,
             problem: None,
         });
         peer.member = member;
-        peer.ends = ends;
+        peer.certificate_expiry = certificate_expiry;
         if is_news && by.is_some() {
-            peer.passed_on = now;
+            peer.forwarded_at = now;
         }
         if is_own {
             peer.card = card;
@@ -778,7 +791,7 @@ impl Membership {
     }
 
     /// Verifies a member's certificate and returns its expiry time.
-    fn check(&self, member: &Member) -> Result<Timestamp, String> {
+    fn verify_certificate(&self, member: &FleetMember) -> Result<Timestamp, String> {
         let about = self.certificates.learn(&member.certificate)?;
         if about.node != member.card.node {
             return Err("invalid node description: the certificate is for another node".to_owned());
@@ -789,7 +802,7 @@ impl Membership {
     /// Closes all links if a process that started later has signed a description of this node with its key, which means
     /// that the data directory was copied. Otherwise the two would steal each other's links forever, and each would
     /// start a new incarnation for every fact from the other.
-    fn give_way_to(&mut self, told: &Member, now: Duration) {
+    fn yield_to_copy(&mut self, told: &FleetMember, now: Duration) {
         if self.is_copied || told.started <= self.me.started {
             return;
         }
@@ -800,7 +813,7 @@ impl Membership {
         self.is_copied = true;
         let address = told.address.clone();
         let why = COPIED.to_owned();
-        self.actions.push(Action::Unreached { address, why });
+        self.actions.push(MembershipAction::Unreachable { address, why });
         for id in self.links_where(|_| true) {
             self.close(id, COPIED, now);
         }
@@ -808,7 +821,7 @@ impl Membership {
 
     /// Returns whether there is capacity for another peer. If the new peer is connected (`is_here`), evicts a peer
     /// without links to make space: a revoked one, or else the one that has been down the longest.
-    fn make_room(&mut self, is_here: bool) -> bool {
+    fn ensure_peer_capacity(&mut self, is_here: bool) -> bool {
         if self.peers.len() < MEMBERS_MAX - 1 {
             return true;
         }
@@ -821,16 +834,16 @@ impl Membership {
 
     /// Records and broadcasts a revocation, and closes the revoked node's links. If this node is revoked, all links are
     /// closed.
-    fn cut_off(&mut self, revocation: Revocation, source: Option<LinkId>, now: Duration) {
+    fn apply_revocation(&mut self, revocation: Revocation, source: Option<LinkId>, now: Duration) {
         let node = revocation.node;
-        let is_me = revocation.node == self.number();
+        let is_me = revocation.node == self.local_node();
         self.revocations.insert(node, revocation.clone());
-        self.is_changed = true;
+        self.is_dirty = true;
         let news = Hello {
             members: Vec::new(),
             revocations: vec![revocation],
         };
-        self.spread(&news, source);
+        self.broadcast(&news, source);
         for id in self.links_where(|link| link.node == node || is_me) {
             self.close(id, REVOKED, now);
         }
@@ -838,8 +851,8 @@ impl Membership {
 
     /// Marks a link as confirmed. If there is already one of its class to the same node, the loser of the tie-break is
     /// closed.
-    fn prove(&mut self, id: LinkId, now: Duration) {
-        let Some(link) = self.links.get(&id).filter(|link| !link.is_proven) else {
+    fn confirm_link(&mut self, id: LinkId, now: Duration) {
+        let Some(link) = self.links.get(&id).filter(|link| !link.is_confirmed) else {
             return;
         };
         let node = link.node;
@@ -847,54 +860,54 @@ impl Membership {
         let is_dialled = link.dialled.is_some();
         let rival = self.link_to(node, class);
         if let Some(link) = self.links.get_mut(&id) {
-            link.is_proven = true;
-            link.heard = now;
+            link.is_confirmed = true;
+            link.received_at = now;
         }
         if let Some(rival) = rival {
             let is_other_way = self.links[&rival].dialled.is_some() != is_dialled;
-            let is_dialler_smaller = is_dialled == (self.number() < node);
+            let is_dialler_smaller = is_dialled == (self.local_node() < node);
             let is_lost = is_other_way && !is_dialler_smaller;
             self.close(if is_lost { id } else { rival }, REPLACED, now);
         } else if let Some(peer) = self.peers.get_mut(&node) {
             peer.problem = None;
-            if class == Class::Control {
+            if class == LinkClass::Control {
                 peer.since = now;
             }
         }
-        if class == Class::Control {
+        if class == LinkClass::Control {
             // The end that must dial the facts link may have changed.
             self.dial(node, now);
         }
-        self.tell(node);
+        self.report_connectivity(node);
     }
 
     fn close(&mut self, id: LinkId, why: &str, now: Duration) {
-        let action = Action::Close {
+        let action = MembershipAction::Close {
             link: id,
             why: why.to_owned(),
         };
         self.actions.push(action);
-        self.forget(id, why, now);
+        self.remove_link(id, why, now);
     }
 
-    fn forget(&mut self, id: LinkId, why: &str, now: Duration) {
+    fn remove_link(&mut self, id: LinkId, why: &str, now: Duration) {
         let Some(link) = self.links.remove(&id) else {
             return;
         };
         let other = self.link_to(link.node, link.class);
-        if let Some(other) = other.filter(|_| link.is_proven && link.class == Class::Control) {
+        if let Some(other) = other.filter(|_| link.is_confirmed && link.class == LinkClass::Control) {
             // Resend the full state, because frames on the lost link may not have arrived.
-            self.say_all(other);
+            self.send_full_state(other);
         }
-        let dial_at = self.soon(now);
+        let dial_at = self.first_dial_time(now);
         let is_last = !self.links.values().any(|other| other.node == link.node);
         if let Some(peer) = self.peers.get_mut(&link.node) {
             if other.is_none() {
                 peer.problem = Some(why.to_owned());
             }
-            if other.is_none() && link.is_proven {
+            if other.is_none() && link.is_confirmed {
                 peer.dial_at = dial_at;
-                if link.class == Class::Control {
+                if link.class == LinkClass::Control {
                     peer.since = now;
                     peer.round_trip = None;
                 }
@@ -903,27 +916,29 @@ impl Membership {
                 peer.card = None;
             }
         }
-        self.tell(link.node);
+        self.report_connectivity(link.node);
     }
 
     /// Reports whether facts can be exchanged with a node, if that or its card has changed.
-    fn tell(&mut self, node: u64) {
-        let has_link = self.link_to(node, Class::Facts).is_some();
+    fn report_connectivity(&mut self, node: u64) {
+        let has_link = self.link_to(node, LinkClass::Facts).is_some();
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
         let card = peer.card.as_ref().filter(|_| has_link);
-        if card == peer.told.as_ref() {
+        if card == peer.reported_card.as_ref() {
             return;
         }
-        let action = card.map_or(Action::Gone(node), |card| Action::Connected(card.clone()));
-        peer.told = card.cloned();
+        let action = card.map_or(MembershipAction::Disconnected(node), |card| {
+            MembershipAction::Connected(card.clone())
+        });
+        peer.reported_card = card.cloned();
         self.actions.push(action);
     }
 
     /// Returns a random time in the near future, so that nodes do not all dial at once.
-    fn soon(&mut self, now: Duration) -> Duration {
-        now + Duration::from_millis(self.chance.u64(..DIAL_EVERY_MS))
+    fn first_dial_time(&mut self, now: Duration) -> Duration {
+        now + Duration::from_millis(self.rng.u64(..DIAL_INTERVAL_MS))
     }
 
     /// Dials the peers that lack a link and the seeds that may lead to one, if their retry time has come.
@@ -935,11 +950,11 @@ impl Membership {
         }
         let mut seeds = mem::take(&mut self.seeds);
         for seed in &mut seeds {
-            if seed.dial_at <= now && self.lacks(seed) {
-                seed.dial_at = self.later(now);
+            if seed.dial_at <= now && self.should_dial_seed(seed) {
+                seed.dial_at = self.redial_time(now);
                 let address = seed.address.clone();
-                let class = Class::Control;
-                self.actions.push(Action::Dial { address, class });
+                let class = LinkClass::Control;
+                self.actions.push(MembershipAction::Dial { address, class });
             }
         }
         self.seeds = seeds;
@@ -947,52 +962,52 @@ impl Membership {
 
     /// Returns whether a seed may lead to a node that has no link. A known peer with the same address is dialled as a
     /// peer instead.
-    fn lacks(&self, seed: &Seed) -> bool {
+    fn should_dial_seed(&self, seed: &SeedAddress) -> bool {
         let is_known = self
             .peers
             .values()
             .any(|peer| peer.member.address == seed.address);
-        let has_link = |node| self.link_to(node, Class::Control).is_some();
-        let is_done = |node| node == self.number() || self.is_revoked(node) || has_link(node);
+        let has_link = |node| self.link_to(node, LinkClass::Control).is_some();
+        let is_done = |node| node == self.local_node() || self.is_revoked(node) || has_link(node);
         !is_known && !seed.node.is_some_and(is_done)
     }
 
-    fn later(&mut self, now: Duration) -> Duration {
-        self.soon(now) + Duration::from_millis(DIAL_EVERY_MS)
+    fn redial_time(&mut self, now: Duration) -> Duration {
+        self.first_dial_time(now) + Duration::from_millis(DIAL_INTERVAL_MS)
     }
 
     /// Dials the link to a node that is missing. The facts link is dialled by the same end and at the same address as
     /// the control link.
     fn dial(&mut self, node: u64, now: Duration) {
-        let later = self.later(now);
+        let later = self.redial_time(now);
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
         peer.dial_at = later;
         let address = peer.member.address.clone();
-        let (address, class) = match self.link_to(node, Class::Control) {
+        let (address, class) = match self.link_to(node, LinkClass::Control) {
             None => (
-                Some(address).filter(|address| !self.is_taken(address, node)),
-                Class::Control,
+                Some(address).filter(|address| !self.is_stale_address(address, node)),
+                LinkClass::Control,
             ),
-            Some(id) => (self.links[&id].dialled.clone(), Class::Facts),
+            Some(id) => (self.links[&id].dialled.clone(), LinkClass::Facts),
         };
         let is_wanted = !self.is_revoked(node) && self.link_to(node, class).is_none();
         if let Some(address) = address.filter(|_| is_wanted) {
-            self.actions.push(Action::Dial { address, class });
+            self.actions.push(MembershipAction::Dial { address, class });
         }
     }
 
     /// Returns whether an address is empty or now belongs to a node other than `node`.
-    fn is_taken(&self, address: &str, node: u64) -> bool {
-        let is_other = |(other, peer): (&u64, &Peer)| {
+    fn is_stale_address(&self, address: &str, node: u64) -> bool {
+        let is_other = |(other, peer): (&u64, &PeerState)| {
             *other != node && peer.card.is_some() && peer.member.address == address
         };
         address.is_empty() || address == self.me.address || self.peers.iter().any(is_other)
     }
 }
 
-impl Seed {
+impl SeedAddress {
     const fn new(address: String, now: Duration) -> Self {
         Self {
             address,
@@ -1003,20 +1018,20 @@ impl Seed {
     }
 }
 
-impl Peer {
+impl PeerState {
     /// Returns whether the peer has no link because it considers this node revoked.
-    fn refuses_this_node(&self) -> bool {
-        self.problem.as_deref() == Some(SAYS_REVOKED)
+    fn reports_us_revoked(&self) -> bool {
+        self.problem.as_deref() == Some(PEER_REPORTS_REVOKED)
     }
 }
 
-pub(crate) fn in_order(mut nodes: Vec<FleetNode>) -> Vec<FleetNode> {
+pub(crate) fn sorted_by_name(mut nodes: Vec<FleetNode>) -> Vec<FleetNode> {
     nodes.sort_by(|one, other| (&one.name, &one.node).cmp(&(&other.name, &other.node)));
     nodes
 }
 
 /// Returns a card without tenants or groups.
-fn blank(node: u64) -> PeerCard {
+fn blank_card(node: u64) -> PeerCard {
     PeerCard {
         node,
         ..PeerCard::default()
@@ -1024,7 +1039,7 @@ fn blank(node: u64) -> PeerCard {
 }
 
 /// Returns whether a peer's text is safe for logs and terminals.
-fn is_plain(text: &str) -> bool {
+fn is_safe_text(text: &str) -> bool {
     text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control)
 }
 

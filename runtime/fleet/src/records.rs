@@ -16,18 +16,18 @@ use anthill_contracts::ports::fleet::{PeerCard, Signatures};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::authority::Enrolled;
-use crate::folder::Folder;
+use crate::authority::CertificateInfo;
+use crate::fleet_dir::FleetDir;
 use crate::revocation::Revocation;
 
 const FILE: &str = "members";
 
 /// Domain separator for signatures of member descriptions.
-const SIGNED_FOR: &[u8] = b"anthill fleet member 1";
+const DOMAIN_SEPARATOR: &[u8] = b"anthill fleet member 1";
 
 /// The description that a node advertises to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
+pub struct FleetMember {
     /// The tenants and groups that the node serves.
     pub card: PeerCard,
     /// The name that the operator gave the node.
@@ -51,7 +51,7 @@ pub struct Member {
     pub former: Vec<ByteBuf>,
 }
 
-impl Member {
+impl FleetMember {
     /// Returns the version without the commit.
     pub(crate) fn release(&self) -> String {
         self.version.split('+').next().unwrap_or_default().to_owned()
@@ -67,10 +67,10 @@ impl Member {
 
     /// Verifies the `offered` certificates with `learn`, and adds the node's own to `former` unless they duplicate a
     /// known grant. Returns whether any was added.
-    pub(crate) fn keep_former(
+    pub(crate) fn add_former_certificates(
         &mut self,
         mut offered: Vec<ByteBuf>,
-        learn: impl Fn(&[u8]) -> Option<Enrolled>,
+        learn: impl Fn(&[u8]) -> Option<CertificateInfo>,
     ) -> bool {
         let before = self.former.len();
         offered.retain(|one| **one != self.certificate && !self.former.contains(one));
@@ -80,7 +80,7 @@ impl Member {
             };
             let kept = self.former.iter().map(|one| one.as_slice());
             let kept = kept.chain([self.certificate.as_slice()]);
-            let is_known = kept.filter_map(&learn).any(|other| other.says_the_same(&about));
+            let is_known = kept.filter_map(&learn).any(|other| other.has_same_grant(&about));
             if self.former.len() < Self::FORMER_MAX && !is_known {
                 self.former.push(certificate);
             }
@@ -90,16 +90,17 @@ impl Member {
 
     /// Signs the description with this node's key.
     pub(crate) fn sign(&mut self, keys: &(impl Signatures + ?Sized)) {
-        self.signature = keys.sign(&self.statement()).to_vec();
+        self.signature = keys.sign(&self.signing_payload()).to_vec();
     }
 
     /// Returns whether the node signed this description with a key that had not been superseded at time `at`.
     pub(crate) fn is_signed(&self, keys: &(impl Signatures + ?Sized), at: Timestamp) -> bool {
         let signature = <&[u8; 64]>::try_from(self.signature.as_slice());
-        signature.is_ok_and(|signature| keys.is_signed((self.card.node, at), &self.statement(), signature))
+        signature
+            .is_ok_and(|signature| keys.is_signed((self.card.node, at), &self.signing_payload(), signature))
     }
 
-    fn statement(&self) -> Vec<u8> {
+    fn signing_payload(&self) -> Vec<u8> {
         let said = (
             self.card.node,
             (&self.name, &self.address, &self.version),
@@ -107,31 +108,31 @@ impl Member {
             self.started,
         );
         let said = rmp_serde::to_vec(&said).expect("writing plain data to memory cannot fail");
-        [SIGNED_FOR, said.as_slice()].concat()
+        [DOMAIN_SEPARATOR, said.as_slice()].concat()
     }
 }
 
 /// The known members, certificates and revocations. New fields must be appended, with a default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Records {
+pub(crate) struct FleetRecords {
     /// The latest description of each node.
-    pub(crate) members: Vec<Member>,
+    pub(crate) members: Vec<FleetMember>,
     pub(crate) revocations: Vec<Revocation>,
     /// The known certificates, with each node's in order of issue.
-    pub(crate) enrolled: Vec<Enrolled>,
+    pub(crate) enrolled: Vec<CertificateInfo>,
 }
 
-impl Records {
-    pub(crate) fn read(folder: &Folder) -> Result<Self, UserError> {
+impl FleetRecords {
+    pub(crate) fn read(folder: &FleetDir) -> Result<Self, UserError> {
         Ok(folder.read_record(FILE)?.unwrap_or_default())
     }
 
-    pub(crate) fn write(&self, folder: &Folder) -> Result<(), UserError> {
+    pub(crate) fn write(&self, folder: &FleetDir) -> Result<(), UserError> {
         folder.write_record(FILE, self)
     }
 
     /// Returns the newest certificate of every node that has joined, including revoked nodes.
-    pub(crate) fn nodes(&self) -> Vec<Enrolled> {
+    pub(crate) fn nodes(&self) -> Vec<CertificateInfo> {
         let mut nodes = self.enrolled.clone();
         nodes.sort_by_key(|one| (one.node, Reverse(one.ends)));
         nodes.dedup_by_key(|one| one.node);
@@ -143,30 +144,33 @@ impl Records {
     }
 
     /// Returns whether a certificate must be rejected, because its node was revoked or it has been superseded.
-    pub(crate) fn refuses(&self, shown: &Enrolled) -> bool {
+    pub(crate) fn rejects(&self, shown: &CertificateInfo) -> bool {
         self.is_revoked(shown.node) || self.successors(shown).next().is_some()
     }
 
     /// Returns a node's certificates that had not been superseded at time `at`.
-    pub(crate) fn in_force(&self, (node, at): (u64, Timestamp)) -> impl Iterator<Item = &Enrolled> {
+    pub(crate) fn certificates_in_force(
+        &self,
+        (node, at): (u64, Timestamp),
+    ) -> impl Iterator<Item = &CertificateInfo> {
         let of_node = self.enrolled.iter().filter(move |one| one.node == node);
-        of_node.filter(move |one| self.successors(one).all(|later| later.made() > at))
+        of_node.filter(move |one| self.successors(one).all(|later| later.issued_at() > at))
     }
 
     /// Returns the certificates that supersede `shown`: newer ones of the same node for other tenants, or for another
     /// key because the old one was lost and may be compromised.
-    fn successors(&self, shown: &Enrolled) -> impl Iterator<Item = &Enrolled> {
+    fn successors(&self, shown: &CertificateInfo) -> impl Iterator<Item = &CertificateInfo> {
         let others = self.enrolled.iter().filter(move |one| one.node == shown.node);
-        others.filter(move |one| one.begins > shown.begins && !one.says_the_same(shown))
+        others.filter(move |one| one.begins > shown.begins && !one.has_same_grant(shown))
     }
 
-    pub(crate) fn revoke(&mut self, revocation: Revocation) {
+    pub(crate) fn add_revocation(&mut self, revocation: Revocation) {
         if !self.is_revoked(revocation.node) {
             self.revocations.push(revocation);
         }
     }
 
-    pub(crate) fn learn(&mut self, shown: Enrolled) {
+    pub(crate) fn add_certificate(&mut self, shown: CertificateInfo) {
         if self.enrolled.contains(&shown) {
             return;
         }
@@ -175,19 +179,19 @@ impl Records {
         known.sort_by_key(|one| (one.node, one.begins, one.key));
         for one in known {
             match self.enrolled.as_mut_slice() {
-                [.., first, last] if first.says_the_same(last) && last.says_the_same(&one) => *last = one,
+                [.., first, last] if first.has_same_grant(last) && last.has_same_grant(&one) => *last = one,
                 _ => self.enrolled.push(one),
             }
         }
     }
 
     /// Adds the certificates and revocations of `other`.
-    pub(crate) fn absorb(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         for revocation in &other.revocations {
-            self.revoke(revocation.clone());
+            self.add_revocation(revocation.clone());
         }
         for shown in &other.enrolled {
-            self.learn(shown.clone());
+            self.add_certificate(shown.clone());
         }
     }
 }

@@ -8,11 +8,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::authority::{Authority, AuthorityKey};
-use crate::tokens::refused;
+use crate::authority::{AuthorityKey, CertificateAuthority};
+use crate::tokens::join_error;
 
 /// Domain separator for revocation signatures, so that no other signature can pass for one.
-const SIGNED_FOR: &[u8] = b"anthill fleet revocation 1";
+const DOMAIN_SEPARATOR: &[u8] = b"anthill fleet revocation 1";
 
 /// The authority's signed statement that a node no longer belongs to the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,26 +25,26 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    pub(crate) fn new(authority: &Authority, node: u64, at: Timestamp) -> Self {
+    pub(crate) fn new(authority: &CertificateAuthority, node: u64, at: Timestamp) -> Self {
         Self {
             node,
             at,
-            signature: authority.sign(&signed(node, at)),
+            signature: authority.sign(&signing_payload(node, at)),
         }
     }
 
-    pub(crate) fn is_of(&self, authority: AuthorityKey) -> bool {
-        authority.has_signed(&signed(self.node, self.at), &self.signature)
+    pub(crate) fn is_signed_by(&self, authority: AuthorityKey) -> bool {
+        authority.has_signed(&signing_payload(self.node, self.at), &self.signature)
     }
 }
 
 /// Builds the error for a revoked node, which explains how its machine can rejoin.
-pub(crate) fn for_good(node: u64) -> UserError {
-    refused(format!(
+pub(crate) fn revoked_error(node: u64) -> UserError {
+    join_error(format!(
         "the node {node:016x} was permanently revoked; its machine can join as a new node with a different `--data-dir`"
     ))
 }
 
-fn signed(node: u64, at: Timestamp) -> Vec<u8> {
-    [SIGNED_FOR, &node.to_be_bytes(), &at.0.to_be_bytes()].concat()
+fn signing_payload(node: u64, at: Timestamp) -> Vec<u8> {
+    [DOMAIN_SEPARATOR, &node.to_be_bytes(), &at.0.to_be_bytes()].concat()
 }

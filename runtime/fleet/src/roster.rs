@@ -20,12 +20,13 @@ use tokio::task::spawn_blocking;
 
 use crate::Credentials;
 use crate::authority::{
-    Authority, AuthorityKey, Enrolled, RENEWAL_MS, Subject, fingerprint, new_key, public_key,
+    AuthorityKey, CertificateAuthority, CertificateInfo, CertificateSubject, RENEWAL_MS, fingerprint,
+    new_key, public_key,
 };
-use crate::credentials::{certificate_in, install, kept_key};
-use crate::folder::{AUTHORITY_CERTIFICATE, CLUSTER, Folder, NODE_CERTIFICATE, NODE_KEY};
-use crate::records::Records;
-use crate::revocation::{Revocation, for_good};
+use crate::credentials::{install, load_certificate, load_or_create_key};
+use crate::fleet_dir::{AUTHORITY_CERTIFICATE, CLUSTER, FleetDir, NODE_CERTIFICATE, NODE_KEY};
+use crate::records::FleetRecords;
+use crate::revocation::{Revocation, revoked_error};
 
 /// The name of the authority's row. A node's row is named by its number, in 16 hexadecimal digits.
 const AUTHORITY: &str = "authority";
@@ -48,14 +49,14 @@ struct AuthorityRow {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct NodeRow {
-    enrolled: Vec<Enrolled>,
+    enrolled: Vec<CertificateInfo>,
     revoked: Option<Timestamp>,
 }
 
 /// A snapshot of a cluster's fleet.
 #[derive(Clone)]
 pub struct Roster {
-    authority: Authority,
+    authority: CertificateAuthority,
     former: Vec<AuthorityKey>,
     /// The version of the authority's row.
     version: u64,
@@ -80,12 +81,15 @@ impl Roster {
 
     async fn load_or_create(
         control: &dyn ControlStore,
-        given: Option<&Authority>,
+        given: Option<&CertificateAuthority>,
     ) -> Result<Self, UserError> {
         loop {
-            let mut rows = list(control).await?;
+            let mut rows = list_rows(control).await?;
             let Some(row) = rows.remove(AUTHORITY) else {
-                let key = given.map_or_else(|| new_key().serialize_pem(), Authority::secret);
+                let key = given.map_or_else(
+                    || new_key().serialize_pem(),
+                    CertificateAuthority::private_key_pem,
+                );
                 let first = AuthorityRow {
                     key,
                     former: Vec::new(),
@@ -96,8 +100,8 @@ impl Roster {
                 continue;
             };
             let AuthorityRow { key, former } = decode(&row)?;
-            let key =
-                KeyPair::from_pkcs8_pem_and_sign_algo(&key, &PKCS_ED25519).map_err(|_| damaged(&row))?;
+            let key = KeyPair::from_pkcs8_pem_and_sign_algo(&key, &PKCS_ED25519)
+                .map_err(|_| corrupt_row_error(&row))?;
             let mut nodes = BTreeMap::new();
             for row in rows.values() {
                 if let Ok(node) = u64::from_str_radix(&row.name, 16) {
@@ -105,7 +109,7 @@ impl Roster {
                 }
             }
             return Ok(Self {
-                authority: Authority::of(key),
+                authority: CertificateAuthority::from_key(key),
                 former,
                 version: row.version,
                 nodes,
@@ -141,10 +145,10 @@ impl Roster {
 
     /// Replaces the authority and records the audit entry in the same transaction. Returns the fingerprint of the new one.
     pub async fn rotate(control: &dyn ControlStore, entry: AuditEntry) -> Result<String, UserError> {
-        let next = Authority::of(new_key());
+        let next = CertificateAuthority::from_key(new_key());
         loop {
             let mut roster = Self::load(control).await?;
-            roster.former.push(roster.authority.key());
+            roster.former.push(roster.authority.public_key());
             roster.authority = next.clone();
             let change = ControlChange::Swap(ControlSpace::Fleet, roster.authority_row());
             if control.record(entry.clone(), Some(change)).await? {
@@ -156,10 +160,10 @@ impl Roster {
     /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. Its authority becomes the
     /// cluster's if these credentials have its key and the cluster has none yet. Idempotent.
     pub async fn import(control: &dyn ControlStore, credentials: &Credentials) -> Result<(), UserError> {
-        let (key, records) = credentials.known();
+        let (key, records) = credentials.snapshot();
         loop {
             let mut roster = Self::load_or_create(control, credentials.authority().as_ref()).await?;
-            let mut rows: Vec<ControlRow> = roster.additions(&records);
+            let mut rows: Vec<ControlRow> = roster.changed_rows(&records);
             if !roster.accepts(key) {
                 roster.former.push(key);
                 rows.push(roster.authority_row());
@@ -174,28 +178,31 @@ impl Roster {
     }
 
     /// Returns the rows that change when these certificates and revocations are added.
-    fn additions(&self, records: &Records) -> Vec<ControlRow> {
-        let changed = records.nodes().into_iter().filter_map(|Enrolled { node, .. }| {
-            let (version, before) = self.row(node);
-            let mut merged = Records {
-                enrolled: before.enrolled.clone(),
-                ..Records::default()
-            };
-            for one in records.enrolled.iter().filter(|one| one.node == node) {
-                merged.learn(one.clone());
-            }
-            let revocation = records.revocations.iter().find(|revoked| revoked.node == node);
-            let row = NodeRow {
-                enrolled: merged.enrolled,
-                revoked: before.revoked.or(revocation.map(|revoked| revoked.at)),
-            };
-            (row != before).then(|| encode_node(node, version, &row))
-        });
+    fn changed_rows(&self, records: &FleetRecords) -> Vec<ControlRow> {
+        let changed = records
+            .nodes()
+            .into_iter()
+            .filter_map(|CertificateInfo { node, .. }| {
+                let (version, before) = self.row(node);
+                let mut merged = FleetRecords {
+                    enrolled: before.enrolled.clone(),
+                    ..FleetRecords::default()
+                };
+                for one in records.enrolled.iter().filter(|one| one.node == node) {
+                    merged.add_certificate(one.clone());
+                }
+                let revocation = records.revocations.iter().find(|revoked| revoked.node == node);
+                let row = NodeRow {
+                    enrolled: merged.enrolled,
+                    revoked: before.revoked.or(revocation.map(|revoked| revoked.at)),
+                };
+                (row != before).then(|| encode_node(node, version, &row))
+            });
         changed.collect()
     }
 
     fn accepts(&self, authority: AuthorityKey) -> bool {
-        authority == self.authority.key() || self.former.contains(&authority)
+        authority == self.authority.public_key() || self.former.contains(&authority)
     }
 
     fn row(&self, node: u64) -> (u64, NodeRow) {
@@ -204,15 +211,15 @@ impl Roster {
 
     fn authority_row(&self) -> ControlRow {
         let row = AuthorityRow {
-            key: self.authority.secret(),
+            key: self.authority.private_key_pem(),
             former: self.former.clone(),
         };
         encode(AUTHORITY, self.version, &row)
     }
 
     /// Returns the certificates of all nodes, and their revocations as the current authority signs them.
-    fn records(&self) -> Records {
-        let mut records = Records::default();
+    fn records(&self) -> FleetRecords {
+        let mut records = FleetRecords::default();
         for (node, (_, row)) in &self.nodes {
             records.enrolled.extend(row.enrolled.iter().cloned());
             let revocation = row.revoked.map(|at| Revocation::new(&self.authority, *node, at));
@@ -233,15 +240,17 @@ impl Enrollment {
                 return Ok(roster);
             }
             let (certificate, about) = self
-                .on_disk(&roster, |this, roster| this.certificate(roster, issued))
+                .run_blocking(&roster, |this, roster| {
+                    this.current_or_new_certificate(roster, issued)
+                })
                 .await?;
-            let own = Records {
+            let own = FleetRecords {
                 enrolled: vec![about],
-                ..Records::default()
+                ..FleetRecords::default()
             };
             // Other nodes must know a key before it signs anything.
-            let Some(row) = roster.additions(&own).pop() else {
-                self.on_disk(&roster, move |this, roster| this.install(roster, &certificate))
+            let Some(row) = roster.changed_rows(&own).pop() else {
+                self.run_blocking(&roster, move |this, roster| this.install(roster, &certificate))
                     .await?;
                 return Ok(roster);
             };
@@ -254,13 +263,14 @@ impl Enrollment {
     pub async fn join(&self, control: &dyn ControlStore) -> Result<Credentials, UserError> {
         let roster = self.refresh(control).await?;
         if roster.is_revoked(self.node) {
-            return Err(for_good(self.node));
+            return Err(revoked_error(self.node));
         }
-        let open = |this: &Self, _: &Roster| Credentials::installed(&this.folder, Arc::clone(&this.clock));
-        self.on_disk(&roster, open).await
+        let open =
+            |this: &Self, _: &Roster| Credentials::open_installed(&this.folder, Arc::clone(&this.clock));
+        self.run_blocking(&roster, open).await
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         roster: &Arc<Roster>,
         work: impl FnOnce(&Self, &Roster) -> Result<T, UserError> + Send + 'static,
@@ -273,52 +283,58 @@ impl Enrollment {
 
     /// Returns `issued`, or else the certificate in the folder, if it is still valid for long enough. Otherwise issues
     /// a new one.
-    fn certificate(
+    fn current_or_new_certificate(
         &self,
         roster: &Roster,
         issued: Option<Vec<u8>>,
-    ) -> Result<(Vec<u8>, Enrolled), UserError> {
-        let folder = Folder::new(&self.folder);
+    ) -> Result<(Vec<u8>, CertificateInfo), UserError> {
+        let folder = FleetDir::new(&self.folder);
         let now = self.clock.now();
-        let fleet = certificate_in(&folder, AUTHORITY_CERTIFICATE)?;
-        if fleet.is_some_and(|fleet| !AuthorityKey::of(&fleet).is_ok_and(|key| roster.accepts(key))) {
-            return Err(other_fleet(&self.folder));
+        let fleet = load_certificate(&folder, AUTHORITY_CERTIFICATE)?;
+        if fleet
+            .is_some_and(|fleet| !AuthorityKey::from_certificate(&fleet).is_ok_and(|key| roster.accepts(key)))
+        {
+            return Err(other_fleet_error(&self.folder));
         }
         folder.create("")?;
-        let subject = Subject {
+        let subject = CertificateSubject {
             node: self.node,
             name: &self.name,
-            key: public_key(&kept_key(&folder, NODE_KEY)?),
-            is_keeper: false,
+            public_key: public_key(&load_or_create_key(&folder, NODE_KEY)?),
+            is_authority: false,
             tenants: None,
             groups: &BTreeSet::new(),
         };
         let read = |certificate: Vec<u8>| {
-            let about = roster.authority.key().read(&certificate).ok()?;
+            let about = roster
+                .authority
+                .public_key()
+                .verify_certificate(&certificate)
+                .ok()?;
             Some((certificate, about))
         };
-        let kept = issued.or(certificate_in(&folder, NODE_CERTIFICATE)?.map(|kept| kept.to_vec()));
+        let kept = issued.or(load_certificate(&folder, NODE_CERTIFICATE)?.map(|kept| kept.to_vec()));
         let good = kept.and_then(read).filter(|(_, about)| {
             (about.node, about.key, &about.name, &about.tenants)
-                == (self.node, subject.key, &self.name, &None)
+                == (self.node, subject.public_key, &self.name, &None)
                 && about.begins <= now
                 && about.ends.0.saturating_sub(now.0) > REISSUE_MS
         });
         let certificate = good.or_else(|| read(roster.authority.issue(&subject, now)));
-        certificate.ok_or_else(|| folder.invalid(NODE_CERTIFICATE, "cannot issue it"))
+        certificate.ok_or_else(|| folder.invalid_file_error(NODE_CERTIFICATE, "cannot issue it"))
     }
 
     fn install(&self, roster: &Roster, certificate: &[u8]) -> Result<(), UserError> {
-        let folder = Folder::new(&self.folder);
+        let folder = FleetDir::new(&self.folder);
         let _lock = folder.lock()?;
         if folder.read(CLUSTER)?.is_none() {
             folder.write(CLUSTER, &[])?;
         }
         // Other nodes' addresses come from the cluster's list of live nodes, so a corrupt file can be rebuilt from the
         // roster.
-        let mut before = Records::read(&folder).unwrap_or_default();
+        let mut before = FleetRecords::read(&folder).unwrap_or_default();
         let is_installed =
-            certificate_in(&folder, NODE_CERTIFICATE)?.is_some_and(|kept| *kept == *certificate);
+            load_certificate(&folder, NODE_CERTIFICATE)?.is_some_and(|kept| *kept == *certificate);
         let mut records = roster.records();
         if is_installed
             && (&before.enrolled, &before.revocations) == (&records.enrolled, &records.revocations)
@@ -331,7 +347,7 @@ impl Enrollment {
     }
 }
 
-async fn list(control: &dyn ControlStore) -> Result<BTreeMap<String, ControlRow>, UserError> {
+async fn list_rows(control: &dyn ControlStore) -> Result<BTreeMap<String, ControlRow>, UserError> {
     let mut rows: BTreeMap<String, ControlRow> = BTreeMap::new();
     loop {
         let after = rows.keys().next_back().cloned().unwrap_or_default();
@@ -357,16 +373,16 @@ fn encode_node(node: u64, version: u64, row: &NodeRow) -> ControlRow {
 }
 
 fn decode<T: DeserializeOwned>(row: &ControlRow) -> Result<T, UserError> {
-    rmp_serde::from_slice(&row.value).map_err(|_| damaged(row))
+    rmp_serde::from_slice(&row.value).map_err(|_| corrupt_row_error(row))
 }
 
 /// The message omits the cause, which could quote a key.
-fn damaged(row: &ControlRow) -> UserError {
+fn corrupt_row_error(row: &ControlRow) -> UserError {
     let message = format!("the fleet's row `{}` in the database cannot be read", row.name);
     UserError::new(&codes::FLEET_INVALID, message)
 }
 
-fn other_fleet(folder: &Path) -> UserError {
+fn other_fleet_error(folder: &Path) -> UserError {
     let message = format!(
         "`{0}` belongs to another fleet or cluster: check the database URL, start the node with an empty `--data-dir`, move this one \
          into the database with `anthill migrate`, or rename `{0}` to bring only its knowledge into this cluster",

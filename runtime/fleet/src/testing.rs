@@ -11,11 +11,11 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use tempfile::TempDir;
 
 use crate::Credentials;
-use crate::authority::{Subject, public_key};
-use crate::credentials::{install, kept_key};
-use crate::folder::{Folder, NODE_KEY};
-use crate::membership::Certificates as _;
-use crate::records::Records;
+use crate::authority::{CertificateSubject, public_key};
+use crate::credentials::{install, load_or_create_key};
+use crate::fleet_dir::{FleetDir, NODE_KEY};
+use crate::membership::CertificateStore as _;
+use crate::records::FleetRecords;
 
 /// When tests begin.
 pub(crate) const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -77,14 +77,14 @@ pub(crate) fn fleet(n: usize) -> Vec<Credentials> {
 pub(crate) fn enrol(keeper: &Credentials, node: u64, clock: Arc<dyn Clock>) -> Credentials {
     let path = folder();
     let name = format!("node-{node}");
-    let place = Folder::new(&path);
-    let key = kept_key(&place, NODE_KEY).expect("the folder is there");
+    let place = FleetDir::new(&path);
+    let key = load_or_create_key(&place, NODE_KEY).expect("the folder is there");
     let authority = keeper.authority().expect("it keeps the authority");
-    let subject = Subject {
+    let subject = CertificateSubject {
         node,
         name: &name,
-        key: public_key(&key),
-        is_keeper: false,
+        public_key: public_key(&key),
+        is_authority: false,
         tenants: None,
         groups: &BTreeSet::new(),
     };
@@ -93,8 +93,8 @@ pub(crate) fn enrol(keeper: &Credentials, node: u64, clock: Arc<dyn Clock>) -> C
     let installed = install(
         &place,
         [authority.certificate(), &certificate],
-        &Records::default(),
+        &FleetRecords::default(),
     );
     installed.expect("the folder can be written");
-    Credentials::installed(&path, clock).expect("the files are right")
+    Credentials::open_installed(&path, clock).expect("the files are right")
 }

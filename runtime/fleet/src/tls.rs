@@ -24,24 +24,24 @@ use rustls::{
 };
 
 use crate::authority::{AuthorityKey, NODE_NAME, fingerprint};
-use crate::records::Records;
+use crate::records::FleetRecords;
 
 /// The ALPN protocol for a joining node, which has no certificate yet.
-pub(crate) const JOIN: &[u8] = b"anthill-join/1";
+pub(crate) const JOIN_PROTOCOL: &[u8] = b"anthill-join/1";
 
 /// Close reason: the peer rejects this node as revoked, before this node has received the revocation.
-pub(crate) const SAYS_REVOKED: &str = "the other node says that this one was revoked";
+pub(crate) const PEER_REPORTS_REVOKED: &str = "the other node says that this one was revoked";
 
 /// The kind of traffic on a link. Each class has its own connections, so that neither blocks the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Class {
+pub enum LinkClass {
     /// Members, revocations, requests and responses.
     Control,
     /// Gossip messages.
     Facts,
 }
 
-impl Class {
+impl LinkClass {
     /// Returns the ALPN protocol name.
     pub(crate) const fn protocol(self) -> &'static [u8] {
         match self {
@@ -53,31 +53,31 @@ impl Class {
 
 /// Returns the server name that all nodes share. A node's identity comes from its certificate.
 pub(crate) fn server_name() -> ServerName<'static> {
-    host(NODE_NAME)
+    to_server_name(NODE_NAME)
 }
 
 /// Converts one of the certificates' DNS names to a TLS server name.
-pub(crate) fn host(name: &'static str) -> ServerName<'static> {
+pub(crate) fn to_server_name(name: &'static str) -> ServerName<'static> {
     ServerName::try_from(name).expect("it is the name of a host")
 }
 
 /// Determines which certificates are accepted.
 #[derive(Debug)]
-pub(crate) enum Trust {
+pub(crate) enum TrustAnchor {
     /// Certificates from this authority, unless revoked or superseded.
-    Fleet(AuthorityKey, Arc<Mutex<Records>>),
+    Fleet(AuthorityKey, Arc<Mutex<FleetRecords>>),
     /// Certificates from the authority with this fingerprint, whose own certificate the peer must also present.
     Pinned(String),
 }
 
 /// Verifies the peer's certificate.
 #[derive(Debug)]
-struct Verifier {
-    trust: Trust,
+struct FleetCertVerifier {
+    trust: TrustAnchor,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Verifier {
+impl FleetCertVerifier {
     fn check(
         &self,
         shown: &CertificateDer<'_>,
@@ -85,14 +85,14 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let authority = match &self.trust {
-            Trust::Fleet(authority, _) => *authority,
-            Trust::Pinned(pin) => {
+            TrustAnchor::Fleet(authority, _) => *authority,
+            TrustAnchor::Pinned(pin) => {
                 let pinned = others.iter().find(|other| fingerprint(other) == *pin);
-                AuthorityKey::of(pinned.ok_or(CertificateError::UnknownIssuer)?)?
+                AuthorityKey::from_certificate(pinned.ok_or(CertificateError::UnknownIssuer)?)?
             }
         };
-        let read = authority.read(shown)?;
-        let [begins, ends] = [read.begins, read.ends].map(time_of);
+        let read = authority.verify_certificate(shown)?;
+        let [begins, ends] = [read.begins, read.ends].map(to_unix_time);
         if now < begins {
             return Err(CertificateError::NotValidYetContext {
                 time: now,
@@ -106,19 +106,19 @@ impl Verifier {
             });
         }
         match &self.trust {
-            Trust::Fleet(_, records) => {
+            TrustAnchor::Fleet(_, records) => {
                 let records = records.lock().unwrap_or_else(PoisonError::into_inner);
-                if records.refuses(&read) {
+                if records.rejects(&read) {
                     return Err(CertificateError::Revoked);
                 }
                 Ok(())
             }
-            Trust::Pinned(_) => Ok(()),
+            TrustAnchor::Pinned(_) => Ok(()),
         }
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for FleetCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -155,7 +155,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for FleetCertVerifier {
     /// A joining node has no certificate. All other connections are identified after the handshake.
     fn client_auth_mandatory(&self) -> bool {
         false
@@ -209,27 +209,31 @@ impl fmt::Debug for NodeTime {
 
 impl TimeProvider for NodeTime {
     fn current_time(&self) -> Option<UnixTime> {
-        Some(time_of(self.0.now()))
+        Some(to_unix_time(self.0.now()))
     }
 }
 
 /// A certificate chain and its private key.
-pub(crate) type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+pub(crate) type TlsIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Builds the server configuration for links and joins.
-pub(crate) fn server(
-    trust: Trust,
-    (chain, key): Shown,
+pub(crate) fn server_config(
+    trust: TrustAnchor,
+    (chain, key): TlsIdentity,
     clock: Arc<dyn Clock>,
 ) -> Result<ServerConfig, Error> {
     let provider = ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { trust, algorithms };
+    let verifier = FleetCertVerifier { trust, algorithms };
     let mut config = ServerConfig::builder_with_details(Arc::new(provider), Arc::new(NodeTime(clock)))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_single_cert(chain, key)?;
-    let protocols = [Class::Control.protocol(), Class::Facts.protocol(), JOIN];
+    let protocols = [
+        LinkClass::Control.protocol(),
+        LinkClass::Facts.protocol(),
+        JOIN_PROTOCOL,
+    ];
     config.alpn_protocols = protocols.map(<[u8]>::to_vec).into();
     // A resumed session presents no certificate, so a revoked node could use one to reconnect.
     config.send_tls13_tickets = 0;
@@ -237,15 +241,15 @@ pub(crate) fn server(
 }
 
 /// Builds the client configuration for a protocol. `shown` is `None` for a joining node.
-pub(crate) fn client(
-    trust: Trust,
-    shown: Option<Shown>,
+pub(crate) fn client_config(
+    trust: TrustAnchor,
+    shown: Option<TlsIdentity>,
     protocol: &[u8],
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
     let provider = ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { trust, algorithms };
+    let verifier = FleetCertVerifier { trust, algorithms };
     let builder = ClientConfig::builder_with_details(Arc::new(provider), Arc::new(NodeTime(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -259,15 +263,15 @@ pub(crate) fn client(
 }
 
 /// Describes a connection error for this node's operator.
-pub(crate) fn explain(error: &io::Error) -> String {
+pub(crate) fn describe_connection_error(error: &io::Error) -> String {
     match tls_error(error) {
-        Some(Error::InvalidCertificate(flaw)) => flaw_in_words(flaw),
+        Some(Error::InvalidCertificate(flaw)) => describe_certificate_error(flaw),
         Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => {
             "the other node reports that this node's certificate has expired, or one of the two clocks is wrong"
                 .to_owned()
         }
         Some(Error::AlertReceived(AlertDescription::CertificateRevoked)) => {
-            SAYS_REVOKED.to_owned()
+            PEER_REPORTS_REVOKED.to_owned()
         }
         Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
             "the other node belongs to another fleet".to_owned()
@@ -280,7 +284,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
 }
 
 /// Returns the error in the peer's certificate, if that is why the connection failed.
-pub(crate) fn flaw_of(error: &io::Error) -> Option<&CertificateError> {
+pub(crate) fn certificate_error(error: &io::Error) -> Option<&CertificateError> {
     match tls_error(error) {
         Some(Error::InvalidCertificate(flaw)) => Some(flaw),
         _ => None,
@@ -292,17 +296,17 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 }
 
 /// Describes an error in the peer's certificate.
-pub(crate) fn flaw_in_words(flaw: &CertificateError) -> String {
+pub(crate) fn describe_certificate_error(flaw: &CertificateError) -> String {
     match flaw {
         CertificateError::NotValidYetContext { time, not_before } => format!(
             "the other node's certificate is not valid until {}, and this node's time is {}",
-            moment_of(*not_before),
-            moment_of(*time)
+            to_timestamp(*not_before),
+            to_timestamp(*time)
         ),
         CertificateError::ExpiredContext { time, not_after } => format!(
             "the other node's certificate expired at {}, and this node's time is {}",
-            moment_of(*not_after),
-            moment_of(*time)
+            to_timestamp(*not_after),
+            to_timestamp(*time)
         ),
         CertificateError::Revoked => "the other node was revoked".to_owned(),
         CertificateError::UnknownIssuer => "the other node belongs to another fleet".to_owned(),
@@ -313,10 +317,10 @@ pub(crate) fn flaw_in_words(flaw: &CertificateError) -> String {
     }
 }
 
-fn time_of(moment: Timestamp) -> UnixTime {
+fn to_unix_time(moment: Timestamp) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_millis(moment.0))
 }
 
-fn moment_of(time: UnixTime) -> Timestamp {
+fn to_timestamp(time: UnixTime) -> Timestamp {
     Timestamp(time.as_secs().saturating_mul(1000))
 }

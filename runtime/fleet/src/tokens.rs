@@ -14,28 +14,28 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::authority::{fingerprint, random};
-use crate::folder::Folder;
+use crate::authority::{fingerprint, random_bytes};
+use crate::fleet_dir::FleetDir;
 
 const PREFIX: &str = "anthill_join_";
 
 /// The subdirectory that holds the token files.
-const FOLDER: &str = "tokens";
+const TOKENS_DIR: &str = "tokens";
 
 /// Time for which a token's file is retained after expiry, so that a late node learns why it is rejected.
-const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
+const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A parsed join token. It does not implement `Debug`, so that its secret cannot be logged.
-pub(crate) struct Token {
+pub(crate) struct ParsedJoinToken {
     /// Not secret.
     pub(crate) id: String,
     pub(crate) secret: String,
-    pub(crate) authority: String,
+    pub(crate) authority_fingerprint: String,
 }
 
-impl Token {
+impl ParsedJoinToken {
     /// Parses a token, or returns `None` if it is malformed.
-    pub(crate) fn read(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.trim().strip_prefix(PREFIX)?.split('_');
         let mut part = |digits: usize| {
             parts
@@ -46,7 +46,7 @@ impl Token {
         let token = Self {
             id: part(16)?,
             secret: part(32)?,
-            authority: part(32)?,
+            authority_fingerprint: part(32)?,
         };
         parts.next().is_none().then_some(token)
     }
@@ -54,7 +54,7 @@ impl Token {
 
 /// The tenants and groups that a join token lets a node serve.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Rights {
+pub struct JoinRights {
     /// If empty, a known node retains its tenants and a new node may serve all.
     pub tenants: BTreeSet<TenantId>,
     /// The groups of `tenants`. The node receives the facts that are shared with them.
@@ -62,18 +62,18 @@ pub struct Rights {
 }
 
 /// The number and public key of the node that uses a token.
-pub(crate) type Holder = (u64, [u8; 32]);
+pub(crate) type TokenHolder = (u64, [u8; 32]);
 
 /// The stored form of a join token.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct StoredJoinToken {
     hash: [u8; 32],
     ends: Timestamp,
     /// The node that may rejoin with a different key.
     pub(crate) node: Option<u64>,
     /// The node that has used the token.
     #[serde(default)]
-    holder: Option<Holder>,
+    holder: Option<TokenHolder>,
     /// The tenants that the node may serve. Empty if the token does not specify any.
     #[serde(default)]
     pub(crate) tenants: BTreeSet<TenantId>,
@@ -83,9 +83,9 @@ pub(crate) struct Kept {
 }
 
 /// The fleet's join tokens, stored on the authority node.
-pub(crate) struct Tokens<'a>(pub(crate) &'a Folder);
+pub(crate) struct JoinTokenStore<'a>(pub(crate) &'a FleetDir);
 
-impl Tokens<'_> {
+impl JoinTokenStore<'_> {
     /// Creates a token that is valid until `ends`, and returns its text. `node` may use it to rejoin with a different
     /// key.
     pub(crate) fn create(
@@ -94,13 +94,13 @@ impl Tokens<'_> {
         now: Timestamp,
         ends: Timestamp,
         node: Option<u64>,
-        rights: Rights,
+        rights: JoinRights,
     ) -> Result<String, UserError> {
-        self.0.create(FOLDER)?;
-        self.forget(now);
-        let id = format!("{:016x}", u64::from_be_bytes(random()));
-        let secret = format!("{:032x}", u128::from_be_bytes(random()));
-        let kept = Kept {
+        self.0.create(TOKENS_DIR)?;
+        self.remove_expired(now);
+        let id = format!("{:016x}", u64::from_be_bytes(random_bytes()));
+        let secret = format!("{:032x}", u128::from_be_bytes(random_bytes()));
+        let kept = StoredJoinToken {
             hash: hash(&secret),
             ends,
             node,
@@ -108,53 +108,62 @@ impl Tokens<'_> {
             tenants: rights.tenants,
             groups: rights.groups,
         };
-        self.0.write_record(&file(&id), &kept)?;
+        self.0.write_record(&token_file(&id), &kept)?;
         Ok(format!("{PREFIX}{id}_{secret}_{}", fingerprint(authority)))
     }
 
     /// Looks up a token, and checks that it is valid for `holder`.
-    pub(crate) fn find(
+    pub(crate) fn validate(
         &self,
         id: &str,
         secret: &str,
-        holder: Holder,
+        holder: TokenHolder,
         now: Timestamp,
-    ) -> Result<Kept, UserError> {
+    ) -> Result<StoredJoinToken, UserError> {
         // The id becomes a file name, so validate it first.
-        let kept: Option<Kept> = if is_hex(id, 16) {
-            self.0.read_record(&file(id))?
+        let kept: Option<StoredJoinToken> = if is_hex(id, 16) {
+            self.0.read_record(&token_file(id))?
         } else {
             None
         };
         // Hashes compare in constant time.
         let kept = kept.filter(|kept| blake3::Hash::from(kept.hash) == hash(secret));
-        let kept = kept.ok_or_else(|| refused("unknown join token"))?;
+        let kept = kept.ok_or_else(|| join_error("unknown join token"))?;
         if kept.holder.is_some_and(|known| known != holder) {
-            return Err(refused("the token has already been used"));
+            return Err(join_error("the token has already been used"));
         }
         if kept.ends <= now {
             let message = format!(
                 "the token expired at {}, and this node's time is {now}",
                 kept.ends
             );
-            return Err(refused(message));
+            return Err(join_error(message));
         }
         Ok(kept)
     }
 
     /// Durably restricts a token to `holder`.
-    pub(crate) fn use_up(&self, id: &str, mut token: Kept, holder: Holder) -> Result<(), UserError> {
+    pub(crate) fn consume(
+        &self,
+        id: &str,
+        mut token: StoredJoinToken,
+        holder: TokenHolder,
+    ) -> Result<(), UserError> {
         token.holder = Some(holder);
-        self.0.write_record(&file(id), &token)
+        self.0.write_record(&token_file(id), &token)
     }
 
     /// Removes the files of long-expired tokens. Errors are ignored, because a leftover file is small and its token is
     /// invalid anyway.
-    fn forget(&self, now: Timestamp) {
-        for entry in fs::read_dir(self.0.path(FOLDER)).into_iter().flatten().flatten() {
-            let name = format!("{FOLDER}/{}", entry.file_name().display());
-            let kept: Option<Kept> = self.0.read_record(&name).ok().flatten();
-            if kept.is_some_and(|kept| kept.ends.0.saturating_add(KEPT_MS) < now.0) {
+    fn remove_expired(&self, now: Timestamp) {
+        for entry in fs::read_dir(self.0.path(TOKENS_DIR))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let name = format!("{TOKENS_DIR}/{}", entry.file_name().display());
+            let kept: Option<StoredJoinToken> = self.0.read_record(&name).ok().flatten();
+            if kept.is_some_and(|kept| kept.ends.0.saturating_add(RETENTION_MS) < now.0) {
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -162,12 +171,12 @@ impl Tokens<'_> {
 }
 
 /// Builds the error for a rejected join.
-pub(crate) fn refused(reason: impl std::fmt::Display) -> UserError {
+pub(crate) fn join_error(reason: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::JOIN_REFUSED, reason)
 }
 
-fn file(id: &str) -> String {
-    format!("{FOLDER}/{id}")
+fn token_file(id: &str) -> String {
+    format!("{TOKENS_DIR}/{id}")
 }
 
 fn hash(secret: &str) -> [u8; 32] {

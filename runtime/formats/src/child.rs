@@ -15,11 +15,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Extractor};
+use anthill_contracts::ports::extractor::{ExtractedText, Extractor};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::document;
-use crate::kind::{self, Kind};
+use crate::kind::{self, DocumentFormat};
 use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 
 /// The first argument of a child, with the parser that it selects. The second argument is its CPU limit in seconds.
@@ -34,7 +34,7 @@ const STACK_BYTES: usize = 16 * MIB;
 /// The executable that can act as a child. Unset in an application that never calls [`extract_if_requested`].
 static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 
-type Parser = fn(&str, &[u8]) -> Result<Extracted>;
+type Parser = fn(&str, &[u8]) -> Result<ExtractedText>;
 
 /// Extracts each document in a child process of this executable, or in this process if it never called [`extract_if_requested`].
 ///
@@ -51,19 +51,19 @@ impl ChildExtractor {
 
 impl Extractor for ChildExtractor {
     fn recognizes(&self, path: &str, bytes: &[u8]) -> bool {
-        Kind::of(path, bytes).is_some()
+        DocumentFormat::detect(path, bytes).is_some()
     }
 
-    fn extract(&self, path: &str, bytes: &[u8]) -> Result<Extracted> {
-        in_child(TEXT, path, bytes)
+    fn extract(&self, path: &str, bytes: &[u8]) -> Result<ExtractedText> {
+        extract_in_child(TEXT, path, bytes)
     }
 
-    fn cells(&self, bytes: &[u8]) -> Result<Extracted> {
-        in_child(CELLS, "", bytes)
+    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText> {
+        extract_in_child(CELLS, "", bytes)
     }
 }
 
-fn in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<Extracted> {
+fn extract_in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     let Some(executable) = EXECUTABLE.get() else {
         return catching_panics(parser, path, bytes);
     };
@@ -104,11 +104,11 @@ pub fn extract_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Op
     })
 }
 
-fn catching_panics(parser: Parser, path: &str, bytes: &[u8]) -> Result<Extracted> {
+fn catching_panics(parser: Parser, path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     panic::catch_unwind(|| parser(path, bytes)).map_err(damaged)?
 }
 
-fn supervise(command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> Result<Extracted> {
+fn supervise(command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     run(command, timeout, path, bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to run the text extraction process");
         Err(SkipReason::ReaderFailed)
@@ -116,7 +116,12 @@ fn supervise(command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> R
 }
 
 /// Runs one child. The outer error is a failure of the machine, and the inner one a problem with the document.
-fn run(mut command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> io::Result<Result<Extracted>> {
+fn run(
+    mut command: Command,
+    timeout: Duration,
+    path: &str,
+    bytes: &[u8],
+) -> io::Result<Result<ExtractedText>> {
     let (mut channel, theirs) = UnixStream::pair()?;
     channel.set_read_timeout(Some(START_TIMEOUT))?;
     channel.set_write_timeout(Some(START_TIMEOUT))?;
@@ -168,11 +173,11 @@ fn serve(cpu_seconds: u64, parser: Parser) -> io::Result<()> {
     let mut channel = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let responses = channel.try_clone()?;
     panic::set_hook(Box::new(|_| {}));
-    lower(Resource::Core, 0)?;
-    lower(Resource::Cpu, cpu_seconds)?;
-    lower(Resource::Data, MEMORY_BYTES_MAX)?;
+    lower_limit(Resource::Core, 0)?;
+    lower_limit(Resource::Cpu, cpu_seconds)?;
+    lower_limit(Resource::Data, MEMORY_BYTES_MAX)?;
     // A parser needs no file or socket.
-    lower(Resource::Nofile, 0)?;
+    lower_limit(Resource::Nofile, 0)?;
     channel.write_all(&[0])?;
     let path = String::from_utf8_lossy(&receive(&channel)?).into_owned();
     let bytes = receive(&channel)?;
@@ -188,7 +193,7 @@ fn serve(cpu_seconds: u64, parser: Parser) -> io::Result<()> {
 
 /// Lowers a resource limit, unless it is already lower. The hard CPU limit is unchanged, so that the kernel sends
 /// `SIGXCPU` and not `SIGKILL`.
-fn lower(resource: Resource, value: u64) -> io::Result<()> {
+fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
     let before = getrlimit(resource);
     let current = Some(before.current.map_or(value, |current| current.min(value)));
     let maximum = if resource == Resource::Cpu {

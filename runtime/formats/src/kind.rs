@@ -10,7 +10,7 @@ const OFFICE_EXTENSIONS: &[&str] = &[
     "potm", "ods", "xls", "doc", "ppt",
 ];
 /// Extensions of document formats that are not supported.
-const UNREAD_EXTENSIONS: &[&str] = &[
+const UNSUPPORTED_EXTENSIONS: &[&str] = &[
     "odt", "ott", "odp", "odg", "epub", "mobi", "msg", "pst", "pages", "numbers", "xlsb", "xps", "wpd", "one",
 ];
 const MAIL_EXTENSIONS: &[&str] = &["eml", "mbox", "mbx", "mht", "mhtml"];
@@ -29,7 +29,7 @@ const VISIBLE_HEADERS: &[&str] = &["from", "to", "cc", "date", "subject"];
 
 /// The container format of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum DocumentFormat {
     Pdf,
     /// A zip container: DOCX, XLSX, PPTX or ODS.
     Package,
@@ -38,16 +38,18 @@ pub(crate) enum Kind {
     Mail,
     /// A binary file that is named like a document but has no known signature.
     Unknown,
-    Unread,
+    Unsupported,
 }
 
-impl Kind {
-    pub(crate) fn of(path: &str, bytes: &[u8]) -> Option<Self> {
+impl DocumentFormat {
+    pub(crate) fn detect(path: &str, bytes: &[u8]) -> Option<Self> {
         let extension = extension(path);
         let is_office = has_office_name(path);
         let head = &bytes[..bytes.len().min(1024)];
-        if head.starts_with(b"{\\rtf") || UNREAD_EXTENSIONS.contains(&extension.as_str()) && is_binary(head) {
-            return Some(Self::Unread);
+        if head.starts_with(b"{\\rtf")
+            || UNSUPPORTED_EXTENSIONS.contains(&extension.as_str()) && is_binary(head)
+        {
+            return Some(Self::Unsupported);
         }
         if bytes.starts_with(b"PK\x03\x04") {
             let is_package = contains(head, ODS_TYPE) || contains(bytes, b"[Content_Types].xml");
@@ -69,7 +71,7 @@ impl Kind {
         if is_mail(&extension, bytes) {
             return Some(Self::Mail);
         }
-        let is_pdf = if start(head).starts_with(b"%PDF-") {
+        let is_pdf = if trim_start(head).starts_with(b"%PDF-") {
             extension == "pdf" || contains(bytes, b"endobj")
         } else {
             contains(head, b"%PDF-") && bytes.trim_ascii_end().ends_with(b"%%EOF")
@@ -104,7 +106,7 @@ pub(crate) fn contains(bytes: &[u8], needle: &[u8]) -> bool {
 }
 
 /// Skips a byte order mark and leading white space.
-pub(crate) fn start(bytes: &[u8]) -> &[u8] {
+pub(crate) fn trim_start(bytes: &[u8]) -> &[u8] {
     bytes
         .strip_prefix(b"\xEF\xBB\xBF")
         .unwrap_or(bytes)
@@ -123,7 +125,7 @@ fn is_mail(extension: &str, bytes: &[u8]) -> bool {
     if ["patch", "diff"].contains(&extension) {
         return false;
     }
-    let head = start(&bytes[..bytes.len().min(256 * 1024)]);
+    let head = trim_start(&bytes[..bytes.len().min(256 * 1024)]);
     let is_mailbox = head.starts_with(b"From ");
     let mut lines = head
         .split(|&byte| byte == b'\n')

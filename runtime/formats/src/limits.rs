@@ -49,9 +49,9 @@ pub(crate) fn damaged<E>(_: E) -> SkipReason {
 }
 
 /// The number of bytes that may still be produced.
-pub(crate) struct Budget(usize);
+pub(crate) struct ByteBudget(usize);
 
-impl Budget {
+impl ByteBudget {
     pub(crate) const fn new(bytes: usize) -> Self {
         Self(bytes)
     }

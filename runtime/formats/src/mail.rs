@@ -1,12 +1,12 @@
 //! Reads email messages and mailboxes: the main headers, one version of the body, and the attachments.
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText};
 use mail_parser::{Address, HeaderName, Message, MessageParser, MessagePart, MimeHeaders, PartType};
 
-use crate::kind::{self, Kind};
-use crate::limits::{Budget, MESSAGE_DEPTH_MAX, Result};
-use crate::text::{Text, one_line};
+use crate::kind::{self, DocumentFormat};
+use crate::limits::{ByteBudget, MESSAGE_DEPTH_MAX, Result};
+use crate::text::{TextBuilder, one_line};
 
 mod charset;
 mod html;
@@ -20,17 +20,21 @@ mod tests;
 const PART_DEPTH_MAX: usize = 32;
 
 /// Reads an attachment that is not a message.
-pub(crate) type ReadDocument = fn(Kind, &str, &[u8], &mut Budget) -> Result<Extracted>;
+pub(crate) type ReadDocument = fn(DocumentFormat, &str, &[u8], &mut ByteBudget) -> Result<ExtractedText>;
 
-struct Reader<'a> {
+struct MailReader<'a> {
     read_document: ReadDocument,
-    budget: &'a mut Budget,
+    budget: &'a mut ByteBudget,
     /// The number of messages that enclose the current one.
     depth: usize,
 }
 
-pub(crate) fn read(bytes: &[u8], budget: &mut Budget, read_document: ReadDocument) -> Result<Extracted> {
-    Reader {
+pub(crate) fn read(
+    bytes: &[u8],
+    budget: &mut ByteBudget,
+    read_document: ReadDocument,
+) -> Result<ExtractedText> {
+    MailReader {
         read_document,
         budget,
         depth: 0,
@@ -38,13 +42,13 @@ pub(crate) fn read(bytes: &[u8], budget: &mut Budget, read_document: ReadDocumen
     .mailbox(bytes)
 }
 
-impl Reader<'_> {
-    fn mailbox(&mut self, bytes: &[u8]) -> Result<Extracted> {
-        let bytes = kind::start(bytes);
+impl MailReader<'_> {
+    fn mailbox(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
+        let bytes = kind::trim_start(bytes);
         if !bytes.starts_with(b"From ") {
             return self.parse(bytes);
         }
-        let mut text = Text::default();
+        let mut text = TextBuilder::default();
         let mut failure = Some(SkipReason::Empty);
         for (message, number) in transfer::split_mailbox(bytes).zip(1_usize..) {
             let outcome = self.parse(&message);
@@ -54,16 +58,16 @@ impl Reader<'_> {
         failure.map_or_else(|| text.finish(SkipReason::Empty), Err)
     }
 
-    fn parse(&mut self, bytes: &[u8]) -> Result<Extracted> {
+    fn parse(&mut self, bytes: &[u8]) -> Result<ExtractedText> {
         self.message(&MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?)
     }
 
-    fn message(&mut self, message: &Message) -> Result<Extracted> {
+    fn message(&mut self, message: &Message) -> Result<ExtractedText> {
         if self.depth == MESSAGE_DEPTH_MAX || message.parts.is_empty() {
             return Err(SkipReason::Damaged);
         }
-        let mut text = Text::default();
-        text.locate(Part::Named("headers".to_owned()));
+        let mut text = TextBuilder::default();
+        text.locate(DocumentPart::Named("headers".to_owned()));
         write_headers(message, &mut text)?;
         self.depth += 1;
         let outcome = self.part(message, message.root_part(), 0, &mut text);
@@ -71,7 +75,13 @@ impl Reader<'_> {
         outcome.and_then(|()| text.finish(SkipReason::Empty))
     }
 
-    fn part(&mut self, message: &Message, part: &MessagePart, depth: usize, text: &mut Text) -> Result<()> {
+    fn part(
+        &mut self,
+        message: &Message,
+        part: &MessagePart,
+        depth: usize,
+        text: &mut TextBuilder,
+    ) -> Result<()> {
         let media_type = media_type(part);
         let name = part.attachment_name().map(one_line);
         let children = match &part.body {
@@ -93,9 +103,9 @@ impl Reader<'_> {
                 .into_iter()
                 .try_for_each(|child| self.part(message, child, depth + 1, text));
         }
-        let mut best = Extracted::default();
+        let mut best = ExtractedText::default();
         for child in children.filter(|child| !child.is_content_type("text", "calendar")) {
-            let mut version = Text::default();
+            let mut version = TextBuilder::default();
             self.part(message, child, depth + 1, &mut version)?;
             let version = version.finish(SkipReason::Empty).unwrap_or_default();
             if is_richer(&version, &best) {
@@ -110,7 +120,7 @@ impl Reader<'_> {
         message: &Message,
         part: &MessagePart,
         name: Option<String>,
-        text: &mut Text,
+        text: &mut TextBuilder,
     ) -> Result<()> {
         let media_type = media_type(part);
         let is_attachment = part
@@ -133,7 +143,7 @@ impl Reader<'_> {
             return text.embed("", &self.parse(&transfer::signed_content(&bytes)?)?);
         }
         if name.is_none() && !is_attachment && media_type.starts_with("text/") {
-            text.locate(Part::Named("body".to_owned()));
+            text.locate(DocumentPart::Named("body".to_owned()));
             return write_text(part, "", &bytes, text);
         }
         if name.is_none() && !is_attachment && part.content_location().is_some() {
@@ -141,12 +151,12 @@ impl Reader<'_> {
             return Ok(());
         }
         let name = name.unwrap_or_else(|| "attachment".to_owned());
-        let outcome = match Kind::of(&name, &bytes) {
-            Some(Kind::Mail) => self.mailbox(&bytes),
+        let outcome = match DocumentFormat::detect(&name, &bytes) {
+            Some(DocumentFormat::Mail) => self.mailbox(&bytes),
             Some(kind) => (self.read_document)(kind, &name, &bytes, self.budget),
             None if kind::is_binary(&bytes) && !media_type.starts_with("text/") => Err(SkipReason::Binary),
             None => {
-                let mut inner = Text::default();
+                let mut inner = TextBuilder::default();
                 write_text(part, &name, &bytes, &mut inner).and_then(|()| inner.finish(SkipReason::Empty))
             }
         };
@@ -155,19 +165,19 @@ impl Reader<'_> {
 }
 
 /// Appends a message or an attachment, or a note on why it was not read.
-fn embed(text: &mut Text, noun: &str, name: &str, outcome: Result<Extracted>) -> Result<()> {
+fn embed(text: &mut TextBuilder, noun: &str, name: &str, outcome: Result<ExtractedText>) -> Result<()> {
     match outcome {
         Ok(inner) => text.embed(name, &inner),
         Err(reason) => {
-            text.locate(Part::Named(name.to_owned()));
-            text.unread(&format!("{noun} {}", name.trim_start_matches("message ")), reason)
+            text.locate(DocumentPart::Named(name.to_owned()));
+            text.note_unread(&format!("{noun} {}", name.trim_start_matches("message ")), reason)
         }
     }
 }
 
 /// Whether a later alternative has content that the earlier lacks: a table, attachments, or much more text.
-fn is_richer(later: &Extracted, earlier: &Extracted) -> bool {
-    let has_table = |it: &Extracted| it.text.starts_with("| ") || it.text.contains("\n\n| ");
+fn is_richer(later: &ExtractedText, earlier: &ExtractedText) -> bool {
+    let has_table = |it: &ExtractedText| it.text.starts_with("| ") || it.text.contains("\n\n| ");
     later.text.len() > earlier.text.len() * 3 / 2
         || later.locations.len() > earlier.locations.len()
         || has_table(later) && !has_table(earlier)
@@ -180,7 +190,7 @@ fn media_type(part: &MessagePart) -> String {
     )
 }
 
-fn write_headers(message: &Message, text: &mut Text) -> Result<()> {
+fn write_headers(message: &Message, text: &mut TextBuilder) -> Result<()> {
     let label = message.content_type().and_then(|it| it.attribute("charset"));
     // The parser assumes that 8-bit headers are UTF-8.
     let repaired = |name: HeaderName, parsed: String| {
@@ -227,13 +237,13 @@ fn addresses(list: &Address) -> String {
     all.collect::<Vec<_>>().join(", ")
 }
 
-fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut Text) -> Result<()> {
+fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut TextBuilder) -> Result<()> {
     let parameter = |name: &str| part.content_type()?.attribute(name);
     let is_set = |name: &str, value: &str| parameter(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
     let media_type = media_type(part);
     let extension = kind::extension(name);
     if media_type.contains("html") || ["html", "htm"].contains(&extension.as_str()) {
-        let label = parameter("charset").or_else(|| charset::of_page(bytes));
+        let label = parameter("charset").or_else(|| charset::declared_in_html(bytes));
         return text.blocks(&html::blocks(&charset::decode(bytes, label))?);
     }
     let content = charset::decode(bytes, parameter("charset"));

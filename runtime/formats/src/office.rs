@@ -3,11 +3,11 @@
 use std::io::Cursor;
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::Extracted;
+use anthill_contracts::ports::extractor::ExtractedText;
 
 use self::package::Package;
 use crate::kind;
-use crate::limits::{Budget, Result, damaged};
+use crate::limits::{ByteBudget, Result, damaged};
 
 mod cells;
 mod docx;
@@ -28,7 +28,7 @@ pub(crate) use cells::read_cells;
 pub(crate) mod tests;
 
 /// Reads a zip container.
-pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
+pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut ByteBudget) -> Result<ExtractedText> {
     let mut package = Package::open(bytes, budget)?;
     if package
         .read("mimetype")?
@@ -54,7 +54,7 @@ pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut Budget) -> Res
 }
 
 /// Reads a compound file.
-pub(crate) fn read_compound(bytes: &[u8]) -> Result<Extracted> {
+pub(crate) fn read_compound(bytes: &[u8]) -> Result<ExtractedText> {
     let file = cfb::CompoundFile::open(Cursor::new(bytes)).map_err(damaged)?;
     let has = |names: &[&str]| names.iter().any(|name| file.is_stream(name));
     if has(&["EncryptedPackage"]) {

@@ -3,12 +3,12 @@
 use std::panic::{self, AssertUnwindSafe};
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText};
 
 use self::content::Interpreter;
 use self::layout::Layout;
-use crate::limits::{Budget, Result, damaged};
-use crate::text::Text;
+use crate::limits::{ByteBudget, Result, damaged};
+use crate::text::TextBuilder;
 
 mod cmap;
 mod content;
@@ -34,16 +34,16 @@ const STAMP_LETTERS_MAX: usize = 20;
 const STAMP_FRAGMENTS_MAX: usize = 5;
 const STAMP_SIZE_MAX: f64 = 12.5;
 
-pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
+pub(crate) fn read(bytes: &[u8], budget: &mut ByteBudget) -> Result<ExtractedText> {
     let document = file::load(bytes)?;
     let mut interpreter = Interpreter::new(&document, budget);
     let mut layout = Layout::default();
-    let mut text = Text::default();
+    let mut text = TextBuilder::default();
     // The skip reason to return; `None` once a page has text.
     let mut failure = Some(SkipReason::Empty);
     for (page, number) in file::pages(&document).into_iter().zip(1..) {
         let run = AssertUnwindSafe(|| interpreter.page(page.ok_or(SkipReason::Damaged)?));
-        text.locate(Part::Page(number));
+        text.locate(DocumentPart::Page(number));
         let problem = match panic::catch_unwind(run).map_err(damaged).flatten() {
             Err(SkipReason::Damaged) => Some(SkipReason::Damaged),
             Err(other) => return Err(other),
@@ -72,7 +72,7 @@ pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
         if let Some(reason) = problem {
             failure = failure.map(|_| reason);
             layout = Layout::default();
-            text.unread(&format!("Content of page {number}"), reason)?;
+            text.note_unread(&format!("Content of page {number}"), reason)?;
         }
     }
     match failure {

@@ -1,7 +1,7 @@
 //! Turns a table with merged and nested cells into plain rows under one header.
 
-use crate::limits::{Budget, Result};
-use crate::text::{Block, one_line};
+use crate::limits::{ByteBudget, Result};
+use crate::text::{TextBlock, one_line};
 
 /// Maximum number of columns that one cell can span.
 pub(crate) const SPAN_MAX: usize = 256;
@@ -9,8 +9,8 @@ pub(crate) const SPAN_MAX: usize = 256;
 /// Precedes a table whose header is only assumed.
 pub(crate) const DOUBTFUL_HEADER: &str = "[No header is marked below: the first row may be data.]";
 
-pub(crate) enum Cell {
-    Content(Vec<Block>),
+pub(crate) enum SourceCell {
+    Content(Vec<TextBlock>),
     /// Merged with the cell to its left.
     Left,
     /// Merged with the cell above.
@@ -22,7 +22,11 @@ pub(crate) type Row = Vec<Option<String>>;
 
 /// Returns a table's titles, the table, and the tables nested in it. A table with a single row or column is treated as
 /// layout and flattened. `marks_header` is true if the file marks the first row as a header.
-pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Budget) -> Result<Vec<Block>> {
+pub(crate) fn blocks(
+    cells: Vec<Vec<SourceCell>>,
+    marks_header: bool,
+    budget: &mut ByteBudget,
+) -> Result<Vec<TextBlock>> {
     if cells.len() < 2 || cells.iter().all(|row| row.len() < 2) {
         return Ok(flatten(cells));
     }
@@ -32,10 +36,10 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Bud
         let mut row = Row::new();
         for (column, cell) in cells.into_iter().enumerate() {
             let text = match cell {
-                Cell::Content(blocks) => Some(text_of(blocks, &mut nested)),
-                Cell::Left => None,
+                SourceCell::Content(blocks) => Some(text_of(blocks, &mut nested)),
+                SourceCell::Left => None,
                 // Repeat the text, so that each row is self-contained.
-                Cell::Above => rows
+                SourceCell::Above => rows
                     .last()
                     .and_then(|above| above.get(column)?.as_deref().map(one_line)),
             };
@@ -51,8 +55,8 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Bud
     });
     let is_title = |row: &&Row| row.iter().skip(1).all(Option::is_none);
     let titles = rows.iter().take_while(is_title).count();
-    let mut blocks: Vec<Block> = (rows.drain(..titles).flatten().flatten())
-        .map(Block::Paragraph)
+    let mut blocks: Vec<TextBlock> = (rows.drain(..titles).flatten().flatten())
+        .map(TextBlock::Paragraph)
         .collect();
     if let [upper, lower, _, ..] = &rows[..]
         && let Some(header) = joined_header(upper, lower)
@@ -61,12 +65,12 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Bud
     }
     let rows: Vec<Vec<String>> = rows.into_iter().map(texts).collect();
     if !marks_header && starts_with_data(&rows) {
-        blocks.extend(rows.iter().map(|row| Block::Paragraph(row.join(" | "))));
+        blocks.extend(rows.iter().map(|row| TextBlock::Paragraph(row.join(" | "))));
     } else {
         if !marks_header && is_header_doubtful(&rows) {
-            blocks.push(Block::Paragraph(DOUBTFUL_HEADER.to_owned()));
+            blocks.push(TextBlock::Paragraph(DOUBTFUL_HEADER.to_owned()));
         }
-        blocks.push(Block::Table(rows));
+        blocks.push(TextBlock::Table(rows));
     }
     blocks.append(&mut nested);
     Ok(blocks)
@@ -114,20 +118,20 @@ pub(crate) fn starts_with_data(rows: &[Vec<String>]) -> bool {
 }
 
 /// Returns the content of a table that is used for layout. A row of short texts stays together.
-pub(crate) fn flatten(cells: Vec<Vec<Cell>>) -> Vec<Block> {
+pub(crate) fn flatten(cells: Vec<Vec<SourceCell>>) -> Vec<TextBlock> {
     let mut all = Vec::new();
     for row in cells {
         let contents = row.into_iter().filter_map(|cell| match cell {
-            Cell::Content(blocks) if !blocks.is_empty() => Some(blocks),
+            SourceCell::Content(blocks) if !blocks.is_empty() => Some(blocks),
             _ => None,
         });
-        let contents: Vec<Vec<Block>> = contents.collect();
+        let contents: Vec<Vec<TextBlock>> = contents.collect();
         let lines = contents.iter().map(|blocks| match &blocks[..] {
-            [Block::Paragraph(text)] => Some(text.as_str()),
+            [TextBlock::Paragraph(text)] => Some(text.as_str()),
             _ => None,
         });
         match lines.collect::<Option<Vec<&str>>>() {
-            Some(lines) if lines.len() > 1 => all.push(Block::Paragraph(lines.join(" | "))),
+            Some(lines) if lines.len() > 1 => all.push(TextBlock::Paragraph(lines.join(" | "))),
             _ => all.extend(contents.into_iter().flatten()),
         }
     }
@@ -171,17 +175,17 @@ pub(crate) fn joined_header(upper: &Row, lower: &Row) -> Option<Row> {
     (has_group && (has_single || !has_number)).then_some(header)
 }
 
-fn text_of(blocks: Vec<Block>, nested: &mut Vec<Block>) -> String {
+fn text_of(blocks: Vec<TextBlock>, nested: &mut Vec<TextBlock>) -> String {
     let mut texts = Vec::new();
     for block in blocks {
         match block {
-            Block::Paragraph(text) if text == DOUBTFUL_HEADER => nested.push(Block::Paragraph(text)),
-            Block::Heading(_, text) | Block::Paragraph(text) => texts.push(text),
+            TextBlock::Paragraph(text) if text == DOUBTFUL_HEADER => nested.push(TextBlock::Paragraph(text)),
+            TextBlock::Heading(_, text) | TextBlock::Paragraph(text) => texts.push(text),
             // Each row is read on its own, so it also includes the nested table's text.
-            Block::Table(rows) => {
+            TextBlock::Table(rows) => {
                 let lines: Vec<String> = rows.iter().map(|row| one_line(&row.join(", "))).collect();
                 texts.push(lines.join("; "));
-                nested.push(Block::Table(rows));
+                nested.push(TextBlock::Table(rows));
             }
         }
     }

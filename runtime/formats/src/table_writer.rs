@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::table::{Cell, TableFormat, TableHeader, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableHeader, invalid};
 use rust_xlsxwriter::{Format, Workbook};
 
 /// The number of digits that a spreadsheet keeps.
@@ -41,7 +41,7 @@ impl TableWriter {
                 TableFile::Workbook(Box::new(workbook))
             }
         };
-        let first: Vec<Cell> = names.iter().cloned().map(Cell::Text).collect();
+        let first: Vec<TableCell> = names.iter().cloned().map(TableCell::Text).collect();
         let has_mark = header.needs_mark && matches!(file, TableFile::Separated(_));
         let mut writer = Self {
             bytes: if has_mark { "\u{feff}".into() } else { Vec::new() },
@@ -56,7 +56,7 @@ impl TableWriter {
         Ok(writer)
     }
 
-    pub fn push(&mut self, cells: &[Cell]) -> Result<(), UserError> {
+    pub fn push(&mut self, cells: &[TableCell]) -> Result<(), UserError> {
         self.write(cells).map_err(|error| {
             invalid(format!(
                 "row {} needs another format than {}: {error}",
@@ -68,7 +68,7 @@ impl TableWriter {
         Ok(())
     }
 
-    fn write(&mut self, cells: &[Cell]) -> Result<(), Box<dyn Error>> {
+    fn write(&mut self, cells: &[TableCell]) -> Result<(), Box<dyn Error>> {
         let file = &mut self.bytes;
         match &mut self.file {
             TableFile::Separated(separator) => csv::WriterBuilder::new()
@@ -85,16 +85,18 @@ impl TableWriter {
                     .names
                     .iter()
                     .zip(cells)
-                    .filter(|(_, cell)| **cell != Cell::Missing);
+                    .filter(|(_, cell)| **cell != TableCell::Missing);
                 for (position, (name, cell)) in present.enumerate() {
                     file.push(if position == 0 { b'{' } else { b',' });
                     serde_json::to_writer(&mut *file, name)?;
                     file.push(b':');
                     match cell {
-                        Cell::Json { json } => {
+                        TableCell::Json { json } => {
                             file.extend(json.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
                         }
-                        Cell::Number { text, number, .. } if text == number => file.extend(number.bytes()),
+                        TableCell::Number { text, number, .. } if text == number => {
+                            file.extend(number.bytes());
+                        }
                         _ => serde_json::to_writer(&mut *file, cell.text())?,
                     }
                 }
@@ -104,16 +106,16 @@ impl TableWriter {
                 let sheet = workbook.worksheet_from_index(0)?;
                 for (column, cell) in (0..).zip(cells) {
                     match cell {
-                        Cell::Number { number, format, .. } => sheet.write_number_with_format(
+                        TableCell::Number { number, format, .. } => sheet.write_number_with_format(
                             self.rows,
                             column,
                             number.parse::<f64>()?,
                             &Format::new().set_num_format(format),
                         ),
-                        Cell::Json { json } if let Ok(truth) = json.parse() => {
+                        TableCell::Json { json } if let Ok(truth) = json.parse() => {
                             sheet.write_boolean(self.rows, column, truth)
                         }
-                        Cell::Json { json }
+                        TableCell::Json { json }
                             if let Ok(number) = json.parse::<f64>()
                                 && (json.len() <= DIGITS_MAX || number.fract() != 0.0) =>
                         {

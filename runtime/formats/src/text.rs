@@ -1,12 +1,12 @@
-//! Writes blocks and locations in the text form of [`Extracted`].
+//! Writes blocks and locations in the text form of [`ExtractedText`].
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Location, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText, Location};
 
 use crate::limits::{Result, TEXT_BYTES_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Block {
+pub(crate) enum TextBlock {
     /// A 1-based level, and the text.
     Heading(usize, String),
     Paragraph(String),
@@ -16,24 +16,24 @@ pub(crate) enum Block {
 
 /// A builder for extracted text and its locations.
 #[derive(Default)]
-pub(crate) struct Text {
-    extracted: Extracted,
+pub(crate) struct TextBuilder {
+    extracted: ExtractedText,
     /// The location of the next text that is written.
-    part: Option<Part>,
+    part: Option<DocumentPart>,
     is_in_table: bool,
 }
 
-impl Text {
+impl TextBuilder {
     /// Sets the location of the next text that is written. A part without text gets no location.
-    pub(crate) fn locate(&mut self, part: Part) {
+    pub(crate) fn locate(&mut self, part: DocumentPart) {
         self.part = Some(part);
     }
 
-    pub(crate) fn blocks(&mut self, blocks: &[Block]) -> Result<()> {
+    pub(crate) fn blocks(&mut self, blocks: &[TextBlock]) -> Result<()> {
         blocks.iter().try_for_each(|block| match block {
-            Block::Heading(level, text) => self.heading(*level, text),
-            Block::Paragraph(text) => self.paragraph(text),
-            Block::Table(rows) => {
+            TextBlock::Heading(level, text) => self.heading(*level, text),
+            TextBlock::Paragraph(text) => self.paragraph(text),
+            TextBlock::Table(rows) => {
                 self.start_table();
                 rows.iter().try_for_each(|row| self.row(row))
             }
@@ -76,27 +76,27 @@ impl Text {
     }
 
     /// Writes a note that a part of the document is missing from the text.
-    pub(crate) fn unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
+    pub(crate) fn note_unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
         self.paragraph(&unread_note(what, reason))
     }
 
     /// Appends an embedded document, whose parts become `NAME, page 3` and the like.
-    pub(crate) fn embed(&mut self, name: &str, inner: &Extracted) -> Result<()> {
+    pub(crate) fn embed(&mut self, name: &str, inner: &ExtractedText) -> Result<()> {
         self.is_in_table = false;
-        self.locate(Part::Named(name.to_owned()));
+        self.locate(DocumentPart::Named(name.to_owned()));
         self.push("\n\n", "", &inner.text)?;
         let base = (self.extracted.text.len() - inner.text.len()) as u64;
         let ends = inner.locations.iter().skip(1).map(|next| next.start);
         for (location, end) in inner.locations.iter().zip(ends.chain([inner.text.len() as u64])) {
             let mut add = |start: u64, part: &str| {
                 let names: Vec<&str> = [name, part].into_iter().filter(|name| !name.is_empty()).collect();
-                self.add_location(base + start, Part::Named(names.join(", ")));
+                self.add_location(base + start, DocumentPart::Named(names.join(", ")));
             };
             match &location.part {
-                Part::Page(page) => add(location.start, &format!("page {page}")),
-                Part::Slide(slide) => add(location.start, &format!("slide {slide}")),
-                Part::Named(part) => add(location.start, part),
-                Part::Rows { sheet, row, .. } => {
+                DocumentPart::Page(page) => add(location.start, &format!("page {page}")),
+                DocumentPart::Slide(slide) => add(location.start, &format!("slide {slide}")),
+                DocumentPart::Named(part) => add(location.start, part),
+                DocumentPart::Rows { sheet, row, .. } => {
                     let [from, to] = [location.start, end].map(|at| usize::try_from(at).unwrap_or_default());
                     let mut start = location.start;
                     for (line, row) in inner.text[from..to].trim_end().split('\n').zip(*row..) {
@@ -110,7 +110,7 @@ impl Text {
     }
 
     /// Returns the text, or `reason` if there is none.
-    pub(crate) fn finish(mut self, reason: SkipReason) -> Result<Extracted> {
+    pub(crate) fn finish(mut self, reason: SkipReason) -> Result<ExtractedText> {
         if self.extracted.text.is_empty() {
             return Err(reason);
         }
@@ -140,10 +140,10 @@ impl Text {
         Ok(())
     }
 
-    fn add_location(&mut self, start: u64, part: Part) {
+    fn add_location(&mut self, start: u64, part: DocumentPart) {
         let locations = &mut self.extracted.locations;
         locations.pop_if(|last| last.start == start);
-        let unnamed = Part::Named(String::new());
+        let unnamed = DocumentPart::Named(String::new());
         if *locations.last().map_or(&unnamed, |last| &last.part) != part {
             locations.push(Location { start, part });
         }
@@ -152,7 +152,7 @@ impl Text {
 
 /// Returns the placeholder paragraph for a part that was not read.
 pub(crate) fn unread_note(what: &str, reason: SkipReason) -> String {
-    one_line(&format!("[{what} was not read: {}.]", reason.words()))
+    one_line(&format!("[{what} was not read: {}.]", reason.description()))
 }
 
 /// Collapses white space, drops control and invisible characters, and expands ligatures.

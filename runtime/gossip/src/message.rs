@@ -7,48 +7,50 @@
 //! against the hash; on a mismatch the long form follows. With 64 origins that is 75 bytes instead of 900, in every
 //! pull and reply.
 
-use anthill_contracts::knowledge::signal::Origin;
-use anthill_signals::facts::codec::bytes::{ByteReader, put_count, put_number, put_origin};
-use anthill_signals::facts::codec::{Batch, Flaw, Packer, VERSION, VERSION_END, unpack};
+use anthill_contracts::knowledge::signal::FactOrigin;
+use anthill_signals::facts::codec::bytes::{ByteReader, put_count, put_origin, put_varint};
+use anthill_signals::facts::codec::{
+    BatchEncoder, DecodedBatch, FactDecodeError, VERSION, VERSION_END, unpack,
+};
 use anthill_signals::facts::fact::Fact;
-use anthill_signals::facts::replica::{Span, Stream, Versions};
+use anthill_signals::facts::replica::{OriginStream, VersionSpan, VersionVector};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum GossipMessageKind {
     /// The sender's versions. Expects a reply.
-    Ask,
+    Pull,
     /// The facts that the requester lacks, and the sender's versions.
-    Answer,
+    Reply,
     /// New facts, or facts that the sender of a reply turned out to lack.
-    Give,
+    Push,
     /// Range hashes, to find differences that versions do not reveal.
-    Tree,
+    Repair,
 }
 
 /// A span of a stream, and whether facts that the receiver may not see were omitted from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Piece {
-    pub(super) span: Span,
+pub(super) struct MessageSpan {
+    pub(super) span: VersionSpan,
     pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Writing {
+pub(super) struct MessageWriter {
     out: Vec<u8>,
 }
 
 /// An encoder for outgoing facts and, if signing is enabled, their proofs.
 #[derive(Debug)]
-pub(super) struct SignedPacker<'a> {
-    packer: Packer<'a>,
+pub(super) struct SignedBatchEncoder<'a> {
+    packer: BatchEncoder<'a>,
     proofs: Vec<u8>,
 }
 
-impl<'a> SignedPacker<'a> {
-    /// See [`Packer::new`] for `common`.
-    pub(super) fn new(common: &'a [Origin]) -> Self {
+impl<'a> SignedBatchEncoder<'a> {
+    /// See [`BatchEncoder::new`] for `common`.
+    pub(super) fn new(common: &'a [FactOrigin]) -> Self {
         Self {
-            packer: Packer::new(common),
+            packer: BatchEncoder::new(common),
             proofs: Vec::new(),
         }
     }
@@ -87,73 +89,78 @@ mod section {
     pub(super) const PROOFS: u8 = 6;
 }
 
-impl Writing {
-    pub(super) fn new(kind: Kind) -> Self {
+impl MessageWriter {
+    pub(super) fn new(kind: GossipMessageKind) -> Self {
         let kind = match kind {
-            Kind::Ask => 1,
-            Kind::Answer => 2,
-            Kind::Give => 3,
-            Kind::Tree => 4,
+            GossipMessageKind::Pull => 1,
+            GossipMessageKind::Reply => 2,
+            GossipMessageKind::Push => 3,
+            GossipMessageKind::Repair => 4,
         };
         Self {
             out: vec![VERSION, kind],
         }
     }
 
-    fn section(&mut self, tag: u8, body: &[u8]) {
+    fn write_section(&mut self, tag: u8, body: &[u8]) {
         self.out.push(tag);
         put_count(&mut self.out, body.len());
         self.out.extend_from_slice(body);
     }
 
     /// Writes a version vector in the long form, which names every stream.
-    pub(super) fn long(&mut self, versions: &Versions) {
+    pub(super) fn write_long_versions(&mut self, versions: &VersionVector) {
         let mut body = Vec::with_capacity(versions.len() * 16);
         for (stream, count) in versions {
             put_origin(&mut body, stream.origin);
-            put_number(&mut body, stream.inc.into());
-            put_number(&mut body, *count);
+            put_varint(&mut body, stream.inc.into());
+            put_varint(&mut body, *count);
         }
-        self.section(section::LONG, &body);
+        self.write_section(section::LONG, &body);
     }
 
     /// Writes a version vector in the short form: a hash and one byte per stream.
-    pub(super) fn short(&mut self, versions: &Versions) {
-        let mut body = hash_of(versions).to_vec();
+    pub(super) fn write_short_versions(&mut self, versions: &VersionVector) {
+        let mut body = hash_versions(versions).to_vec();
         for count in versions.values() {
             body.push(count.to_le_bytes()[0]);
         }
-        self.section(section::SHORT, &body);
+        self.write_section(section::SHORT, &body);
     }
 
     /// Writes facts and the spans that they complete. `common` lists the streams that both nodes hold, and may be
     /// empty.
-    pub(super) fn facts(&mut self, pieces: &[Piece], facts: SignedPacker<'_>, common: &[Stream]) {
+    pub(super) fn write_facts(
+        &mut self,
+        pieces: &[MessageSpan],
+        facts: SignedBatchEncoder<'_>,
+        common: &[OriginStream],
+    ) {
         let mut body = list_hash(common).to_vec();
         for piece in pieces {
-            let Span { stream, after, upto } = piece.span;
+            let VersionSpan { stream, after, upto } = piece.span;
             if let Ok(place) = common.binary_search(&stream) {
                 put_count(&mut body, (place + 1) << 1 | usize::from(piece.is_partial));
             } else {
                 body.push(u8::from(piece.is_partial));
                 put_origin(&mut body, stream.origin);
-                put_number(&mut body, stream.inc.into());
+                put_varint(&mut body, stream.inc.into());
             }
-            put_number(&mut body, upto);
-            put_number(&mut body, upto.saturating_sub(after));
+            put_varint(&mut body, upto);
+            put_varint(&mut body, upto.saturating_sub(after));
         }
-        self.section(section::PIECES, &body);
-        let SignedPacker { packer, proofs } = facts;
+        self.write_section(section::PIECES, &body);
+        let SignedBatchEncoder { packer, proofs } = facts;
         if !packer.is_empty() {
-            self.section(section::FACTS, &packer.finish());
+            self.write_section(section::FACTS, &packer.finish());
         }
         if !proofs.is_empty() {
-            self.section(section::PROOFS, &proofs);
+            self.write_section(section::PROOFS, &proofs);
         }
     }
 
-    pub(super) fn tree(&mut self, body: &[u8]) {
-        self.section(section::TREE, body);
+    pub(super) fn write_tree(&mut self, body: &[u8]) {
+        self.write_section(section::TREE, body);
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
@@ -163,8 +170,8 @@ impl Writing {
 
 /// A received message, split into its undecoded sections.
 #[derive(Debug)]
-pub(super) struct Reading<'a> {
-    pub(super) kind: Kind,
+pub(super) struct MessageReader<'a> {
+    pub(super) kind: GossipMessageKind,
     long: Option<&'a [u8]>,
     short: Option<&'a [u8]>,
     pieces: Option<&'a [u8]>,
@@ -175,35 +182,35 @@ pub(super) struct Reading<'a> {
 
 /// The version vector in a peer's message.
 #[derive(Debug, PartialEq)]
-pub(super) enum Theirs {
-    Unsaid,
+pub(super) enum PeerVersions {
+    Absent,
     /// A short form that does not match this replica's versions.
-    Unreadable,
+    Undecodable,
     /// The versions, and whether they came in the short form, in which case both nodes hold the same streams.
-    Told(Versions, bool),
+    Decoded(VersionVector, bool),
 }
 
 /// The facts of a message and the spans that they complete.
 #[derive(Debug, Default)]
-pub(super) struct Given<'a> {
-    pub(super) pieces: Vec<Piece>,
-    pub(super) batch: Batch,
+pub(super) struct FactPayload<'a> {
+    pub(super) spans: Vec<MessageSpan>,
+    pub(super) batch: DecodedBatch,
     /// The proof of each value in the batch. Empty if the sender does not sign.
     pub(super) proofs: Vec<&'a [u8]>,
 }
 
-impl<'a> Reading<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Result<Self, Flaw> {
+impl<'a> MessageReader<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Result<Self, FactDecodeError> {
         let mut from = ByteReader::new(bytes);
         if from.byte()? >= VERSION_END {
-            return Err(Flaw::Newer);
+            return Err(FactDecodeError::NewerVersion);
         }
         let kind = match from.byte()? {
-            1 => Kind::Ask,
-            2 => Kind::Answer,
-            3 => Kind::Give,
-            4 => Kind::Tree,
-            _ => return Err(Flaw::Newer),
+            1 => GossipMessageKind::Pull,
+            2 => GossipMessageKind::Reply,
+            3 => GossipMessageKind::Push,
+            4 => GossipMessageKind::Repair,
+            _ => return Err(FactDecodeError::NewerVersion),
         };
         let mut read = Self {
             kind,
@@ -216,7 +223,7 @@ impl<'a> Reading<'a> {
         };
         while !from.is_empty() {
             let tag = from.byte()?;
-            let length = from.small()?;
+            let length = from.varint_as()?;
             let body = Some(from.take(length)?);
             match tag {
                 section::LONG => read.long = body,
@@ -232,20 +239,27 @@ impl<'a> Reading<'a> {
     }
 
     /// Decodes the sender's versions. The short form is decoded relative to `mine`.
-    pub(super) fn theirs(&self, mine: &Versions) -> Result<Theirs, Flaw> {
+    pub(super) fn decode_versions(&self, mine: &VersionVector) -> Result<PeerVersions, FactDecodeError> {
         if let Some(body) = self.long {
-            return read_long(body).map(|versions| Theirs::Told(versions, false));
+            return read_long(body).map(|versions| PeerVersions::Decoded(versions, false));
         }
         let Some(body) = self.short else {
-            return Ok(Theirs::Unsaid);
+            return Ok(PeerVersions::Absent);
         };
-        Ok(read_short(body, mine).map_or(Theirs::Unreadable, |versions| Theirs::Told(versions, true)))
+        Ok(
+            read_short(body, mine).map_or(PeerVersions::Undecodable, |versions| {
+                PeerVersions::Decoded(versions, true)
+            }),
+        )
     }
 
     /// Decodes the facts. Returns `Ok(None)` if they were encoded against a stream list other than `common`.
-    pub(super) fn given(&self, common: &[Stream]) -> Result<Option<Given<'a>>, Flaw> {
+    pub(super) fn decode_facts(
+        &self,
+        common: &[OriginStream],
+    ) -> Result<Option<FactPayload<'a>>, FactDecodeError> {
         let Some(body) = self.pieces else {
-            return Ok(Some(Given::default()));
+            return Ok(Some(FactPayload::default()));
         };
         let mut from = ByteReader::new(body);
         let written_for: [u8; 4] = from.array()?;
@@ -254,65 +268,63 @@ impl<'a> Reading<'a> {
             hash if hash == list_hash(common) => common,
             _ => return Ok(None),
         };
-        let mut pieces = Vec::new();
+        let mut spans = Vec::new();
         while !from.is_empty() {
-            pieces.push(read_piece(&mut from, common)?);
+            spans.push(read_span(&mut from, common)?);
         }
         let batch = match self.facts {
             Some(bytes) => unpack(bytes, &origins(common))?,
-            None => Batch::default(),
+            None => DecodedBatch::default(),
         };
         let proofs = read_proofs(self.proofs.unwrap_or_default())?;
-        Ok(Some(Given {
-            pieces,
-            batch,
-            proofs,
-        }))
+        Ok(Some(FactPayload { spans, batch, proofs }))
     }
 }
 
-fn read_proofs(body: &[u8]) -> Result<Vec<&[u8]>, Flaw> {
+fn read_proofs(body: &[u8]) -> Result<Vec<&[u8]>, FactDecodeError> {
     let mut from = ByteReader::new(body);
     let mut proofs = Vec::new();
     while !from.is_empty() {
-        let length = from.small()?;
+        let length = from.varint_as()?;
         proofs.push(from.take(length)?);
     }
     Ok(proofs)
 }
 
-fn read_piece(from: &mut ByteReader<'_>, common: &[Stream]) -> Result<Piece, Flaw> {
-    let head: usize = from.small()?;
+fn read_span(from: &mut ByteReader<'_>, common: &[OriginStream]) -> Result<MessageSpan, FactDecodeError> {
+    let head: usize = from.varint_as()?;
     let stream = match head >> 1 {
-        0 => Stream {
+        0 => OriginStream {
             origin: from.origin()?,
-            inc: from.small()?,
+            inc: from.varint_as()?,
         },
-        place => *common.get(place - 1).ok_or(Flaw::Damaged)?,
+        place => *common.get(place - 1).ok_or(FactDecodeError::Malformed)?,
     };
-    let upto = from.number()?;
-    let after = upto.checked_sub(from.number()?).ok_or(Flaw::Damaged)?;
-    Ok(Piece {
-        span: Span { stream, after, upto },
+    let upto = from.varint()?;
+    let after = upto
+        .checked_sub(from.varint()?)
+        .ok_or(FactDecodeError::Malformed)?;
+    Ok(MessageSpan {
+        span: VersionSpan { stream, after, upto },
         is_partial: head & 1 == 1,
     })
 }
 
-fn read_long(body: &[u8]) -> Result<Versions, Flaw> {
+fn read_long(body: &[u8]) -> Result<VersionVector, FactDecodeError> {
     let mut from = ByteReader::new(body);
-    let mut versions = Versions::new();
+    let mut versions = VersionVector::new();
     while !from.is_empty() {
-        let stream = Stream {
+        let stream = OriginStream {
             origin: from.origin()?,
-            inc: from.small()?,
+            inc: from.varint_as()?,
         };
-        versions.insert(stream, from.number()?);
+        versions.insert(stream, from.varint()?);
     }
     Ok(versions)
 }
 
 /// Returns `None` if the peer's streams differ from ours, or its sequence numbers are too far from ours.
-fn read_short(body: &[u8], mine: &Versions) -> Option<Versions> {
+fn read_short(body: &[u8], mine: &VersionVector) -> Option<VersionVector> {
     let (hash, low) = body.split_first_chunk::<8>()?;
     if low.len() != mine.len() {
         return None;
@@ -322,12 +334,12 @@ fn read_short(body: &[u8], mine: &Versions) -> Option<Versions> {
         let ahead = low.wrapping_sub(mine.to_le_bytes()[0]).cast_signed();
         (*stream, mine.wrapping_add_signed(ahead.into()))
     });
-    let versions: Versions = versions.collect();
-    (hash_of(&versions) == *hash).then_some(versions)
+    let versions: VersionVector = versions.collect();
+    (hash_versions(&versions) == *hash).then_some(versions)
 }
 
 /// Hashes a version vector.
-pub(super) fn hash_of(versions: &Versions) -> [u8; 8] {
+pub(super) fn hash_versions(versions: &VersionVector) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     for (stream, count) in versions {
         hash_stream(&mut hasher, stream);
@@ -338,7 +350,7 @@ pub(super) fn hash_of(versions: &Versions) -> [u8; 8] {
     out
 }
 
-fn hash_stream(hasher: &mut blake3::Hasher, stream: &Stream) {
+fn hash_stream(hasher: &mut blake3::Hasher, stream: &OriginStream) {
     hasher
         .update(&stream.origin.tenant.to_le_bytes())
         .update(&stream.origin.node.to_le_bytes())
@@ -346,7 +358,7 @@ fn hash_stream(hasher: &mut blake3::Hasher, stream: &Stream) {
 }
 
 /// Hashes a list of streams. Only the empty list hashes to zero.
-fn list_hash(streams: &[Stream]) -> [u8; 4] {
+fn list_hash(streams: &[OriginStream]) -> [u8; 4] {
     if streams.is_empty() {
         return [0; 4];
     }
@@ -362,15 +374,15 @@ fn list_hash(streams: &[Stream]) -> [u8; 4] {
 }
 
 /// Returns the distinct origins of a sorted list of streams.
-pub(super) fn origins(streams: &[Stream]) -> Vec<Origin> {
-    let mut origins: Vec<Origin> = streams.iter().map(|stream| stream.origin).collect();
+pub(super) fn origins(streams: &[OriginStream]) -> Vec<FactOrigin> {
+    let mut origins: Vec<FactOrigin> = streams.iter().map(|stream| stream.origin).collect();
     origins.dedup();
     origins
 }
 
 /// Returns, for each stream, the first gapless span of the newly written `facts`.
-pub(super) fn runs(facts: &[Fact]) -> Vec<Piece> {
-    let mut pieces: Vec<Piece> = Vec::new();
+pub(super) fn contiguous_spans(facts: &[Fact]) -> Vec<MessageSpan> {
+    let mut pieces: Vec<MessageSpan> = Vec::new();
     for fact in facts {
         let stream = fact.stream();
         let seq = fact.stamp().seq;
@@ -378,8 +390,8 @@ pub(super) fn runs(facts: &[Fact]) -> Vec<Piece> {
             Some(piece) if piece.span.upto + 1 == seq => piece.span.upto = seq,
             // Facts after a gap are still sent, but the span does not cover them or the gap.
             Some(_) => {}
-            None => pieces.push(Piece {
-                span: Span {
+            None => pieces.push(MessageSpan {
+                span: VersionSpan {
                     stream,
                     after: seq.saturating_sub(1),
                     upto: seq,

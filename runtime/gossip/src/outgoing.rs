@@ -10,7 +10,7 @@ use std::mem;
 
 use anthill_signals::facts::fact::Fact;
 
-use crate::Send;
+use crate::GossipMessage;
 
 /// Maximum number of messages that wait for one batch. Further messages are dropped, and peers request their content
 /// again.
@@ -18,50 +18,50 @@ pub const MESSAGES_MAX: usize = 256;
 
 /// Buffers messages until this node's facts are durable. Batches are written one at a time.
 #[derive(Debug, Default)]
-pub struct Outgoing {
+pub struct DurabilityBarrier {
     /// The output that waits for the next batch.
-    next: Pending,
+    next: DeferredGossip,
     /// Whether the batch being written contains facts of this node.
     is_writing: bool,
 }
 
 /// Output that waits for a batch to become durable.
 #[derive(Debug, Default)]
-pub struct Pending {
+pub struct DeferredGossip {
     /// Facts written by this node, to be pushed.
-    pub fresh: Vec<Fact>,
-    pub sends: Vec<Send>,
+    pub local_facts: Vec<Fact>,
+    pub messages: Vec<GossipMessage>,
 }
 
-impl Outgoing {
+impl DurabilityBarrier {
     /// Records facts for the next batch. Only those written by `node`, the local node, delay messages.
-    pub fn note(&mut self, facts: &[Fact], node: u64) {
+    pub fn record_facts(&mut self, facts: &[Fact], node: u64) {
         let own = facts.iter().filter(|fact| fact.origin().node == node);
-        self.next.fresh.extend(own.cloned());
+        self.next.local_facts.extend(own.cloned());
     }
 
     /// Returns the messages if they may be sent at once, and buffers them otherwise. Facts written while the messages
     /// were produced must be recorded first.
-    pub fn pass(&mut self, mut sends: Vec<Send>) -> Vec<Send> {
-        if self.next.fresh.is_empty() && !self.is_writing {
+    pub fn release_or_buffer(&mut self, mut sends: Vec<GossipMessage>) -> Vec<GossipMessage> {
+        if self.next.local_facts.is_empty() && !self.is_writing {
             return sends;
         }
-        sends.truncate(MESSAGES_MAX.saturating_sub(self.next.sends.len()));
-        self.next.sends.append(&mut sends);
+        sends.truncate(MESSAGES_MAX.saturating_sub(self.next.messages.len()));
+        self.next.messages.append(&mut sends);
         Vec::new()
     }
 
     /// Starts a batch with all facts recorded so far, and returns the output that waits for it.
-    pub fn begin(&mut self) -> Pending {
-        self.is_writing = !self.next.fresh.is_empty();
+    pub fn start_batch(&mut self) -> DeferredGossip {
+        self.is_writing = !self.next.local_facts.is_empty();
         mem::take(&mut self.next)
     }
 
     /// Marks the batch as durable, and returns the output that may now be sent.
-    pub fn end(&mut self, mut batch: Pending) -> Pending {
+    pub fn finish_batch(&mut self, mut batch: DeferredGossip) -> DeferredGossip {
         self.is_writing = false;
-        if self.next.fresh.is_empty() {
-            batch.sends.append(&mut self.next.sends);
+        if self.next.local_facts.is_empty() {
+            batch.messages.append(&mut self.next.messages);
         }
         batch
     }

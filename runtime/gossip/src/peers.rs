@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::fleet::PeerCard;
 use anthill_signals::facts::visibility::Audience;
 
 /// A node that takes part in gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Peer {
+pub struct GossipPeer {
     /// The node number, as used in its origins.
     pub node: u64,
     /// The tenants that the node serves.
@@ -17,7 +17,7 @@ pub struct Peer {
     pub groups: BTreeSet<u32>,
 }
 
-impl From<PeerCard> for Peer {
+impl From<PeerCard> for GossipPeer {
     fn from(card: PeerCard) -> Self {
         let PeerCard {
             node,
@@ -32,7 +32,7 @@ impl From<PeerCard> for Peer {
     }
 }
 
-impl Peer {
+impl GossipPeer {
     /// Returns the audience that determines which facts the peer may receive.
     pub const fn audience(&self) -> Audience<'_> {
         Audience {
@@ -43,7 +43,7 @@ impl Peer {
     }
 
     /// Returns whether the peer may receive all facts of an origin.
-    pub fn serves(&self, origin: Origin) -> bool {
+    pub fn serves(&self, origin: FactOrigin) -> bool {
         self.audience().serves(origin)
     }
 }

@@ -5,7 +5,7 @@
 //! missing. The size of one exchange is limited, so a large difference takes several.
 
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count};
-use anthill_signals::facts::codec::{Flaw, row};
+use anthill_signals::facts::codec::{FactDecodeError, encode_row};
 use anthill_signals::facts::fact::Fact;
 
 /// Maximum size of a range whose entries are listed individually.
@@ -29,14 +29,14 @@ mod op {
 
 /// Sorted pairs of an entry's key hash and row hash.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tree(Vec<(u64, u64)>);
+pub(super) struct RangeHashTree(Vec<(u64, u64)>);
 
 /// The repair state: a hash tree that is cached for a few rounds.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Repair {
-    tree: Tree,
+pub(super) struct RepairState {
+    tree: RangeHashTree,
     /// The peer and the round for which the tree was built.
-    made_for: Option<(u64, u64)>,
+    built_for: Option<(u64, u64)>,
 }
 
 /// Number of rounds for which a tree is reused.
@@ -48,7 +48,7 @@ pub(super) fn key_hash(fact: &Fact) -> u64 {
 }
 
 fn hashes(fact: &Fact) -> (u64, u64) {
-    let (key, value) = row(fact);
+    let (key, value) = encode_row(fact);
     let first = |hash: blake3::Hash| {
         let (first, _) = hash
             .as_bytes()
@@ -75,14 +75,14 @@ fn child(prefix: u64, depth: u8, place: u64) -> u64 {
     prefix | (place << (60 - 4 * u32::from(depth)))
 }
 
-impl Tree {
-    pub(super) fn of(facts: impl Iterator<Item = Fact>) -> Self {
+impl RangeHashTree {
+    pub(super) fn from_facts(facts: impl Iterator<Item = Fact>) -> Self {
         let mut entries: Vec<(u64, u64)> = facts.map(|fact| hashes(&fact)).collect();
         entries.sort_unstable();
         Self(entries)
     }
 
-    fn within(&self, prefix: u64, depth: u8) -> &[(u64, u64)] {
+    fn entries_in(&self, prefix: u64, depth: u8) -> &[(u64, u64)] {
         let (from, to) = range(prefix, depth);
         let start = self.0.partition_point(|(key, _)| *key < from);
         let end = self.0.partition_point(|(key, _)| *key <= to);
@@ -90,7 +90,7 @@ impl Tree {
     }
 
     fn hash(&self, prefix: u64, depth: u8) -> u64 {
-        let entries = self.within(prefix, depth);
+        let entries = self.entries_in(prefix, depth);
         entries
             .iter()
             .fold(0, |sum: u64, (_, row)| sum.wrapping_add(*row))
@@ -107,7 +107,7 @@ impl Tree {
     }
 
     fn put_entries(&self, out: &mut Vec<u8>, prefix: u64, depth: u8) -> usize {
-        let entries = self.within(prefix, depth);
+        let entries = self.entries_in(prefix, depth);
         out.push(op::ENTRIES);
         out.push(depth);
         out.extend_from_slice(&prefix.to_be_bytes());
@@ -120,19 +120,19 @@ impl Tree {
     }
 
     /// Compares a peer's repair message with this tree.
-    fn compare(&self, mut from: ByteReader<'_>, findings: &mut Findings) -> Result<(), Flaw> {
+    fn compare(&self, mut from: ByteReader<'_>, findings: &mut TreeDiff) -> Result<(), FactDecodeError> {
         while !from.is_empty() {
             match from.byte()? {
                 op::HASHES => self.compare_hashes(&mut from, findings)?,
                 op::ENTRIES => self.compare_entries(&mut from, findings)?,
                 op::WANT => {
                     for _ in 0..from.count(8, ENTRIES_MAX)? {
-                        findings.giving.push(u64::from_be_bytes(from.array()?));
+                        findings.to_send.push(u64::from_be_bytes(from.array()?));
                     }
                 }
-                0 => return Err(Flaw::Damaged),
+                0 => return Err(FactDecodeError::Malformed),
                 _ => {
-                    let length = from.small()?;
+                    let length = from.varint_as()?;
                     from.take(length)?;
                     findings.unknown += 1;
                 }
@@ -141,11 +141,15 @@ impl Tree {
         Ok(())
     }
 
-    fn compare_hashes(&self, from: &mut ByteReader<'_>, findings: &mut Findings) -> Result<(), Flaw> {
+    fn compare_hashes(
+        &self,
+        from: &mut ByteReader<'_>,
+        findings: &mut TreeDiff,
+    ) -> Result<(), FactDecodeError> {
         let depth = from.byte()?;
         let prefix = u64::from_be_bytes(from.array()?);
         if depth >= DEPTH_MAX || prefix != range_start(prefix, depth) {
-            return Err(Flaw::Impossible);
+            return Err(FactDecodeError::Impossible);
         }
         let tree = self;
         for place in 0..16 {
@@ -153,11 +157,11 @@ impl Tree {
             let below = child(prefix, depth, place);
             let depth = depth + 1;
             let differs = tree.hash(below, depth) != theirs;
-            if !differs || findings.ranges >= RANGES_MAX || findings.told >= ENTRIES_MAX {
+            if !differs || findings.ranges >= RANGES_MAX || findings.listed_entries >= ENTRIES_MAX {
                 continue;
             }
-            if tree.within(below, depth).len() <= LEAF_ENTRIES || depth >= DEPTH_MAX {
-                findings.told += tree.put_entries(&mut findings.body, below, depth);
+            if tree.entries_in(below, depth).len() <= LEAF_ENTRIES || depth >= DEPTH_MAX {
+                findings.listed_entries += tree.put_entries(&mut findings.body, below, depth);
             } else {
                 tree.put_hashes(&mut findings.body, below, depth);
             }
@@ -166,13 +170,17 @@ impl Tree {
         Ok(())
     }
 
-    fn compare_entries(&self, from: &mut ByteReader<'_>, findings: &mut Findings) -> Result<(), Flaw> {
+    fn compare_entries(
+        &self,
+        from: &mut ByteReader<'_>,
+        findings: &mut TreeDiff,
+    ) -> Result<(), FactDecodeError> {
         let depth = from.byte()?;
         let prefix = u64::from_be_bytes(from.array()?);
         if depth > DEPTH_MAX || prefix != range_start(prefix, depth) {
-            return Err(Flaw::Impossible);
+            return Err(FactDecodeError::Impossible);
         }
-        let mine = self.within(prefix, depth);
+        let mine = self.entries_in(prefix, depth);
         let mut theirs = Vec::new();
         for _ in 0..from.count(16, ENTRIES_MAX * 2)? {
             theirs.push((
@@ -187,8 +195,8 @@ impl Tree {
             }
         }
         for entry in mine {
-            if theirs.binary_search(entry).is_err() && findings.giving.len() < ENTRIES_MAX {
-                findings.giving.push(entry.0);
+            if theirs.binary_search(entry).is_err() && findings.to_send.len() < ENTRIES_MAX {
+                findings.to_send.push(entry.0);
             }
         }
         Ok(())
@@ -197,44 +205,44 @@ impl Tree {
 
 /// The reply to a repair message.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct RepairReply {
     /// The encoded ranges that differ, and the requested keys.
     pub(super) body: Vec<u8>,
     /// Key hashes of the facts that the peer lacks.
-    pub(super) giving: Vec<u64>,
+    pub(super) to_send: Vec<u64>,
     /// Number of operations of unknown kinds, from a newer version.
     pub(super) unknown: u64,
     /// Whether decoding failed before the end of the message.
-    pub(super) is_damaged: bool,
+    pub(super) is_malformed: bool,
 }
 
-impl Repair {
+impl RepairState {
     /// Returns whether the cached tree was built for this peer and is recent enough.
-    pub(super) fn is_made_for(&self, peer: u64, round: u64) -> bool {
-        self.made_for
+    pub(super) fn has_tree_for(&self, peer: u64, round: u64) -> bool {
+        self.built_for
             .is_some_and(|(node, at)| node == peer && at + TREE_ROUNDS >= round)
     }
 
     /// Caches a tree that was built for `peer` in `round`.
-    pub(super) fn made(&mut self, tree: Tree, peer: u64, round: u64) {
+    pub(super) fn set_tree(&mut self, tree: RangeHashTree, peer: u64, round: u64) {
         self.tree = tree;
-        self.made_for = Some((peer, round));
+        self.built_for = Some((peer, round));
     }
 
-    pub(super) const fn forget(&mut self) {
-        self.made_for = None;
+    pub(super) const fn invalidate(&mut self) {
+        self.built_for = None;
     }
 
     /// Returns the first message of a comparison: the top-level hashes.
-    pub(super) fn question(&self) -> Vec<u8> {
+    pub(super) fn first_message(&self) -> Vec<u8> {
         let mut body = Vec::new();
         self.tree.put_hashes(&mut body, 0, 0);
         body
     }
 
     /// Compares a peer's repair message with the tree, and builds the reply.
-    pub(super) fn answer(&self, body: &[u8]) -> Answer {
-        let mut findings = Findings::default();
+    pub(super) fn reply(&self, body: &[u8]) -> RepairReply {
+        let mut findings = TreeDiff::default();
         let compared = self.tree.compare(ByteReader::new(body), &mut findings);
         if !findings.wanted.is_empty() {
             findings.body.push(op::WANT);
@@ -243,23 +251,23 @@ impl Repair {
                 findings.body.extend_from_slice(&key.to_be_bytes());
             }
         }
-        Answer {
+        RepairReply {
             body: findings.body,
-            giving: findings.giving,
+            to_send: findings.to_send,
             unknown: findings.unknown,
-            is_damaged: compared.is_err(),
+            is_malformed: compared.is_err(),
         }
     }
 }
 
 /// The differences found while processing one repair message.
 #[derive(Debug, Default)]
-struct Findings {
+struct TreeDiff {
     body: Vec<u8>,
     ranges: usize,
-    told: usize,
+    listed_entries: usize,
     wanted: Vec<u64>,
-    giving: Vec<u64>,
+    to_send: Vec<u64>,
     /// Number of operations of unknown kinds, from a newer version.
     unknown: u64,
 }

@@ -20,29 +20,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use anthill_contracts::knowledge::signal::{Origin, Signal, Visibility};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal, Visibility};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{FROM_NOW_ON, Signatures};
 use anthill_signals::facts::codec::bytes::{ByteReader, put_origin};
-use anthill_signals::facts::codec::{Batch, Flaw, row};
-use anthill_signals::facts::fact::{Fact, Stamp, Target, Tomb, Why, is_reserved};
-use anthill_signals::facts::replica::{Proof, Replica, Span, Stream, Versions};
+use anthill_signals::facts::codec::{DecodedBatch, FactDecodeError, encode_row};
+use anthill_signals::facts::fact::{Fact, Stamp, Tombstone, TombstoneReason, TombstoneTarget, is_reserved};
+use anthill_signals::facts::replica::{OriginStream, Proof, Replica, VersionSpan, VersionVector};
 use anthill_signals::facts::writer::stamped_at;
 
-/// Domain separator for fact signatures, so that no other signature can pass for one. It must change whenever [`row`]
+/// Domain separator for fact signatures, so that no other signature can pass for one. It must change whenever [`encode_row`]
 /// changes its encoding of known facts, because one fact with two hashes would look like equivocation.
-const SIGNED_FOR: &[u8] = b"anthill fact 1\0";
+const DOMAIN_SEPARATOR: &[u8] = b"anthill fact 1\0";
 
 /// Maximum number of signatures verified per message, which takes about 30 ms. Nodes send fewer; any excess is
 /// requested again.
-const CHECKS_MAX: usize = 512;
+const VERIFICATIONS_MAX: usize = 512;
 
 /// Maximum number of unproven streams tracked per peer.
-const SHOWN_STREAMS_MAX: usize = 1024;
+const UNPROVEN_STREAMS_MAX: usize = 1024;
 
 /// The reason why a fact or message from another node was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Refused {
+pub enum GossipRejection {
     Unsigned,
     /// The origin did not sign the fact, or is unknown.
     Forged,
@@ -55,16 +55,16 @@ pub enum Refused {
     /// An admission rule or a limit rejected the fact.
     Rule,
     /// The value is corrupt, too large or invalid.
-    Damaged,
+    Malformed,
     /// The whole message could not be decoded.
     Unreadable,
     /// The origin exceeded its rate limit. The fact is requested again.
-    Limited,
+    RateLimited,
     /// The signal's text is not safe to show to an agent. It is stored and relayed, but never shown.
     Unfit,
 }
 
-impl Refused {
+impl GossipRejection {
     /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -74,9 +74,9 @@ impl Refused {
             Self::Zone => "zone",
             Self::Tenant => "tenant",
             Self::Rule => "rule",
-            Self::Damaged => "damaged",
+            Self::Malformed => "damaged",
             Self::Unreadable => "unreadable",
-            Self::Limited => "limited",
+            Self::RateLimited => "limited",
             Self::Unfit => "unfit",
         }
     }
@@ -91,12 +91,12 @@ struct SignedHash {
 
 /// Proof of equivocation: two facts that an origin has signed under one stamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Contradiction {
+pub(super) struct EquivocationProof {
     stamp: Stamp,
     facts: [SignedHash; 2],
 }
 
-impl Contradiction {
+impl EquivocationProof {
     fn to_bytes(&self) -> Vec<u8> {
         let mut out = self.stamp.inc.to_be_bytes().to_vec();
         out.extend_from_slice(&self.stamp.seq.to_be_bytes());
@@ -107,13 +107,13 @@ impl Contradiction {
         out
     }
 
-    fn read(bytes: &[u8]) -> Result<Self, Flaw> {
+    fn read(bytes: &[u8]) -> Result<Self, FactDecodeError> {
         let mut from = ByteReader::new(bytes);
         let stamp = Stamp {
             inc: u32::from_be_bytes(from.array()?),
             seq: u64::from_be_bytes(from.array()?),
         };
-        let mut fact = || -> Result<SignedHash, Flaw> {
+        let mut fact = || -> Result<SignedHash, FactDecodeError> {
             Ok(SignedHash {
                 hash: from.array()?,
                 signature: from.array()?,
@@ -121,7 +121,7 @@ impl Contradiction {
         };
         let facts = [fact()?, fact()?];
         if !from.is_empty() {
-            return Err(Flaw::Damaged);
+            return Err(FactDecodeError::Malformed);
         }
         Ok(Self { stamp, facts })
     }
@@ -129,21 +129,21 @@ impl Contradiction {
 
 /// The result of verifying the facts of a message.
 #[derive(Debug, Default)]
-pub(super) struct Checked {
+pub(super) struct VerifiedBatch {
     /// The facts to merge.
     pub(super) facts: Vec<Fact>,
     /// The facts to merge, with their proofs. Empty if signing is disabled.
     pub(super) proofs: Vec<(Fact, Proof)>,
     /// The stream of each rejected fact, with the reason.
-    pub(super) refused: Vec<(Stream, Refused)>,
+    pub(super) rejected: Vec<(OriginStream, GossipRejection)>,
     /// Streams with facts that were left for a later round.
-    pub(super) held_back: BTreeSet<Stream>,
-    pub(super) contradictions: BTreeMap<Origin, Contradiction>,
+    pub(super) deferred: BTreeSet<OriginStream>,
+    pub(super) equivocations: BTreeMap<FactOrigin, EquivocationProof>,
 }
 
-impl Checked {
+impl VerifiedBatch {
     /// Accepts the whole batch, for use when senders are trusted.
-    pub(super) fn unsigned(batch: Batch) -> Self {
+    pub(super) fn unsigned(batch: DecodedBatch) -> Self {
         Self {
             facts: batch.facts,
             ..Self::default()
@@ -174,7 +174,7 @@ impl Signer {
     /// Returns the proof to send with a fact: a new signature, or the proof that it arrived with. The proof is empty if
     /// the fact arrived without one, for example from a file; the receiver then requests it from other peers.
     pub(super) fn proof(&self, replica: &Replica, fact: &Fact) -> Proof {
-        if self.signs(fact) {
+        if self.can_sign(fact) {
             return Box::new(self.sign(fact));
         }
         replica.proof(fact).cloned().unwrap_or_default()
@@ -182,25 +182,25 @@ impl Signer {
 
     /// Returns whether this node can sign the fact or has a stored proof for it.
     pub(super) fn can_prove(&self, replica: &Replica, fact: &Fact) -> bool {
-        self.signs(fact) || replica.proof(fact).is_some()
+        self.can_sign(fact) || replica.proof(fact).is_some()
     }
 
     /// Returns the proof for this node's tombstone on an origin that equivocated.
-    pub(super) fn conviction(&self, tomb: &Fact, contradiction: &Contradiction) -> Proof {
+    pub(super) fn prove_equivocation(&self, tomb: &Fact, contradiction: &EquivocationProof) -> Proof {
         let mut proof = self.sign(tomb).to_vec();
         proof.extend_from_slice(&contradiction.to_bytes());
         proof.into_boxed_slice()
     }
 
     /// Returns the tenants that this node may serve from now on, or `None` if it may serve all.
-    pub(super) fn tenants(&self) -> Option<BTreeSet<u128>> {
+    pub(super) fn allowed_tenants(&self) -> Option<BTreeSet<u128>> {
         self.signatures.tenants_of((self.node, FROM_NOW_ON))
     }
 
     /// Returns whether a fact's node is authorized for every tenant that the fact affects.
-    pub(super) fn may_say(&self, fact: &Fact) -> bool {
-        let allowed = self.signatures.tenants_of((fact.origin().node, written(fact)));
-        allowed.is_none_or(|allowed| is_within(fact, &allowed))
+    pub(super) fn is_authorized(&self, fact: &Fact) -> bool {
+        let allowed = self.signatures.tenants_of((fact.origin().node, written_at(fact)));
+        allowed.is_none_or(|allowed| affects_only(fact, &allowed))
     }
 
     /// Returns whether a tombstone's node may revoke the target signal, judging by the authors known here. If the
@@ -209,7 +209,7 @@ impl Signer {
         let Fact::Tomb { tomb, .. } = fact else {
             return true;
         };
-        let Target::Signal(signal) = tomb.target else {
+        let TombstoneTarget::Signal(signal) = tomb.target else {
             return true;
         };
         let mut claims = replica.claims(signal);
@@ -217,19 +217,19 @@ impl Signer {
         if claims.all(|claim| claim.author.tenant == tomb.by.tenant) {
             return true;
         }
-        let allowed = self.signatures.tenants_of((tomb.by.node, written(fact)));
+        let allowed = self.signatures.tenants_of((tomb.by.node, written_at(fact)));
         allowed.is_none_or(|allowed| {
             let is_own = |claim: &Arc<Signal>| allowed.contains(&claim.author.tenant);
             replica.claims(signal).any(is_own)
                 && replica
                     .claims(signal)
-                    .all(|claim| is_own(claim) || !is_for_others(claim))
+                    .all(|claim| is_own(claim) || !is_shared_signal(claim))
         })
     }
 
     /// Returns whether this node's signature alone proves a fact.
-    fn signs(&self, fact: &Fact) -> bool {
-        fact.origin().node == self.node && convicted(fact).is_none()
+    fn can_sign(&self, fact: &Fact) -> bool {
+        fact.origin().node == self.node && accused_origin(fact).is_none()
     }
 
     fn sign(&self, fact: &Fact) -> [u8; 64] {
@@ -238,18 +238,23 @@ impl Signer {
 
     /// Verifies the proof of each fact in a message. Known facts are skipped, because verifying a signature takes
     /// longer than everything else.
-    pub(super) fn check(&self, replica: &Replica, batch: Batch, proofs: &[&[u8]]) -> Checked {
-        let mut checked = Checked::default();
-        let mut signed: BTreeMap<(Stream, u64), SignedHash> = BTreeMap::new();
+    pub(super) fn verify_batch(
+        &self,
+        replica: &Replica,
+        batch: DecodedBatch,
+        proofs: &[&[u8]],
+    ) -> VerifiedBatch {
+        let mut checked = VerifiedBatch::default();
+        let mut signed: BTreeMap<(OriginStream, u64), SignedHash> = BTreeMap::new();
         let mut checks = 0;
-        for (fact, place) in batch.facts.into_iter().zip(batch.places) {
+        for (fact, place) in batch.facts.into_iter().zip(batch.positions) {
             if self.is_known(replica, &fact) {
                 continue;
             }
             let stream = fact.stream();
             let stamp = fact.stamp();
-            if checks == CHECKS_MAX {
-                checked.held_back.insert(stream);
+            if checks == VERIFICATIONS_MAX {
+                checked.deferred.insert(stream);
                 continue;
             }
             checks += 1;
@@ -257,16 +262,16 @@ impl Signer {
             let this = match self.verify(&fact, proof) {
                 Ok(this) => this,
                 Err(why) => {
-                    checked.refused.push((stream, why));
+                    checked.rejected.push((stream, why));
                     continue;
                 }
             };
             let other = signed.insert((stream, stamp.seq), this);
-            let other = other.or_else(|| held_hash(replica, stream, stamp.seq));
+            let other = other.or_else(|| stored_hash(replica, stream, stamp.seq));
             if let Some(other) = other.filter(|other| other.hash != this.hash) {
                 let facts = [other, this];
-                let contradiction = Contradiction { stamp, facts };
-                checked.contradictions.insert(stream.origin, contradiction);
+                let contradiction = EquivocationProof { stamp, facts };
+                checked.equivocations.insert(stream.origin, contradiction);
             }
             checked.facts.push(fact.clone());
             checked.proofs.push((fact, proof.into()));
@@ -281,33 +286,33 @@ impl Signer {
         })
     }
 
-    fn verify(&self, fact: &Fact, proof: &[u8]) -> Result<SignedHash, Refused> {
+    fn verify(&self, fact: &Fact, proof: &[u8]) -> Result<SignedHash, GossipRejection> {
         if is_reserved(fact.origin()) {
-            return Err(Refused::Zone);
+            return Err(GossipRejection::Zone);
         }
-        let (signature, more) = proof.split_first_chunk::<64>().ok_or(Refused::Unsigned)?;
+        let (signature, more) = proof.split_first_chunk::<64>().ok_or(GossipRejection::Unsigned)?;
         let signed = SignedHash {
-            hash: hash_of(fact),
+            hash: hash_fact(fact),
             signature: *signature,
         };
-        if !self.has_signed(fact.stream(), fact.stamp().seq, written(fact), &signed) {
-            return Err(Refused::Forged);
+        if !self.has_signed(fact.stream(), fact.stamp().seq, written_at(fact), &signed) {
+            return Err(GossipRejection::Forged);
         }
-        if !self.may_say(fact) {
-            return Err(Refused::Tenant);
+        if !self.is_authorized(fact) {
+            return Err(GossipRejection::Tenant);
         }
-        match convicted(fact) {
-            Some(origin) if !self.is_contradiction(origin, more) => Err(Refused::Unproven),
+        match accused_origin(fact) {
+            Some(origin) if !self.proves_equivocation(origin, more) => Err(GossipRejection::Unproven),
             // Meaningless trailing bytes would be stored and relayed with the fact.
-            None if !more.is_empty() => Err(Refused::Forged),
+            None if !more.is_empty() => Err(GossipRejection::Forged),
             _ => Ok(signed),
         }
     }
 
     /// Returns whether `bytes` prove that `origin` equivocated.
-    fn is_contradiction(&self, origin: Origin, bytes: &[u8]) -> bool {
-        Contradiction::read(bytes).is_ok_and(|Contradiction { stamp, facts }| {
-            let stream = Stream {
+    fn proves_equivocation(&self, origin: FactOrigin, bytes: &[u8]) -> bool {
+        EquivocationProof::read(bytes).is_ok_and(|EquivocationProof { stamp, facts }| {
+            let stream = OriginStream {
                 origin,
                 inc: stamp.inc,
             };
@@ -317,8 +322,8 @@ impl Signer {
         })
     }
 
-    fn has_signed(&self, stream: Stream, seq: u64, at: Timestamp, signed: &SignedHash) -> bool {
-        let said = statement(stream, seq, &signed.hash);
+    fn has_signed(&self, stream: OriginStream, seq: u64, at: Timestamp, signed: &SignedHash) -> bool {
+        let said = signing_payload(stream, seq, &signed.hash);
         self.signatures
             .is_signed((stream.origin.node, at), &said, &signed.signature)
     }
@@ -326,47 +331,55 @@ impl Signer {
 
 /// Signs a fact that this node wrote.
 pub fn sign(signatures: &dyn Signatures, fact: &Fact) -> [u8; 64] {
-    signatures.sign(&statement(fact.stream(), fact.stamp().seq, &hash_of(fact)))
+    signatures.sign(&signing_payload(
+        fact.stream(),
+        fact.stamp().seq,
+        &hash_fact(fact),
+    ))
 }
 
 /// Returns the earliest time at which a fact can have been written.
-fn written(fact: &Fact) -> Timestamp {
+fn written_at(fact: &Fact) -> Timestamp {
     Timestamp(stamped_at(fact.stamp()).max(fact.at()))
 }
 
 /// Returns whether a fact affects only the given tenants.
-pub(super) fn is_within(fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
-    let mut concerned = [Some(fact.origin().tenant), emptied(fact)].into_iter().flatten();
+pub(super) fn affects_only(fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
+    let mut concerned = [Some(fact.origin().tenant), revoked_tenant(fact)]
+        .into_iter()
+        .flatten();
     concerned.all(|tenant| tenants.contains(&tenant))
 }
 
 /// Returns the tenant whose facts a tombstone revokes, on all nodes or on one. Equivocation is exempt, because it comes
 /// with a proof and any node may report it.
-const fn emptied(fact: &Fact) -> Option<u128> {
+const fn revoked_tenant(fact: &Fact) -> Option<u128> {
     let Fact::Tomb { tomb, .. } = fact else {
         return None;
     };
     match tomb.target {
-        Target::Tenant(tenant) => Some(tenant),
-        Target::Origin(origin) if !matches!(tomb.why, Why::Equivocation) => Some(origin.tenant),
-        Target::Origin(_) | Target::Signal(_) => None,
+        TombstoneTarget::Tenant(tenant) => Some(tenant),
+        TombstoneTarget::Origin(origin) if !matches!(tomb.why, TombstoneReason::Equivocation) => {
+            Some(origin.tenant)
+        }
+        TombstoneTarget::Origin(_) | TombstoneTarget::Signal(_) => None,
     }
 }
 
 /// Returns whether a signal is visible to tenants other than its author's.
-fn is_for_others(signal: &Signal) -> bool {
+fn is_shared_signal(signal: &Signal) -> bool {
     let is_shared = matches!(signal.share, Visibility::Group(_) | Visibility::Public);
-    is_shared || signal.author == Origin::BUILTIN
+    is_shared || signal.author == FactOrigin::BUILTIN
 }
 
 /// Returns the origin that a fact accuses of equivocation.
-const fn convicted(fact: &Fact) -> Option<Origin> {
+const fn accused_origin(fact: &Fact) -> Option<FactOrigin> {
     match fact {
         Fact::Tomb {
             tomb:
-                Tomb {
-                    target: Target::Origin(origin),
-                    why: Why::Equivocation,
+                Tombstone {
+                    target: TombstoneTarget::Origin(origin),
+                    why: TombstoneReason::Equivocation,
                     ..
                 },
             ..
@@ -376,17 +389,17 @@ const fn convicted(fact: &Fact) -> Option<Origin> {
 }
 
 /// Returns the signed hash of the fact stored under `seq`, or `None` if there is no such fact or it has no signature.
-fn held_hash(replica: &Replica, stream: Stream, seq: u64) -> Option<SignedHash> {
+fn stored_hash(replica: &Replica, stream: OriginStream, seq: u64) -> Option<SignedHash> {
     let held = replica.written_at(stream, seq)?;
     Some(SignedHash {
-        hash: hash_of(&held),
+        hash: hash_fact(&held),
         signature: *replica.proof(&held)?.first_chunk::<64>()?,
     })
 }
 
 /// Returns the bytes that an origin signs for a fact.
-fn statement(stream: Stream, seq: u64, hash: &[u8; 32]) -> Vec<u8> {
-    let mut out = SIGNED_FOR.to_vec();
+fn signing_payload(stream: OriginStream, seq: u64, hash: &[u8; 32]) -> Vec<u8> {
+    let mut out = DOMAIN_SEPARATOR.to_vec();
     put_origin(&mut out, stream.origin);
     out.extend_from_slice(&stream.inc.to_be_bytes());
     out.extend_from_slice(&seq.to_be_bytes());
@@ -396,8 +409,8 @@ fn statement(stream: Stream, seq: u64, hash: &[u8; 32]) -> Vec<u8> {
 
 /// Hashes a fact's row without the value's leading version byte. That byte depends on the writer's release, and a fact
 /// must have the same hash on all nodes.
-fn hash_of(fact: &Fact) -> [u8; 32] {
-    let (key, value) = row(fact);
+fn hash_fact(fact: &Fact) -> [u8; 32] {
+    let (key, value) = encode_row(fact);
     let mut hasher = blake3::Hasher::new();
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(&key).update(&value[1..]);
@@ -409,25 +422,31 @@ fn hash_of(fact: &Fact) -> [u8; 32] {
 /// That part is not requested from the same peer again, or it would be resent in every round. It is requested from
 /// other peers, and a hash comparison finds whatever becomes provable later.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shown(BTreeMap<u64, Versions>);
+pub(super) struct UnprovenStreams(BTreeMap<u64, VersionVector>);
 
-impl Shown {
+impl UnprovenStreams {
     /// Returns how far `peer` has sent each unproven stream.
-    pub(super) fn by(&self, peer: u64) -> impl Iterator<Item = (&Stream, &u64)> {
+    pub(super) fn for_peer(&self, peer: u64) -> impl Iterator<Item = (&OriginStream, &u64)> {
         self.0.get(&peer).into_iter().flatten()
     }
 
     /// Records a span from a peer that was sent the versions `mine`. The peer's own streams are exempt and are
     /// requested again, because its key may just not have arrived yet.
-    pub(super) fn note(&mut self, peer: u64, mine: &Versions, span: Span, unproven: &BTreeSet<Stream>) {
-        let Span { stream, after, upto } = span;
+    pub(super) fn record(
+        &mut self,
+        peer: u64,
+        mine: &VersionVector,
+        span: VersionSpan,
+        unproven: &BTreeSet<OriginStream>,
+    ) {
+        let VersionSpan { stream, after, upto } = span;
         let told = mine.get(&stream).copied().unwrap_or(0);
         if told < after || stream.origin.node == peer {
             return;
         }
         let is_new = unproven.contains(&stream);
         let shown = self.0.entry(peer).or_default();
-        if shown.contains_key(&stream) || (is_new && shown.len() < SHOWN_STREAMS_MAX) {
+        if shown.contains_key(&stream) || (is_new && shown.len() < UNPROVEN_STREAMS_MAX) {
             shown.insert(stream, told.max(upto));
         }
     }

@@ -2,17 +2,19 @@
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_signals::facts::fact::{Cell, CellKey, Other, Stamp, Target, Why};
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::fact::{
+    CellKey, EvidenceCell, ExtensionFact, Stamp, TombstoneReason, TombstoneTarget,
+};
+use anthill_signals::facts::writer::FactWriter;
 use anthill_signals::facts::{codec, dedup, fixed};
 use anthill_signals::params::Params;
 
 use super::*;
 
-mod edge;
+mod boundary;
 mod versions;
 
 /// When the tests happen, in milliseconds since 1970.
@@ -31,7 +33,7 @@ fn key(number: usize) -> CellKey {
 
 /// Everything that a replica holds, as sorted rows.
 fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut rows: Vec<_> = replica.facts().map(|fact| codec::row(&fact)).collect();
+    let mut rows: Vec<_> = replica.facts().map(|fact| codec::encode_row(&fact)).collect();
     rows.sort();
     rows
 }
@@ -50,7 +52,7 @@ fn signal(number: u32, share: Visibility) -> Signal {
         tokens: 9,
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin::default(),
+        author: FactOrigin::default(),
         born_in: None,
         created: Timestamp(START_MS),
         bundle: BundleClass::default(),

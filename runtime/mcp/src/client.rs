@@ -2,7 +2,7 @@
 //!
 //! A connection belongs to one job and one server definition, or to a tenant if the server is stateless. It is opened
 //! by the first call, replaced by the next call after a failure, and closed when its job has ended or it has been idle
-//! for [`IDLE`].
+//! for [`IDLE_TIMEOUT`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -16,7 +16,9 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpServer};
 use anthill_contracts::ports::program::{ProgramFiles, Programs};
 use anthill_contracts::ports::store::{Store, StoreError};
-use anthill_contracts::ports::tool::{McpClient, OwnTool, Setting, ToolCall, ToolContext, WriteOutcome};
+use anthill_contracts::ports::tool::{
+    BundleTool, McpClient, TaskProperties, ToolCall, ToolContext, WriteOutcome,
+};
 use anthill_contracts::secret::Vault;
 use anthill_text::network::NetworkRules;
 use futures::future::BoxFuture;
@@ -24,8 +26,8 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::connection::{Connection, fingerprint};
-use self::sessions::{NextCall, Session, unsent};
+use self::connection::{McpConnection, fingerprint};
+use self::sessions::{McpSession, NextCall, unsent};
 
 mod address;
 mod call_response;
@@ -47,7 +49,7 @@ pub use oauth::OpenControl;
 pub use packages::Package;
 
 /// The time after which an unused connection is closed.
-const IDLE: Duration = Duration::from_mins(20);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// The interval at which an unused connection checks whether its job has ended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,21 +76,21 @@ pub struct Ports {
 
 /// The connection to one server, and its session state.
 #[derive(Default)]
-struct Link {
-    connection: Option<Arc<Connection>>,
+struct PooledConnection {
+    connection: Option<Arc<McpConnection>>,
     /// `None` if the server has no session state to track.
-    session: Option<Session>,
+    session: Option<McpSession>,
     /// The job's epoch at the latest call.
     epoch: Option<u64>,
     /// Identifies the agent of the latest call. No agent outlives an epoch, so its further calls need not read the
     /// epoch again.
-    agent: Weak<Setting>,
+    agent: Weak<TaskProperties>,
     used_at: Duration,
     /// The number of consecutive calls that failed because their session had ended.
     ended_sessions: u32,
 }
 
-type Slot = tokio::sync::Mutex<Link>;
+type Slot = tokio::sync::Mutex<PooledConnection>;
 
 /// A tenant, a server's definition, and the job unless the server is stateless.
 type SlotKey = (TenantId, Digest, Option<JobId>);
@@ -134,7 +136,7 @@ impl Client {
         tenant: &TenantId,
     ) -> Result<BTreeMap<String, ListedTool>, String> {
         let listing = async {
-            Connection::open(&self.ports, server, files, tenant)
+            McpConnection::open(&self.ports, server, files, tenant)
                 .await?
                 .list()
                 .await
@@ -181,7 +183,7 @@ impl Client {
     /// Closes a connection whose job has meanwhile made calls on another node.
     async fn drop_if_stale(
         &self,
-        link: &mut Link,
+        link: &mut PooledConnection,
         context: &ToolContext,
         server: &McpServer,
     ) -> Result<(), StoreError> {
@@ -194,7 +196,7 @@ impl Client {
         }
         let epoch = store.job(context.job_id).await?.map(|job| job.epoch);
         if let Some(session) = link.session.as_ref().filter(|_| link.epoch != epoch)
-            && session.is_behind(&Session::open(store, context, server).await?)
+            && session.is_behind(&McpSession::open(store, context, server).await?)
         {
             link.connection = None;
         }
@@ -205,14 +207,14 @@ impl Client {
 
     /// Returns a connection after checking that the server's tool still matches its locked definition. If this fails,
     /// the call has not been sent.
-    async fn checked(
+    async fn checked_connection(
         &self,
         slot: &Slot,
         context: &ToolContext,
-        locked: &OwnTool,
+        locked: &BundleTool,
         call: &McpCall,
         arguments: &Value,
-    ) -> Result<Arc<Connection>, WriteOutcome> {
+    ) -> Result<Arc<McpConnection>, WriteOutcome> {
         // Listing before a write also finds a dead connection, on which the write would be in doubt.
         let is_write = locked.effect.writes();
         let mut slot = slot.lock().await;
@@ -237,7 +239,7 @@ impl Client {
         } else {
             slot.connection = None;
             let opened = Arc::new(
-                Connection::open(
+                McpConnection::open(
                     &self.ports,
                     &call.server,
                     &context.own.files,
@@ -252,7 +254,7 @@ impl Client {
                 .filter(|_| opened.has_session() && !call.server.stateless)
             {
                 Some(store) => Some(
-                    Session::open(store, context, &call.server)
+                    McpSession::open(store, context, &call.server)
                         .await
                         .map_err(unsent)?,
                 ),
@@ -295,7 +297,7 @@ impl McpClient for Client {
     fn call<'a>(
         &'a self,
         context: &'a ToolContext,
-        locked: &'a OwnTool,
+        locked: &'a BundleTool,
         call: &'a McpCall,
         arguments: &'a Value,
     ) -> BoxFuture<'a, WriteOutcome> {
@@ -310,7 +312,11 @@ impl McpClient for Client {
                     "tool_timeout: the MCP server `{name}` {what} within {seconds_max} s, which is its `seconds_max`"
                 )
             };
-            let checked = timeout(limit, self.checked(&slot, context, locked, call, arguments)).await;
+            let checked = timeout(
+                limit,
+                self.checked_connection(&slot, context, locked, call, arguments),
+            )
+            .await;
             let connection =
                 match checked.unwrap_or_else(|_| Err(WriteOutcome::NotSent(late("was not ready")))) {
                     Ok(connection) => connection,
@@ -337,10 +343,10 @@ impl McpClient for Client {
                     if let Some(session) = &mut slot.session {
                         let read = (!locked.effect.writes()).then(|| ToolCall {
                             call: String::new(),
-                            tool: tool_names::of_server(name, &call.tool),
+                            tool: tool_names::mcp_tool_name(name, &call.tool),
                             args: arguments.clone(),
                         });
-                        session.note(context.task_id, read);
+                        session.record_success(context.task_id, read);
                     }
                     WriteOutcome::Done(text)
                 }
@@ -373,7 +379,7 @@ async fn close_when_unused(
         let Some(slots) = slots.upgrade() else { return };
         let mut slots = slots.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(slot) = slots.get_mut(&key) else { return };
-        if used_at(slot).is_some_and(|at| has_ended || clock.mono() > at + IDLE) {
+        if used_at(slot).is_some_and(|at| has_ended || clock.mono() > at + IDLE_TIMEOUT) {
             slots.remove(&key);
             return;
         }

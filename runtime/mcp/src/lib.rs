@@ -1,6 +1,6 @@
 //! The MCP server: recall, outcomes, proposals and jobs as tools, over stdio and HTTP.
 //!
-//! It is a stateless adapter over the [`Colony`] of one caller. It has no tool that approves or administers anything,
+//! It is a stateless adapter over the [`CallerServices`] of one caller. It has no tool that approves or administers anything,
 //! because a model decides which tools are called. The [`client`] is independent of it.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
@@ -33,7 +33,7 @@ const INSTRUCTIONS: &str = "Call `recall` before a task. Its lessons are advice 
 const ORIGINS: [&str; 3] = ["http://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"];
 
 /// Opens the caller's services for one tool call.
-pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Colony, UserError>> + Send + Sync>;
+pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<CallerServices, UserError>> + Send + Sync>;
 
 /// The base against which relative paths in a submitted job are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +45,12 @@ pub enum Paths {
 }
 
 #[derive(Clone)]
-struct Server {
+struct McpServerHandler {
     connect: Connect,
     paths: Paths,
 }
 
-impl ServerHandler for Server {
+impl ServerHandler for McpServerHandler {
     fn get_info(&self) -> ServerConfig {
         ServerConfig::new(ServerCapabilities::builder().enable_tools().build())
             .with_server_info(Implementation::new("anthill", env!("CARGO_PKG_VERSION")))
@@ -91,7 +91,10 @@ impl ServerHandler for Server {
 
 /// Serves one client on standard input and output, until it closes the input.
 pub async fn serve_stdio(connect: Connect, paths: Paths) -> Result<(), UserError> {
-    match (Server { connect, paths }).serve(rmcp::transport::stdio()).await {
+    match (McpServerHandler { connect, paths })
+        .serve(rmcp::transport::stdio())
+        .await
+    {
         Ok(running) => match running.waiting().await {
             Ok(_) => Ok(()),
             Err(error) => Err(UserError::new(&codes::DEFECT, error)),
@@ -105,8 +108,8 @@ pub async fn serve_stdio(connect: Connect, paths: Paths) -> Result<(), UserError
 }
 
 /// Responds to one HTTP request of an authenticated caller. There are no sessions, so any node can take any request.
-pub fn respond(colony: Colony, request: Request) -> BoxFuture<'static, Response> {
-    let server = Server {
+pub fn respond(colony: CallerServices, request: Request) -> BoxFuture<'static, Response> {
+    let server = McpServerHandler {
         connect: Arc::new(move || Box::pin(ready(Ok(colony.clone())))),
         paths: Paths::Listed,
     };

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::knowledge::external::{LessonProposal, OutcomeReport, RecallQuery};
-use anthill_contracts::ports::colony::{Colony, Submission};
+use anthill_contracts::ports::services::{CallerServices, Submission};
 use rmcp::model::{JsonObject, Tool, ToolAnnotations};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -42,7 +42,7 @@ struct NewJob {
     /// Parameters of the bundle.
     params: Option<JsonObject>,
     /// Limits at which the job pauses.
-    budget: Option<Limits>,
+    budget: Option<BudgetLimits>,
     /// Idempotency key: the same job with the same key is submitted once.
     key: Option<String>,
 }
@@ -96,7 +96,7 @@ fn tool<T: JsonSchema>(name: &'static str, description: &'static str, annotation
 
 /// Calls one of the listed tools.
 pub(crate) async fn call(
-    colony: &Colony,
+    colony: &CallerServices,
     name: &str,
     arguments: Value,
     paths: Paths,
@@ -145,7 +145,7 @@ fn submission(job: NewJob, paths: Paths) -> Result<Submission, UserError> {
     })
 }
 
-async fn result(colony: &Colony, job_id: JobId) -> Result<Value, UserError> {
+async fn result(colony: &CallerServices, job_id: JobId) -> Result<Value, UserError> {
     let job = colony.jobs.show(job_id).await?.row;
     let Some(output) = job.output else {
         return Ok(json!({ "status": job.status, "detail": job.detail, "result": null }));

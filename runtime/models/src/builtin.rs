@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::model::{
-    Answerer, DeltaSink, Draft, ModelDelta, ModelError, ModelReply, ModelRequest, Price, Provider,
-    RequestTurns, Usage, WorstCase, usual_tokens,
+    DeltaSink, ModelDelta, ModelError, ModelProvider, ModelReply, ModelRequest, ModelSimulator, Price,
+    RequestScheduler, SimulatedReply, Usage, WorstCase, estimate_tokens,
 };
 use anthill_contracts::ports::tool::json_bytes;
 use futures::FutureExt as _;
@@ -22,24 +22,24 @@ use crate::{estimate, processors};
 /// The name of the only model of this provider.
 pub(crate) const EXTRACT: &str = "extract";
 
-pub(crate) struct Builtin {
-    answerer: Answerer,
+pub(crate) struct BuiltinProvider {
+    answerer: ModelSimulator,
     catalog: Arc<Catalog>,
     permits: Semaphore,
 }
 
-impl Builtin {
+impl BuiltinProvider {
     /// Creates the provider. `catalog` supplies the price, in case the operator charges for this model.
-    pub(crate) fn new(answerer: Answerer, catalog: Arc<Catalog>) -> Self {
+    pub(crate) fn new(answerer: ModelSimulator, catalog: Arc<Catalog>) -> Self {
         Self {
             answerer,
             catalog,
-            permits: Semaphore::new(processors::answers()),
+            permits: Semaphore::new(processors::concurrency_limit()),
         }
     }
 
     /// Generates the response. The caller must already hold a request slot.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
@@ -72,7 +72,7 @@ impl Builtin {
     }
 }
 
-impl Provider for Builtin {
+impl ModelProvider for BuiltinProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         estimate::worst_case(request, self.catalog.price(&request.model))
     }
@@ -85,11 +85,11 @@ impl Provider for Builtin {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
             let _place = turns.place().await;
-            self.answer(request, deltas).await
+            self.respond(request, deltas).await
         }
         .boxed()
     }
@@ -110,15 +110,15 @@ async fn on_blocking_pool<T: Send + 'static>(
         })
 }
 
-fn usage(request: &ModelRequest, draft: &Draft) -> Usage {
+fn usage(request: &ModelRequest, draft: &SimulatedReply) -> Usage {
     let calls: usize = draft
         .tool_calls
         .iter()
         .map(|call| call.tool.len() + json_bytes(&call.args))
         .sum();
-    let written = usual_tokens(draft.text.len() + calls);
+    let written = estimate_tokens(draft.text.len() + calls);
     Usage {
-        tokens_in: estimate::prompt_tokens_usual(request),
+        tokens_in: estimate::prompt_tokens_typical(request),
         tokens_out: written.min(u64::from(request.answer_tokens_max)),
         ..Usage::default()
     }

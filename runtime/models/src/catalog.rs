@@ -17,10 +17,10 @@ pub use table::{PriceTable, TableError};
 
 /// The prices, limits and options of all models. They can be replaced while providers use them.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog(RwLock<Sources>);
+pub(crate) struct Catalog(RwLock<CatalogSources>);
 
 #[derive(Debug, Default)]
-struct Sources {
+struct CatalogSources {
     config: ModelsConfig,
     imported: Option<PriceTable>,
 }
@@ -38,11 +38,11 @@ pub struct ModelFacts {
 impl Catalog {
     pub(crate) fn new(config: &ModelsConfig) -> Self {
         let catalog = Self::default();
-        catalog.change(config);
+        catalog.set_config(config);
         catalog
     }
 
-    pub(crate) fn change(&self, config: &ModelsConfig) {
+    pub(crate) fn set_config(&self, config: &ModelsConfig) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).config = config.clone();
     }
 
@@ -77,7 +77,7 @@ impl Catalog {
         let sources = self.read();
         let config = &sources.config;
         let name = model.to_string();
-        let names = [name.as_str(), undated(&name)];
+        let names = [name.as_str(), strip_snapshot_date(&name)];
         let mut facts = ModelFacts {
             options: config.options.get(&name).cloned().unwrap_or_default(),
             ..ModelFacts::default()
@@ -122,12 +122,12 @@ impl Catalog {
         price.map(Price::from)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Sources> {
+    fn read(&self) -> RwLockReadGuard<'_, CatalogSources> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Sources {
+impl CatalogSources {
     /// Returns the price tables with their names.
     fn tables(&self) -> impl Iterator<Item = (&PriceTable, &'static str)> {
         let imported = self.imported.as_ref().map(|table| (table, "the imported table"));
@@ -136,7 +136,7 @@ impl Sources {
 }
 
 /// Strips a snapshot date, such as `-2026-04-23` or `-20260423`, from a model name.
-fn undated(name: &str) -> &str {
+fn strip_snapshot_date(name: &str) -> &str {
     let fits = |(letter, wanted): (u8, u8)| {
         if wanted == b'N' {
             letter.is_ascii_digit()

@@ -22,8 +22,8 @@ use serde_json::{Map, Value};
 
 use crate::processors;
 
-pub(crate) use extras::Extras;
 pub use extras::ModelOptions;
+pub(crate) use extras::RequestExtras;
 pub use price::{LongContextPrice, PriceConfig};
 
 /// The name of the compiled-in provider, which is not a language model.
@@ -232,15 +232,15 @@ impl ProviderConfig {
     }
 
     /// Returns the body fields, headers and query parameters that the provider adds to every request.
-    pub(crate) const fn extras(&self) -> Extras<'_> {
-        Extras {
+    pub(crate) const fn extras(&self) -> RequestExtras<'_> {
+        RequestExtras {
             body: &self.body,
             headers: &self.headers,
             query: &self.query,
         }
     }
 
-    pub(crate) fn at(&self, base_url: &str) -> Self {
+    pub(crate) fn with_base_url(&self, base_url: &str) -> Self {
         Self {
             base_url: Some(base_url.to_owned()),
             ..self.clone()
@@ -291,13 +291,15 @@ impl ProviderConfig {
     fn check(&self, name: &str) -> Result<(), ConfigError> {
         self.endpoint(name)?;
         for replica in &self.replicas {
-            self.at(replica).endpoint(name).map_err(|error| match error {
-                ConfigError::BaseUrl { detail, .. } => ConfigError::Entry {
-                    table: format!("models.providers.{name}"),
-                    detail: format!("invalid URL in `replicas`: {detail}"),
-                },
-                error => error,
-            })?;
+            self.with_base_url(replica)
+                .endpoint(name)
+                .map_err(|error| match error {
+                    ConfigError::BaseUrl { detail, .. } => ConfigError::Entry {
+                        table: format!("models.providers.{name}"),
+                        detail: format!("invalid URL in `replicas`: {detail}"),
+                    },
+                    error => error,
+                })?;
         }
         self.extras().check().map_err(|detail| ConfigError::Entry {
             table: format!("models.providers.{name}"),
@@ -368,7 +370,7 @@ impl ModelsConfig {
     pub fn concurrency(&self) -> impl Iterator<Item = (String, usize)> {
         let all = self.all_providers().into_iter();
         all.map(|(name, provider)| (name, provider.concurrency_max as usize))
-            .chain([(BUILTIN.to_owned(), processors::answers())])
+            .chain([(BUILTIN.to_owned(), processors::concurrency_limit())])
     }
 
     /// Validates the providers, model options and prices.

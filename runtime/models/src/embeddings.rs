@@ -27,8 +27,8 @@ use crate::config::{KeyResolver, ModelsConfig, ProviderConfig, ProviderKind};
 use crate::metrics::RETRIES_TOTAL;
 use crate::remote::backoff::Backoff;
 use crate::remote::credentials::Credentials;
-use crate::remote::exchange::{Exchange, ExchangeParts};
-use crate::remote::failure::Failure;
+use crate::remote::failure::AttemptFailure;
+use crate::remote::transport::{HttpTransport, HttpTransportParts};
 
 /// Maximum number of texts per request.
 const BATCH_MAX: usize = 64;
@@ -102,21 +102,21 @@ pub struct Embeddings {
 /// The connection settings and HTTP client for an embeddings provider.
 pub struct EmbeddingsServer {
     config: ProviderConfig,
-    exchange: Exchange,
+    exchange: HttpTransport,
     url: Url,
     backoff: Backoff,
     permits: Semaphore,
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    data: Vec<Embedded>,
+struct EmbeddingsResponse {
+    data: Vec<IndexedEmbedding>,
     #[serde(default)]
     usage: Value,
 }
 
 #[derive(Deserialize)]
-struct Embedded {
+struct IndexedEmbedding {
     /// Gemini omits the index 0, and some servers omit all of them.
     index: Option<usize>,
     embedding: Vec<f64>,
@@ -152,7 +152,7 @@ impl Embeddings {
     }
 
     /// Returns the server that `models` describes, or an error if it is unusable. If the provider's settings are
-    /// unchanged, returns the current server with renewed credentials. Pass the result to [`Self::take`] to use it.
+    /// unchanged, returns the current server with renewed credentials. Pass the result to [`Self::set_server`] to use it.
     pub fn renewed(&self, models: &ModelsConfig) -> Result<Arc<EmbeddingsServer>, ModelError> {
         let name = &self.provider;
         let present = Arc::clone(&self.server());
@@ -165,7 +165,7 @@ impl Embeddings {
     }
 
     /// Sends future requests to `server`. Requests in flight finish on the previous one.
-    pub fn take(&self, server: Arc<EmbeddingsServer>) {
+    pub fn set_server(&self, server: Arc<EmbeddingsServer>) {
         *self.server() = server;
     }
 
@@ -175,12 +175,12 @@ impl Embeddings {
 
     /// Returns one vector per text, in order. Each is scaled so that its largest component is 127 or -127.
     pub async fn embed(&self, texts: &[String]) -> Result<Vec<Vec<i8>>, ModelError> {
-        Ok(self.batches(texts).await?.0)
+        Ok(self.embed_in_batches(texts).await?.0)
     }
 
     /// Returns the vectors and the token count, and reports the first of a series of failures.
     pub async fn embed_counted(&self, texts: &[String]) -> Result<CountedVectors, KnowledgeError> {
-        let vectors = self.batches(texts).await;
+        let vectors = self.embed_in_batches(texts).await;
         let was_failing = self.is_failing.swap(vectors.is_err(), Ordering::Relaxed);
         if let (Err(error), false) = (&vectors, was_failing) {
             (self.report)(&format!(
@@ -207,7 +207,7 @@ impl Embeddings {
             .unwrap_or_default()
     }
 
-    async fn batches(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
+    async fn embed_in_batches(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
         if texts.len() > TEXTS_MAX || texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(ModelError::Refused {
                 provider: self.provider.clone(),
@@ -219,7 +219,7 @@ impl Embeddings {
         let mut vectors = Vec::with_capacity(texts.len());
         let mut tokens = Some(0_u64);
         for batch in texts.chunks(BATCH_MAX) {
-            let (more, counted) = self.batch(batch).await?;
+            let (more, counted) = self.embed_batch(batch).await?;
             vectors.extend(more);
             tokens = tokens
                 .zip(counted)
@@ -228,7 +228,7 @@ impl Embeddings {
         Ok((vectors, tokens))
     }
 
-    async fn batch(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
+    async fn embed_batch(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
         let server = Arc::clone(&self.server());
         let _permit = server
             .permits
@@ -242,7 +242,7 @@ impl Embeddings {
         let body = body.to_string();
         let mut attempts = 0;
         let timeout = server.config.timeout.duration();
-        let all = self.try_until_answered(&server, &body, texts.len(), &mut attempts);
+        let all = self.send_with_retries(&server, &body, texts.len(), &mut attempts);
         match tokio::time::timeout(timeout, all).await {
             Ok(vectors) => vectors,
             Err(_) => Err(ModelError::Unavailable {
@@ -253,7 +253,7 @@ impl Embeddings {
         }
     }
 
-    async fn try_until_answered(
+    async fn send_with_retries(
         &self,
         server: &EmbeddingsServer,
         body: &str,
@@ -263,12 +263,12 @@ impl Embeddings {
         let provider = &self.provider;
         loop {
             *attempts += 1;
-            let answer = server.exchange.whole(&server.url, body).await;
-            let failure = match answer.and_then(|bytes| self.vectors(&bytes, texts)) {
+            let answer = server.exchange.post(&server.url, body).await;
+            let failure = match answer.and_then(|bytes| self.parse_vectors(&bytes, texts)) {
                 Ok(vectors) => return Ok(vectors),
                 Err(failure) => failure,
             };
-            if !failure.may_pass() || *attempts > server.config.retries_max {
+            if !failure.is_retryable() || *attempts > server.config.retries_max {
                 return Err(failure.into_error(provider, &self.config.model, *attempts));
             }
             let wait = server.backoff.wait(*attempts, failure.retry_after());
@@ -276,7 +276,7 @@ impl Embeddings {
                 provider = %provider,
                 attempt = *attempts,
                 wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
-                reason = failure.outline(),
+                reason = failure.summary(),
                 "embedding request failed, retrying"
             );
             counter!(RETRIES_TOTAL, "provider" => provider.clone()).increment(1);
@@ -285,10 +285,10 @@ impl Embeddings {
     }
 
     /// Parses a response and returns its vectors in the order of the texts.
-    fn vectors(&self, bytes: &[u8], texts: usize) -> Result<CountedVectors, Failure> {
+    fn parse_vectors(&self, bytes: &[u8], texts: usize) -> Result<CountedVectors, AttemptFailure> {
         // The error omits the response, which may contain the input texts.
-        let mut answer: Answer = serde_json::from_slice(bytes).map_err(|error| {
-            Failure::malformed(format!(
+        let mut answer: EmbeddingsResponse = serde_json::from_slice(bytes).map_err(|error| {
+            AttemptFailure::malformed(format!(
                 "expected a list of embeddings at line {} column {}",
                 error.line(),
                 error.column()
@@ -296,11 +296,12 @@ impl Embeddings {
         })?;
         answer.data.sort_by_key(|embedded| embedded.index);
         let is_numbered = answer.data.iter().any(|embedded| embedded.index.is_some());
-        let is_in_place =
-            |(place, embedded): (usize, &Embedded)| !is_numbered || place == embedded.index.unwrap_or(0);
+        let is_in_place = |(place, embedded): (usize, &IndexedEmbedding)| {
+            !is_numbered || place == embedded.index.unwrap_or(0)
+        };
         let is_each_once = answer.data.len() == texts && answer.data.iter().enumerate().all(is_in_place);
         if !is_each_once {
-            return Err(Failure::malformed(format!(
+            return Err(AttemptFailure::malformed(format!(
                 "received {} embeddings for {texts} texts, or duplicate indexes",
                 answer.data.len()
             )));
@@ -308,13 +309,13 @@ impl Embeddings {
         let vectors: Vec<Vec<i8>> = answer
             .data
             .iter()
-            .map(|embedded| eight_bits(&embedded.embedding))
+            .map(|embedded| quantize(&embedded.embedding))
             .collect::<Result<_, _>>()?;
         let dimensions = *self
             .dimensions
             .get_or_init(|| vectors.first().map_or(0, Vec::len));
         match vectors.iter().find(|vector| vector.len() != dimensions) {
-            Some(other) => Err(Failure::malformed(format!(
+            Some(other) => Err(AttemptFailure::malformed(format!(
                 "an embedding has {} dimensions, but earlier ones had {dimensions}",
                 other.len()
             ))),
@@ -347,7 +348,7 @@ impl EmbeddingsServer {
         let credentials = Credentials::new(name, &config, key, keys);
         let url = config.url(name, "embeddings");
         let url = url.map_err(|error| refused(error.to_string()))?;
-        let exchange = Exchange::new(ExchangeParts {
+        let exchange = HttpTransport::new(HttpTransportParts {
             name,
             config: &config,
             url: &url,
@@ -380,9 +381,9 @@ impl Embedder for Embeddings {
 
 /// Scales a vector so that its largest component becomes 127 or -127. Angles between vectors change by less than a
 /// degree.
-fn eight_bits(numbers: &[f64]) -> Result<Vec<i8>, Failure> {
+fn quantize(numbers: &[f64]) -> Result<Vec<i8>, AttemptFailure> {
     if numbers.len() > DIMENSIONS_MAX {
-        return Err(Failure::malformed(format!(
+        return Err(AttemptFailure::malformed(format!(
             "an embedding has more than {DIMENSIONS_MAX} dimensions"
         )));
     }
@@ -390,7 +391,7 @@ fn eight_bits(numbers: &[f64]) -> Result<Vec<i8>, Failure> {
         .iter()
         .fold(0.0_f64, |largest, number| largest.max(number.abs()));
     if !(largest > 0.0 && numbers.iter().all(|number| number.is_finite())) {
-        return Err(Failure::malformed("an embedding cannot be normalized"));
+        return Err(AttemptFailure::malformed("an embedding cannot be normalized"));
     }
     #[expect(
         clippy::cast_possible_truncation,
@@ -398,6 +399,14 @@ fn eight_bits(numbers: &[f64]) -> Result<Vec<i8>, Failure> {
     )]
     let scaled = |number: &f64| (number / largest * 127.0).round() as i8;
     Ok(numbers.iter().map(scaled).collect())
+}
+
+// Released names.
+#[doc(hidden)]
+impl Embeddings {
+    pub fn take(&self, server: Arc<EmbeddingsServer>) {
+        self.set_server(server);
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, Message, ModelRequest
 use anthill_contracts::ports::tool::json_bytes;
 
 const BYTES_PER_TOKEN_MIN: u64 = 2;
-const BYTES_PER_TOKEN_USUAL: u64 = 4;
+const BYTES_PER_TOKEN_TYPICAL: u64 = 4;
 /// An upper bound on the output speed of models that hide their reasoning.
 const HIDDEN_TOKENS_PER_SECOND_MAX: u32 = 1000;
 const TOKENS_PER_MESSAGE: u64 = 16;
@@ -22,7 +22,7 @@ const CJK_START: char = '\u{2e80}';
 
 /// An upper bound on the tokens that current models count for the largest image they accept.
 const TOKENS_PER_IMAGE_MAX: u64 = 12_000;
-const TOKENS_PER_IMAGE_USUAL: u64 = 1_500;
+const TOKENS_PER_IMAGE_TYPICAL: u64 = 1_500;
 
 /// Returns the maximum cost of `request`, including one step.
 pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstCase {
@@ -32,7 +32,7 @@ pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstC
 /// Like [`worst_case`], but with `limit` as the output limit.
 pub(crate) fn worst_case_at(request: &ModelRequest, limit: u32, price: Option<Price>) -> WorstCase {
     let tokens_in = prompt_tokens_max(request);
-    let rates = price.unwrap_or_default().dearest(tokens_in);
+    let rates = price.unwrap_or_default().max_rates(tokens_in);
     let at = |limit: u32| Amount {
         tokens_in,
         tokens_out: limit.into(),
@@ -73,8 +73,8 @@ pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
 }
 
 /// Estimates the prompt's token count, for providers that do not report one.
-pub(crate) fn prompt_tokens_usual(request: &ModelRequest) -> u64 {
-    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_USUAL) + TOKENS_PER_IMAGE_USUAL * images(request)
+pub(crate) fn prompt_tokens_typical(request: &ModelRequest) -> u64 {
+    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_TYPICAL) + TOKENS_PER_IMAGE_TYPICAL * images(request)
 }
 
 /// Returns an upper bound on the output tokens of an attempt, given its visible output and its duration. The duration

@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::{Client, StatusCode, Url};
 
 use crate::config::{ConfigError, KeyResolver, ProviderConfig, ProviderKind};
-use crate::route::Way;
+use crate::route::ResolvedRoute;
 
 const ENDPOINT: &str = "https://huggingface.co";
 const FILE_BYTES_MAX: usize = 1 << 30;
@@ -55,13 +55,13 @@ impl ModelHub {
         let endpoint = variables("HF_ENDPOINT");
         let endpoint = Url::parse(endpoint.as_deref().unwrap_or(ENDPOINT)).map_err(|_| HubError::Endpoint)?;
         let defaults = ProviderConfig::new(ProviderKind::Openai);
-        let way = Way::find("model hub", &defaults, &endpoint, variables)?;
+        let way = ResolvedRoute::resolve("model hub", &defaults, &endpoint, variables)?;
         let builder = Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(defaults.connect_timeout.duration())
             .read_timeout(IDLE_TIMEOUT);
         Ok(Self {
-            client: way.take("model hub", builder)?,
+            client: way.build_client("model hub", builder)?,
             endpoint,
             token: variables("HF_TOKEN"),
         })

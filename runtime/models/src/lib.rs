@@ -32,4 +32,6 @@ pub use embeddings::{Embeddings, EmbeddingsConfig, EmbeddingsServer};
 pub use hub::{HubError, ModelHub};
 pub use registry::Registry;
 pub use route::{Route, RouteProxy};
-pub use scripted::{Fault, Rule, Script, ScriptedCall, ScriptedUsage, StopWord, When};
+pub use scripted::{
+    RuleCondition, Script, ScriptRule, ScriptedCall, ScriptedFault, ScriptedStopReason, ScriptedUsage,
+};

@@ -71,7 +71,7 @@ pub fn describe() {
 
 /// Initializes a provider's metrics to zero. A counter that first appears with its first event shows no increase, so
 /// its alert would not fire.
-pub(crate) fn provider_known(name: &str) {
+pub(crate) fn register_provider(name: &str) {
     for outcome in OUTCOMES {
         counter!(REQUESTS_TOTAL, "provider" => name.to_owned(), "outcome" => outcome).increment(0);
     }

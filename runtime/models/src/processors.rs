@@ -5,11 +5,11 @@
 const CONCURRENCY_MAX: usize = 16;
 
 /// Returns the number of responses that this machine generates concurrently.
-pub(crate) fn answers() -> usize {
-    at_once(std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+pub(crate) fn concurrency_limit() -> usize {
+    limit_for_processors(std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
-fn at_once(processors: usize) -> usize {
+fn limit_for_processors(processors: usize) -> usize {
     processors.min(CONCURRENCY_MAX)
 }
 

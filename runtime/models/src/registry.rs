@@ -4,8 +4,8 @@
 //! concurrency limit is shared by all jobs of the node. A daemon can reload the configuration in place, and providers
 //! whose settings did not change are reused.
 //!
-//! In a fleet, a daemon polls [`Registry::news`] ten times a second, sends the result to all other nodes, and passes
-//! their updates to [`Registry::hear`].
+//! In a fleet, a daemon polls [`Registry::poll_peer_update`] ten times a second, sends the result to all other nodes, and passes
+//! their updates to [`Registry::apply_peer_update`].
 
 mod metered;
 
@@ -15,19 +15,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::ProviderNews;
-use anthill_contracts::ports::model::{Answerer, ModelDelay, ModelError, Models, Price, Provider};
-use metered::Metered;
+use anthill_contracts::ports::model::{ModelDelay, ModelError, ModelProvider, ModelSimulator, Models, Price};
+use metered::MeteredProvider;
 
-use crate::builtin::{Builtin, EXTRACT};
+use crate::builtin::{BuiltinProvider, EXTRACT};
 use crate::catalog::{Catalog, ModelFacts, PriceTable};
 use crate::config::{BUILTIN, ConfigError, ModelsConfig, ProviderConfig, SCRIPTED};
-use crate::metrics::provider_known;
+use crate::metrics::register_provider;
 use crate::remote::credentials::Credentials;
 use crate::remote::limiter::Limiters;
-use crate::remote::peers::Peers;
-use crate::remote::{Remote, RemoteParts};
-use crate::route::{Route, Way};
-use crate::scripted::Scripted;
+use crate::remote::peers::PeerReports;
+use crate::remote::{RemoteProvider, RemoteProviderParts};
+use crate::route::{ResolvedRoute, Route};
+use crate::scripted::ScriptedProvider;
 use crate::{KeyResolver, address};
 
 /// Maximum number of scripts loaded at once.
@@ -38,42 +38,42 @@ const SUGGESTION_MIN: f64 = 0.7;
 
 /// The providers and model catalog of a node.
 pub struct Registry {
-    known: Mutex<Known>,
+    state: Mutex<RegistryState>,
     keys: KeyResolver,
     clock: Arc<dyn Clock>,
     catalog: Arc<Catalog>,
-    answerer: Answerer,
-    builtin: Arc<dyn Provider>,
-    peers: Arc<Mutex<Peers>>,
+    answerer: ModelSimulator,
+    builtin: Arc<dyn ModelProvider>,
+    peers: Arc<Mutex<PeerReports>>,
 }
 
 /// The configuration and the providers built from it. They share one lock, so that no provider is built from a replaced
 /// configuration.
-struct Known {
+struct RegistryState {
     config: ModelsConfig,
     /// All remote providers, including the presets.
     remotes: BTreeMap<String, ProviderConfig>,
     /// The providers that have a key or need none. Computed on first use.
     with_keys: Option<BTreeSet<String>>,
-    built: Built,
+    built: BuiltProviders,
 }
 
-impl Known {
+impl RegistryState {
     fn new(config: ModelsConfig) -> Self {
         let remotes = config.all_providers();
         for name in remotes.keys() {
-            provider_known(name);
+            register_provider(name);
         }
         Self {
             remotes,
             config,
             with_keys: None,
-            built: Built::default(),
+            built: BuiltProviders::default(),
         }
     }
 
     /// Returns the error for an unknown model, which lists the known names and may suggest one.
-    fn unknown(&self, model: &ModelName) -> ModelError {
+    fn unknown_model_error(&self, model: &ModelName) -> ModelError {
         let mut known: Vec<String> = vec![format!("{BUILTIN}/{EXTRACT}")];
         known.extend(self.remotes.keys().map(|name| format!("{name}/MODEL")));
         known.extend(
@@ -103,14 +103,14 @@ impl Known {
 
 /// The providers that have been used so far.
 #[derive(Default)]
-struct Built {
+struct BuiltProviders {
     remotes: BTreeMap<String, BuiltRemote>,
-    scripts: BTreeMap<String, Arc<dyn Provider>>,
+    scripts: BTreeMap<String, Arc<dyn ModelProvider>>,
 }
 
 /// A remote provider with its limiters and credentials.
 struct BuiltRemote {
-    provider: Arc<dyn Provider>,
+    provider: Arc<dyn ModelProvider>,
     limiters: Arc<Limiters>,
     credentials: Arc<Credentials>,
 }
@@ -121,14 +121,14 @@ impl Registry {
         config: ModelsConfig,
         keys: KeyResolver,
         clock: Arc<dyn Clock>,
-        answerer: Answerer,
+        answerer: ModelSimulator,
     ) -> Result<Self, ConfigError> {
         config.check()?;
         let catalog = Arc::new(Catalog::new(&config));
-        let builtin = Builtin::new(Arc::clone(&answerer), Arc::clone(&catalog));
-        let builtin = Metered::wrap(BUILTIN, Arc::new(builtin), &clock);
+        let builtin = BuiltinProvider::new(Arc::clone(&answerer), Arc::clone(&catalog));
+        let builtin = MeteredProvider::wrap(BUILTIN, Arc::new(builtin), &clock);
         Ok(Self {
-            known: Mutex::new(Known::new(config)),
+            state: Mutex::new(RegistryState::new(config)),
             keys,
             clock,
             catalog,
@@ -144,8 +144,8 @@ impl Registry {
     /// with the old settings.
     pub fn change(&self, config: ModelsConfig) -> Result<(), ConfigError> {
         config.check()?;
-        let mut new = Known::new(config);
-        let mut known = self.known();
+        let mut new = RegistryState::new(config);
+        let mut known = self.lock_state();
         let mut built = std::mem::take(&mut known.built);
         let remotes = &known.remotes;
         let scripts = &known.config.scripts;
@@ -159,7 +159,7 @@ impl Registry {
             remote.credentials.renew();
         }
         new.built = built;
-        self.catalog.change(&new.config);
+        self.catalog.set_config(&new.config);
         *known = new;
         Ok(())
     }
@@ -181,21 +181,21 @@ impl Registry {
 
     /// Returns the network route to a provider, or `None` if `name` is not a remote provider.
     pub fn route(&self, name: &str) -> Option<Result<Route, ConfigError>> {
-        let config = self.known().remotes.get(name)?.clone();
+        let config = self.lock_state().remotes.get(name)?.clone();
         let found = config
             .endpoint(name)
-            .and_then(|url| Way::find(name, &config, &url, &self.keys));
+            .and_then(|url| ResolvedRoute::resolve(name, &config, &url, &self.keys));
         Some(found.map(|way| way.route))
     }
 
     /// Returns the names of the providers that the configuration lists.
     pub fn configured_providers(&self) -> Vec<String> {
-        self.known().config.providers.keys().cloned().collect()
+        self.lock_state().config.providers.keys().cloned().collect()
     }
 
     /// Returns the configured providers whose URL matches `server`, a host with an optional port.
     pub fn providers_at(&self, server: &str) -> Vec<String> {
-        let known = self.known();
+        let known = self.lock_state();
         let providers = known.config.providers.iter();
         providers
             .filter(|(name, config)| {
@@ -222,13 +222,13 @@ impl Registry {
     /// Returns the names of all providers.
     pub fn provider_names(&self) -> BTreeSet<String> {
         let local = [BUILTIN, SCRIPTED].map(str::to_owned);
-        self.known().remotes.keys().cloned().chain(local).collect()
+        self.lock_state().remotes.keys().cloned().chain(local).collect()
     }
 
     /// Returns the remote providers that have a key or need none. The result is cached until the next [`Self::change`].
     pub fn providers_with_keys(&self) -> BTreeSet<String> {
-        let mut known = self.known();
-        let Known {
+        let mut known = self.lock_state();
+        let RegistryState {
             remotes, with_keys, ..
         } = &mut *known;
         let with_keys = with_keys.get_or_insert_with(|| {
@@ -255,12 +255,12 @@ impl Registry {
 
     /// Returns the names of the configured scripts.
     pub fn script_names(&self) -> BTreeSet<String> {
-        self.known().config.scripts.keys().cloned().collect()
+        self.lock_state().config.scripts.keys().cloned().collect()
     }
 
     /// Returns the name, start time and reason of each provider outage.
     pub fn outages(&self) -> Vec<(String, Timestamp, String)> {
-        let known = self.known();
+        let known = self.lock_state();
         let outages = known.built.remotes.iter().filter_map(|(name, remote)| {
             let (since, why) = remote.limiters.outage()?;
             Some((name.clone(), since, why))
@@ -270,49 +270,52 @@ impl Registry {
 
     /// Sets this node's number, which determines the order in which a fleet's nodes probe a provider during an outage.
     pub fn enter_fleet(&self, node: u64) {
-        self.peers().here = node;
+        self.peers().local_node = node;
     }
 
     /// Returns the status of the models that this node uses, to send to the other nodes, or `None` if no update is due.
-    pub fn news(&self) -> Option<Vec<ProviderNews>> {
-        let found = self.limiters().into_iter().flat_map(|limiters| limiters.news());
+    pub fn poll_peer_update(&self) -> Option<Vec<ProviderNews>> {
+        let found = self
+            .limiters()
+            .into_iter()
+            .flat_map(|limiters| limiters.peer_reports());
         let news: Vec<ProviderNews> = found.take(ProviderNews::MODELS_MAX).collect();
         self.peers().is_due(self.clock.mono(), &news).then_some(news)
     }
 
     /// Applies a status update from node `from`. It affects the models that both nodes call with the same key.
-    pub fn hear(&self, from: u64, news: Vec<ProviderNews>) {
-        self.peers().hear(self.clock.mono(), from, news);
+    pub fn apply_peer_update(&self, from: u64, news: Vec<ProviderNews>) {
+        self.peers().receive(self.clock.mono(), from, news);
         for limiters in self.limiters() {
             limiters.wake();
         }
     }
 
     fn limiters(&self) -> Vec<Arc<Limiters>> {
-        let known = self.known();
+        let known = self.lock_state();
         let remotes = known.built.remotes.values();
         remotes.map(|remote| Arc::clone(&remote.limiters)).collect()
     }
 
-    fn peers(&self) -> MutexGuard<'_, Peers> {
+    fn peers(&self) -> MutexGuard<'_, PeerReports> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, RegistryState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn remote(
+    fn remote_provider(
         &self,
-        built: &mut Built,
+        built: &mut BuiltProviders,
         name: &str,
         config: &ProviderConfig,
-    ) -> Result<Arc<dyn Provider>, ModelError> {
+    ) -> Result<Arc<dyn ModelProvider>, ModelError> {
         if let Some(remote) = built.remotes.get(name) {
             return Ok(Arc::clone(&remote.provider));
         }
         let key = config.key(name, &self.keys)?;
-        let remote = Remote::new(RemoteParts {
+        let remote = RemoteProvider::new(RemoteProviderParts {
             name: name.to_owned(),
             config: config.clone(),
             key,
@@ -327,7 +330,7 @@ impl Registry {
         })?;
         let limiters = remote.limiters();
         let credentials = remote.credentials();
-        let provider = Metered::wrap(name, Arc::new(remote), &self.clock);
+        let provider = MeteredProvider::wrap(name, Arc::new(remote), &self.clock);
         let built_remote = BuiltRemote {
             provider: Arc::clone(&provider),
             limiters,
@@ -337,8 +340,12 @@ impl Registry {
         Ok(provider)
     }
 
-    fn script(&self, known: &mut Known, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
-        let Known { config, built, .. } = known;
+    fn scripted_provider(
+        &self,
+        known: &mut RegistryState,
+        model: &ModelName,
+    ) -> Result<Arc<dyn ModelProvider>, ModelError> {
+        let RegistryState { config, built, .. } = known;
         if let Some(provider) = built.scripts.get(model.name()) {
             return Ok(Arc::clone(provider));
         }
@@ -346,8 +353,8 @@ impl Registry {
             Some(path) => path.clone(),
             None => model.name().into(),
         };
-        let builtin = Builtin::new(Arc::clone(&self.answerer), Arc::clone(&self.catalog));
-        let scripted = Scripted::open(&path, builtin).map_err(|error| ModelError::Refused {
+        let builtin = BuiltinProvider::new(Arc::clone(&self.answerer), Arc::clone(&self.catalog));
+        let scripted = ScriptedProvider::open(&path, builtin).map_err(|error| ModelError::Refused {
             provider: SCRIPTED.to_owned(),
             detail: error.to_string(),
         })?;
@@ -357,7 +364,7 @@ impl Registry {
                 detail: format!("the limit of {SCRIPTS_MAX} scripts has been reached"),
             });
         }
-        let provider = Metered::wrap(SCRIPTED, Arc::new(scripted), &self.clock);
+        let provider = MeteredProvider::wrap(SCRIPTED, Arc::new(scripted), &self.clock);
         built
             .scripts
             .insert(model.name().to_owned(), Arc::clone(&provider));
@@ -369,7 +376,7 @@ impl Models for Registry {
     fn would_disclose(&self, server: &str, model: &ModelName) -> bool {
         let is_hosted = |name: &str| {
             let url = self
-                .known()
+                .lock_state()
                 .remotes
                 .get(name)
                 .and_then(|config| config.endpoint(name).ok());
@@ -378,21 +385,21 @@ impl Models for Registry {
         address::is_local(server) && !is_hosted(server) && is_hosted(model.provider())
     }
 
-    fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
-        let mut known = self.known();
+    fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
+        let mut known = self.lock_state();
         let known = &mut *known;
         match model.provider() {
             BUILTIN if model.name() == EXTRACT => Ok(Arc::clone(&self.builtin)),
-            SCRIPTED => self.script(known, model),
+            SCRIPTED => self.scripted_provider(known, model),
             name => match known.remotes.get(name) {
-                Some(config) => self.remote(&mut known.built, name, config),
-                None => Err(known.unknown(model)),
+                Some(config) => self.remote_provider(&mut known.built, name, config),
+                None => Err(known.unknown_model_error(model)),
             },
         }
     }
 
     fn delay(&self, model: &ModelName) -> Option<ModelDelay> {
-        let known = self.known();
+        let known = self.lock_state();
         let remote = known.built.remotes.get(model.provider())?;
         remote.limiters.delay(model.name())
     }
@@ -404,6 +411,18 @@ impl Models for Registry {
 
 fn similarity(candidate: &str, model: &ModelName) -> f64 {
     strsim::normalized_damerau_levenshtein(candidate, &model.to_string())
+}
+
+// Released names.
+#[doc(hidden)]
+impl Registry {
+    pub fn news(&self) -> Option<Vec<ProviderNews>> {
+        self.poll_peer_update()
+    }
+
+    pub fn hear(&self, from: u64, news: Vec<ProviderNews>) {
+        self.apply_peer_update(from, news);
+    }
 }
 
 #[cfg(test)]

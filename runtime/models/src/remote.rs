@@ -9,9 +9,9 @@
 //! failure.
 
 mod affinity;
-mod alike;
 mod anthropic;
 pub(crate) mod backoff;
+mod body_context;
 mod breaker;
 mod calls;
 mod connections;
@@ -19,58 +19,58 @@ mod content;
 pub(crate) mod credentials;
 mod demand;
 mod dialect;
-pub(crate) mod exchange;
 pub(crate) mod failure;
 mod key;
 mod key_command;
 pub(crate) mod limiter;
-mod limits;
 mod negotiation;
 mod openai;
 mod ordered;
-mod pace;
-mod passing;
+mod pass_through;
 pub(crate) mod peers;
 mod protocol;
+mod provider_state;
+mod rate_headers;
+mod rate_limit;
 mod redact;
+mod rejection_streak;
 mod relay;
 mod responses;
 mod retries;
+mod retry_loop;
 mod schema;
 mod single;
 mod sse;
-mod state;
 mod target;
 mod time_left;
 mod tool_schema;
-mod tries;
+pub(crate) mod transport;
 pub(crate) mod usage;
 mod vertex;
 mod warm_up;
-mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use affinity::Affinity;
-use alike::Alike;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::wait::EXPAND;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RawReply, RequestTurns,
-    Usage, WorstCase,
+    DeltaSink, ModelApi, ModelError, ModelProvider, ModelReply, ModelRequest, Price, RawReply,
+    RequestScheduler, Usage, WorstCase,
 };
 use backoff::Backoff;
 use credentials::Credentials;
-use dialect::Dialect;
-use exchange::{Exchange, ExchangeParts};
+use dialect::ServerDialect;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use limiter::Limiters;
-use peers::{Account, Peers};
+use peers::{PeerReports, ProviderAccount};
+use rejection_streak::RejectionTracker;
 use retries::RetryBudget;
-use tries::Tries;
+use retry_loop::RequestRetryLoop;
+use transport::{HttpTransport, HttpTransportParts};
 use warm_up::WarmUps;
 
 use crate::catalog::Catalog;
@@ -79,10 +79,10 @@ use crate::estimate;
 
 /// The lowest output limit used when the context window is nearly full. The prompt estimate is rough, so the server
 /// decides whether the request fits.
-const CONTEXT_ROOM_MIN: u32 = 512;
+const REMAINING_CONTEXT_MIN: u32 = 512;
 
-/// The arguments of [`Remote::new`].
-pub(crate) struct RemoteParts {
+/// The arguments of [`RemoteProvider::new`].
+pub(crate) struct RemoteProviderParts {
     pub(crate) name: String,
     pub(crate) config: ProviderConfig,
     pub(crate) key: Option<String>,
@@ -92,19 +92,19 @@ pub(crate) struct RemoteParts {
     /// Looks up the environment variables for the key and the proxy.
     pub(crate) variables: KeyResolver,
     /// The provider status shared with the other nodes of the fleet.
-    pub(crate) peers: Arc<Mutex<Peers>>,
+    pub(crate) peers: Arc<Mutex<PeerReports>>,
 }
 
 /// A provider that is reached over HTTP.
-pub(crate) struct Remote {
+pub(crate) struct RemoteProvider {
     name: String,
     config: ProviderConfig,
-    exchange: Exchange,
+    exchange: HttpTransport,
     backoff: Backoff,
     catalog: Arc<Catalog>,
     /// The request format learned from the server's rejections, by model.
-    dialects: Mutex<BTreeMap<String, Dialect>>,
-    alike: Alike,
+    dialects: Mutex<BTreeMap<String, ServerDialect>>,
+    rejections: RejectionTracker,
     affinity: Affinity,
     warm_ups: WarmUps,
     limiters: Arc<Limiters>,
@@ -112,10 +112,10 @@ pub(crate) struct Remote {
     clock: Arc<dyn Clock>,
 }
 
-impl Remote {
+impl RemoteProvider {
     /// Creates the client without sending a request.
-    pub(crate) fn new(parts: RemoteParts) -> Result<Self, ConfigError> {
-        let RemoteParts {
+    pub(crate) fn new(parts: RemoteProviderParts) -> Result<Self, ConfigError> {
+        let RemoteProviderParts {
             name,
             config,
             key,
@@ -125,8 +125,8 @@ impl Remote {
             peers,
         } = parts;
         let url = config.endpoint(&name)?;
-        let account = Account::new(&url, key.as_deref(), peers);
-        let exchange = Exchange::new(ExchangeParts {
+        let account = ProviderAccount::new(&url, key.as_deref(), peers);
+        let exchange = HttpTransport::new(HttpTransportParts {
             name: &name,
             config: &config,
             url: &url,
@@ -140,7 +140,7 @@ impl Remote {
             backoff: Backoff::new(&config),
             catalog,
             dialects: Mutex::default(),
-            alike: Alike::default(),
+            rejections: RejectionTracker::default(),
             affinity: Affinity::default(),
             warm_ups: WarmUps::default(),
             limiters: Arc::new(Limiters::new(&name, &config, Arc::clone(&clock), account)),
@@ -160,10 +160,10 @@ impl Remote {
     }
 
     /// Handles a token-count request with a local estimate if the provider cannot count tokens.
-    fn answer_without_provider(&self, request: &ModelRequest) -> Option<ModelReply> {
+    fn count_tokens_locally(&self, request: &ModelRequest) -> Option<ModelReply> {
         (counts_tokens(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
             raw: Some(Box::new(RawReply {
-                body: serde_json::json!({ "input_tokens": estimate::prompt_tokens_usual(request) })
+                body: serde_json::json!({ "input_tokens": estimate::prompt_tokens_typical(request) })
                     .to_string(),
                 ..RawReply::default()
             })),
@@ -192,10 +192,10 @@ fn free_step(request: &ModelRequest) -> ModelReply {
 /// Returns the request's output limit, capped by the model's maximum and by its remaining context.
 fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
     let room = options.context_tokens.map(|context| {
-        let prompt = u32::try_from(estimate::prompt_tokens_usual(request)).unwrap_or(u32::MAX);
+        let prompt = u32::try_from(estimate::prompt_tokens_typical(request)).unwrap_or(u32::MAX);
         context
             .saturating_sub(prompt.saturating_add(prompt / 4))
-            .max(CONTEXT_ROOM_MIN)
+            .max(REMAINING_CONTEXT_MIN)
     });
     let caps = room.into_iter().chain(options.output_tokens_max);
     caps.fold(request.answer_tokens_max, u32::min)
@@ -209,7 +209,7 @@ fn rejects_paging(request: &ModelRequest, error: &str) -> bool {
     error.contains("tool") && matches!(&request.tools[..], [tool] if tool.name == EXPAND)
 }
 
-impl Provider for Remote {
+impl ModelProvider for RemoteProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         let facts = self.catalog.facts(&request.model);
         let mut worst = estimate::worst_case_at(
@@ -223,15 +223,17 @@ impl Provider for Remote {
             .as_deref()
             .map_or(0, anthill_endpoint::survey::extra_prompt_costs);
         let extra = facts.price.map_or(0, |price| {
-            Price::from(price).dearest(tokens_in).cost(tokens_in * repeats, 0)
+            Price::from(price)
+                .max_rates(tokens_in)
+                .cost(tokens_in * repeats, 0)
         });
         for amount in worst.floor.iter_mut().chain([&mut worst.amount]) {
             amount.usd_micro = amount
                 .usd_micro
                 .saturating_add(extra)
-                .saturating_add(passing::surcharge(&self.config, request));
+                .saturating_add(pass_through::surcharge(&self.config, request));
             if counts_tokens(request) {
-                *amount = amount.minus(amount.of_models());
+                *amount = amount.minus(amount.model_usage());
             }
         }
         worst
@@ -249,21 +251,21 @@ impl Provider for Remote {
         let name = &self.name;
         let config = &self.config;
         let facts = &self.catalog.facts(model);
-        Some(target::Target { name, config, facts }.api())
+        Some(target::ModelTarget { name, config, facts }.api())
     }
 
     fn objection(&self, request: &ModelRequest) -> Option<String> {
-        passing::objection(&self.name, &self.config, request.raw.as_ref()?)
+        pass_through::objection(&self.name, &self.config, request.raw.as_ref()?)
     }
 
     fn complete(
         &self,
         mut request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
-            if let Some(reply) = self.answer_without_provider(&request) {
+            if let Some(reply) = self.count_tokens_locally(&request) {
                 return Ok(reply);
             }
             let facts = self.catalog.facts(&request.model);
@@ -279,10 +281,15 @@ impl Provider for Remote {
             if self.config.prompt_caching && (has_cache || self.config.kind == ProviderKind::Anthropic) {
                 deltas = self.warm_ups.wait(&request, self.clock.mono(), deltas).await;
             }
-            let mut reply = match Tries::new(self, &request, &facts, &*turns).run(&deltas).await {
+            let mut reply = match RequestRetryLoop::new(self, &request, &facts, &*turns)
+                .run(&deltas)
+                .await
+            {
                 Err(ModelError::Refused { detail, .. }) if rejects_paging(&request, &detail) => {
                     Arc::make_mut(&mut request).tools.clear();
-                    Tries::new(self, &request, &facts, &*turns).run(&deltas).await?
+                    RequestRetryLoop::new(self, &request, &facts, &*turns)
+                        .run(&deltas)
+                        .await?
                 }
                 reply => reply?,
             };

@@ -65,7 +65,7 @@ impl fmt::Display for Route {
 
 /// A route with the proxy and certificates that a client needs to use it.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct ResolvedRoute {
     pub(crate) route: Route,
     proxy: Option<Proxy>,
     certificates: Vec<CertificateDer<'static>>,
@@ -73,9 +73,9 @@ pub(crate) struct Way {
     is_plain: bool,
 }
 
-impl Way {
+impl ResolvedRoute {
     /// Resolves the proxy and certificates for a provider's URL.
-    pub(crate) fn find(
+    pub(crate) fn resolve(
         name: &str,
         config: &ProviderConfig,
         url: &Url,
@@ -83,8 +83,8 @@ impl Way {
     ) -> Result<Self, ConfigError> {
         let found = match config.proxy.as_deref().map_or(FROM_ENVIRONMENT, str::trim) {
             NONE => None,
-            FROM_ENVIRONMENT | "" => of_environment(name, url, variables)?,
-            proxy => Some(of_text(name, proxy, "proxy")?),
+            FROM_ENVIRONMENT | "" => proxy_from_env(name, url, variables)?,
+            proxy => Some(parse_proxy(name, proxy, "proxy")?),
         };
         let certificates = match &config.ca_file {
             Some(path) => certificates(name, path)?,
@@ -104,7 +104,7 @@ impl Way {
     }
 
     /// Builds a client that uses only this route.
-    pub(crate) fn take(self, name: &str, builder: ClientBuilder) -> Result<Client, ConfigError> {
+    pub(crate) fn build_client(self, name: &str, builder: ClientBuilder) -> Result<Client, ConfigError> {
         let failed = |error: &dyn fmt::Display| ConfigError::Client {
             provider: name.to_owned(),
             detail: error.to_string(),
@@ -125,9 +125,13 @@ impl Way {
     }
 }
 
-type Found = (Proxy, RouteProxy);
+type ParsedProxy = (Proxy, RouteProxy);
 
-fn of_environment(name: &str, url: &Url, variables: &KeyResolver) -> Result<Option<Found>, ConfigError> {
+fn proxy_from_env(
+    name: &str,
+    url: &Url,
+    variables: &KeyResolver,
+) -> Result<Option<ParsedProxy>, ConfigError> {
     if is_loopback(url) {
         return Ok(None);
     }
@@ -141,7 +145,7 @@ fn of_environment(name: &str, url: &Url, variables: &KeyResolver) -> Result<Opti
         return Ok(None);
     };
     let exceptions = variable_value("NO_PROXY", variables);
-    let named = of_text(name, &value, &variable)?;
+    let named = parse_proxy(name, &value, &variable)?;
     // The matcher treats `*` as a host name pattern, which does not match IP addresses.
     if exceptions.split(',').any(|exception| exception.trim() == "*") {
         return Ok(None);
@@ -173,7 +177,7 @@ fn variable_value(upper: &str, variables: &KeyResolver) -> String {
 }
 
 /// Parses a proxy URL. A bare `HOST:PORT` means an HTTP proxy. Errors omit the URL, which may contain a password.
-fn of_text(name: &str, text: &str, named_by: &str) -> Result<Found, ConfigError> {
+fn parse_proxy(name: &str, text: &str, named_by: &str) -> Result<ParsedProxy, ConfigError> {
     let bad = |detail: &str| ConfigError::Proxy {
         provider: name.to_owned(),
         named_by: named_by.to_owned(),

@@ -33,8 +33,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::model::{
-    DeltaSink, Message, ModelDelta, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns,
-    StopReason, Usage, WorstCase, usual_tokens,
+    DeltaSink, Message, ModelDelta, ModelError, ModelProvider, ModelReply, ModelRequest, Price,
+    RequestScheduler, StopReason, Usage, WorstCase, estimate_tokens,
 };
 use anthill_contracts::ports::tool::{ToolCall, json_bytes};
 use anthill_contracts::text_file;
@@ -45,7 +45,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::builtin::Builtin;
+use crate::builtin::BuiltinProvider;
 use crate::config::SCRIPTED;
 use crate::estimate;
 
@@ -56,21 +56,22 @@ const SCRIPT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 #[serde(deny_unknown_fields)]
 pub struct Script {
     /// The rules.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<ScriptRule>,
 }
 
 /// A rule: a condition and the response to return when it matches.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Rule {
+#[schemars(rename = "Rule")]
+pub struct ScriptRule {
     /// The condition. If omitted, the rule always matches.
-    pub when: When,
+    pub when: RuleCondition,
     /// Maximum number of times the rule is used. Default: unlimited.
     pub times: Option<u64>,
     /// The response latency.
     pub latency: Option<Millis>,
     /// A fault to inject instead of a response.
-    pub fault: Option<Fault>,
+    pub fault: Option<ScriptedFault>,
     /// Whether to delegate the response to `builtin/extract`.
     pub extract: bool,
     /// The text of the response.
@@ -78,7 +79,7 @@ pub struct Rule {
     /// The tool calls in the response.
     pub tool_calls: Vec<ScriptedCall>,
     /// The stop reason.
-    pub stop: Option<StopWord>,
+    pub stop: Option<ScriptedStopReason>,
     /// The token usage to report.
     pub usage: Option<ScriptedUsage>,
 }
@@ -86,7 +87,8 @@ pub struct Rule {
 /// The conditions of a rule; all that are set must match.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct When {
+#[schemars(rename = "When")]
+pub struct RuleCondition {
     /// The `kind` of the request's data; `prompt` for a request without data.
     #[serde(alias = "matter")]
     pub kind: Option<String>,
@@ -99,7 +101,8 @@ pub struct When {
 /// The stop reason of a scripted response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum StopWord {
+#[schemars(rename = "StopWord")]
+pub enum ScriptedStopReason {
     /// The response is complete.
     End,
     /// The model requests tool calls.
@@ -113,7 +116,8 @@ pub enum StopWord {
 /// A fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+#[schemars(rename = "Fault")]
+pub enum ScriptedFault {
     /// The request and all retries failed.
     Unavailable,
     /// The response was malformed.
@@ -155,7 +159,7 @@ pub struct ScriptedUsage {
 pub(crate) enum ScriptError {
     /// The file extension is neither `toml` nor `json`.
     #[error("invalid script path `{}`: expected a file that ends in .toml or .json", path.display())]
-    Ending { path: PathBuf },
+    Extension { path: PathBuf },
     #[error("the script `{}` cannot be read: {detail}", path.display())]
     Unreadable { path: PathBuf, detail: String },
     #[error("the script `{}` is not valid: {detail}", path.display())]
@@ -163,20 +167,20 @@ pub(crate) enum ScriptError {
 }
 
 /// A provider that responds according to a script.
-pub(crate) struct Scripted {
+pub(crate) struct ScriptedProvider {
     script: Script,
     used: Vec<AtomicU64>,
-    builtin: Builtin,
+    builtin: BuiltinProvider,
 }
 
-impl Scripted {
+impl ScriptedProvider {
     /// Loads the script at `path`.
-    pub(crate) fn open(path: &Path, builtin: Builtin) -> Result<Self, ScriptError> {
+    pub(crate) fn open(path: &Path, builtin: BuiltinProvider) -> Result<Self, ScriptError> {
         Ok(Self::new(read(path)?, builtin))
     }
 
     /// Creates the provider. `builtin` responds for rules that set `extract`.
-    pub(crate) fn new(script: Script, builtin: Builtin) -> Self {
+    pub(crate) fn new(script: Script, builtin: BuiltinProvider) -> Self {
         Self {
             used: script.rules.iter().map(|_| AtomicU64::new(0)).collect(),
             script,
@@ -185,12 +189,12 @@ impl Scripted {
     }
 
     /// Returns the first matching rule that is not used up, and counts one use.
-    fn next_rule(&self, request: &ModelRequest) -> Option<&Rule> {
+    fn next_rule(&self, request: &ModelRequest) -> Option<&ScriptRule> {
         self.script
             .rules
             .iter()
             .zip(&self.used)
-            .filter(|(rule, _)| rule.when.holds(request))
+            .filter(|(rule, _)| rule.when.matches(request))
             .find(|(rule, used)| {
                 let limit = rule.times.unwrap_or(u64::MAX);
                 used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
@@ -201,7 +205,7 @@ impl Scripted {
             .map(|(rule, _)| rule)
     }
 
-    async fn answer(&self, request: Arc<ModelRequest>, deltas: DeltaSink) -> Result<ModelReply, ModelError> {
+    async fn respond(&self, request: Arc<ModelRequest>, deltas: DeltaSink) -> Result<ModelReply, ModelError> {
         let Some(rule) = self.next_rule(&request) else {
             return Err(ModelError::Refused {
                 provider: SCRIPTED.to_owned(),
@@ -212,12 +216,12 @@ impl Scripted {
             tokio::time::sleep(latency.duration()).await;
         }
         match rule.fault {
-            Some(Fault::Hang) => futures::future::pending().await,
+            Some(ScriptedFault::Hang) => futures::future::pending().await,
             Some(fault) => return Err(fault.error()),
             None => {}
         }
         if rule.extract {
-            return self.builtin.answer(request, deltas).await;
+            return self.builtin.respond(request, deltas).await;
         }
         if !rule.text.is_empty() {
             deltas(ModelDelta::Text(rule.text.clone()));
@@ -237,7 +241,7 @@ impl Scripted {
     }
 }
 
-impl Provider for Scripted {
+impl ModelProvider for ScriptedProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         estimate::worst_case(request, self.builtin.price(&request.model))
     }
@@ -250,19 +254,19 @@ impl Provider for Scripted {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
             let _place = turns.place().await;
             turns.on_record().await;
-            self.answer(request, deltas).await
+            self.respond(request, deltas).await
         }
         .boxed()
     }
 }
 
-impl When {
-    fn holds(&self, request: &ModelRequest) -> bool {
+impl RuleCondition {
+    fn matches(&self, request: &ModelRequest) -> bool {
         let by_kind = self
             .kind
             .as_deref()
@@ -270,11 +274,16 @@ impl When {
         let is_result = |message: &Message| matches!(message, Message::Tool { .. });
         let has_result = request.hints.folded_messages > 0 || request.messages.iter().any(is_result);
         let by_tool = self.after_tool.is_none_or(|after| after == has_result);
-        by_kind && by_tool && self.prompt.as_deref().is_none_or(|part| says(request, part))
+        by_kind
+            && by_tool
+            && self
+                .prompt
+                .as_deref()
+                .is_none_or(|part| prompt_contains(request, part))
     }
 }
 
-impl Rule {
+impl ScriptRule {
     /// Returns the tool calls, with IDs that are unique across turns.
     fn calls(&self, request: &ModelRequest) -> Vec<ToolCall> {
         let turn = request.hints.folded_messages + request.messages.len();
@@ -291,20 +300,20 @@ impl Rule {
 
     fn stop(&self) -> StopReason {
         let by_content = if self.tool_calls.is_empty() {
-            StopWord::End
+            ScriptedStopReason::End
         } else {
-            StopWord::ToolCalls
+            ScriptedStopReason::ToolCalls
         };
         match self.stop.unwrap_or(by_content) {
-            StopWord::End => StopReason::End,
-            StopWord::ToolCalls => StopReason::ToolCalls,
-            StopWord::Length => StopReason::Length,
-            StopWord::Refusal => StopReason::Refusal,
+            ScriptedStopReason::End => StopReason::End,
+            ScriptedStopReason::ToolCalls => StopReason::ToolCalls,
+            ScriptedStopReason::Length => StopReason::Length,
+            ScriptedStopReason::Refusal => StopReason::Refusal,
         }
     }
 }
 
-impl Fault {
+impl ScriptedFault {
     fn error(self) -> ModelError {
         let provider = SCRIPTED.to_owned();
         let detail = "fault injected by the script".to_owned();
@@ -332,7 +341,7 @@ impl From<ScriptedUsage> for Usage {
     }
 }
 
-fn says(request: &ModelRequest, part: &str) -> bool {
+fn prompt_contains(request: &ModelRequest, part: &str) -> bool {
     let in_messages = request
         .messages
         .iter()
@@ -340,16 +349,16 @@ fn says(request: &ModelRequest, part: &str) -> bool {
     in_messages || request.system.contains(part)
 }
 
-fn usage_by_bytes(request: &ModelRequest, rule: &Rule) -> Usage {
+fn usage_by_bytes(request: &ModelRequest, rule: &ScriptRule) -> Usage {
     let calls: usize = rule
         .tool_calls
         .iter()
         .map(|call| call.tool.len() + json_bytes(&call.args))
         .sum();
     Usage {
-        tokens_in: estimate::prompt_tokens_usual(request),
+        tokens_in: estimate::prompt_tokens_typical(request),
         cached_in: 0,
-        tokens_out: usual_tokens(rule.text.len() + calls).min(u64::from(request.answer_tokens_max)),
+        tokens_out: estimate_tokens(rule.text.len() + calls).min(u64::from(request.answer_tokens_max)),
         cache_written: 0,
     }
 }
@@ -360,7 +369,7 @@ fn read(path: &Path) -> Result<Script, ScriptError> {
     let owned = || path.to_owned();
     let ending = path.extension().and_then(|ending| ending.to_str());
     if !matches!(ending, Some("toml" | "json")) {
-        return Err(ScriptError::Ending { path: owned() });
+        return Err(ScriptError::Extension { path: owned() });
     }
     let text = read_bounded(path).map_err(|detail| ScriptError::Unreadable {
         path: owned(),

@@ -1,9 +1,9 @@
 //! Bounded mailboxes, through which all messages to anthill's actors are sent.
 //!
 //! ractor's queue has no limit, priorities or length. An `ActorRef` therefore never leaves its actor's file: handles
-//! hold a [`Mailbox`], which acquires a permit for each message. The permit travels inside the [`Mail`] and is released
+//! hold a [`Mailbox`], which acquires a permit for each message. The permit travels inside the [`Envelope`] and is released
 //! when the message is handled or dropped, even if the actor crashes with a full queue. Sending to a full lane fails
-//! immediately with [`MailError::Busy`]; only [`Mailbox::call_in_turn`] waits for capacity.
+//! immediately with [`MailboxError::Busy`]; only [`Mailbox::call_queued`] waits for capacity.
 //!
 //! Control messages (cancel, pause, kill) have their own small lane, which the receiver drains before each data
 //! message, so they never wait behind a backlog. A separate bounded channel is not used, because it needs a forwarding
@@ -23,7 +23,7 @@ pub use restartable::RestartableMailbox;
 
 /// An error from sending a message or waiting for its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum MailError {
+pub enum MailboxError {
     /// The lane is full. The caller should shed load or retry later.
     #[error("the mailbox is full")]
     Busy,
@@ -54,7 +54,7 @@ impl Default for MailboxBounds {
 /// The sending side of an actor. Create one per actor and clone it; clones share the capacity.
 #[derive(Debug)]
 pub struct Mailbox<M> {
-    actor: ActorRef<Mail<M>>,
+    actor: ActorRef<Envelope<M>>,
     lanes: Arc<Lanes<M>>,
 }
 
@@ -69,12 +69,12 @@ impl<M> Clone for Mailbox<M> {
 
 impl<M: Send + 'static> Mailbox<M> {
     /// Wraps an actor in a bounded mailbox.
-    pub fn new(actor: ActorRef<Mail<M>>, bounds: MailboxBounds) -> Self {
+    pub fn new(actor: ActorRef<Envelope<M>>, bounds: MailboxBounds) -> Self {
         let lanes = Lanes {
             bounds,
             data: Arc::new(Semaphore::new(bounds.data)),
             control: Arc::new(Semaphore::new(bounds.control)),
-            waiting: Mutex::new(VecDeque::with_capacity(bounds.control)),
+            control_queue: Mutex::new(VecDeque::with_capacity(bounds.control)),
         };
         Self {
             actor,
@@ -83,18 +83,18 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 
     /// Sends a message on the data lane without waiting.
-    pub fn try_send(&self, message: M) -> Result<(), MailError> {
+    pub fn try_send(&self, message: M) -> Result<(), MailboxError> {
         let permit = take_permit(&self.lanes.data)?;
         self.post_data(message, permit)
     }
 
     /// Sends a message on the control lane, ahead of all queued data messages.
-    pub fn send_control(&self, message: M) -> Result<(), MailError> {
+    pub fn send_control(&self, message: M) -> Result<(), MailboxError> {
         let permit = take_permit(&self.lanes.control)?;
-        self.lanes.push((message, MailPermit(Some(permit))));
-        self.post(Mail {
+        self.lanes.push((message, MailboxPermit(Some(permit))));
+        self.post(Envelope {
             lanes: Some(Arc::clone(&self.lanes)),
-            load: Load::Knock,
+            payload: EnvelopePayload::Wakeup,
         })
     }
 
@@ -103,23 +103,23 @@ impl<M: Send + 'static> Mailbox<M> {
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
         deadline: Duration,
-    ) -> Result<R, MailError> {
+    ) -> Result<R, MailboxError> {
         let (tx, rx) = oneshot();
         self.try_send(build(tx.into()))?;
-        answer(rx, deadline).await
+        await_reply(rx, deadline).await
     }
 
     /// Waits in FIFO order for capacity on the data lane, sends a request, and waits for the reply.
     ///
     /// There is no timeout, so use this only for work whose duration the actor limits. Fails if the actor stops.
-    pub async fn call_in_turn<R: Send + 'static>(
+    pub async fn call_queued<R: Send + 'static>(
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
-    ) -> Result<R, MailError> {
+    ) -> Result<R, MailboxError> {
         let (tx, rx) = oneshot();
         let permit = Arc::clone(&self.lanes.data).acquire_owned().await;
-        self.post_data(build(tx.into()), permit.map_err(|_| MailError::Closed)?)?;
-        rx.await.map_err(|_| MailError::Closed)
+        self.post_data(build(tx.into()), permit.map_err(|_| MailboxError::Closed)?)?;
+        rx.await.map_err(|_| MailboxError::Closed)
     }
 
     /// Sends a request on the control lane, and waits up to `deadline` for the reply.
@@ -127,10 +127,10 @@ impl<M: Send + 'static> Mailbox<M> {
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
         deadline: Duration,
-    ) -> Result<R, MailError> {
+    ) -> Result<R, MailboxError> {
         let (tx, rx) = oneshot();
         self.send_control(build(tx.into()))?;
-        answer(rx, deadline).await
+        await_reply(rx, deadline).await
     }
 
     /// Returns the number of data messages that are queued or being handled, for metrics and load reports.
@@ -141,36 +141,36 @@ impl<M: Send + 'static> Mailbox<M> {
             .saturating_sub(self.lanes.data.available_permits())
     }
 
-    fn post_data(&self, message: M, permit: OwnedSemaphorePermit) -> Result<(), MailError> {
-        self.post(Mail {
+    fn post_data(&self, message: M, permit: OwnedSemaphorePermit) -> Result<(), MailboxError> {
+        self.post(Envelope {
             lanes: Some(Arc::clone(&self.lanes)),
-            load: Load::Data {
+            payload: EnvelopePayload::Data {
                 message,
                 permit: Some(permit),
             },
         })
     }
 
-    fn post(&self, mail: Mail<M>) -> Result<(), MailError> {
+    fn post(&self, mail: Envelope<M>) -> Result<(), MailboxError> {
         // On failure the envelope is dropped here, which releases its permit.
-        self.actor.send_message(mail).map_err(|_| MailError::Closed)
+        self.actor.send_message(mail).map_err(|_| MailboxError::Closed)
     }
 }
 
 /// A message and its permit, as they travel through ractor's queue. This is the actor's `Msg` type.
 #[derive(Debug)]
-pub struct Mail<M> {
+pub struct Envelope<M> {
     lanes: Option<Arc<Lanes<M>>>,
-    load: Load<M>,
+    payload: EnvelopePayload<M>,
 }
 
-impl<M> Mail<M> {
+impl<M> Envelope<M> {
     /// Wraps an internal message, such as the result of one of the actor's tasks or timers. It needs no permit, because
     /// the number of tasks already limits these messages.
-    pub fn own(message: M) -> Self {
+    pub fn internal(message: M) -> Self {
         Self {
             lanes: None,
-            load: Load::Data {
+            payload: EnvelopePayload::Data {
                 message,
                 permit: None,
             },
@@ -178,45 +178,45 @@ impl<M> Mail<M> {
     }
 
     /// Returns an iterator over the messages, control before data. Hold each permit until its message has been handled.
-    pub fn open(mut self) -> OpenMail<M> {
-        let load = std::mem::replace(&mut self.load, Load::Taken);
-        OpenMail {
+    pub fn open(mut self) -> OpenEnvelope<M> {
+        let payload = std::mem::replace(&mut self.payload, EnvelopePayload::Taken);
+        OpenEnvelope {
             lanes: self.lanes.take(),
-            load,
+            payload,
             popped: 0,
         }
     }
 }
 
-impl<M> Drop for Mail<M> {
+impl<M> Drop for Envelope<M> {
     fn drop(&mut self) {
         // An unhandled wake-up drops one control message, so that its caller gets an error and its permit is released.
         // Any message will do, because an envelope is only dropped unopened once the actor has stopped.
-        if let (Load::Knock, Some(lanes)) = (&self.load, &self.lanes) {
+        if let (EnvelopePayload::Wakeup, Some(lanes)) = (&self.payload, &self.lanes) {
             drop(lanes.pop());
         }
     }
 }
 
-/// An opened [`Mail`]. Yields the queued control messages, then the envelope's own message.
+/// An opened [`Envelope`]. Yields the queued control messages, then the envelope's own message.
 #[derive(Debug)]
-pub struct OpenMail<M> {
+pub struct OpenEnvelope<M> {
     lanes: Option<Arc<Lanes<M>>>,
-    load: Load<M>,
+    payload: EnvelopePayload<M>,
     popped: usize,
 }
 
-impl<M> Iterator for OpenMail<M> {
-    type Item = (M, MailPermit);
+impl<M> Iterator for OpenEnvelope<M> {
+    type Item = (M, MailboxPermit);
 
     fn next(&mut self) -> Option<Self::Item> {
         if let Some(control) = self.lanes.as_ref().and_then(|lanes| lanes.pop()) {
             self.popped += 1;
             return Some(control);
         }
-        match std::mem::replace(&mut self.load, Load::Taken) {
-            Load::Data { message, permit } => Some((message, MailPermit(permit))),
-            Load::Knock | Load::Taken => {
+        match std::mem::replace(&mut self.payload, EnvelopePayload::Taken) {
+            EnvelopePayload::Data { message, permit } => Some((message, MailboxPermit(permit))),
+            EnvelopePayload::Wakeup | EnvelopePayload::Taken => {
                 self.popped += 1;
                 None
             }
@@ -224,10 +224,10 @@ impl<M> Iterator for OpenMail<M> {
     }
 }
 
-impl<M> Drop for OpenMail<M> {
+impl<M> Drop for OpenEnvelope<M> {
     fn drop(&mut self) {
-        // Opened, but abandoned by a crash before the first message. See `Mail::drop`.
-        if let (Load::Knock, 0, Some(lanes)) = (&self.load, self.popped, &self.lanes) {
+        // Opened, but abandoned by a crash before the first message. See `Envelope::drop`.
+        if let (EnvelopePayload::Wakeup, 0, Some(lanes)) = (&self.payload, self.popped, &self.lanes) {
             drop(lanes.pop());
         }
     }
@@ -235,16 +235,16 @@ impl<M> Drop for OpenMail<M> {
 
 /// A unit of capacity in a lane, released on drop.
 #[derive(Debug)]
-pub struct MailPermit(#[expect(dead_code, reason = "held for its drop")] Option<OwnedSemaphorePermit>);
+pub struct MailboxPermit(#[expect(dead_code, reason = "held for its drop")] Option<OwnedSemaphorePermit>);
 
 #[derive(Debug)]
-enum Load<M> {
+enum EnvelopePayload<M> {
     Data {
         message: M,
         permit: Option<OwnedSemaphorePermit>,
     },
     /// Prompts the actor to check the control lane. One is sent for each control message.
-    Knock,
+    Wakeup,
     Taken,
 }
 
@@ -255,40 +255,40 @@ struct Lanes<M> {
     data: Arc<Semaphore>,
     control: Arc<Semaphore>,
     /// The queued control messages. Each holds a `control` permit, which limits their number.
-    waiting: Mutex<VecDeque<(M, MailPermit)>>,
+    control_queue: Mutex<VecDeque<(M, MailboxPermit)>>,
 }
 
 impl<M> Lanes<M> {
-    fn push(&self, item: (M, MailPermit)) {
-        self.waiting
+    fn push(&self, item: (M, MailboxPermit)) {
+        self.control_queue
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push_back(item);
     }
 
-    fn pop(&self) -> Option<(M, MailPermit)> {
-        self.waiting
+    fn pop(&self) -> Option<(M, MailboxPermit)> {
+        self.control_queue
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .pop_front()
     }
 }
 
-fn take_permit(lane: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, MailError> {
+fn take_permit(lane: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, MailboxError> {
     Arc::clone(lane).try_acquire_owned().map_err(|error| match error {
-        TryAcquireError::NoPermits => MailError::Busy,
-        TryAcquireError::Closed => MailError::Closed,
+        TryAcquireError::NoPermits => MailboxError::Busy,
+        TryAcquireError::Closed => MailboxError::Closed,
     })
 }
 
-async fn answer<R>(
+async fn await_reply<R>(
     receiver: ractor::concurrency::OneshotReceiver<R>,
     deadline: Duration,
-) -> Result<R, MailError> {
+) -> Result<R, MailboxError> {
     match tokio::time::timeout(deadline, receiver).await {
         Ok(Ok(reply)) => Ok(reply),
-        Ok(Err(_)) => Err(MailError::Closed),
-        Err(_) => Err(MailError::TimedOut),
+        Ok(Err(_)) => Err(MailboxError::Closed),
+        Err(_) => Err(MailboxError::TimedOut),
     }
 }
 

@@ -4,7 +4,7 @@
 use metrics::{counter, describe_counter};
 
 use crate::child_spec::{ChildKind, Strategy};
-use crate::strategy::{Cause, CrashKind, Exit, Outcome, SupervisorEvent};
+use crate::strategy::{CrashKind, Exit, RestartCause, SupervisorEvent, SupervisorOutcome};
 
 /// Restarts of children, by `strategy` and `kind`.
 pub const RESTARTS: &str = "anthill_supervisors_restarts_total";
@@ -19,12 +19,12 @@ pub const CRASHES: &str = "anthill_supervisors_crashes_total";
 pub const AGENT: &str = "agent";
 
 /// Counts a restart performed by a lead.
-pub fn restarted(strategy: &'static str, kind: &'static str) {
+pub fn record_restart(strategy: &'static str, kind: &'static str) {
     counter!(RESTARTS, "strategy" => strategy, "kind" => kind).increment(1);
 }
 
 /// Counts a crash of one of a lead's children.
-pub fn crashed(kind: &'static str) {
+pub fn record_crash(kind: &'static str) {
     counter!(CRASHES, "crash" => "transient", "kind" => kind).increment(1);
 }
 
@@ -49,12 +49,12 @@ pub fn describe() {
         CRASHES,
         "Abnormal exits of components, by `crash` and `kind`. Moves when a component fails, panics or is killed."
     );
-    begin_at_zero();
+    init_counters();
 }
 
 /// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
 /// fire.
-fn begin_at_zero() {
+fn init_counters() {
     let kinds = [ChildKind::Worker, ChildKind::Supervisor].map(ChildKind::label);
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne].map(Strategy::label) {
         for kind in kinds {
@@ -78,7 +78,7 @@ pub(crate) fn record(strategy: Strategy, event: &SupervisorEvent) {
     match event {
         SupervisorEvent::ChildRestarting { kind, cause, .. } => {
             counter!(RESTARTS, "strategy" => strategy, "kind" => kind.label()).increment(1);
-            if let Some(crash) = crash_of_cause(cause) {
+            if let Some(crash) = cause_label(cause) {
                 counter!(CRASHES, "crash" => crash, "kind" => kind.label()).increment(1);
             }
         }
@@ -91,7 +91,7 @@ pub(crate) fn record(strategy: Strategy, event: &SupervisorEvent) {
             counter!(ORPHANS, "strategy" => strategy, "kind" => kind.label()).increment(1);
         }
         SupervisorEvent::Ended {
-            outcome: Outcome::Escalated(_),
+            outcome: SupervisorOutcome::Escalated(_),
         } => {
             counter!(ESCALATIONS, "strategy" => strategy).increment(1);
         }
@@ -99,10 +99,10 @@ pub(crate) fn record(strategy: Strategy, event: &SupervisorEvent) {
     }
 }
 
-fn crash_of_cause(cause: &Cause) -> Option<&'static str> {
+fn cause_label(cause: &RestartCause) -> Option<&'static str> {
     match cause {
-        Cause::Exited(exit) => crash_label(exit),
-        Cause::StartFailed(_) => Some("start"),
+        RestartCause::Exited(exit) => crash_label(exit),
+        RestartCause::StartFailed(_) => Some("start"),
     }
 }
 

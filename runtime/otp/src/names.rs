@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 /// The actor names of one node. Clones share the registry.
 #[derive(Clone, Default)]
-pub struct Names {
-    shared: Arc<Shared>,
+pub struct NameRegistry {
+    inner: Arc<NameRegistryInner>,
 }
 
 /// The name belongs to another actor.
@@ -23,14 +23,14 @@ pub struct NameTaken {
     pub name: String,
 }
 
-impl Names {
+impl NameRegistry {
     /// Registers `handle` under `name`. Fails if the name is taken.
     pub fn register<H>(&self, name: impl Into<String>, handle: H) -> Result<NameLease, NameTaken>
     where
         H: Clone + Send + Sync + 'static,
     {
         let name = name.into();
-        let mut entries = self.shared.entries();
+        let mut entries = self.inner.entries();
         if entries.contains_key(&name) {
             return Err(NameTaken { name });
         }
@@ -38,7 +38,7 @@ impl Names {
         drop(entries);
         Ok(NameLease {
             name,
-            shared: Arc::clone(&self.shared),
+            registry: Arc::clone(&self.inner),
         })
     }
 
@@ -59,11 +59,11 @@ impl Names {
     /// Waits until no actor holds the name.
     pub async fn wait_free(&self, name: &str) {
         loop {
-            let freed = self.shared.freed.notified();
+            let freed = self.inner.freed.notified();
             tokio::pin!(freed);
             // Subscribe before checking, so that a release in between is not missed.
             freed.as_mut().enable();
-            if !self.shared.entries().contains_key(name) {
+            if !self.inner.entries().contains_key(name) {
                 return;
             }
             freed.await;
@@ -72,16 +72,16 @@ impl Names {
 
     /// Returns the handle registered under `name`, if it has type `H`.
     pub fn find<H: Clone + 'static>(&self, name: &str) -> Option<H> {
-        self.shared.entries().get(name)?.downcast_ref::<H>().cloned()
+        self.inner.entries().get(name)?.downcast_ref::<H>().cloned()
     }
 
     /// Returns all names, sorted.
     pub fn list(&self) -> Vec<String> {
-        self.shared.entries().keys().cloned().collect()
+        self.inner.entries().keys().cloned().collect()
     }
 }
 
-impl std::fmt::Debug for Names {
+impl std::fmt::Debug for NameRegistry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.list()).finish()
     }
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Names {
 /// Holds a name until it is dropped.
 pub struct NameLease {
     name: String,
-    shared: Arc<Shared>,
+    registry: Arc<NameRegistryInner>,
 }
 
 impl NameLease {
@@ -104,10 +104,10 @@ impl NameLease {
 
 impl Drop for NameLease {
     fn drop(&mut self) {
-        let handle = self.shared.entries().remove(&self.name);
+        let handle = self.registry.entries().remove(&self.name);
         // Drop the handle outside the lock, because that may run arbitrary code.
         drop(handle);
-        self.shared.freed.notify_waiters();
+        self.registry.freed.notify_waiters();
     }
 }
 
@@ -118,12 +118,12 @@ impl std::fmt::Debug for NameLease {
 }
 
 #[derive(Default)]
-struct Shared {
+struct NameRegistryInner {
     entries: Mutex<BTreeMap<String, Box<dyn Any + Send + Sync>>>,
     freed: Notify,
 }
 
-impl Shared {
+impl NameRegistryInner {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Box<dyn Any + Send + Sync>>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,6 +1,6 @@
 //! A supervisor's logic as a pure state machine, without I/O, a clock or its own source of randomness.
 //!
-//! A [`Machine`] receives an [`Input`], with the time and a random number in a [`Cx`], and appends [`Output`]s for the
+//! A [`SupervisorMachine`] receives an [`SupervisorInput`], with the time and a random number in a [`StepContext`], and appends [`SupervisorAction`]s for the
 //! shell in `tree` to perform. The same code thus runs in production, in simulations and against the reference model in
 //! the tests. It follows OTP's `supervisor`, with three deliberate deviations:
 //!
@@ -25,11 +25,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::child_spec::{ChildId, ChildKind, ChildSpec, Intensity, SpecError};
 
-pub use machine::Machine;
+pub use machine::SupervisorMachine;
 
 /// A child's position in its supervisor. Slots increase in start order and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Slot(pub u64);
+pub struct ChildSlot(pub u64);
 
 /// Identifies one run of a child. Never reused within a supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub struct CallerId(pub u64);
 
 /// The time and randomness available to one step of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cx {
+pub struct StepContext {
     /// Monotonic time.
     pub now: Duration,
     /// Fresh random bits, from which all of the step's random numbers are derived.
@@ -54,27 +54,33 @@ pub struct Cx {
 
 /// An input to the supervisor's state machine. `P` is the data that the shell needs to start a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Input<P> {
+pub enum SupervisorInput<P> {
     /// Start the static children, in order.
-    Begin,
+    Init,
     /// A child has started.
-    ChildStarted { slot: Slot, incarnation: Incarnation },
+    ChildStarted {
+        slot: ChildSlot,
+        incarnation: Incarnation,
+    },
     /// A child failed to start, and left nothing running.
     ChildStartFailed {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
         error: String,
     },
     /// A child has exited, and its task has finished.
     ChildExited {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
         exit: Exit,
     },
     /// An armed timer has fired.
     TimerFired { timer: TimerId },
     /// A command from a caller.
-    Command { caller: CallerId, command: Command<P> },
+    Command {
+        caller: CallerId,
+        command: ChildCommand<P>,
+    },
     /// Stop all children and shut down.
     Stop {
         /// Becomes the supervisor's exit reason.
@@ -84,7 +90,7 @@ pub enum Input<P> {
 
 /// A request from a supervisor's public interface. Each gets exactly one `Result<(), CommandError>` as its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command<P> {
+pub enum ChildCommand<P> {
     /// Appends a child and starts it. If the start fails, the child is removed.
     Add {
         spec: ChildSpec,
@@ -125,7 +131,7 @@ pub enum CommandError {
     Busy,
     /// The spec contradicts itself or the supervisor.
     #[error(transparent)]
-    Invalidation(#[from] SpecError),
+    InvalidSpec(#[from] SpecError),
     /// The start function failed, panicked or took too long.
     #[error("the child did not start: {0}")]
     StartFailed(String),
@@ -139,22 +145,22 @@ pub enum CommandError {
 
 /// An action for the shell to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output<P> {
+pub enum SupervisorAction<P> {
     /// Start a child in the background, with its `start_within` as the timeout. Report the result as `ChildStarted` or
     /// `ChildStartFailed`.
     Start {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
         payload: P,
     },
     /// Ask a child to stop, or cancel its start if that is still in progress.
     Stop {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
     },
     /// Kill a child, or cancel its start.
     Kill {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
     },
     /// Send `TimerFired` after a delay.
@@ -168,7 +174,7 @@ pub enum Output<P> {
     /// Reply to a command.
     Reply {
         caller: CallerId,
-        answer: Result<(), CommandError>,
+        result: Result<(), CommandError>,
     },
     /// All static children have started.
     Ready,
@@ -176,7 +182,7 @@ pub enum Output<P> {
     Event(SupervisorEvent),
     /// All children are gone, and the supervisor exits.
     Stopped {
-        outcome: Outcome,
+        outcome: SupervisorOutcome,
     },
 }
 
@@ -231,14 +237,14 @@ pub enum CrashKind {
 /// The reason for a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum RestartCause {
     /// The child exited.
     Exited(Exit),
     /// The previous attempt to restart the child failed.
     StartFailed(String),
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for RestartCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(exit) => write!(f, "it exited ({exit})"),
@@ -256,7 +262,7 @@ pub struct Escalation {
     pub supervisor: String,
     /// The child whose restart exceeded the limit.
     pub child: ChildId,
-    pub cause: Cause,
+    pub cause: RestartCause,
     /// The limit that was exceeded.
     pub intensity: Intensity,
 }
@@ -264,7 +270,7 @@ pub struct Escalation {
 /// The reason why a supervisor exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum SupervisorOutcome {
     /// It was asked to stop.
     Stopped { reason: String },
     /// Its significant children have exited.
@@ -285,7 +291,7 @@ pub enum SupervisorEvent {
     ChildRestarting {
         id: ChildId,
         kind: ChildKind,
-        cause: Cause,
+        cause: RestartCause,
         /// The backoff before the restart.
         delay: Duration,
     },
@@ -298,14 +304,14 @@ pub enum SupervisorEvent {
     /// A child could not be killed, and may still be running.
     ChildOrphaned { id: ChildId, kind: ChildKind },
     /// The supervisor itself has exited.
-    Ended { outcome: Outcome },
+    Ended { outcome: SupervisorOutcome },
 }
 
 /// One entry in the result of `which_children`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildReport {
     pub id: ChildId,
-    pub slot: Slot,
+    pub slot: ChildSlot,
     pub kind: ChildKind,
     pub status: ChildStatus,
 }

@@ -16,13 +16,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::child_spec::{AutoShutdown, ChildSpec, Restart, SupervisorSpec};
-use crate::tree::{ChildStart, StartError, SupervisorArguments, SupervisorHandle};
+use crate::tree::{StartError, StartFn, SupervisorArguments, SupervisorHandle};
 
 /// A builder for a set of supervised tasks.
 #[derive(Debug)]
-pub struct Tasks(SupervisorArguments);
+pub struct TaskSupervisorBuilder(SupervisorArguments);
 
-impl Tasks {
+impl TaskSupervisorBuilder {
     /// Creates an empty set for a supervisor called `name`. The supervisor gives up at the fourth panic within a
     /// minute.
     pub fn new(name: &str, clock: Arc<dyn Clock>) -> Self {
@@ -38,7 +38,7 @@ impl Tasks {
         F: Future<Output = ()> + Send + 'static,
     {
         let spec = ChildSpec::worker(name).restart(Restart::Transient).significant();
-        let start = ChildStart::actor(move |_| (Task, work(with.clone()).boxed()));
+        let start = StartFn::actor(move |_| (TaskActor, work(with.clone()).boxed()));
         Self(self.0.child(spec, start))
     }
 
@@ -94,12 +94,12 @@ impl Drop for TaskSupervisor {
 }
 
 /// An actor that wraps one run of a task, and exits in the same way as the task.
-struct Task;
+struct TaskActor;
 
 /// The result of a task. The error is the panic payload.
 type TaskEnd = Result<(), Box<dyn Any + Send>>;
 
-impl Actor for Task {
+impl Actor for TaskActor {
     type Msg = TaskEnd;
     type State = JoinSet<()>;
     type Arguments = BoxFuture<'static, ()>;

@@ -6,7 +6,7 @@
 //! - Invariants: the handler never waits, because starts, stops and timers run in linked tasks; a child is restarted
 //!   only after its task has finished; no child outlives its supervisor.
 //!
-//! [`Machine`](crate::strategy::Machine) makes all decisions, and this module performs them. The ordered shutdown runs
+//! [`SupervisorMachine`](crate::strategy::SupervisorMachine) makes all decisions, and this module performs them. The ordered shutdown runs
 //! in `post_stop`, so that it applies however the actor is stopped; ractor itself would kill the children. If the
 //! supervisor is killed, ractor kills all linked actors, and the linked tasks are aborted.
 
@@ -24,14 +24,17 @@ use ractor::concurrency::JoinHandle;
 use ractor::{
     Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, RpcReplyPort, SpawnErr, SupervisionEvent,
 };
-use shell::Shell;
+use shell::SupervisorShell;
 
 use crate::child_spec::{ChildId, ChildSpec, SpecError, SupervisorSpec};
-use crate::mailbox::{Mail, MailError, Mailbox, MailboxBounds};
-use crate::names::{NameLease, Names};
-use crate::strategy::{ChildCounts, ChildReport, Command, CommandError, Machine, Outcome, SupervisorEvent};
+use crate::mailbox::{Envelope, Mailbox, MailboxBounds, MailboxError};
+use crate::names::{NameLease, NameRegistry};
+use crate::strategy::{
+    ChildCommand, ChildCounts, ChildReport, CommandError, SupervisorEvent, SupervisorMachine,
+    SupervisorOutcome,
+};
 
-pub use child_start::{ChildStart, StartContext, StartError, StartedChild};
+pub use child_start::{StartContext, StartError, StartFn, StartedChild};
 
 /// A callback for supervisor events. It runs inside the supervisor's actor and must not block.
 pub type EventSink = Arc<dyn Fn(SupervisorEvent) + Send + Sync>;
@@ -40,11 +43,11 @@ pub type EventSink = Arc<dyn Fn(SupervisorEvent) + Send + Sync>;
 #[derive(Clone)]
 pub struct SupervisorArguments {
     spec: SupervisorSpec,
-    children: Vec<(ChildSpec, ChildStart)>,
+    children: Vec<(ChildSpec, StartFn)>,
     clock: Arc<dyn Clock>,
     seed: u64,
     events: Option<EventSink>,
-    name: Option<(Names, String)>,
+    name: Option<(NameRegistry, String)>,
     bounds: MailboxBounds,
 }
 
@@ -65,7 +68,7 @@ impl SupervisorArguments {
 
     /// Appends a static child.
     #[must_use]
-    pub fn child(mut self, spec: ChildSpec, start: ChildStart) -> Self {
+    pub fn child(mut self, spec: ChildSpec, start: StartFn) -> Self {
         self.children.push((spec, start));
         self
     }
@@ -87,7 +90,7 @@ impl SupervisorArguments {
 
     /// Registers the [`SupervisorHandle`] under `name` for the supervisor's lifetime.
     #[must_use]
-    pub fn named(self, names: &Names, name: impl Into<String>) -> Self {
+    pub fn named(self, names: &NameRegistry, name: impl Into<String>) -> Self {
         Self {
             name: Some((names.clone(), name.into())),
             ..self
@@ -115,7 +118,7 @@ impl fmt::Debug for SupervisorArguments {
 pub enum SupervisorError {
     /// The command was not delivered, or the reply timed out.
     #[error(transparent)]
-    Mail(#[from] MailError),
+    Mailbox(#[from] MailboxError),
     /// The command was rejected or failed.
     #[error(transparent)]
     Command(#[from] CommandError),
@@ -137,7 +140,7 @@ impl SupervisorHandle {
         Ok((Self::from_slot(&slot, &actor), task))
     }
 
-    /// Starts a supervisor linked to `parent`. Most callers use [`ChildStart::supervisor`] instead.
+    /// Starts a supervisor linked to `parent`. Most callers use [`StartFn::supervisor`] instead.
     pub async fn start_linked(
         parent: &ActorCell,
         arguments: SupervisorArguments,
@@ -155,38 +158,40 @@ impl SupervisorHandle {
     pub async fn start_child(
         &self,
         spec: ChildSpec,
-        start: ChildStart,
+        start: StartFn,
         deadline: Duration,
     ) -> Result<(), SupervisorError> {
-        self.command(Command::Add { spec, payload: start }, deadline)
+        self.command(ChildCommand::Add { spec, payload: start }, deadline)
             .await
     }
 
     /// Stops a child and keeps its spec, unless it is temporary. Returns once the child has exited.
     pub async fn terminate_child(&self, id: &ChildId, deadline: Duration) -> Result<(), SupervisorError> {
-        self.command(Command::Terminate { id: id.clone() }, deadline)
+        self.command(ChildCommand::Terminate { id: id.clone() }, deadline)
             .await
     }
 
     /// Starts a child that is down.
     pub async fn restart_child(&self, id: &ChildId, deadline: Duration) -> Result<(), SupervisorError> {
-        self.command(Command::Restart { id: id.clone() }, deadline).await
+        self.command(ChildCommand::Restart { id: id.clone() }, deadline)
+            .await
     }
 
     /// Removes a child that is down.
     pub async fn delete_child(&self, id: &ChildId, deadline: Duration) -> Result<(), SupervisorError> {
-        self.command(Command::Delete { id: id.clone() }, deadline).await
+        self.command(ChildCommand::Delete { id: id.clone() }, deadline)
+            .await
     }
 
     /// Lists all children in start order.
-    pub async fn which_children(&self, deadline: Duration) -> Result<Vec<ChildReport>, MailError> {
+    pub async fn which_children(&self, deadline: Duration) -> Result<Vec<ChildReport>, MailboxError> {
         self.mailbox
             .call_control(|reply| SupervisorMessage::GetChildren { reply }, deadline)
             .await
     }
 
     /// Counts the children.
-    pub async fn count_children(&self, deadline: Duration) -> Result<ChildCounts, MailError> {
+    pub async fn count_children(&self, deadline: Duration) -> Result<ChildCounts, MailboxError> {
         self.mailbox
             .call_control(|reply| SupervisorMessage::GetCounts { reply }, deadline)
             .await
@@ -209,20 +214,24 @@ impl SupervisorHandle {
     }
 
     /// Waits up to `deadline` for the supervisor to exit, and fails with `TimedOut` otherwise.
-    pub async fn wait(&self, deadline: Duration) -> Result<(), MailError> {
+    pub async fn wait(&self, deadline: Duration) -> Result<(), MailboxError> {
         self.cell
             .wait(Some(deadline))
             .await
-            .map_err(|_| MailError::TimedOut)
+            .map_err(|_| MailboxError::TimedOut)
     }
 
-    async fn command(&self, command: Command<ChildStart>, deadline: Duration) -> Result<(), SupervisorError> {
+    async fn command(
+        &self,
+        command: ChildCommand<StartFn>,
+        deadline: Duration,
+    ) -> Result<(), SupervisorError> {
         let ask = |reply| SupervisorMessage::Command { command, reply };
         // Use the data lane. On the control lane, a stop could overtake the start of the same child.
         Ok(self.mailbox.call(ask, deadline).await??)
     }
 
-    fn from_slot(slot: &HandleSlot, actor: &ActorRef<Mail<SupervisorMessage>>) -> Self {
+    fn from_slot(slot: &HandleSlot, actor: &ActorRef<Envelope<SupervisorMessage>>) -> Self {
         let mailbox = slot
             .get()
             .expect("`pre_start` fills the slot before it returns")
@@ -247,7 +256,7 @@ fn with_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlo
 enum SupervisorMessage {
     /// Runs a command, and replies when it has finished.
     Command {
-        command: Command<ChildStart>,
+        command: ChildCommand<StartFn>,
         reply: RpcReplyPort<Result<(), CommandError>>,
     },
     GetChildren {
@@ -257,7 +266,7 @@ enum SupervisorMessage {
         reply: RpcReplyPort<ChildCounts>,
     },
     /// A linked task has added an event to the inbox.
-    Woken,
+    Wakeup,
 }
 
 /// Why a supervisor did not start.
@@ -274,12 +283,12 @@ enum InitError {
 struct Supervisor;
 
 struct SupervisorState {
-    shell: Shell,
+    shell: SupervisorShell,
     _lease: Option<NameLease>,
 }
 
 impl Actor for Supervisor {
-    type Msg = Mail<SupervisorMessage>;
+    type Msg = Envelope<SupervisorMessage>;
     type State = SupervisorState;
     type Arguments = (SupervisorArguments, HandleSlot);
 
@@ -288,8 +297,8 @@ impl Actor for Supervisor {
         myself: ActorRef<Self::Msg>,
         (arguments, slot): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let machine =
-            Machine::new(arguments.spec.clone(), arguments.children.clone()).map_err(InitError::from)?;
+        let machine = SupervisorMachine::new(arguments.spec.clone(), arguments.children.clone())
+            .map_err(InitError::from)?;
         let mailbox = slot
             .get_or_init(|| Mailbox::new(myself.clone(), arguments.bounds))
             .clone();
@@ -301,12 +310,16 @@ impl Actor for Supervisor {
             Some((names, name)) => Some(names.claim(name, handle).await),
             None => None,
         };
-        let mut shell = Shell::new(machine, myself, &arguments);
+        let mut shell = SupervisorShell::new(machine, myself, &arguments);
         match shell.init().await {
             None => Ok(SupervisorState { shell, _lease: lease }),
-            Some(Outcome::InitFailed { child, error }) => Err(InitError::Child { child, error }.into()),
-            Some(Outcome::Escalated(escalation)) => Err(escalation.into()),
-            Some(Outcome::Stopped { .. } | Outcome::AutoShutdown { .. }) => Err(InitError::Stopped.into()),
+            Some(SupervisorOutcome::InitFailed { child, error }) => {
+                Err(InitError::Child { child, error }.into())
+            }
+            Some(SupervisorOutcome::Escalated(escalation)) => Err(escalation.into()),
+            Some(SupervisorOutcome::Stopped { .. } | SupervisorOutcome::AutoShutdown { .. }) => {
+                Err(InitError::Stopped.into())
+            }
         }
     }
 
@@ -320,24 +333,24 @@ impl Actor for Supervisor {
             match message {
                 SupervisorMessage::Command { command, reply } => state.shell.on_command(command, reply),
                 SupervisorMessage::GetChildren { reply } => {
-                    answer(reply, state.shell.machine().which_children());
+                    send_reply(reply, state.shell.machine().which_children());
                 }
                 SupervisorMessage::GetCounts { reply } => {
-                    answer(reply, state.shell.machine().count_children());
+                    send_reply(reply, state.shell.machine().count_children());
                 }
-                SupervisorMessage::Woken => state.shell.on_woken(),
+                SupervisorMessage::Wakeup => state.shell.on_wakeup(),
             }
         }
         match state.shell.take_outcome() {
             None => {}
-            Some(Outcome::Escalated(escalation)) => return Err(escalation.into()),
-            Some(Outcome::AutoShutdown { child }) => {
+            Some(SupervisorOutcome::Escalated(escalation)) => return Err(escalation.into()),
+            Some(SupervisorOutcome::AutoShutdown { child }) => {
                 myself.stop(Some(format!("{}: {child} has exited", exit_class::SHUTDOWN)));
             }
-            Some(Outcome::Stopped { reason }) => {
+            Some(SupervisorOutcome::Stopped { reason }) => {
                 myself.stop(Some(format!("{}: {reason}", exit_class::SHUTDOWN)));
             }
-            Some(Outcome::InitFailed { child, error }) => {
+            Some(SupervisorOutcome::InitFailed { child, error }) => {
                 return Err(InitError::Child { child, error }.into());
             }
         }
@@ -352,13 +365,13 @@ impl Actor for Supervisor {
     ) -> Result<(), ActorProcessingErr> {
         match event {
             SupervisionEvent::ActorTerminated(cell, _, reason) => {
-                let exit = exit_class::of_termination(reason.as_deref());
-                state.shell.on_exit_told(cell.get_id(), exit);
+                let exit = exit_class::from_termination(reason.as_deref());
+                state.shell.on_exit_reported(cell.get_id(), exit);
             }
             SupervisionEvent::ActorFailed(cell, error) => {
                 state
                     .shell
-                    .on_exit_told(cell.get_id(), exit_class::of_failure(&error));
+                    .on_exit_reported(cell.get_id(), exit_class::from_failure(&error));
             }
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
@@ -375,7 +388,7 @@ impl Actor for Supervisor {
     }
 }
 
-fn answer<T>(reply: RpcReplyPort<T>, value: T) {
+fn send_reply<T>(reply: RpcReplyPort<T>, value: T) {
     // The caller may have stopped waiting, which is not an error.
     let _ = reply.send(value);
 }

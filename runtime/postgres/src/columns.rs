@@ -63,6 +63,6 @@ pub(crate) fn key(job_id: &JobId) -> &[u8] {
 }
 
 /// Returns the row of a statement that always returns one.
-pub(crate) fn only(rows: &[Row]) -> &Row {
+pub(crate) fn single_row(rows: &[Row]) -> &Row {
     rows.first().expect("the statement returns one row")
 }

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
 };
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{StoreError, TrailReport};
-use anthill_store::control::trail::{Sealed, StoredEntry};
-use anthill_store::control::{StoredRow, hash_of, is_version, successor};
+use anthill_contracts::ports::store::{AuditLogReport, StoreError};
+use anthill_store::control::audit_log::{SealedState, StoredAuditEntry};
+use anthill_store::control::{StoredRow, is_valid_version, row_hash, with_next_version};
 use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
@@ -23,8 +23,8 @@ use crate::Database;
 use crate::columns::{bigint, column};
 use crate::parameter::Parameter;
 
+mod audit_log;
 mod import;
-mod trail;
 
 /// Changes a row and the audit log, if `anthill.control_write` allows it.
 const WRITE: &str = "
@@ -45,7 +45,7 @@ const SETTLED_MAX: usize = 256;
 pub struct PgControl {
     db: Database,
     /// Held during a write to the audit log, so that the writers of one node do not invalidate each other's reads.
-    logging: Mutex<()>,
+    audit_lock: Mutex<()>,
     /// The ids of writes that were sent only once. No retry of them can arrive, so they can be deleted early. Other ids
     /// expire after a day.
     settled: Mutex<Vec<i64>>,
@@ -66,13 +66,13 @@ struct RowChange {
 struct LogChange {
     /// The log revision from which the change was computed.
     revision: Option<i64>,
-    chains: Vec<Sealed>,
+    chains: Vec<SealedState>,
     removed: Vec<i64>,
-    added: Vec<StoredEntry>,
+    added: Vec<StoredAuditEntry>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum ControlWriteOutcome {
     Written,
     /// The row's version is not the expected one.
     Conflict,
@@ -84,8 +84,8 @@ impl RowChange {
     /// Returns `None` if no stored row can have the version that the change expects.
     fn new(change: ControlChange) -> Result<Option<Self>, StoreError> {
         Ok(match change {
-            ControlChange::Swap(space, row) => successor(row)?.map(|row| {
-                let hash = hash_of(space, &row);
+            ControlChange::Swap(space, row) => with_next_version(row)?.map(|row| {
+                let hash = row_hash(space, &row);
                 Self {
                     space,
                     name: row.name.into_bytes(),
@@ -93,7 +93,7 @@ impl RowChange {
                     new: Some((row.value, hash)),
                 }
             }),
-            ControlChange::Remove(space, name, version) => is_version(version).then(|| Self {
+            ControlChange::Remove(space, name, version) => is_valid_version(version).then(|| Self {
                 space,
                 name: name.into_bytes(),
                 known_version: version.cast_signed(),
@@ -108,7 +108,7 @@ impl PgControl {
     pub fn new(db: Database) -> Self {
         Self {
             db,
-            logging: Mutex::default(),
+            audit_lock: Mutex::default(),
             settled: Mutex::default(),
         }
     }
@@ -117,7 +117,9 @@ impl PgControl {
         match (RowChange::new(change)?, entry) {
             (None, _) => Ok(false),
             (Some(row), Some(entry)) => self.append(&entry, Some(&row)).await,
-            (Some(row), None) => Ok(self.write(Some(&row), &LogChange::default()).await? == Outcome::Written),
+            (Some(row), None) => {
+                Ok(self.write(Some(&row), &LogChange::default()).await? == ControlWriteOutcome::Written)
+            }
         }
     }
 
@@ -130,7 +132,11 @@ impl PgControl {
         self.db.execute(sql, &[&ids]).await.map(drop)
     }
 
-    async fn write(&self, row: Option<&RowChange>, log: &LogChange) -> Result<Outcome, StoreError> {
+    async fn write(
+        &self,
+        row: Option<&RowChange>,
+        log: &LogChange,
+    ) -> Result<ControlWriteOutcome, StoreError> {
         self.delete_settled().await?;
         // Each `RandomState` has a new random key.
         let id = RandomState::new().hash_one(0).cast_signed();
@@ -171,24 +177,24 @@ impl PgControl {
             self.settled.lock().await.push(id);
         }
         Ok(match rows.first().map(|row| row.get(0)) {
-            Some("written" | "repeated") => Outcome::Written,
-            Some("stale") => Outcome::Stale,
-            _ => Outcome::Conflict,
+            Some("written" | "repeated") => ControlWriteOutcome::Written,
+            Some("stale") => ControlWriteOutcome::Stale,
+            _ => ControlWriteOutcome::Conflict,
         })
     }
 }
 
 impl ControlStore for PgControl {
-    fn get(&self, space: ControlSpace, name: String) -> Stored<'_, Option<ControlRow>> {
+    fn get(&self, space: ControlSpace, name: String) -> StoreFuture<'_, Option<ControlRow>> {
         Box::pin(async move {
             let sql = "SELECT name, version, value, hash FROM anthill.control WHERE space = $1 AND name = $2";
             let rows = self.db.query(sql, &[&space.as_str(), &name.as_bytes()]).await?;
-            let found = rows.first().map(stored);
-            found.map(|row| row.checked(space, "anthill.control")).transpose()
+            let found = rows.first().map(stored_row);
+            found.map(|row| row.verify(space, "anthill.control")).transpose()
         })
     }
 
-    fn list(&self, space: ControlSpace, after: String, rows_max: usize) -> Stored<'_, Vec<ControlRow>> {
+    fn list(&self, space: ControlSpace, after: String, rows_max: usize) -> StoreFuture<'_, Vec<ControlRow>> {
         Box::pin(async move {
             let sql = "SELECT name, version, value, hash FROM anthill.control WHERE space = $1 AND name > $2
                        ORDER BY name LIMIT $3";
@@ -196,19 +202,22 @@ impl ControlStore for PgControl {
                 .db
                 .query(sql, &[&space.as_str(), &after.as_bytes(), &bigint(rows_max)])
                 .await?;
-            Ok(rows.iter().map(|row| stored(row).listed(space)).collect())
+            Ok(rows
+                .iter()
+                .map(|row| stored_row(row).into_listed(space))
+                .collect())
         })
     }
 
-    fn swap(&self, space: ControlSpace, row: ControlRow) -> Stored<'_, bool> {
+    fn swap(&self, space: ControlSpace, row: ControlRow) -> StoreFuture<'_, bool> {
         Box::pin(self.change(ControlChange::Swap(space, row), None))
     }
 
-    fn remove(&self, space: ControlSpace, name: String, version: u64) -> Stored<'_, bool> {
+    fn remove(&self, space: ControlSpace, name: String, version: u64) -> StoreFuture<'_, bool> {
         Box::pin(self.change(ControlChange::Remove(space, name, version), None))
     }
 
-    fn record(&self, entry: AuditEntry, change: Option<ControlChange>) -> Stored<'_, bool> {
+    fn record(&self, entry: AuditEntry, change: Option<ControlChange>) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             match change {
                 Some(change) => self.change(change, Some(entry)).await,
@@ -217,7 +226,7 @@ impl ControlStore for PgControl {
         })
     }
 
-    fn verify_trail(&self) -> Stored<'_, TrailReport> {
+    fn verify_trail(&self) -> StoreFuture<'_, AuditLogReport> {
         Box::pin(self.verify())
     }
 }
@@ -228,11 +237,11 @@ impl AuditedControl for PgControl {
         tenant: Option<TenantId>,
         before: Option<u64>,
         rows_max: usize,
-    ) -> Stored<'_, Vec<AuditEntry>> {
+    ) -> StoreFuture<'_, Vec<AuditEntry>> {
         Box::pin(self.newest(tenant, before.map_or(i64::MAX, bigint), bigint(rows_max)))
     }
 
-    fn forget_trail(&self, before: Timestamp) -> Stored<'_, ()> {
+    fn forget_trail(&self, before: Timestamp) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "DELETE FROM anthill.control_writes WHERE at < now() - interval '1 day'";
             self.db.execute(sql, &[]).await?;
@@ -241,7 +250,7 @@ impl AuditedControl for PgControl {
     }
 }
 
-fn stored(row: &Row) -> StoredRow {
+fn stored_row(row: &Row) -> StoredRow {
     StoredRow {
         row: ControlRow {
             name: text(row, 0),

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{
-    Acquired, Acquisition, Assignment, Claim, Command, CommandId, Coordinator, Departure, NodeCard, Poll,
-    Polled, Resources, Stored, TenantQueue,
+    Acquisition, AcquisitionOutcome, Assignment, ClusterCommand, ClusterPollResult, CommandId, Coordinator,
+    Departure, JobClaimRequest, NodeCard, Poll, Resources, StoreFuture, TenantQueue,
 };
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::ownership::{is_blank, normalized};
 use tokio::sync::Mutex;
 
-use crate::columns::{bigint, column, fixed, number, only};
+use crate::columns::{bigint, column, fixed, number, single_row};
 use crate::database::Database;
 use crate::parameter::Parameter;
 
@@ -66,7 +66,7 @@ impl PgCoordinator {
 
     /// Returns the same coordinator on another handle to its database.
     #[must_use]
-    pub fn on(&self, database: &Database) -> Self {
+    pub fn with_database(&self, database: &Database) -> Self {
         Self {
             database: database.clone(),
             ..self.clone()
@@ -74,14 +74,18 @@ impl PgCoordinator {
     }
 
     /// Runs a statement that changes one row if its node is still live, and returns `LeaseLost` if it changed none.
-    async fn as_live(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<(), StoreError> {
+    async fn execute_if_live(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<(), StoreError> {
         match self.database.execute(sql, parameters).await? {
             0 => Err(StoreError::LeaseLost),
             _ => Ok(()),
         }
     }
 
-    async fn jobs(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<Vec<Assignment>, StoreError> {
+    async fn query_assignments(
+        &self,
+        sql: &str,
+        parameters: &[&dyn Parameter],
+    ) -> Result<Vec<Assignment>, StoreError> {
         self.database
             .query(sql, parameters)
             .await?
@@ -92,22 +96,24 @@ impl PgCoordinator {
 }
 
 impl Coordinator for PgCoordinator {
-    fn join(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()> {
+    fn join(&self, node_id: NodeId, card: NodeCard) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "SELECT 1 WHERE anthill.join_node($1, $2)";
-            self.as_live(sql, &[&bytes(node_id), &card_text(&card)]).await
+            self.execute_if_live(sql, &[&bytes(node_id), &card_text(&card)])
+                .await
         })
     }
 
-    fn update_card(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()> {
+    fn update_card(&self, node_id: NodeId, card: NodeCard) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql =
                 "UPDATE anthill.nodes SET card = $2, card_version = card_version + 1 WHERE node_id = $1";
-            self.as_live(sql, &[&bytes(node_id), &card_text(&card)]).await
+            self.execute_if_live(sql, &[&bytes(node_id), &card_text(&card)])
+                .await
         })
     }
 
-    fn cards(&self) -> Stored<'_, BTreeMap<NodeId, NodeCard>> {
+    fn cards(&self) -> StoreFuture<'_, BTreeMap<NodeId, NodeCard>> {
         Box::pin(async {
             let rows = self
                 .polling
@@ -117,12 +123,12 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn poll(&self, poll: Poll) -> Stored<'_, Polled> {
+    fn poll(&self, poll: Poll) -> StoreFuture<'_, ClusterPollResult> {
         Box::pin(async move {
             let applied = poll.renewal.map(|renewal| bigint(renewal.applied));
             let jobs = poll.renewal.map(|renewal| bigint(renewal.jobs));
             let mut connection = self.polling.connection().await?;
-            rows::polled(
+            rows::poll_result(
                 &connection
                     .query(
                         "SELECT * FROM anthill.poll($1, $2, $3)",
@@ -133,7 +139,7 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn depart(&self, node_id: NodeId, departure: Departure) -> Stored<'_, bool> {
+    fn depart(&self, node_id: NodeId, departure: Departure) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let observed = match departure {
                 Departure::Left => None,
@@ -144,7 +150,7 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired> {
+    fn acquire(&self, acquisition: Acquisition) -> StoreFuture<'_, AcquisitionOutcome> {
         Box::pin(async move {
             let parameters: [&dyn Parameter; _] = [
                 &bytes(acquisition.node_id),
@@ -153,19 +159,19 @@ impl Coordinator for PgCoordinator {
                 &acquisition.tenant_jobs_max.map(bigint),
             ];
             let mut rows = self
-                .jobs("SELECT * FROM anthill.acquire($1, $2, $3, $4)", &parameters)
+                .query_assignments("SELECT * FROM anthill.acquire($1, $2, $3, $4)", &parameters)
                 .await?;
             Ok(match rows.pop() {
-                None => Acquired::TenantFull,
+                None => AcquisitionOutcome::TenantFull,
                 Some(Assignment {
                     owner: Some(owner), ..
-                }) if owner != acquisition.node_id => Acquired::Owned(owner),
-                Some(row) => Acquired::Granted(row),
+                }) if owner != acquisition.node_id => AcquisitionOutcome::Owned(owner),
+                Some(row) => AcquisitionOutcome::Granted(row),
             })
         })
     }
 
-    fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>> {
+    fn unclaimed(&self, now: Timestamp) -> StoreFuture<'_, BTreeMap<Resources, u64>> {
         Box::pin(async move {
             let sql = "SELECT needs, count(*) FROM anthill.jobs WHERE wake_at <= $1 GROUP BY needs";
             let found = self.database.query(sql, &[&bigint(now.0)]).await?;
@@ -176,14 +182,15 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn unclaimed_with(&self, needs: Resources, now: Timestamp) -> Stored<'_, Vec<Assignment>> {
+    fn unclaimed_with(&self, needs: Resources, now: Timestamp) -> StoreFuture<'_, Vec<Assignment>> {
         Box::pin(async move {
             let sql = "SELECT * FROM anthill.jobs WHERE wake_at <= $1 AND needs = $2";
-            self.jobs(sql, &[&bigint(now.0), &resources(&needs)]).await
+            self.query_assignments(sql, &[&bigint(now.0), &resources(&needs)])
+                .await
         })
     }
 
-    fn queue(&self, tenant: TenantId, now: Timestamp) -> Stored<'_, TenantQueue> {
+    fn queue(&self, tenant: TenantId, now: Timestamp) -> StoreFuture<'_, TenantQueue> {
         Box::pin(async move {
             let sql = "SELECT anthill.slots_taken($1),
                            (SELECT count(*) FROM anthill.jobs WHERE tenant = $1 AND wake_at <= $2),
@@ -192,8 +199,11 @@ impl Coordinator for PgCoordinator {
                 .database
                 .query(sql, &[&tenant.as_str(), &bigint(now.0)])
                 .await?;
-            let count = |index| usize::try_from(number(only(&rows), index)).unwrap_or(usize::MAX);
-            let first = only(&rows).get::<_, Option<&[u8]>>(2).map(fixed).transpose()?;
+            let count = |index| usize::try_from(number(single_row(&rows), index)).unwrap_or(usize::MAX);
+            let first = single_row(&rows)
+                .get::<_, Option<&[u8]>>(2)
+                .map(fixed)
+                .transpose()?;
             Ok(TenantQueue {
                 running: count(0),
                 waiting: count(1),
@@ -202,7 +212,7 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>> {
+    fn claim(&self, claim: JobClaimRequest) -> StoreFuture<'_, Vec<Assignment>> {
         Box::pin(async move {
             let mut claims = self.claims.lock().await;
             let last = claims.entry(claim.node_id).or_default();
@@ -220,13 +230,13 @@ impl Coordinator for PgCoordinator {
                 &limits,
             ];
             let sql = "SELECT * FROM anthill.claim($1, $2, $3, $4, $5, $6, $7)";
-            let rows = self.jobs(sql, &parameters).await?;
+            let rows = self.query_assignments(sql, &parameters).await?;
             *last += 1;
             Ok(rows)
         })
     }
 
-    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()> {
+    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let rows = normalized(node_id, rows);
             let parameters: [&dyn Parameter; _] = [
@@ -243,21 +253,21 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn assignments(&self, jobs: Vec<JobId>) -> Stored<'_, Vec<Assignment>> {
+    fn assignments(&self, jobs: Vec<JobId>) -> StoreFuture<'_, Vec<Assignment>> {
         Box::pin(async move {
             let ids: Vec<_> = jobs.iter().map(|job_id| job_id.as_bytes().as_slice()).collect();
             let sql = "SELECT * FROM anthill.jobs WHERE job_id = ANY ($1) AND tenant IS NOT NULL";
-            let mut rows = self.jobs(sql, &[&ids]).await?;
+            let mut rows = self.query_assignments(sql, &[&ids]).await?;
             rows.retain(|row| !is_blank(row));
             Ok(rows)
         })
     }
 
-    fn owned(&self) -> Stored<'_, Vec<Assignment>> {
-        Box::pin(self.jobs("SELECT * FROM anthill.jobs WHERE owner IS NOT NULL", &[]))
+    fn owned(&self) -> StoreFuture<'_, Vec<Assignment>> {
+        Box::pin(self.query_assignments("SELECT * FROM anthill.jobs WHERE owner IS NOT NULL", &[]))
     }
 
-    fn send(&self, command: Command) -> Stored<'_, ()> {
+    fn send(&self, command: ClusterCommand) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let parameters: [&dyn Parameter; _] = [
                 &command.id.0.as_slice(),
@@ -267,17 +277,17 @@ impl Coordinator for PgCoordinator {
                 &command.body,
                 &command.reply,
             ];
-            self.as_live(SEND, &parameters).await
+            self.execute_if_live(SEND, &parameters).await
         })
     }
 
-    fn commands(&self, ids: Vec<CommandId>) -> Stored<'_, Vec<Command>> {
+    fn commands(&self, ids: Vec<CommandId>) -> StoreFuture<'_, Vec<ClusterCommand>> {
         Box::pin(async move {
             let ids: Vec<_> = ids.iter().map(|id| id.0.as_slice()).collect();
             let sql = "SELECT * FROM anthill.commands WHERE id = ANY ($1) ORDER BY position";
             let rows = self.database.query(sql, &[&ids]).await?;
             let commands = rows.iter().map(|row| {
-                Ok(Command {
+                Ok(ClusterCommand {
                     id: CommandId(fixed(row.get("id"))?),
                     from: NodeId::from_bytes(fixed(row.get("sender"))?),
                     to: NodeId::from_bytes(fixed(row.get("recipient"))?),
@@ -290,7 +300,7 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn reply(&self, id: CommandId, reply: Vec<u8>) -> Stored<'_, ()> {
+    fn reply(&self, id: CommandId, reply: Vec<u8>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "UPDATE anthill.commands SET reply = coalesce(reply, $2) WHERE id = $1";
             self.database
@@ -300,7 +310,7 @@ impl Coordinator for PgCoordinator {
         })
     }
 
-    fn forget(&self, id: CommandId) -> Stored<'_, ()> {
+    fn forget(&self, id: CommandId) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "DELETE FROM anthill.commands WHERE id = $1";
             self.database.execute(sql, &[&id.0.as_slice()]).await.map(drop)

@@ -34,10 +34,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The time for which a prompt handle retries.
-const PROMPT: Duration = Duration::from_secs(2);
+const PROMPT_RETRY_WINDOW: Duration = Duration::from_secs(2);
 
 /// The initial and the maximum delay between attempts.
-const WAITS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
 
 /// The idle timeout makes the server end the transaction of a frozen node, whose locks would otherwise block the
 /// takeover of its jobs.
@@ -48,13 +48,13 @@ const BEGIN: &str =
 /// ends.
 #[derive(Clone)]
 pub struct Database {
-    server: Arc<Server>,
+    server: Arc<DatabaseInner>,
     pool: Pool,
     is_patient: Arc<AtomicBool>,
 }
 
 /// The state that all handles share.
-struct Server {
+struct DatabaseInner {
     url: DatabaseUrl,
     connector: Connector,
     clock: SystemClock,
@@ -63,7 +63,7 @@ struct Server {
     is_down: AtomicBool,
 }
 
-impl Server {
+impl DatabaseInner {
     fn pool(&self, connections: usize) -> Pool {
         let config = self.url.config.clone();
         let manager = Manager::from_connect(config, self.connector.clone(), ManagerConfig::default());
@@ -77,7 +77,7 @@ impl Server {
     }
 
     /// Records whether the server responds, and logs any change.
-    fn note(&self, outage: Option<&StoreError>) {
+    fn record_availability(&self, outage: Option<&StoreError>) {
         gauge!(UP).set(u8::from(outage.is_none()));
         let was_down = self.is_down.swap(outage.is_some(), Ordering::Relaxed);
         match outage {
@@ -92,7 +92,7 @@ impl Server {
 impl Database {
     /// Returns a prompt handle without connecting.
     pub fn new(url: &DatabaseUrl) -> Result<Self, StoreError> {
-        let server = Server {
+        let server = DatabaseInner {
             url: url.clone(),
             connector: Connector::new(url)?,
             clock: SystemClock::new(),
@@ -131,7 +131,7 @@ impl Database {
     }
 
     /// Makes this handle and its clones prompt, which ends their wait for the database.
-    pub fn close(&self) {
+    pub fn make_prompt(&self) {
         self.is_patient.store(false, Ordering::Relaxed);
     }
 
@@ -141,8 +141,8 @@ impl Database {
         F: Future<Output = Result<T, StoreError>>,
     {
         let clock = &self.server.clock;
-        let mut wait = WAITS.0;
-        let deadline = clock.mono() + PROMPT;
+        let mut wait = BACKOFF.0;
+        let deadline = clock.mono() + PROMPT_RETRY_WINDOW;
         let mut is_first = true;
         loop {
             let outcome = work().await;
@@ -154,25 +154,25 @@ impl Database {
             }
             counter!(RETRIES).increment(1);
             sleep(wait).await;
-            wait = (wait * 2).min(WAITS.1);
+            wait = (wait * 2).min(BACKOFF.1);
             is_first = false;
         }
     }
 
     /// Takes a connection from the pool.
-    pub(crate) async fn connection(&self) -> Result<Connection, StoreError> {
+    pub(crate) async fn connection(&self) -> Result<PgConnection, StoreError> {
         let server = &self.server;
         let error = match self.pool.get().await {
             Ok(client) => {
                 server.was_reached.store(true, Ordering::Relaxed);
-                return Ok(Connection {
+                return Ok(PgConnection {
                     client: Some(client),
                     database: self.clone(),
                     is_busy: false,
                     is_in_transaction: false,
                 });
             }
-            Err(PoolError::Backend(error)) => failure::of_connecting(&error),
+            Err(PoolError::Backend(error)) => failure::classify_connect_error(&error),
             Err(error) => unavailable(error),
         };
         let error = match error {
@@ -184,7 +184,7 @@ impl Database {
             StoreError::Unusable { detail } => unavailable(detail),
             error => error,
         };
-        server.note(Some(&error));
+        server.record_availability(Some(&error));
         Err(error)
     }
 
@@ -206,14 +206,14 @@ impl Database {
 }
 
 /// A pooled connection. It is closed instead of reused if it is dropped during a statement or a transaction.
-pub(crate) struct Connection {
+pub(crate) struct PgConnection {
     client: Option<Object>,
     database: Database,
     is_busy: bool,
     is_in_transaction: bool,
 }
 
-impl Connection {
+impl PgConnection {
     /// Runs a statement and returns its rows.
     pub(crate) async fn query(
         &mut self,
@@ -263,15 +263,17 @@ impl Connection {
         counter!(QUERIES).increment(1);
         histogram!(DURATION).record(server.clock.mono().saturating_sub(started));
         let error = match outcome {
-            Ok(Err(error)) if failure::is_connection_lost(&error) => failure::of_statement(&error),
+            Ok(Err(error)) if failure::is_connection_lost(&error) => {
+                failure::classify_statement_error(&error)
+            }
             Ok(outcome) => {
                 self.is_busy = false;
-                server.note(None);
-                return outcome.map_err(|error| failure::of_statement(&error));
+                server.record_availability(None);
+                return outcome.map_err(|error| failure::classify_statement_error(&error));
             }
             Err(_) => {
                 let error = unavailable(format!("no response for {} s", TIMEOUT.as_secs()));
-                server.note(Some(&error));
+                server.record_availability(Some(&error));
                 error
             }
         };
@@ -281,7 +283,7 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for PgConnection {
     fn drop(&mut self) {
         if let Some(client) = self.client.take_if(|_| self.is_busy || self.is_in_transaction) {
             drop(Object::take(client));

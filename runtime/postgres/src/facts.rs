@@ -5,7 +5,7 @@
 
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::knowledge::{ArchiveBatch, ArchivedFact, FactArchive, ReceiptRow};
 use anthill_contracts::ports::store::StoreError;
 
@@ -52,7 +52,7 @@ impl PgFacts {
 }
 
 impl FactArchive for PgFacts {
-    fn read(&self, cursor: u64) -> Stored<'_, (Vec<ArchivedFact>, u64)> {
+    fn read(&self, cursor: u64) -> StoreFuture<'_, (Vec<ArchivedFact>, u64)> {
         Box::pin(async move {
             let rows = self.0.query(READ, &[&cursor.cast_signed()]).await?;
             let next = rows.first().map(|row| row.get::<_, i64>(0).cast_unsigned());
@@ -68,7 +68,7 @@ impl FactArchive for PgFacts {
         })
     }
 
-    fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool> {
+    fn write(&self, batch: ArchiveBatch) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let ArchiveBatch {
                 id,
@@ -111,7 +111,7 @@ impl FactArchive for PgFacts {
         })
     }
 
-    fn receipt(&self, receipt_id: ReceiptId) -> Stored<'_, Option<ReceiptRow>> {
+    fn receipt(&self, receipt_id: ReceiptId) -> StoreFuture<'_, Option<ReceiptRow>> {
         Box::pin(async move {
             let sql = "SELECT at, receipt FROM anthill.receipts WHERE receipt_id = $1";
             let rows = self.0.query(sql, &[&receipt_id.as_bytes().as_slice()]).await?;
@@ -124,7 +124,7 @@ impl FactArchive for PgFacts {
         })
     }
 
-    fn receipts_after(&self, last: Option<ReceiptId>) -> Stored<'_, Vec<ReceiptRow>> {
+    fn receipts_after(&self, last: Option<ReceiptId>) -> StoreFuture<'_, Vec<ReceiptRow>> {
         Box::pin(async move {
             let sql = "SELECT receipt_id, at, receipt FROM anthill.receipts WHERE receipt_id > $1 ORDER BY 1 LIMIT 1000";
             let last = last.map_or_else(Vec::new, |id| id.as_bytes().to_vec());
@@ -141,7 +141,7 @@ impl FactArchive for PgFacts {
         })
     }
 
-    fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool> {
+    fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let sql = "SELECT 1 FROM anthill.outcomes WHERE job_id = $1 AND receipt_id = $2";
             let job = job_id.as_bytes().as_slice();

@@ -50,7 +50,7 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Classifies the error of a statement. The server's detail field is omitted, because it may quote rows.
-pub(crate) fn of_statement(error: &tokio_postgres::Error) -> StoreError {
+pub(crate) fn classify_statement_error(error: &tokio_postgres::Error) -> StoreError {
     let Some(rejection) = error.as_db_error() else {
         let is_lost = error.is_closed() || error.source().is_some_and(<dyn Error>::is::<io::Error>);
         let detail = causes(error);
@@ -78,19 +78,19 @@ pub(crate) fn of_statement(error: &tokio_postgres::Error) -> StoreError {
 /// Whether an error concerns the connection or the server, and not only the statement and its locks.
 pub(crate) fn is_connection_lost(error: &tokio_postgres::Error) -> bool {
     let code = error.code().map_or("", |code| code.code());
-    matches!(of_statement(error), StoreError::Unavailable { .. })
+    matches!(classify_statement_error(error), StoreError::Unavailable { .. })
         && !code.starts_with("40")
         && code != "55P03"
 }
 
 /// Classifies the error of a connection attempt.
-pub(crate) fn of_connecting(error: &tokio_postgres::Error) -> StoreError {
+pub(crate) fn classify_connect_error(error: &tokio_postgres::Error) -> StoreError {
     let cause = error.source().and_then(<dyn Error>::downcast_ref::<io::Error>);
     let cause = cause.and_then(io::Error::get_ref);
     if let Some(tls) = cause.and_then(<dyn Error + Send + Sync>::downcast_ref::<rustls::Error>) {
         return unusable(format!("{}; {}", causes(error), tls_remedy(tls)));
     }
-    match of_statement(error) {
+    match classify_statement_error(error) {
         // pgbouncer reports a wrong password or database as a protocol violation.
         StoreError::Unavailable { detail }
             if ["authentication failed", "no such database", "user not found"]

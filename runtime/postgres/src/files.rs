@@ -12,9 +12,9 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::Stored;
-use anthill_contracts::ports::colony::Upload;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
+use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::{DirectoryFiles, UploadDraft};
 use tokio::sync::Mutex;
@@ -61,7 +61,7 @@ pub struct PgFiles {
 }
 
 /// A downloaded item that matches its digest.
-enum Content {
+enum DownloadedFile {
     Upload(UploadDraft),
     Bundle(Blob),
 }
@@ -78,7 +78,7 @@ impl PgFiles {
 
     /// Returns the same store on another handle to its database, such as a patient one.
     #[must_use]
-    pub fn on(&self, database: Database) -> Self {
+    pub fn with_database(&self, database: Database) -> Self {
         Self {
             database,
             ..self.clone()
@@ -90,10 +90,10 @@ impl PgFiles {
         let files = Self::new(database, source);
         let mut count = 0;
         for kind in KINDS {
-            for StoredFile { key, bytes, .. } in files.cache.list(every(kind, None)).await? {
+            for StoredFile { key, bytes, .. } in files.cache.list(all_tenants_filter(kind, None)).await? {
                 let path = files.cache.path(&key);
                 let shown = files.cache.path(&key);
-                let content = files.cache.on_disk(move |folder| folder.pack(&path));
+                let content = files.cache.run_blocking(move |folder| folder.pack(&path));
                 files.store(&key, bytes, None, content).await?;
                 let id = files.find(&key).await?;
                 let id = id.ok_or_else(|| unavailable("an imported file was removed"))?;
@@ -161,20 +161,27 @@ impl PgFiles {
     }
 
     /// Reads an item from the database and checks its hash.
-    async fn download(&self, key: &FileKey, id: &[u8]) -> Result<Content, StoreError> {
-        let draft = self.cache.on_disk(anthill_store::UploadFolder::draft).await?;
+    async fn download(&self, key: &FileKey, id: &[u8]) -> Result<DownloadedFile, StoreError> {
+        let draft = self
+            .cache
+            .run_blocking(anthill_store::UploadFolder::temp_file)
+            .await?;
         let kind = key.kind;
         let content = async {
             let mut file = parts::read(&self.database, id, draft).await?;
-            let reading = self.cache.on_disk(move |folder| match kind {
-                FileKind::Upload => folder.unpack(&mut file).map(Content::Upload),
-                FileKind::Bundle => parts::blob(file).map(Content::Bundle),
+            let reading = self.cache.run_blocking(move |folder| match kind {
+                FileKind::Upload => folder.unpack(&mut file).map(DownloadedFile::Upload),
+                FileKind::Bundle => parts::blob(file).map(DownloadedFile::Bundle),
             });
             reading.await
         };
         match content.await {
-            Ok(Content::Upload(draft)) if draft.digest() == key.digest => return Ok(Content::Upload(draft)),
-            Ok(Content::Bundle(body)) if body.digest() == key.digest => return Ok(Content::Bundle(body)),
+            Ok(DownloadedFile::Upload(draft)) if draft.digest() == key.digest => {
+                return Ok(DownloadedFile::Upload(draft));
+            }
+            Ok(DownloadedFile::Bundle(body)) if body.digest() == key.digest => {
+                return Ok(DownloadedFile::Bundle(body));
+            }
             Ok(_) | Err(StoreError::Invalid { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -189,7 +196,7 @@ impl PgFiles {
     async fn install(&self, tenant: TenantId, draft: UploadDraft) -> Result<Upload, StoreError> {
         let installing = self
             .cache
-            .on_disk(move |folder| folder.install(&tenant, &draft, None));
+            .run_blocking(move |folder| folder.install(&tenant, &draft, None));
         installing.await
     }
 }
@@ -200,11 +207,11 @@ impl FileStore for PgFiles {
         tenant: TenantId,
         mut archive: std::fs::File,
         bytes_max: Option<u64>,
-    ) -> Stored<'_, Upload> {
+    ) -> StoreFuture<'_, Upload> {
         Box::pin(async move {
             let draft = self
                 .cache
-                .on_disk(move |folder| folder.unpack(&mut archive))
+                .run_blocking(move |folder| folder.unpack(&mut archive))
                 .await?;
             let key = FileKey {
                 tenant,
@@ -212,13 +219,13 @@ impl FileStore for PgFiles {
                 digest: draft.digest(),
             };
             let path = draft.path().to_owned();
-            let content = self.cache.on_disk(move |folder| folder.pack(&path));
+            let content = self.cache.run_blocking(move |folder| folder.pack(&path));
             self.store(&key, draft.bytes(), bytes_max, content).await?;
             self.install(key.tenant, draft).await
         })
     }
 
-    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()> {
+    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let key = FileKey {
                 tenant,
@@ -231,7 +238,7 @@ impl FileStore for PgFiles {
         })
     }
 
-    fn fetch(&self, key: FileKey) -> Stored<'_, Option<PathBuf>> {
+    fn fetch(&self, key: FileKey) -> StoreFuture<'_, Option<PathBuf>> {
         Box::pin(async move {
             let Some(id) = self.find(&key).await? else {
                 return Ok(None);
@@ -244,15 +251,17 @@ impl FileStore for PgFiles {
                 .await;
             if self.cache.fetch(key.clone()).await?.is_none() {
                 match self.download(&key, &id).await? {
-                    Content::Upload(draft) => drop(self.install(key.tenant.clone(), draft).await?),
-                    Content::Bundle(body) => self.cache.put_bundle(key.tenant.clone(), body, None).await?,
+                    DownloadedFile::Upload(draft) => drop(self.install(key.tenant.clone(), draft).await?),
+                    DownloadedFile::Bundle(body) => {
+                        self.cache.put_bundle(key.tenant.clone(), body, None).await?;
+                    }
                 }
             }
             Ok(Some(self.cache.path(&key)))
         })
     }
 
-    fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>> {
+    fn list(&self, filter: FileFilter) -> StoreFuture<'_, Vec<StoredFile>> {
         Box::pin(async move {
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
             let before = filter.used_before.map(|time| bigint(time.0));
@@ -260,11 +269,14 @@ impl FileStore for PgFiles {
                 .database
                 .query(LIST, &[&kind_name(filter.kind), &tenant, &before])
                 .await?;
-            Ok(rows.iter().filter_map(|row| listed(filter.kind, row)).collect())
+            Ok(rows
+                .iter()
+                .filter_map(|row| decode_listing_row(filter.kind, row))
+                .collect())
         })
     }
 
-    fn remove(&self, file: StoredFile) -> Stored<'_, bool> {
+    fn remove(&self, file: StoredFile) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let (tenant, kind, digest) = columns(&file.key);
             let used_at = bigint(file.used_at.0);
@@ -277,17 +289,17 @@ impl FileStore for PgFiles {
         })
     }
 
-    fn trim(&self, before: Timestamp) -> Stored<'_, ()> {
+    fn trim(&self, before: Timestamp) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "UPDATE anthill.files SET state = 'removed' WHERE state = 'draft' AND used_at < $1";
             self.database.execute(sql, &[&bigint(before.0)]).await?;
             parts::purge(&self.database).await?;
             for kind in KINDS {
-                let cached = self.cache.list(every(kind, Some(before))).await?;
+                let cached = self.cache.list(all_tenants_filter(kind, Some(before))).await?;
                 if cached.is_empty() {
                     continue;
                 }
-                let stored = self.list(every(kind, None)).await?;
+                let stored = self.list(all_tenants_filter(kind, None)).await?;
                 let stored: BTreeSet<FileKey> = stored.into_iter().map(|file| file.key).collect();
                 for file in cached.into_iter().filter(|file| !stored.contains(&file.key)) {
                     self.cache.remove(file).await?;
@@ -298,7 +310,7 @@ impl FileStore for PgFiles {
     }
 }
 
-const fn every(kind: FileKind, used_before: Option<Timestamp>) -> FileFilter {
+const fn all_tenants_filter(kind: FileKind, used_before: Option<Timestamp>) -> FileFilter {
     FileFilter {
         kind,
         tenant: None,
@@ -318,7 +330,7 @@ fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
 }
 
 /// Decodes a row of a listing. An invalid row yields `None`, and no key can refer to it.
-fn listed(kind: FileKind, row: &Row) -> Option<StoredFile> {
+fn decode_listing_row(kind: FileKind, row: &Row) -> Option<StoredFile> {
     let key = FileKey {
         tenant: row.get::<_, &str>(0).parse().ok()?,
         kind,

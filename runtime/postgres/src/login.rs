@@ -19,15 +19,15 @@ use crate::url::DatabaseUrl;
 
 /// Opens a pool's connections. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Connector(Arc<Shared>);
+pub(crate) struct Connector(Arc<ConnectorInner>);
 
-struct Shared {
+struct ConnectorInner {
     url: DatabaseUrl,
-    latest: Mutex<Latest>,
+    latest: Mutex<LatestLogin>,
 }
 
 /// The last usable login, and the error if rereading the files has failed since.
-struct Latest {
+struct LatestLogin {
     login: Login,
     problem: Option<StoreError>,
 }
@@ -42,11 +42,11 @@ struct Login {
 impl Connector {
     /// Reads the credentials, and fails if they are unusable.
     pub(crate) fn new(url: &DatabaseUrl) -> Result<Self, StoreError> {
-        let latest = Latest {
+        let latest = LatestLogin {
             login: Login::read(url)?,
             problem: None,
         };
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(ConnectorInner {
             url: url.clone(),
             latest: Mutex::new(latest),
         })))
@@ -66,7 +66,7 @@ impl Connect for Connector {
     }
 }
 
-impl Shared {
+impl ConnectorInner {
     fn login(&self) -> Login {
         self.latest
             .lock()
@@ -80,7 +80,7 @@ impl Shared {
         let read = self.current_url().and_then(|url| Login::read(&url));
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match read {
-            Ok(login) => *latest = Latest { login, problem: None },
+            Ok(login) => *latest = LatestLogin { login, problem: None },
             Err(error) if latest.problem.as_ref() == Some(&error) => {}
             Err(error) => {
                 warn!(database = %self.url, %error, "cannot renew the database credentials; using the previous ones");

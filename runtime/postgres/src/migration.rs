@@ -7,7 +7,7 @@ use crate::failure::unusable;
 
 /// The state of a database as the target of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct MigrationTarget {
     /// The id of the migration that was started here, if any.
     pub origin: Option<String>,
     /// The migration's summary, once it is finished.
@@ -19,14 +19,14 @@ pub struct Target {
 }
 
 /// Reads the state of the database.
-pub async fn target(database: &Database) -> Result<Target, StoreError> {
+pub async fn target(database: &Database) -> Result<MigrationTarget, StoreError> {
     let sql = "SELECT (SELECT origin FROM anthill.migration), (SELECT summary FROM anthill.migration),
                       (SELECT count(*) FROM anthill.nodes),
                       EXISTS (SELECT FROM anthill.jobs) OR EXISTS (SELECT FROM anthill.control)
                           OR EXISTS (SELECT FROM anthill.audit) OR EXISTS (SELECT FROM anthill.departed)";
     let rows = database.query(sql, &[]).await?;
     let row = rows.first().ok_or_else(|| unusable("a query returned no row"))?;
-    Ok(Target {
+    Ok(MigrationTarget {
         origin: row.get(0),
         summary: row.get(1),
         nodes: row.get::<_, i64>(2).cast_unsigned(),

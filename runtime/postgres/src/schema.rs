@@ -6,7 +6,7 @@ use anthill_contracts::job::event::EVENT_FORMAT;
 use anthill_contracts::ports::cluster::Formats;
 use anthill_contracts::ports::store::StoreError;
 
-use crate::database::{Connection, Database};
+use crate::database::{Database, PgConnection};
 use crate::failure::unusable;
 use crate::url::DatabaseUrl;
 
@@ -60,7 +60,7 @@ impl Database {
             check_server(&mut conn).await?;
             conn.begin().await?;
             conn.script(LOCK).await?;
-            let written = written(&mut conn).await?;
+            let written = read_formats(&mut conn).await?;
             check_readable(written.get(FORMAT).copied().unwrap_or_default(), EVENT_FORMAT)?;
             let found = written.get(SCHEMA).copied().unwrap_or_default();
             if found == 0 {
@@ -76,7 +76,7 @@ impl Database {
                 conn.script(&scripts.join("\n")).await?;
             }
             if found < known {
-                write(&mut conn, SCHEMA, known).await?;
+                write_format(&mut conn, SCHEMA, known).await?;
             }
             conn.commit().await
         })
@@ -96,7 +96,7 @@ impl Database {
     /// Migrates a restored database, and raises its format to at least `format`. The nodes in its tables must be
     /// leftovers from the backup, so this fails if one still renews its lease.
     pub async fn prepare_restored(&self, format: u8) -> Result<(), StoreError> {
-        if written(&mut self.connection().await?).await?.is_empty() {
+        if read_formats(&mut self.connection().await?).await?.is_empty() {
             return Err(unusable(
                 "it has no data of anthill: restore the backup into it first",
             ));
@@ -132,14 +132,18 @@ impl Database {
             let mut conn = self.connection().await?;
             conn.begin().await?;
             conn.script(LOCK).await?;
-            let active = written(&mut conn).await?.get(FORMAT).copied().unwrap_or_default();
+            let active = read_formats(&mut conn)
+                .await?
+                .get(FORMAT)
+                .copied()
+                .unwrap_or_default();
             check_readable(active, *formats.end())?;
             let mut older = Vec::new();
             if active < u32::from(*formats.start()) {
                 let newest = u32::from(*formats.end());
                 older = older_nodes(&mut conn, newest).await?;
                 if older.is_empty() {
-                    write(&mut conn, FORMAT, newest).await?;
+                    write_format(&mut conn, FORMAT, newest).await?;
                 }
             }
             conn.commit().await.map(|()| older)
@@ -149,7 +153,7 @@ impl Database {
 }
 
 /// Fails if the server is too old, or is configured in a way that breaks the fence or cannot store users' text.
-pub(crate) async fn check_server(conn: &mut Connection) -> Result<(), StoreError> {
+pub(crate) async fn check_server(conn: &mut PgConnection) -> Result<(), StoreError> {
     let sql = "SELECT current_setting('server_version_num')::integer, current_setting('server_version'),
                       current_setting('default_transaction_isolation'), current_setting('server_encoding')";
     for row in conn.query(sql, &[]).await? {
@@ -184,7 +188,7 @@ fn check_readable(active: u32, known: u8) -> Result<(), StoreError> {
 }
 
 /// Returns the formats that the cluster writes, which are empty before the schema exists.
-async fn written(conn: &mut Connection) -> Result<Formats, StoreError> {
+async fn read_formats(conn: &mut PgConnection) -> Result<Formats, StoreError> {
     let sql = "SELECT 1 FROM pg_tables WHERE schemaname = 'anthill' AND tablename = 'formats'";
     if conn.query(sql, &[]).await?.is_empty() {
         return Ok(Formats::new());
@@ -198,13 +202,13 @@ async fn written(conn: &mut Connection) -> Result<Formats, StoreError> {
     Ok(formats.collect())
 }
 
-async fn write(conn: &mut Connection, name: &str, number: u32) -> Result<(), StoreError> {
+async fn write_format(conn: &mut PgConnection, name: &str, number: u32) -> Result<(), StoreError> {
     let sql = "INSERT INTO anthill.formats VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET number = $2";
     conn.execute(sql, &[&name, &number.cast_signed()]).await.map(drop)
 }
 
 /// Returns the names of the live nodes that cannot read this format.
-async fn older_nodes(conn: &mut Connection, number: u32) -> Result<Vec<String>, StoreError> {
+async fn older_nodes(conn: &mut PgConnection, number: u32) -> Result<Vec<String>, StoreError> {
     let sql = "SELECT card::jsonb ->> 'name' FROM anthill.nodes
                WHERE coalesce((card::jsonb -> 'formats' ->> $1)::integer, 0) < $2 ORDER BY 1";
     let rows = conn.query(sql, &[&FORMAT, &number.cast_signed()]).await?;

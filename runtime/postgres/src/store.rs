@@ -13,25 +13,26 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::{BASE_FORMAT, Frame};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::store::{
-    Append, AuditReport, BlobStore, Close, Costs, Durable, Freed, JournalStore, Lease, Snapshot, StoreError,
+    Append, AuditReport, BlobStore, Close, Costs, Durable, JournalSnapshot, JournalStore, Lease,
+    ReclaimedStorage, StoreError,
 };
-use anthill_store::journal::{FrameHeader, Verdict, taken_over};
+use anthill_store::journal::{AppendRejection, FrameHeader, reused_outputs};
 use anthill_store::metrics::{REMOVED_BYTES, REMOVED_JOBS};
-use anthill_store::{Engine, Grown, encode_events};
+use anthill_store::{Engine, JobAppends, encode_events};
 use futures::future::BoxFuture;
 use metrics::counter;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use self::batch::Prepared;
-use self::blobs::Packed;
-use self::projector::{Failures, Projector, Request};
-use self::writer::{Queue, Writer, Written};
+use self::batch::PreparedFrame;
+use self::blobs::PackedBlob;
+use self::projector::{Failures, ProjectionRequest, Projector};
+use self::writer::{AppendQueue, PgWriter, PgWriterState};
 use crate::Database;
-use crate::columns::{self, bigint, key, number, only};
+use crate::columns::{self, bigint, key, number, single_row};
 
 mod audit;
 mod backlog;
@@ -59,20 +60,20 @@ const BUNDLE_FILE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone)]
 pub struct PgStore {
     db: Database,
-    shared: Arc<Shared>,
+    shared: Arc<PgStoreInner>,
 }
 
-struct Shared {
+struct PgStoreInner {
     /// The patient database handles: one for callers, and the writer's.
     patient: [Database; 2],
     clock: Arc<dyn Clock>,
     /// Identifies the frames of this node, across its restarts.
     author: i64,
-    written: Arc<Written>,
-    queue: Queue,
-    requests: mpsc::Sender<Request>,
+    writer_state: Arc<PgWriterState>,
+    queue: AppendQueue,
+    requests: mpsc::Sender<ProjectionRequest>,
     /// A cache of compressed bundle files, because the first frame of every job includes its bundle's files again.
-    bundle_files: Mutex<BTreeMap<Digest, Packed>>,
+    bundle_files: Mutex<BTreeMap<Digest, PackedBlob>>,
     _tasks: JoinSet<()>,
 }
 
@@ -81,26 +82,26 @@ impl PgStore {
     pub fn open(db: &Database, clock: Arc<dyn Clock>, node_name: &str) -> Self {
         let digest = Digest::of(node_name.as_bytes());
         let author = i64::from_le_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
-        let written = Arc::<Written>::default();
-        let (queue, queued) = Queue::new();
+        let writer_state = Arc::<PgWriterState>::default();
+        let (queue, queued) = AppendQueue::new();
         let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-        let writer = Writer {
+        let writer = PgWriter {
             db: db.reserved().patient(),
             clock: Arc::clone(&clock),
             author,
-            written: Arc::clone(&written),
+            written: Arc::clone(&writer_state),
         };
         let patient = [db.patient(), writer.db.clone()];
         let mut tasks = JoinSet::new();
         tasks.spawn(writer.run(queued));
         tasks.spawn(
-            Projector::new(db.clone(), Arc::clone(&clock), Arc::clone(&written.backlog)).run(requested),
+            Projector::new(db.clone(), Arc::clone(&clock), Arc::clone(&writer_state.backlog)).run(requested),
         );
-        let shared = Shared {
+        let shared = PgStoreInner {
             patient,
             clock,
             author,
-            written,
+            writer_state,
             queue,
             requests,
             bundle_files: Mutex::default(),
@@ -128,7 +129,7 @@ impl PgStore {
         };
         let request = || async {
             let (reply, outcome) = oneshot::channel();
-            let request = Request {
+            let request = ProjectionRequest {
                 jobs: jobs.clone(),
                 reply,
             };
@@ -138,9 +139,9 @@ impl PgStore {
         self.db.retry(request).await
     }
 
-    async fn prepare(&self, append: Append) -> Result<Prepared, StoreError> {
-        let header = FrameHeader::of(&append)?;
-        let needed = taken_over(&append);
+    async fn prepare(&self, append: Append) -> Result<PreparedFrame, StoreError> {
+        let header = FrameHeader::from_append(&append)?;
+        let needed = reused_outputs(&append);
         let files = || {
             self.shared
                 .bundle_files
@@ -154,7 +155,7 @@ impl PgStore {
                 blobs.push(packed);
                 continue;
             }
-            let packed = Packed::new(blob).await?;
+            let packed = PackedBlob::new(blob).await?;
             if is_cached {
                 let mut files = files();
                 if files.len() >= BUNDLE_FILES_MAX {
@@ -171,7 +172,7 @@ impl PgStore {
             let detail = format!("format {} is not active: run `anthill node finalize`", body[0]);
             return Err(StoreError::Invalid { detail });
         }
-        Ok(Prepared {
+        Ok(PreparedFrame {
             header,
             body,
             events: append.events,
@@ -182,34 +183,40 @@ impl PgStore {
 }
 
 impl Close for PgStore {
-    /// Rejects further appends and stops all waiting for the database. It does not block; use [`Engine::writes`] to
+    /// Rejects further appends and stops all waiting for the database. It does not block; use [`Engine::flush`] to
     /// wait for the queue.
     fn close(&self) -> Result<(), StoreError> {
         self.shared.queue.close();
-        self.shared.patient.iter().for_each(Database::close);
+        self.shared.patient.iter().for_each(Database::make_prompt);
         Ok(())
     }
 }
 
 impl JournalStore for PgStore {
-    fn take_lease(&self, job_id: JobId, holder: NodeId) -> Stored<'_, Lease> {
-        let Shared { written, clock, .. } = &*self.shared;
-        Box::pin(written.heads.take_lease(&self.db, job_id, holder, clock.now()))
+    fn take_lease(&self, job_id: JobId, holder: NodeId) -> StoreFuture<'_, Lease> {
+        let PgStoreInner {
+            writer_state, clock, ..
+        } = &*self.shared;
+        Box::pin(
+            writer_state
+                .heads
+                .take_lease(&self.db, job_id, holder, clock.now()),
+        )
     }
 
-    fn enqueue(&self, append: Append) -> Stored<'_, Durable> {
+    fn enqueue(&self, append: Append) -> StoreFuture<'_, Durable> {
         Box::pin(async move { self.shared.queue.push(Some(self.prepare(append).await?)).await })
     }
 
-    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Stored<'_, Vec<Frame>> {
+    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> StoreFuture<'_, Vec<Frame>> {
         Box::pin(frames::read(&self.db, job_id, from_seq, frames_max))
     }
 
-    fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> Stored<'_, ()> {
+    fn put_snapshot(&self, job_id: JobId, snapshot: JournalSnapshot) -> StoreFuture<'_, ()> {
         Box::pin(async move { frames::put_snapshot(&self.db, job_id, &snapshot).await })
     }
 
-    fn snapshot(&self, job_id: JobId) -> Stored<'_, Option<Snapshot>> {
+    fn snapshot(&self, job_id: JobId) -> StoreFuture<'_, Option<JournalSnapshot>> {
         Box::pin(async move {
             match frames::snapshot(&self.db, job_id).await {
                 Err(error @ StoreError::Corrupt { .. }) => {
@@ -221,11 +228,11 @@ impl JournalStore for PgStore {
         })
     }
 
-    fn verify(&self, job_id: Option<JobId>) -> Stored<'_, AuditReport> {
+    fn verify(&self, job_id: Option<JobId>) -> StoreFuture<'_, AuditReport> {
         Box::pin(audit::verify(&self.db, job_id))
     }
 
-    fn remove(&self, job_id: JobId, last_seq: u64) -> Stored<'_, ()> {
+    fn remove(&self, job_id: JobId, last_seq: u64) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             // Project first, because the job's spending outlives it and must be complete. A damaged journal is removed
             // anyway.
@@ -240,14 +247,14 @@ impl JournalStore for PgStore {
                     &[&key(&job_id), &bigint(last_seq)],
                 )
                 .await?;
-            let last = only(&rows)
+            let last = single_row(&rows)
                 .get::<_, Option<i64>>(0)
                 .ok_or(StoreError::NoJob { job_id })?
                 .cast_unsigned();
             if last != last_seq {
-                return Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, last_seq));
+                return Err(AppendRejection::OutOfOrder { last }.into_store_error(job_id, 0, last_seq));
             }
-            self.shared.written.heads.forget(job_id);
+            self.shared.writer_state.heads.forget(job_id);
             counter!(REMOVED_JOBS).increment(1);
             Ok(())
         })
@@ -255,29 +262,29 @@ impl JournalStore for PgStore {
 }
 
 impl BlobStore for PgStore {
-    fn blob(&self, digest: Digest) -> Stored<'_, Blob> {
-        match self.shared.written.recent.find(digest) {
+    fn blob(&self, digest: Digest) -> StoreFuture<'_, Blob> {
+        match self.shared.writer_state.recent.get(digest) {
             Some(blob) => Box::pin(std::future::ready(Ok(blob))),
             None => Box::pin(blobs::read(&self.db, digest)),
         }
     }
 
-    fn sweep(&self) -> Stored<'_, Freed> {
+    fn sweep(&self) -> StoreFuture<'_, ReclaimedStorage> {
         Box::pin(async move {
             let freed = blobs::sweep(&self.db, self.shared.clock.now().start_of_month()).await?;
-            self.shared.written.recent.clear();
+            self.shared.writer_state.recent.clear();
             counter!(REMOVED_BYTES).increment(freed.bytes);
             Ok(freed)
         })
     }
 
-    fn would_free(&self, jobs: Vec<JobId>) -> Stored<'_, Freed> {
+    fn would_free(&self, jobs: Vec<JobId>) -> StoreFuture<'_, ReclaimedStorage> {
         Box::pin(async move { blobs::would_free(&self.db, &jobs).await })
     }
 }
 
 impl Engine for PgStore {
-    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()> {
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let sql = "INSERT INTO anthill.spending AS s VALUES ('', $1, $2, $3::text::numeric[])
                        ON CONFLICT (job_id, hour, tenant) DO UPDATE SET costs = anthill.add_costs(s.costs, excluded.costs)";
@@ -296,22 +303,22 @@ impl Engine for PgStore {
         })
     }
 
-    fn projects(&self) -> BoxFuture<'_, bool> {
+    fn sync_projections(&self) -> BoxFuture<'_, bool> {
         // An outage is not a failure here, because the projector recovers from it.
         Box::pin(async move {
-            let outcome = self.project(self.shared.written.backlog.jobs()).await;
+            let outcome = self.project(self.shared.writer_state.backlog.jobs()).await;
             !matches!(outcome, Err(StoreError::Stopped { .. }))
         })
     }
 
-    fn writes(&self) -> Stored<'_, ()> {
+    fn flush(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move { self.shared.queue.push(None).await?.await })
     }
 
-    fn follow(&self, since: Timestamp) -> Stored<'_, ()> {
+    fn start_change_feed(&self, since: Timestamp) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            let growth = &self.shared.written.growth;
-            growth.begin();
+            let growth = &self.shared.writer_state.growth;
+            growth.start();
             let sql = "SELECT job_id FROM (SELECT job_id FROM anthill.journals WHERE at >= $1 UNION TABLE anthill.unprojected) j
                        WHERE (SELECT true FROM anthill.frames f WHERE f.job_id = j.job_id AND at >= $1 AND author = $2 LIMIT 1)";
             let rows = self
@@ -319,20 +326,20 @@ impl Engine for PgStore {
                 .query(sql, &[&bigint(since.0), &self.shared.author])
                 .await?;
             let jobs: Result<Vec<_>, _> = rows.iter().map(|row| columns::job_id(row, 0)).collect();
-            growth.note(jobs?, &[]);
+            growth.publish(jobs?, &[]);
             Ok(())
         })
     }
 
-    fn grows(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.shared.written.growth.wait())
+    fn wait_for_appends(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.shared.writer_state.growth.wait())
     }
 
-    fn grown(&self) -> Grown {
-        self.shared.written.growth.take()
+    fn take_appends(&self) -> JobAppends {
+        self.shared.writer_state.growth.take()
     }
 
-    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<(JobId, Option<u64>)>> {
+    fn changed_since(&self, since: Timestamp) -> StoreFuture<'_, Vec<(JobId, Option<u64>)>> {
         Box::pin(async move {
             let sql = "SELECT * FROM anthill.changed_since($1)";
             let rows = self.db.query(sql, &[&bigint(since.0)]).await?;
@@ -345,7 +352,7 @@ impl Engine for PgStore {
         })
     }
 
-    fn foreign_frames(&self, job_id: JobId, seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
+    fn foreign_frames(&self, job_id: JobId, seqs: Range<u64>) -> StoreFuture<'_, BTreeSet<u64>> {
         Box::pin(async move {
             let sql = "SELECT seq FROM anthill.frames WHERE job_id = $1 AND seq >= $2 AND seq < $3 AND author <> $4";
             let start = bigint(seqs.start);
@@ -358,7 +365,7 @@ impl Engine for PgStore {
         })
     }
 
-    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>> {
+    fn tenants(&self) -> StoreFuture<'_, BTreeSet<TenantId>> {
         Box::pin(async move {
             let sql = "SELECT DISTINCT tenant FROM anthill.journals WHERE tenant IS NOT NULL";
             let rows = self.db.query(sql, &[]).await?;
@@ -369,7 +376,7 @@ impl Engine for PgStore {
         })
     }
 
-    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>> {
+    fn jobs_without_journal(&self, jobs: Vec<JobId>) -> StoreFuture<'_, BTreeSet<JobId>> {
         Box::pin(async move {
             let sql = "SELECT unnest($1) EXCEPT SELECT job_id FROM anthill.journals WHERE job_id = ANY ($1) AND seq > 0
                        EXCEPT SELECT job_id FROM anthill.frames WHERE job_id = ANY ($1) AND seq = 1";

@@ -17,11 +17,11 @@ use crate::failure::unusable;
 
 /// The system's root certificates. They are spread over many files, so they are loaded only once.
 static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> =
-    LazyLock::new(|| store_of(rustls_native_certs::load_native_certs().certs));
+    LazyLock::new(|| root_store(rustls_native_certs::load_native_certs().certs));
 
 /// The properties of the server's certificate that are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) enum Check {
+pub(crate) enum CertVerification {
     #[default]
     Nothing,
     Issuer,
@@ -31,7 +31,7 @@ pub(crate) enum Check {
 /// Settings for server verification and the client certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TlsOptions {
-    pub(crate) check: Check,
+    pub(crate) check: CertVerification,
     /// The file of trusted certificates. Defaults to the system's.
     pub(crate) roots: Option<String>,
     /// The file of the client's certificate and its intermediates.
@@ -44,16 +44,16 @@ impl TlsOptions {
     /// Reads the files and returns the connector.
     pub(crate) fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
         let provider = ring::default_provider();
-        let own_roots = match &self.roots {
+        let custom_roots = match &self.roots {
             Some(file) => certificates("sslrootcert", file)?,
             None => Vec::new(),
         };
-        let roots = if self.check != Check::Nothing && self.roots.is_none() {
+        let roots = if self.check != CertVerification::Nothing && self.roots.is_none() {
             Arc::clone(&SYSTEM_ROOTS)
         } else {
-            store_of(own_roots.clone())
+            root_store(custom_roots.clone())
         };
-        if self.check != Check::Nothing && roots.is_empty() {
+        if self.check != CertVerification::Nothing && roots.is_empty() {
             return Err(unusable(
                 "no trusted certificate found: set `sslrootcert` to a PEM file",
             ));
@@ -61,7 +61,7 @@ impl TlsOptions {
         let verifier = Verifier {
             check: self.check,
             roots,
-            own_roots,
+            custom_roots,
             algorithms: provider.signature_verification_algorithms,
         };
         let identity = self.identity(&provider)?;
@@ -121,7 +121,7 @@ fn certificates(option: &str, file: &str) -> Result<Vec<CertificateDer<'static>>
     read.map_err(|error| unusable(format!("cannot read `{option}` `{file}`: {error}")))
 }
 
-fn store_of(certificates: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {
+fn root_store(certificates: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates);
     Arc::new(roots)

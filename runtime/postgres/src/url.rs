@@ -14,7 +14,7 @@ use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
 
 use self::parameters::Parameters;
 use crate::failure::unusable;
-use crate::tls::{Check, TlsOptions};
+use crate::tls::{CertVerification, TlsOptions};
 
 /// The timeout for connecting and for unacknowledged TCP data.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -102,11 +102,11 @@ impl DatabaseUrl {
 /// Sets the driver's TLS mode and returns the TLS options that the driver does not handle.
 fn choose_tls(parameters: &Parameters, config: &mut Config) -> Result<TlsOptions, String> {
     let (mode, check) = match parameters.get("sslmode").unwrap_or("prefer") {
-        "disable" => (SslMode::Disable, Check::Nothing),
-        "allow" | "prefer" => (SslMode::Prefer, Check::Nothing),
-        "require" => (SslMode::Require, Check::Nothing),
-        "verify-ca" => (SslMode::Require, Check::Issuer),
-        "verify-full" => (SslMode::Require, Check::IssuerAndName),
+        "disable" => (SslMode::Disable, CertVerification::Nothing),
+        "allow" | "prefer" => (SslMode::Prefer, CertVerification::Nothing),
+        "require" => (SslMode::Require, CertVerification::Nothing),
+        "verify-ca" => (SslMode::Require, CertVerification::Issuer),
+        "verify-full" => (SslMode::Require, CertVerification::IssuerAndName),
         _ => return Err("expected an `sslmode` or PGSSLMODE such as `verify-full` or `disable`".to_owned()),
     };
     let is_socket = |host: &Host| matches!(host, Host::Unix(_));
@@ -119,8 +119,8 @@ fn choose_tls(parameters: &Parameters, config: &mut Config) -> Result<TlsOptions
     config.ssl_mode(if roots.is_some() { SslMode::Require } else { mode });
     Ok(TlsOptions {
         check: match roots {
-            Some("system") => Check::IssuerAndName,
-            Some(_) => check.max(Check::Issuer),
+            Some("system") => CertVerification::IssuerAndName,
+            Some(_) => check.max(CertVerification::Issuer),
             None => check,
         },
         roots: roots.filter(|roots| *roots != "system").map(str::to_owned),

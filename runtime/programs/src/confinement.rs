@@ -7,7 +7,7 @@ use std::io;
 
 /// The kinds of access that a machine's sandbox can restrict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holds {
+pub struct SandboxEnforcement {
     /// Reading and writing files.
     pub files: bool,
     pub network: bool,
@@ -15,7 +15,7 @@ pub struct Holds {
     pub signals: bool,
 }
 
-impl Holds {
+impl SandboxEnforcement {
     /// No restriction is enforced.
     pub const NOTHING: Self = Self {
         files: false,

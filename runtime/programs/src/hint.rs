@@ -8,7 +8,7 @@ use std::io;
 use anthill_contracts::ports::program::{Exit, Network};
 use rustix::io::Errno;
 
-use crate::confinement::Holds;
+use crate::confinement::SandboxEnforcement;
 
 /// The number of bytes of error output that are searched. Java prints the cause above a long stack trace.
 const ERRORS_BYTES_MAX: usize = 16 * 1024;
@@ -115,46 +115,50 @@ const OTHERS: [(&[&str], &str); 5] = [
 ];
 
 /// Collects the end of a program's output and explains its failure.
-pub(crate) struct Advisor {
+pub(crate) struct FailureAdvisor {
     network: Network,
-    holds: Holds,
-    flaw: Option<String>,
+    enforcement: SandboxEnforcement,
+    script_problem: Option<String>,
     /// Whether the program or its workspace is on a `noexec` mount.
     pub(crate) is_noexec: bool,
     errors: Vec<u8>,
     last_line: Vec<u8>,
 }
 
-impl Advisor {
-    pub(crate) const fn new(network: Network, holds: Holds, flaw: Option<String>) -> Self {
+impl FailureAdvisor {
+    pub(crate) const fn new(
+        network: Network,
+        enforcement: SandboxEnforcement,
+        script_problem: Option<String>,
+    ) -> Self {
         Self {
             network,
-            holds,
-            flaw,
+            enforcement,
+            script_problem,
             is_noexec: false,
             errors: Vec::new(),
             last_line: Vec::new(),
         }
     }
 
-    pub(crate) fn note_errors(&mut self, bytes: &[u8]) {
+    pub(crate) fn record_stderr(&mut self, bytes: &[u8]) {
         self.errors.extend_from_slice(bytes);
         self.errors
             .drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
     }
 
     /// Records the latest line of standard output.
-    pub(crate) fn note_line(&mut self, line: &[u8]) {
+    pub(crate) fn record_stdout_line(&mut self, line: &[u8]) {
         line[..line.len().min(LINE_BYTES_MAX)].clone_into(&mut self.last_line);
     }
 
     /// Adds the cause and the remedy to the error of a program that could not be started.
     pub(crate) fn explain_start(&self, error: io::Error) -> io::Error {
-        let advice = match (Errno::from_io_error(&error), &self.flaw) {
+        let advice = match (Errno::from_io_error(&error), &self.script_problem) {
             (Some(Errno::NOENT | Errno::NOEXEC), Some(flaw)) => return io::Error::other(flaw.clone()),
             (Some(Errno::NOEXEC), None) => "a script needs a first line such as `#!/bin/sh`",
             (Some(Errno::ACCESS), _) if self.is_noexec => NOEXEC,
-            (Some(Errno::ACCESS), _) if self.holds.files => {
+            (Some(Errno::ACCESS), _) if self.enforcement.files => {
                 "if it is executable, the sandbox hides it or its interpreter: add the directory to `may.read`"
             }
             _ => return error,
@@ -163,7 +167,7 @@ impl Advisor {
     }
 
     /// Returns the hint for a program that has exited.
-    pub(crate) fn of_exit(&self, exit: &Exit) -> Option<String> {
+    pub(crate) fn hint_for_exit(&self, exit: &Exit) -> Option<String> {
         if let Some(excess) = &exit.excess {
             let limit = LIMITS.iter().find(|(word, _)| excess.contains(word));
             return limit.map(|(_, advice)| (*advice).to_owned());
@@ -171,29 +175,29 @@ impl Advisor {
         match exit.code {
             Some(0) => None,
             Some(NOT_EXECUTABLE) if self.is_noexec => Some(NOEXEC.to_owned()),
-            Some(NOT_EXECUTABLE) if self.holds.files && self.flaw.is_none() => Some(
+            Some(NOT_EXECUTABLE) if self.enforcement.files && self.script_problem.is_none() => Some(
                 "in the sandbox, running a file outside the system directories requires `may.read`"
                     .to_owned(),
             ),
-            _ if self.errors.is_empty() => self.of_failure(&String::from_utf8_lossy(&self.last_line)),
-            _ => self.of_failure(""),
+            _ if self.errors.is_empty() => self.hint_for_failure(&String::from_utf8_lossy(&self.last_line)),
+            _ => self.hint_for_failure(""),
         }
     }
 
     /// Returns the hint for a failure, based on `message` and the error output.
-    pub(crate) fn of_failure(&self, message: &str) -> Option<String> {
+    pub(crate) fn hint_for_failure(&self, message: &str) -> Option<String> {
         let text = format!("{}\n{message}\n", String::from_utf8_lossy(&self.errors));
-        self.flaw
+        self.script_problem
             .clone()
-            .or_else(|| self.of_text(&text).map(str::to_owned))
+            .or_else(|| self.hint_for_text(&text).map(str::to_owned))
     }
 
-    fn of_text(&self, text: &str) -> Option<&'static str> {
+    fn hint_for_text(&self, text: &str) -> Option<&'static str> {
         let shows = |symptoms: &[&str]| symptoms.iter().any(|symptom| text.contains(symptom));
-        let is_blocked = self.holds.network && shows(NOT_PERMITTED);
-        let is_offline = self.holds.network && !self.network.is_open() && shows(OFFLINE);
-        let is_denied = self.holds.files && shows(DENIED);
-        if self.holds.files && shows(UNAVAILABLE) {
+        let is_blocked = self.enforcement.network && shows(NOT_PERMITTED);
+        let is_offline = self.enforcement.network && !self.network.is_open() && shows(OFFLINE);
+        let is_denied = self.enforcement.files && shows(DENIED);
+        if self.enforcement.files && shows(UNAVAILABLE) {
             return Some(
                 "the sandbox blocks `/dev/shm` and the list of network interfaces, whatever `may` allows",
             );
@@ -229,7 +233,7 @@ impl Advisor {
                 "the sandbox blocks local sockets and some system calls, whatever `may.network` allows",
             );
         }
-        if self.holds.files && shows(MISSING_MODULE) {
+        if self.enforcement.files && shows(MISSING_MODULE) {
             return Some("if it is installed, the sandbox may hide it: add its directory to `may.read`");
         }
         let other = OTHERS.iter().find(|(symptoms, _)| shows(symptoms));

@@ -8,63 +8,63 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{Network, Permits, Process, Program, ProgramFiles, Variables};
-use anthill_contracts::ports::workspace::{StartError, View};
+use anthill_contracts::ports::workspace::{SandboxView, StartError};
 use anthill_text::redact::Redactor;
 use tokio::process::Command;
 use tokio::runtime::Handle;
 
-use crate::hint::Advisor;
-use crate::keeper::MARK;
+use crate::hint::FailureAdvisor;
 use crate::proxy::{self, Proxy};
-use crate::running::{Belongings, Running};
-use crate::sandbox::Places;
-use crate::script::Script;
-use crate::spawn::Spawned;
-use crate::traces::{Duty, Insider, Traces};
-use crate::{Host, PRIVATE, is_noexec, java, not_started, secrets};
+use crate::reaper::MARK;
+use crate::running::{ProgramResources, SandboxedProcess};
+use crate::sandbox::ProgramPaths;
+use crate::script::ScriptInfo;
+use crate::spawn::SpawnedChild;
+use crate::traces::{Insider, InsiderLoop, ProcessTraces};
+use crate::{PRIVATE, ProgramHost, is_noexec, java, secrets, start_failure};
 
 /// The workspace in which a program runs.
 #[derive(Clone, Copy)]
-pub(crate) enum Site<'a> {
+pub(crate) enum LaunchSite<'a> {
     /// No workspace.
     Bundle,
     /// A copy of a workspace, accessed at the copy's real path.
     Copy(&'a Path),
-    View(&'a View),
+    View(&'a SandboxView),
 }
 
-impl Host {
+impl ProgramHost {
     pub(crate) fn launch(
         &self,
         program: &Program,
         files: &ProgramFiles,
         variables: &Variables,
-        site: Site<'_>,
+        site: LaunchSite<'_>,
     ) -> Result<Box<dyn Process>, StartError> {
         let name = program.argv.first().map_or("", String::as_str);
-        let refused = |error: io::Error| not_started(&format!("`{name}`"), &error);
-        let (folder, hold) = self.folders.lay_out(files).map_err(refused)?;
-        let given = self.given(program).map_err(|detail| AgentFailure {
+        let refused = |error: io::Error| start_failure(&format!("`{name}`"), &error);
+        let (folder, hold) = self.bundle_dirs.prepare(files).map_err(refused)?;
+        let given = self.requested_variables(program).map_err(|detail| AgentFailure {
             reason: ReasonCode::SecretMissing,
             ..refused(io::Error::other(detail))
         })?;
-        let marks = self.keeper.watch().map_err(refused)?;
+        let marks = self.reaper.ensure_running().map_err(refused)?;
         let scratch = self.scratches.make().map_err(refused)?;
         // The scratch directory's name makes the mark unique.
         let mark = format!("{marks}{}", scratch.name());
         let path = self.executable(name, &folder);
         let operand = program.argv.iter().skip(1).find_map(|word| files.files.get(word));
-        let script = Script::of(&path, operand.map(Blob::bytes), |name| self.found(name));
+        let script = ScriptInfo::inspect(&path, operand.map(Blob::bytes), |name| self.lookup_program(name));
         let executables: Vec<PathBuf> = script.interpreter.into_iter().chain([path.clone()]).collect();
         let (workspace, written) = match site {
-            Site::Bundle => (None, Vec::new()),
-            Site::Copy(directory) => (Some(directory), vec![directory.to_owned()]),
-            Site::View(view) => (
+            LaunchSite::Bundle => (None, Vec::new()),
+            LaunchSite::Copy(directory) => (Some(directory), vec![directory.to_owned()]),
+            LaunchSite::View(view) => (
                 Some(&*view.path),
                 vec![view.files.clone(), view.state.join(PRIVATE)],
             ),
         };
-        let places = Places {
+        let places = ProgramPaths {
             bundle: &folder,
             scratch: scratch.path(),
             workspace,
@@ -75,16 +75,16 @@ impl Host {
             .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .env(MARK, &mark)
             .envs(given.iter().map(|(name, value)| (name, value)));
-        let hosts = announce_proxy(&mut command, &program.may.network, site);
+        let hosts = configure_proxy(&mut command, &program.may.network, site);
         let sandbox = self.sandbox().map_err(refused)?;
-        let mut advisor = Advisor::new(
+        let mut advisor = FailureAdvisor::new(
             program.may.network.clone(),
-            sandbox.holds(&program.may),
-            script.flaw,
+            sandbox.enforcement(&program.may),
+            script.problem,
         );
-        advisor.is_noexec = is_noexec(&path) || matches!(site, Site::Copy(copy) if is_noexec(copy));
+        advisor.is_noexec = is_noexec(&path) || matches!(site, LaunchSite::Copy(copy) if is_noexec(copy));
 
-        let started = if let Site::View(view) = site {
+        let started = if let LaunchSite::View(view) = site {
             let planned = sandbox.in_view(view, &program.may, &places, &mut command, |name| {
                 Some(self.environment.get(name)?.into())
             });
@@ -102,19 +102,19 @@ impl Host {
         let proxy = spawned
             .listener
             .map(|listener| Proxy::start(listener, hosts, &self.network));
-        let belongings = Belongings {
-            keeper: Arc::clone(&self.keeper),
-            warden: Arc::clone(&self.warden),
+        let belongings = ProgramResources {
+            reaper: Arc::clone(&self.reaper),
+            watchdog: Arc::clone(&self.watchdog),
             redactor: Redactor::new(secrets(program, &given)),
             advisor,
             folder: hold,
             scratch,
             workspace: written,
             tasks: spawned.tasks,
-            traces: Traces { mark, insider },
+            traces: ProcessTraces { mark, insider },
             proxy: proxy.transpose().map_err(refused)?,
         };
-        let running = Running::new(spawned.child, &program.may, belongings);
+        let running = SandboxedProcess::new(spawned.child, &program.may, belongings);
         Ok(Box::new(running.map_err(refused)?))
     }
 
@@ -124,34 +124,34 @@ impl Host {
         mut command: Command,
         name: &str,
         may: &Permits,
-        places: &Places<'_>,
-    ) -> io::Result<(Spawned, Option<Insider>)> {
+        places: &ProgramPaths<'_>,
+    ) -> io::Result<(SpawnedChild, Option<Insider>)> {
         let sandbox = self.sandbox()?;
         let runtime = Handle::current();
-        let outside = self.keeper.shell().filter(|_| sandbox.holds_signals());
+        let outside = self.reaper.shell_pid().filter(|_| sandbox.restricts_signals());
         let name = name.to_owned();
-        sandbox.within(may, places, move |spawner| {
+        sandbox.run_confined(may, places, move |spawner| {
             let spawned = {
                 let _within = runtime.enter();
                 spawner.spawn(&mut command, &name)?
             };
-            let (insider, duty) = outside.and_then(Insider::here).unzip();
-            Ok(((spawned, insider), move || duty.map_or((), Duty::fulfil)))
+            let (insider, duty) = outside.and_then(Insider::for_current_thread).unzip();
+            Ok(((spawned, insider), move || duty.map_or((), InsiderLoop::run)))
         })
     }
 }
 
 /// Points a command at the proxy if it has a host list, and returns that list.
-fn announce_proxy<'a>(command: &mut Command, network: &'a Network, site: Site<'_>) -> &'a [String] {
+fn configure_proxy<'a>(command: &mut Command, network: &'a Network, site: LaunchSite<'_>) -> &'a [String] {
     let hosts = match network {
         Network::Hosts(hosts) if !hosts.is_empty() => hosts,
         _ => return &[],
     };
-    proxy::announce(command);
+    proxy::set_proxy_env(command);
     if network.has_endpoint() {
-        proxy::announce_endpoint(command);
+        proxy::set_endpoint_env(command);
     }
-    if matches!(site, Site::View(_)) {
+    if matches!(site, LaunchSite::View(_)) {
         // A project's tests connect to their own local servers.
         let mut own = vec!["localhost", "127.0.0.1", "::1"];
         own.retain(|name| !hosts.iter().any(|host| host.contains(name)));

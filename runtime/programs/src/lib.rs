@@ -1,6 +1,6 @@
 //! Sandboxed processes for the programs of roles, checks and tools.
 //!
-//! Each runs in its own process group, which is killed when its handle is dropped, or by the [`keeper`] if this process
+//! Each runs in its own process group, which is killed when its handle is dropped, or by the [`reaper`] if this process
 //! dies. On Linux, processes that have left the group are found by their [`traces`].
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
@@ -18,28 +18,28 @@ use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace;
 use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Programs, Variables};
-use anthill_contracts::ports::workspace::{StartError, View, WorkDirectory, WorkspacePrograms};
+use anthill_contracts::ports::workspace::{SandboxView, StartError, WorkDirectory, WorkspacePrograms};
 use anthill_contracts::secret::{SecretRef, Vault};
 use anthill_text::network::NetworkRules;
 use anthill_text::redact::is_secret;
 use tokio::process::Command;
 
-use crate::keeper::Keeper;
-use crate::launch::Site;
-use crate::place::Folders;
-use crate::sandbox::{Places, Sandbox};
-use crate::scratch::Scratches;
-use crate::warden::Warden;
+use crate::bundle_dirs::BundleDirs;
+use crate::launch::LaunchSite;
+use crate::reaper::Reaper;
+use crate::sandbox::{ProgramPaths, Sandbox};
+use crate::scratch::ScratchPool;
+use crate::watchdog::Watchdog;
 
+mod bundle_dirs;
 mod confinement;
 mod hint;
 mod java;
-mod keeper;
 mod launch;
 mod memory;
 mod mounts;
-mod place;
 mod proxy;
+mod reaper;
 mod running;
 #[cfg(target_os = "linux")]
 mod sandbox;
@@ -50,15 +50,15 @@ mod scratch;
 mod script;
 mod spawn;
 mod traces;
-mod warden;
+mod watchdog;
 
-pub use confinement::Holds;
+pub use confinement::SandboxEnforcement;
 pub use memory::{guard_memory, memory_limit_mib};
 pub use mounts::is_noexec;
-pub use sandbox::{check_host_lists, check_views, holds, launch_if_requested};
+pub use sandbox::{check_host_lists, check_views, enforcement, launch_if_requested};
 
 /// Environment variables that every program inherits.
-const USUAL_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
+const INHERITED_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
 
 /// Environment variables that are set to the program's scratch directory.
 const SCRATCH_VARIABLES: [&str; 2] = ["TMPDIR", "HOME"];
@@ -77,26 +77,26 @@ const PRIVATE: &str = "private";
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
 /// Starts programs on this machine.
-pub struct Host {
+pub struct ProgramHost {
     /// The directory in which programs can read only their own files.
     hidden: PathBuf,
-    folders: Folders,
+    bundle_dirs: BundleDirs,
     environment: BTreeMap<String, OsString>,
     /// The rules for connections to the hosts in a program's `may.network`.
     network: NetworkRules,
-    keeper: Arc<Keeper>,
-    warden: Arc<Warden>,
-    scratches: Arc<Scratches>,
+    reaper: Arc<Reaper>,
+    watchdog: Arc<Watchdog>,
+    scratches: Arc<ScratchPool>,
     /// Workspace directories. They are outside the data directory, which is often inside the project: build tools that
     /// search upwards would find the project's original files and fail to read them.
-    checkouts: Arc<Scratches>,
+    checkouts: Arc<ScratchPool>,
     /// Created when the first program starts.
     sandbox: OnceLock<Sandbox>,
     /// Cached results of `PATH` lookups.
-    found: Mutex<HashMap<String, PathBuf>>,
+    path_cache: Mutex<HashMap<String, PathBuf>>,
 }
 
-impl Host {
+impl ProgramHost {
     /// Creates a host that stores bundle files under `folder` and takes programs' environment variables from
     /// `environment`.
     pub fn new(folder: PathBuf, environment: BTreeMap<String, OsString>) -> Self {
@@ -106,16 +106,16 @@ impl Host {
             .filter(|path| path.is_absolute());
         let temporary = temporary.unwrap_or_else(|| "/tmp".into());
         Self {
-            keeper: Arc::new(Keeper::new(folder.clone())),
-            warden: Arc::default(),
+            reaper: Arc::new(Reaper::new(folder.clone())),
+            watchdog: Arc::default(),
             network: NetworkRules::default(),
-            scratches: Arc::new(Scratches::new(folder.clone())),
-            checkouts: Arc::new(Scratches::shared(temporary, &folder)),
+            scratches: Arc::new(ScratchPool::new(folder.clone())),
+            checkouts: Arc::new(ScratchPool::shared(temporary, &folder)),
             sandbox: OnceLock::new(),
-            folders: Folders::new(folder.clone()),
+            bundle_dirs: BundleDirs::new(folder.clone()),
             hidden: folder,
             environment,
-            found: Mutex::default(),
+            path_cache: Mutex::default(),
         }
     }
 
@@ -137,13 +137,13 @@ impl Host {
     /// Returns the number and total size in bytes of the bundle directories that no program has used since the last
     /// removal. Blocks on disk I/O.
     pub fn unused(&self) -> io::Result<(u64, u64)> {
-        self.folders.sweep(true)
+        self.bundle_dirs.sweep(true)
     }
 
     /// Removes the directories that [`Self::unused`] counts, and returns their number and size. They are recreated on
     /// demand.
     pub fn remove_unused(&self) -> io::Result<(u64, u64)> {
-        self.folders.sweep(false)
+        self.bundle_dirs.sweep(false)
     }
 
     /// Whether `name` is an absolute path to a file or the name of an executable in `path`.
@@ -152,16 +152,16 @@ impl Host {
             // A relative path would be resolved in the bundle's directory and not here.
             return Path::new(name).is_absolute() && Path::new(name).is_file();
         }
-        found(name, path).is_some()
+        find_in_path(name, path).is_some()
     }
 
     /// Looks up `name` in `PATH`, with caching. Returns `name` itself if it is not found.
-    fn found(&self, name: &str) -> PathBuf {
-        let mut known = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(path) = known.get(name).filter(|path| is_program(path)) {
+    fn lookup_program(&self, name: &str) -> PathBuf {
+        let mut known = self.path_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(path) = known.get(name).filter(|path| is_executable(path)) {
             return path.clone();
         }
-        let Some(path) = found(name, self.environment.get("PATH")) else {
+        let Some(path) = find_in_path(name, self.environment.get("PATH")) else {
             return name.into();
         };
         known.insert(name.to_owned(), path.clone());
@@ -169,7 +169,7 @@ impl Host {
     }
 
     /// Returns the variables that the program requests with `env` and `secrets`.
-    fn given(&self, program: &Program) -> Result<Vec<(String, String)>, String> {
+    fn requested_variables(&self, program: &Program) -> Result<Vec<(String, String)>, String> {
         let given = program.env.iter().filter_map(|name| {
             let value = self.environment.get(name)?.to_string_lossy().into_owned();
             Some(Ok((name.clone(), value)))
@@ -185,7 +185,7 @@ impl Host {
         if let Some(sandbox) = self.sandbox.get() {
             return Ok(sandbox);
         }
-        self.scratches.clear();
+        self.scratches.remove_stale();
         let made = Sandbox::new(
             self.environment.get("PATH"),
             self.environment.get("HOME"),
@@ -200,20 +200,20 @@ impl Host {
         if name.contains('/') {
             folder.join(name)
         } else {
-            self.found(name)
+            self.lookup_program(name)
         }
     }
 
-    fn command(&self, program: &Program, path: &Path, places: &Places<'_>) -> Command {
+    fn command(&self, program: &Program, path: &Path, places: &ProgramPaths<'_>) -> Command {
         let (name, arguments) = program
             .argv
             .split_first()
             .map_or(("", &[][..]), |(name, arguments)| (name.as_str(), arguments));
-        let given = USUAL_VARIABLES
+        let given = INHERITED_VARIABLES
             .into_iter()
             .filter_map(|name| Some((name, self.environment.get(name)?)));
         // asdf's shims look for their programs under `HOME`, which is replaced here.
-        let versions = self.environment.get("PATH").and_then(asdf);
+        let versions = self.environment.get("PATH").and_then(asdf_data_dir);
         let mut command = Command::new(path);
         if !name.contains('/') {
             command.arg0(name);
@@ -242,29 +242,31 @@ impl Host {
     }
 }
 
-impl Programs for Host {
+impl Programs for ProgramHost {
     fn start(
         &self,
         program: &Program,
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        Ok(self.launch(program, files, variables, Site::Bundle)?)
+        Ok(self.launch(program, files, variables, LaunchSite::Bundle)?)
     }
 }
 
-impl WorkspacePrograms for Host {
+impl WorkspacePrograms for ProgramHost {
     fn directory(&self) -> Result<WorkDirectory, AgentFailure> {
-        self.checkouts.clear();
+        self.checkouts.remove_stale();
         // In a container, the data directory may be the only writable one.
-        let made = self.folders.lay_out(&ProgramFiles::default());
+        let made = self.bundle_dirs.prepare(&ProgramFiles::default());
         let made = made.and_then(|_| self.checkouts.make().or_else(|_| self.scratches.make()));
-        Ok(Box::new(made.map_err(|error| not_started("a command", &error))?))
+        Ok(Box::new(
+            made.map_err(|error| start_failure("a command", &error))?,
+        ))
     }
 
     fn confines(&self, program: &Program) -> bool {
         self.sandbox()
-            .is_ok_and(|sandbox| sandbox.holds(&program.may).confines())
+            .is_ok_and(|sandbox| sandbox.enforcement(&program.may).confines())
     }
 
     fn start_in(
@@ -274,17 +276,17 @@ impl WorkspacePrograms for Host {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        Ok(self.launch(program, files, variables, Site::Copy(directory))?)
+        Ok(self.launch(program, files, variables, LaunchSite::Copy(directory))?)
     }
 
     fn start_in_view(
         &self,
-        view: &View,
+        view: &SandboxView,
         program: &Program,
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, StartError> {
-        self.launch(program, files, variables, Site::View(view))
+        self.launch(program, files, variables, LaunchSite::View(view))
     }
 
     fn import_roots(&self, program: &Program) -> Vec<PathBuf> {
@@ -294,7 +296,7 @@ impl WorkspacePrograms for Host {
     }
 }
 
-fn not_started(what: &str, error: &io::Error) -> AgentFailure {
+fn start_failure(what: &str, error: &io::Error) -> AgentFailure {
     AgentFailure {
         reason: if is_out_of_descriptors(error) {
             ReasonCode::DescriptorsExhausted
@@ -307,20 +309,20 @@ fn not_started(what: &str, error: &io::Error) -> AgentFailure {
     }
 }
 
-impl Drop for Host {
+impl Drop for ProgramHost {
     fn drop(&mut self) {
-        self.warden.finish();
+        self.watchdog.finish();
     }
 }
 
-impl Vault for Host {
+impl Vault for ProgramHost {
     fn value(&self, of: &SecretRef) -> Result<String, String> {
         let found = match of {
             SecretRef::Variable(name) => self
                 .environment
                 .get(name)
                 .map(|value| value.to_string_lossy().into_owned()),
-            SecretRef::File(path) => secret_in(path),
+            SecretRef::File(path) => read_secret_file(path),
         };
         let is_there = found.filter(|value| !value.is_empty());
         is_there.ok_or_else(|| match of {
@@ -352,7 +354,7 @@ fn secrets<'a>(
 
 /// Reads a secret from a regular file, without trailing newlines. The bundle chooses the path, so it might be a pipe or
 /// a device that never ends.
-fn secret_in(path: &Path) -> Option<String> {
+fn read_secret_file(path: &Path) -> Option<String> {
     // Opening a pipe would block until it has a writer.
     fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
     let file = fs::File::open(path).ok()?;
@@ -362,22 +364,22 @@ fn secret_in(path: &Path) -> Option<String> {
 }
 
 /// Returns the first executable called `name` in the search path.
-fn found(name: &str, path: Option<&OsString>) -> Option<PathBuf> {
+fn find_in_path(name: &str, path: Option<&OsString>) -> Option<PathBuf> {
     let folders = path.map(std::env::split_paths).into_iter().flatten();
     // Skip relative entries, because the program has a different working directory.
     let folders = folders.into_iter().filter(|folder| folder.is_absolute());
     let mut files = folders.map(|folder| folder.join(name));
-    files.find(|file| is_program(file))
+    files.find(|file| is_executable(file))
 }
 
 /// Returns asdf's data directory if its shims are in the search path.
-fn asdf(path: &OsString) -> Option<PathBuf> {
+fn asdf_data_dir(path: &OsString) -> Option<PathBuf> {
     let mut folders = std::env::split_paths(path);
     let shims = folders.find(|folder| folder.ends_with(".asdf/shims"))?;
     shims.parent().map(Path::to_owned)
 }
 
-fn is_program(file: &Path) -> bool {
+fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 

@@ -12,16 +12,16 @@ use std::{fs, thread};
 
 use rustix::process::{Pid, Signal, kill_process, setpriority_process};
 
-use crate::traces::HIGHEST;
-use crate::warden::{Process, families, ids, processes, reasons, resident_bytes};
+use crate::traces::HIGHEST_PRIORITY;
+use crate::watchdog::{ProcessStat, ids, kill_reasons, processes, resident_bytes, with_descendants};
 
 const MIB: u64 = 1024 * 1024;
 
 /// The fraction of the limit that is kept free, as a divisor.
-const RESERVE: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 /// The fraction of the limit, as a divisor, below which the children are not blamed for a shortage.
-const NEGLIGIBLE: u64 = 16;
+const NEGLIGIBLE_DIVISOR: u64 = 16;
 
 /// The fastest expected memory growth. Checks are scheduled before growth at this rate could use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 8 * MIB;
@@ -55,7 +55,7 @@ struct Cgroup {
 
 impl Cgroup {
     /// Returns the cgroup whose memory limit applies to this process.
-    fn own() -> Option<Self> {
+    fn current() -> Option<Self> {
         let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
         Self::tightest(Path::new("/sys/fs/cgroup"), &memberships)
     }
@@ -95,13 +95,13 @@ impl Cgroup {
         let is_version_1 = statistics.contains("total_rss ");
         let counted = counted.filter(|(name, _)| name.starts_with("total_") == is_version_1);
         let used: u64 = counted.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
-        (self.limit_bytes - self.limit_bytes / RESERVE).saturating_sub(used)
+        (self.limit_bytes - self.limit_bytes / RESERVE_DIVISOR).saturating_sub(used)
     }
 }
 
 /// Returns the memory limit of this process's container or service in MiB, if it has one.
 pub fn memory_limit_mib() -> Option<u64> {
-    Cgroup::own().map(|cgroup| cgroup.limit_bytes / MIB)
+    Cgroup::current().map(|cgroup| cgroup.limit_bytes / MIB)
 }
 
 /// Starts a thread that kills the largest child of this process whenever its container or service is about to run out
@@ -110,7 +110,7 @@ pub fn memory_limit_mib() -> Option<u64> {
 pub fn guard_memory() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
-        let Some(cgroup) = Cgroup::own() else { return };
+        let Some(cgroup) = Cgroup::current() else { return };
         // The thread ends with the process.
         let builder = thread::Builder::new().name("memory".to_owned());
         if let Err(error) = builder.spawn(move || guard(cgroup)) {
@@ -121,32 +121,37 @@ pub fn guard_memory() {
 
 fn guard(mut cgroup: Cgroup) {
     // Only a privileged process may raise its priority.
-    let _ = setpriority_process(None, HIGHEST);
+    let _ = setpriority_process(None, HIGHEST_PRIORITY);
     loop {
         let pause = match cgroup.free_bytes() {
-            0 => relieve(cgroup.limit_bytes),
+            0 => kill_largest_child(cgroup.limit_bytes),
             free => Duration::from_millis(free / GROWTH_BYTES_PER_MS),
         };
         thread::park_timeout(pause.clamp(PAUSE_MIN, PAUSE_MAX));
         // A running container can be resized.
-        cgroup = Cgroup::own().unwrap_or(cgroup);
+        cgroup = Cgroup::current().unwrap_or(cgroup);
     }
 }
 
 /// Kills the largest child with its descendants, and returns the pause before the next check.
-fn relieve(limit_bytes: u64) -> Duration {
+fn kill_largest_child(limit_bytes: u64) -> Duration {
     let all = processes();
     let children = all.iter().filter(|process| process.is_own_child());
-    let sized: Vec<(i32, Vec<Process>)> = children
-        .map(|child| (child.id, families(&all, |process| process.belongs_to(child))))
+    let sized: Vec<(i32, Vec<ProcessStat>)> = children
+        .map(|child| {
+            (
+                child.id,
+                with_descendants(&all, |process| process.belongs_to(child)),
+            )
+        })
         .collect();
     let total: u64 = sized.iter().map(|(_, family)| resident_bytes(family)).sum();
     let largest = sized.iter().max_by_key(|(_, family)| resident_bytes(family));
-    let Some((child, family)) = largest.filter(|_| total >= limit_bytes / NEGLIGIBLE) else {
+    let Some((child, family)) = largest.filter(|_| total >= limit_bytes / NEGLIGIBLE_DIVISOR) else {
         return PAUSE_WITHOUT_CAUSE;
     };
     let limit_mib = limit_bytes / MIB;
-    if let Some(reason) = reasons().get(child) {
+    if let Some(reason) = kill_reasons().get(child) {
         let _ = reason.set(format!(
             "the most memory when the container's {limit_mib} MiB ran out"
         ));

@@ -32,8 +32,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use url::{Position, Url};
 
-pub(crate) use self::endpoint::Endpoint;
-use self::target::Refusal;
+pub(crate) use self::endpoint::ProgramModelEndpoint;
+use self::target::ProxyRejection;
 
 mod endpoint;
 mod target;
@@ -70,10 +70,10 @@ type Reply = Response<EitherBody<Incoming, UnsyncBoxBody<Bytes, Infallible>>>;
 type Transfer = BoxFuture<'static, ()>;
 
 /// The destinations that a program may reach.
-struct Reach {
+struct ProxyAccess {
     hosts: Vec<String>,
     rules: NetworkRules,
-    endpoint: Option<Arc<Endpoint>>,
+    endpoint: Option<Arc<ProgramModelEndpoint>>,
 }
 
 /// A running proxy.
@@ -81,7 +81,7 @@ pub(crate) struct Proxy {
     /// Shared with the task that polls it. Aborting the task is not enough: it could still send after `abort` returns.
     serving: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
     /// The model endpoint, if the program may reach it.
-    pub(crate) endpoint: Option<Arc<Endpoint>>,
+    pub(crate) endpoint: Option<Arc<ProgramModelEndpoint>>,
     _task: JoinSet<()>,
 }
 
@@ -94,7 +94,7 @@ impl Proxy {
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let endpoint = hosts.iter().any(|host| host == ENDPOINT_HOST).then(Arc::default);
-        let reach = Reach {
+        let reach = ProxyAccess {
             hosts: hosts
                 .iter()
                 .filter(|host| *host != ENDPOINT_HOST)
@@ -128,7 +128,7 @@ impl Drop for Proxy {
 }
 
 /// Points a program at its proxy, overriding proxy variables that it inherits through `env` or `secrets`.
-pub(crate) fn announce(command: &mut Command) {
+pub(crate) fn set_proxy_env(command: &mut Command) {
     for name in ["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"] {
         command.env(name, format!("http://{ADDRESS}"));
     }
@@ -139,7 +139,7 @@ pub(crate) fn announce(command: &mut Command) {
 }
 
 /// Points the `OpenAI` and Anthropic clients of a program at the model endpoint.
-pub(crate) fn announce_endpoint(command: &mut Command) {
+pub(crate) fn set_endpoint_env(command: &mut Command) {
     command
         .env("OPENAI_BASE_URL", format!("http://{ADDRESS}/v1"))
         .env("OPENAI_API_KEY", "unused")
@@ -148,7 +148,7 @@ pub(crate) fn announce_endpoint(command: &mut Command) {
         .env("OPENAI_AGENTS_DISABLE_TRACING", "1");
 }
 
-async fn serve(listener: TcpListener, reach: Arc<Reach>) {
+async fn serve(listener: TcpListener, reach: Arc<ProxyAccess>) {
     let clients = stream::unfold(listener, |listener| async {
         loop {
             match listener.accept().await {
@@ -161,7 +161,7 @@ async fn serve(listener: TcpListener, reach: Arc<Reach>) {
     clients.for_each_concurrent(CONNECTIONS_MAX, serving).await;
 }
 
-async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
+async fn serve_client(client: TcpStream, reach: Arc<ProxyAccess>) {
     // A failure only makes transfers slower.
     let _ = client.set_nodelay(true);
     let (tx, mut rx) = mpsc::channel::<Transfer>(1);
@@ -175,7 +175,7 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
                 .is_none_or(|to| to.as_str() == ADDRESS.to_string());
             Ok::<_, Infallible>(match reach.endpoint.as_ref().filter(|_| is_own) {
                 Some(endpoint) => endpoint.respond(request).await.map(EitherBody::Right),
-                None => respond(request, &reach, &tx).await.unwrap_or_else(refuse),
+                None => respond(request, &reach, &tx).await.unwrap_or_else(error_response),
             })
         }
     });
@@ -198,11 +198,11 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
 
 async fn respond(
     mut request: Request<Incoming>,
-    reach: &Reach,
+    reach: &ProxyAccess,
     transfers: &mpsc::Sender<Transfer>,
-) -> Result<Reply, Refusal> {
-    let url = target::allowed(request.method(), request.uri(), &reach.hosts, &reach.rules)?;
-    let failed = |error: &dyn std::fmt::Display| Refusal::unreachable(&url, error);
+) -> Result<Reply, ProxyRejection> {
+    let url = target::allowed_origin(request.method(), request.uri(), &reach.hosts, &reach.rules)?;
+    let failed = |error: &dyn std::fmt::Display| ProxyRejection::unreachable(&url, error);
     let slot = transfers.reserve().await.map_err(|error| failed(&error))?;
     let connecting = timeout(TIMEOUT, target::connect(&url, &reach.rules)).await;
     let server = connecting.map_err(|_| failed(&"timed out"))??;
@@ -296,7 +296,7 @@ fn close_gracefully(server: &TcpStream) {
 
 /// Builds an error response. The message is also the reason phrase, because most clients discard the body of a failed
 /// `CONNECT`.
-fn refuse(Refusal { status, message }: Refusal) -> Reply {
+fn error_response(ProxyRejection { status, message }: ProxyRejection) -> Reply {
     let mut response = Response::new(EitherBody::Right(
         Full::from(format!("anthill: {message}\n")).boxed_unsync(),
     ));

@@ -10,7 +10,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Permits, Process, Told};
+use anthill_contracts::ports::program::{Exit, ModelEndpoint, Permits, Process, ProcessEvent, ProgramInput};
 use anthill_text::redact::Redactor;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -20,13 +20,13 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::task::JoinSet;
 use tokio::time::Sleep;
 
-use crate::hint::Advisor;
-use crate::keeper::Keeper;
-use crate::place::FolderHold;
+use crate::bundle_dirs::BundleDirGuard;
+use crate::hint::FailureAdvisor;
 use crate::proxy::Proxy;
-use crate::scratch::Scratch;
-use crate::traces::Traces;
-use crate::warden::{Excess, Warden};
+use crate::reaper::Reaper;
+use crate::scratch::ProgramScratchDir;
+use crate::traces::ProcessTraces;
+use crate::watchdog::{KillReason, Watchdog};
 
 /// Maximum length of an output line, including the newline.
 pub(crate) const LINE_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -35,17 +35,17 @@ pub(crate) const LINE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Maximum size of the retained tail of the error output.
-pub(crate) const COMPLAINT_BYTES_MAX: usize = 2 * 1024;
+pub(crate) const STDERR_TAIL_BYTES_MAX: usize = 2 * 1024;
 
 /// Maximum size of the lines buffered to redact multi-line secrets. Beyond it the buffer is flushed, and a secret that
 /// spans the flush is recognized only by its longer lines.
-pub(crate) const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const BUFFERED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The time that a program has to exit after closing its output.
-const FAREWELL: Duration = Duration::from_secs(2);
+const EXIT_GRACE: Duration = Duration::from_secs(2);
 
 /// The interval for checking whether a silent program has exited.
-const LOOK: Duration = Duration::from_secs(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for which an exited program's descendants may hold its output open without writing.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -53,43 +53,43 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 pub(crate) const OPEN_FILES_MAX: u64 = 1024;
 
 /// The resources and helpers that a running program owns.
-pub(crate) struct Belongings {
-    pub(crate) keeper: Arc<Keeper>,
-    pub(crate) warden: Arc<Warden>,
+pub(crate) struct ProgramResources {
+    pub(crate) reaper: Arc<Reaper>,
+    pub(crate) watchdog: Arc<Watchdog>,
     /// Removes the program's secrets from its output.
     pub(crate) redactor: Redactor,
-    pub(crate) advisor: Advisor,
+    pub(crate) advisor: FailureAdvisor,
     /// Protects the bundle directory from removal.
-    pub(crate) folder: FolderHold,
-    pub(crate) scratch: Scratch,
+    pub(crate) folder: BundleDirGuard,
+    pub(crate) scratch: ProgramScratchDir,
     /// Directories besides `scratch` that count towards the disk limit.
     pub(crate) workspace: Vec<PathBuf>,
     pub(crate) tasks: JoinSet<()>,
-    pub(crate) traces: Traces,
+    pub(crate) traces: ProcessTraces,
     /// Set only for a program with a host list.
     pub(crate) proxy: Option<Proxy>,
 }
 
 /// A running program and its pipes.
-pub(crate) struct Running {
-    group: Group,
+pub(crate) struct SandboxedProcess {
+    group: ProcessGroupGuard,
     child: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
     errors: Option<ChildStderr>,
-    to_tell: Told,
+    pending_input: ProgramInput,
     /// The incomplete current line of output.
     line: Vec<u8>,
     /// Complete lines that are buffered for redaction.
-    held: Vec<u8>,
+    buffered: Vec<u8>,
     /// Redacted lines that are ready to return.
-    clean: VecDeque<Vec<u8>>,
-    said: u64,
-    complaint: Vec<u8>,
+    redacted_lines: VecDeque<Vec<u8>>,
+    output_bytes: u64,
+    stderr_tail: Vec<u8>,
     /// Whether the start of the error output was discarded.
-    is_complaint_cut: bool,
+    is_stderr_truncated: bool,
     redactor: Redactor,
-    advisor: Advisor,
+    advisor: FailureAdvisor,
     /// Recognizes a line that is complete except for its newline.
     is_whole: fn(&[u8]) -> bool,
     /// Whether the program has exited. Its descendants may still hold its output open.
@@ -97,62 +97,62 @@ pub(crate) struct Running {
     /// Whether those descendants were killed after [`SILENCE_MAX`] without output.
     is_cut: bool,
     /// The limit for which the program was killed, if any.
-    excess: Excess,
+    excess: KillReason,
     /// Maximum size of a file that the program may write.
     disk_mib: u32,
     /// Dropped after `group`, together with the fields below.
-    _folder: FolderHold,
+    _folder: BundleDirGuard,
     _tasks: JoinSet<()>,
-    scratch: Scratch,
+    scratch: ProgramScratchDir,
 }
 
 /// A process group that is killed on drop.
-struct Group {
+struct ProcessGroupGuard {
     id: Pid,
-    keeper: Arc<Keeper>,
-    warden: Arc<Warden>,
+    reaper: Arc<Reaper>,
+    watchdog: Arc<Watchdog>,
     proxy: Option<Proxy>,
     /// Whether the group was killed, so that its ID may have been reused.
-    is_over: bool,
+    is_killed: bool,
 }
 
-impl Group {
+impl ProcessGroupGuard {
     /// Whether the group leader has exited. It is not reaped, so its ID cannot be reused.
-    fn has_lost_its_leader(&self) -> bool {
+    fn has_leader_exited(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         !matches!(waitid(WaitId::Pid(self.id), options), Ok(None))
     }
 
-    fn end(&mut self) {
-        if !std::mem::replace(&mut self.is_over, true) {
+    fn kill(&mut self) {
+        if !std::mem::replace(&mut self.is_killed, true) {
             // Processes that left the group are killed later, but lose the network now.
             self.proxy = None;
-            self.warden.forget(self.id);
-            self.keeper.end(self.id);
+            self.watchdog.forget(self.id);
+            self.reaper.kill_group(self.id);
         }
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
-        self.end();
+        self.kill();
     }
 }
 
 /// The result of waiting on a program's pipes.
-enum Event {
-    Told(io::Result<usize>),
-    Said(io::Result<usize>),
-    Complained(io::Result<usize>),
+enum PipeEvent {
+    StdinWritten(io::Result<usize>),
+    StdoutRead(io::Result<usize>),
+    StderrRead(io::Result<usize>),
     /// The idle timer expired.
     Silence,
 }
 
-impl Running {
-    pub(crate) fn new(mut child: Child, may: &Permits, belongings: Belongings) -> io::Result<Self> {
-        let Belongings {
-            keeper,
-            warden,
+impl SandboxedProcess {
+    pub(crate) fn new(mut child: Child, may: &Permits, belongings: ProgramResources) -> io::Result<Self> {
+        let ProgramResources {
+            reaper,
+            watchdog,
             redactor,
             advisor,
             folder,
@@ -166,15 +166,15 @@ impl Running {
         let id = id.ok_or_else(|| io::Error::other("it has already exited"))?;
         limit(id, may);
         let written = workspace.into_iter().chain([scratch.path().to_owned()]);
-        let excess = warden.watch(id, may, written.collect(), traces);
-        let group = Group {
+        let excess = watchdog.watch(id, may, written.collect(), traces);
+        let group = ProcessGroupGuard {
             id,
-            keeper,
-            warden,
+            reaper,
+            watchdog,
             proxy,
-            is_over: false,
+            is_killed: false,
         };
-        group.keeper.take(id)?;
+        group.reaper.register(id)?;
         let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok(Self {
             group,
@@ -182,13 +182,13 @@ impl Running {
             output: BufReader::new(output),
             errors: child.stderr.take(),
             child,
-            to_tell: Told::default(),
+            pending_input: ProgramInput::default(),
             line: Vec::new(),
-            held: Vec::new(),
-            clean: VecDeque::new(),
-            said: 0,
-            complaint: Vec::new(),
-            is_complaint_cut: false,
+            buffered: Vec::new(),
+            redacted_lines: VecDeque::new(),
+            output_bytes: 0,
+            stderr_tail: Vec::new(),
+            is_stderr_truncated: false,
             redactor,
             advisor,
             has_ended: false,
@@ -202,48 +202,52 @@ impl Running {
         })
     }
 
-    async fn hear(&mut self) -> Heard {
+    async fn next_output(&mut self) -> ProcessEvent {
         let mut buffer = [0; 4096];
         // Only standard output resets this timer. Error output does not.
-        let mut silence = Box::pin(tokio::time::sleep(self.patience()));
+        let mut silence = Box::pin(tokio::time::sleep(self.idle_timeout()));
         loop {
             if let Some(heard) = self.next_line() {
                 return heard;
             }
             if self.is_cut {
-                return self.farewell().await;
+                return self.drain_or_exit().await;
             }
             match self.next_event(&mut buffer, silence.as_mut()).await {
-                Event::Told(Ok(bytes)) => drop(self.to_tell.bytes.drain(..bytes)),
+                PipeEvent::StdinWritten(Ok(bytes)) => drop(self.pending_input.bytes.drain(..bytes)),
                 // The program closed its input, which is not an error.
-                Event::Told(Err(_)) => self.input = None,
-                Event::Said(Ok(0) | Err(_)) => return self.farewell().await,
-                Event::Silence if self.has_ended => {
+                PipeEvent::StdinWritten(Err(_)) => self.input = None,
+                PipeEvent::StdoutRead(Ok(0) | Err(_)) => return self.drain_or_exit().await,
+                PipeEvent::Silence if self.has_ended => {
                     self.is_cut = true;
-                    self.group.end();
+                    self.group.kill();
                 }
-                Event::Silence if (self.is_whole)(&self.line) => return self.said_line(),
-                Event::Silence => {
-                    self.has_ended = self.group.has_lost_its_leader();
-                    silence.set(tokio::time::sleep(self.patience()));
+                PipeEvent::Silence if (self.is_whole)(&self.line) => return self.take_line(),
+                PipeEvent::Silence => {
+                    self.has_ended = self.group.has_leader_exited();
+                    silence.set(tokio::time::sleep(self.idle_timeout()));
                 }
-                Event::Said(Ok(_)) => silence.set(tokio::time::sleep(self.patience())),
-                Event::Complained(Ok(0) | Err(_)) => self.errors = None,
-                Event::Complained(Ok(bytes)) => self.keep_complaint(&buffer[..bytes]),
+                PipeEvent::StdoutRead(Ok(_)) => silence.set(tokio::time::sleep(self.idle_timeout())),
+                PipeEvent::StderrRead(Ok(0) | Err(_)) => self.errors = None,
+                PipeEvent::StderrRead(Ok(bytes)) => self.record_stderr(&buffer[..bytes]),
             }
         }
     }
 
     /// Returns how long to wait for output before checking on the program.
-    const fn patience(&self) -> Duration {
-        if self.has_ended { SILENCE_MAX } else { LOOK }
+    const fn idle_timeout(&self) -> Duration {
+        if self.has_ended {
+            SILENCE_MAX
+        } else {
+            EXIT_POLL_INTERVAL
+        }
     }
 
     /// Returns the next complete line, or `None` if more output must be read first.
-    fn next_line(&mut self) -> Option<Heard> {
+    fn next_line(&mut self) -> Option<ProcessEvent> {
         loop {
-            if let Some(line) = self.clean.pop_front() {
-                return Some(Heard::Line(line));
+            if let Some(line) = self.redacted_lines.pop_front() {
+                return Some(ProcessEvent::Line(line));
             }
             let buffered = self.output.buffer();
             let (taken, is_whole) = match buffered.iter().position(|byte| *byte == b'\n') {
@@ -252,56 +256,56 @@ impl Running {
             };
             self.line.extend_from_slice(&buffered[..taken]);
             self.output.consume(taken);
-            self.said += taken as u64;
+            self.output_bytes += taken as u64;
             if self.line.len() as u64 > LINE_BYTES_MAX {
-                return Some(Heard::TooMuch(LINE_BYTES_MAX));
+                return Some(ProcessEvent::TooMuch(LINE_BYTES_MAX));
             }
-            if self.said > OUTPUT_BYTES_MAX {
-                return Some(Heard::TooMuch(OUTPUT_BYTES_MAX));
+            if self.output_bytes > OUTPUT_BYTES_MAX {
+                return Some(ProcessEvent::TooMuch(OUTPUT_BYTES_MAX));
             }
             if !is_whole {
                 return None;
             }
-            if !self.holds_lines() {
+            if !self.buffers_lines() {
                 self.line.pop();
-                return Some(self.said_line());
+                return Some(self.take_line());
             }
-            self.held.append(&mut self.line);
-            if self.held.len() > HELD_BYTES_MAX {
-                self.let_go();
+            self.buffered.append(&mut self.line);
+            if self.buffered.len() > BUFFERED_BYTES_MAX {
+                self.flush_buffered();
             }
         }
     }
 
     /// Whether lines are buffered until the program exits, to redact secrets across lines. This is safe once its input
     /// is complete, because it then expects no replies.
-    const fn holds_lines(&self) -> bool {
-        self.to_tell.is_last && self.redactor.longest() > 0
+    const fn buffers_lines(&self) -> bool {
+        self.pending_input.is_last && self.redactor.match_bytes_max() > 0
     }
 
     /// Redacts the buffered lines and queues them to be returned.
-    fn let_go(&mut self) {
-        let held = std::mem::take(&mut self.held);
-        let clean = self.redactor.bytes(&held);
+    fn flush_buffered(&mut self) {
+        let held = std::mem::take(&mut self.buffered);
+        let clean = self.redactor.redact_bytes(&held);
         let lines = clean.strip_suffix(b"\n").unwrap_or(&clean);
-        self.clean = lines.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+        self.redacted_lines = lines.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     }
 
     /// Takes the current line, with secrets redacted.
-    fn said_line(&mut self) -> Heard {
+    fn take_line(&mut self) -> ProcessEvent {
         let line = std::mem::take(&mut self.line);
-        Heard::Line(match self.redactor.bytes(&line) {
+        ProcessEvent::Line(match self.redactor.redact_bytes(&line) {
             Cow::Borrowed(_) => line,
             Cow::Owned(clean) => clean,
         })
     }
 
-    async fn next_event(&mut self, buffer: &mut [u8], silence: Pin<&mut Sleep>) -> Event {
-        if self.to_tell.is_last && self.to_tell.bytes.is_empty() {
+    async fn next_event(&mut self, buffer: &mut [u8], silence: Pin<&mut Sleep>) -> PipeEvent {
+        if self.pending_input.is_last && self.pending_input.bytes.is_empty() {
             self.input = None;
         }
         let input = &mut self.input;
-        let to_tell = &self.to_tell.bytes;
+        let to_tell = &self.pending_input.bytes;
         let errors = &mut self.errors;
         let telling = async {
             match input {
@@ -316,44 +320,44 @@ impl Running {
             }
         };
         tokio::select! {
-            told = telling => Event::Told(told),
-            said = self.output.fill_buf() => Event::Said(said.map(<[u8]>::len)),
-            complained = complaining => Event::Complained(complained),
-            () = silence => Event::Silence,
+            told = telling => PipeEvent::StdinWritten(told),
+            said = self.output.fill_buf() => PipeEvent::StdoutRead(said.map(<[u8]>::len)),
+            complained = complaining => PipeEvent::StderrRead(complained),
+            () = silence => PipeEvent::Silence,
         }
     }
 
     /// Returns the next remaining line after the output has closed, or the exit if none is left.
-    async fn farewell(&mut self) -> Heard {
-        if self.holds_lines() {
-            self.held.append(&mut self.line);
+    async fn drain_or_exit(&mut self) -> ProcessEvent {
+        if self.buffers_lines() {
+            self.buffered.append(&mut self.line);
         }
-        if !self.held.is_empty() {
-            self.let_go();
+        if !self.buffered.is_empty() {
+            self.flush_buffered();
         }
-        if let Some(line) = self.clean.pop_front() {
-            return Heard::Line(line);
+        if let Some(line) = self.redacted_lines.pop_front() {
+            return ProcessEvent::Line(line);
         }
         if !self.line.is_empty() {
-            return self.said_line();
+            return self.take_line();
         }
         if let Some(mut errors) = self.errors.take() {
             let reading = async {
                 let mut buffer = [0; 4096];
                 while let Ok(bytes @ 1..) = errors.read(&mut buffer).await {
-                    self.keep_complaint(&buffer[..bytes]);
+                    self.record_stderr(&buffer[..bytes]);
                 }
             };
             // Another process may hold the pipe open and keep writing.
-            let _ = tokio::time::timeout(FAREWELL, reading).await;
+            let _ = tokio::time::timeout(EXIT_GRACE, reading).await;
         }
-        let ended = tokio::time::timeout(FAREWELL, self.child.wait()).await;
-        self.group.end();
+        let ended = tokio::time::timeout(EXIT_GRACE, self.child.wait()).await;
+        self.group.kill();
         // A program that closed its output but kept running gets no status, so that the kill above is not reported as
         // its signal.
         let status = ended.ok().and_then(Result::ok);
         let excess = self.excess.get().cloned();
-        let excess = excess.or_else(|| self.too_large_a_file(status));
+        let excess = excess.or_else(|| self.file_size_violation(status));
         // A program that exceeded a limit does not succeed by exiting before it is killed.
         let status = match status {
             Some(status) if status.success() && excess.is_some() => {
@@ -366,37 +370,37 @@ impl Running {
             signal: status.and_then(|status| status.signal()),
             excess,
             is_cut: self.is_cut,
-            complaint: self.told_complaint(),
+            complaint: self.redacted_stderr(),
             hint: None,
         };
-        let hint = self.advisor.of_exit(&exit);
-        Heard::Ended(Exit { hint, ..exit })
+        let hint = self.advisor.hint_for_exit(&exit);
+        ProcessEvent::Ended(Exit { hint, ..exit })
     }
 
     /// Reports a file that exceeds the size limit. The kernel kills a process for that, but [`limit`] is called just
     /// after the start, and a fast program can write the file first.
-    fn too_large_a_file(&self, status: Option<ExitStatus>) -> Option<String> {
+    fn file_size_violation(&self, status: Option<ExitStatus>) -> Option<String> {
         let is_told = status.and_then(|status| status.signal()) == Some(Signal::XFSZ.as_raw());
         let bytes_max = u64::from(self.disk_mib) * 1024 * 1024;
         (is_told || self.scratch.has_file_over(bytes_max))
             .then(|| format!("more than {} MiB in a file", self.disk_mib))
     }
 
-    fn keep_complaint(&mut self, bytes: &[u8]) {
-        self.advisor.note_errors(bytes);
-        self.complaint.extend_from_slice(bytes);
-        let kept = COMPLAINT_BYTES_MAX + self.redactor.longest();
-        let surplus = self.complaint.len().saturating_sub(kept);
-        self.is_complaint_cut |= surplus > 0;
-        self.complaint.drain(..surplus);
+    fn record_stderr(&mut self, bytes: &[u8]) {
+        self.advisor.record_stderr(bytes);
+        self.stderr_tail.extend_from_slice(bytes);
+        let kept = STDERR_TAIL_BYTES_MAX + self.redactor.match_bytes_max();
+        let surplus = self.stderr_tail.len().saturating_sub(kept);
+        self.is_stderr_truncated |= surplus > 0;
+        self.stderr_tail.drain(..surplus);
     }
 
     /// Returns the tail of the error output, with secrets redacted.
-    fn told_complaint(&self) -> String {
-        let mut text = String::from_utf8_lossy(&self.redactor.bytes(&self.complaint)).into_owned();
-        if self.is_complaint_cut {
+    fn redacted_stderr(&self) -> String {
+        let mut text = String::from_utf8_lossy(&self.redactor.redact_bytes(&self.stderr_tail)).into_owned();
+        if self.is_stderr_truncated {
             // A secret whose start was discarded would not be recognized, so drop its possible remainder.
-            let begin = text.ceil_char_boundary(self.redactor.longest().min(text.len()));
+            let begin = text.ceil_char_boundary(self.redactor.match_bytes_max().min(text.len()));
             text.drain(..begin);
         }
         crate::java::without_notice(&text)
@@ -418,7 +422,10 @@ pub(crate) fn limit(program: Pid, may: &Permits) {
         (Resource::Cpu, u64::from(may.cpu_seconds) + 1),
         (Resource::Nofile, OPEN_FILES_MAX),
         // This limit counts all of the user's tasks, so add the machine's total as an upper bound.
-        (Resource::Nproc, crate::warden::tasks() + u64::from(may.processes)),
+        (
+            Resource::Nproc,
+            crate::watchdog::system_task_count() + u64::from(may.processes),
+        ),
         (Resource::Fsize, u64::from(may.disk_mib) * MIB),
         // A process that grows faster than the watchdog polls must not take the machine down.
         (Resource::Data, u64::from(may.memory_mib) * MIB + UNWATCHED),
@@ -444,14 +451,14 @@ pub(crate) fn limit(program: Pid, may: &Permits) {
 #[cfg(not(target_os = "linux"))]
 const fn limit(_: Pid, _: &Permits) {}
 
-impl Process for Running {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
-        self.to_tell.bytes.extend_from_slice(&told.bytes);
-        self.to_tell.is_last |= told.is_last;
+impl Process for SandboxedProcess {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.pending_input.bytes.extend_from_slice(&told.bytes);
+        self.pending_input.is_last |= told.is_last;
         Box::pin(async {
-            let heard = self.hear().await;
-            if let Heard::Line(line) = &heard {
-                self.advisor.note_line(line);
+            let heard = self.next_output().await;
+            if let ProcessEvent::Line(line) = &heard {
+                self.advisor.record_stdout_line(line);
             }
             heard
         })
@@ -473,11 +480,11 @@ impl Process for Running {
     }
 
     fn reset_output_count(&mut self) {
-        self.said = 0;
+        self.output_bytes = 0;
     }
 
     fn hint(&self, failure: &str) -> Option<String> {
-        self.advisor.of_failure(failure)
+        self.advisor.hint_for_failure(failure)
     }
 
     fn complaint(&mut self) -> String {
@@ -486,10 +493,10 @@ impl Process for Running {
         for _ in 0..32 {
             let Some(errors) = &mut self.errors else { break };
             match errors.read(&mut buffer).now_or_never() {
-                Some(Ok(bytes @ 1..)) => self.keep_complaint(&buffer[..bytes]),
+                Some(Ok(bytes @ 1..)) => self.record_stderr(&buffer[..bytes]),
                 _ => break,
             }
         }
-        self.told_complaint()
+        self.redacted_stderr()
     }
 }

@@ -3,7 +3,7 @@
 //! Both are applied to a thread that then spawns the program. The program and its descendants inherit them, and the
 //! rest of the runtime is unaffected. The thread in turn inherits the filter from its [starter]. So no code runs
 //! between fork and exec, which would need unsafe code and a fork that is ten times slower for a large process. The
-//! kernel enforces the restrictions that it supports, and [`holds`] reports them.
+//! kernel enforces the restrictions that it supports, and [`enforcement`] reports them.
 //!
 //! Namespaces need privileges that containers do not grant, so only a program with a host list gets a [namespace], and
 //! only a workspace gets a [view]. A [launcher] costs another exec, and is used only for these two or for access to the
@@ -29,12 +29,12 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use self::attributes::AttributeBroker;
-use self::editable::Sources;
-use self::filter::{Filter, KEEPS_WHOLE};
+use self::editable::EditableSources;
+use self::filter::{SyscallFilter, TRUNCATE_ABI};
 use self::launcher::Launcher;
 use self::starter::Starter;
-use crate::confinement::Holds;
-use crate::spawn::{Spawned, until_free};
+use crate::confinement::SandboxEnforcement;
+use crate::spawn::{SpawnedChild, retry_while_busy};
 
 mod attributes;
 mod editable;
@@ -51,13 +51,13 @@ pub use entry::launch_if_requested;
 pub use view::check_views;
 
 /// The newest Landlock ABI whose restrictions are requested.
-const WANTED: ABI = ABI::V6;
+const TARGET_ABI: ABI = ABI::V6;
 
 /// The first Landlock ABI that restricts signals (Linux 6.12).
-const KEEPS_SIGNALS: ABI = ABI::V6;
+const SIGNAL_SCOPE_ABI: ABI = ABI::V6;
 
 /// Paths that every program may read: executables, libraries, and system settings that contain no secrets.
-const SYSTEM: [&str; 50] = [
+const SYSTEM_PATHS: [&str; 50] = [
     "/usr",
     "/bin",
     "/sbin",
@@ -122,17 +122,17 @@ const INHERITED: [&str; 5] = [
 /// Interpreters on `PATH` whose installations every program may read, even if they are symlinks to another directory.
 const ON_PATH: [&str; 3] = ["java", "node", "python3"];
 
-type Reach = BitFlags<AccessFs>;
+type FsAccess = BitFlags<AccessFs>;
 
 /// The sandbox state shared by all programs of a host.
 pub(crate) struct Sandbox {
     /// Open descriptors for the paths that every program may access, with their access rights.
-    ground: Vec<(PathFd, Reach)>,
+    base_rules: Vec<(PathFd, FsAccess)>,
     /// The canonical paths of the base rules, without excluding the hidden directory.
-    ground_paths: Vec<PathBuf>,
+    base_paths: Vec<PathBuf>,
     /// The base paths before resolving symlinks. The next field has the symlinks on those paths.
-    ground_names: Vec<PathBuf>,
-    ground_links: BTreeMap<PathBuf, PathBuf>,
+    base_names: Vec<PathBuf>,
+    base_links: BTreeMap<PathBuf, PathBuf>,
     /// The `PATH` directories outside `/usr`, each with the other paths that its programs need in a view.
     linked: Vec<(PathBuf, OnceLock<Vec<PathBuf>>)>,
     /// The Python environments on `PATH`.
@@ -148,7 +148,7 @@ pub(crate) struct Sandbox {
 }
 
 /// The directories and executables of one program.
-pub(crate) struct Places<'a> {
+pub(crate) struct ProgramPaths<'a> {
     /// The directory with the bundle's files.
     pub(crate) bundle: &'a Path,
     /// The program's writable temporary directory.
@@ -187,9 +187,9 @@ impl Spawner {
     fn isolating(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
         let error = match namespace::enter() {
             Ok(listener) => {
-                Filter::new(may, landlock)?
+                SyscallFilter::new(may, landlock)?
                     .apply()
-                    .map_err(namespace::unenforced)?;
+                    .map_err(namespace::isolation_error)?;
                 let listener = Some(listener);
                 return Ok(Self {
                     broker: None,
@@ -204,21 +204,21 @@ impl Spawner {
                 launcher: Some(launcher.isolating()),
                 ..Self::default()
             }),
-            _ => Err(namespace::unenforced(error)),
+            _ => Err(namespace::isolation_error(error)),
         }
     }
 
     /// Spawns the program. `name` is the command name as written in the bundle.
-    pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<Spawned> {
+    pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<SpawnedChild> {
         let mut tasks = JoinSet::new();
         if let Some(broker) = self.broker {
             broker.serve(&mut tasks)?;
         }
         let (child, listener) = match self.launcher {
             Some(launcher) => launcher.spawn(command.as_std(), name)?,
-            None => (until_free(|| command.spawn())?, None),
+            None => (retry_while_busy(|| command.spawn())?, None),
         };
-        Ok(Spawned {
+        Ok(SpawnedChild {
             child,
             listener: listener.or(self.listener),
             tasks,
@@ -232,21 +232,26 @@ impl Sandbox {
     pub(crate) fn new(search: Option<&OsString>, home: Option<&OsString>, hidden: &Path) -> io::Result<Self> {
         let hidden = fs::canonicalize(hidden)?;
         let home = home.and_then(|home| fs::canonicalize(home).ok());
-        let mut read: Vec<PathBuf> = SYSTEM.iter().map(PathBuf::from).collect();
+        let mut read: Vec<PathBuf> = SYSTEM_PATHS.iter().map(PathBuf::from).collect();
         read.extend(runtimes::settings(Path::new("/etc")));
         let mut environments = Vec::new();
         let mut linked = Vec::new();
-        let mut ground_links = BTreeMap::new();
+        let mut base_links = BTreeMap::new();
         let folders = search.map(std::env::split_paths).into_iter().flatten();
         for folder in folders.filter(|folder| folder.is_absolute()) {
             let roots = ON_PATH.map(|name| runtimes::roots(&folder.join(name), home.as_deref()));
-            read.extend(roots.iter().flatten().flat_map(|root| runtimes::parts(root)));
+            read.extend(
+                roots
+                    .iter()
+                    .flatten()
+                    .flat_map(|root| runtimes::required_paths(root)),
+            );
             let [.., of_python] = roots;
             environments.extend(of_python);
             for name in ON_PATH {
-                view::add_links(&folder.join(name), &mut ground_links);
+                view::add_links(&folder.join(name), &mut base_links);
             }
-            read.extend(runtimes::beside(&folder));
+            read.extend(runtimes::sibling_paths(&folder));
             linked.extend(
                 fs::canonicalize(&folder)
                     .ok()
@@ -259,36 +264,37 @@ impl Sandbox {
         environments.dedup();
         read.retain(|path| path.exists());
         for path in &read {
-            view::add_links(path, &mut ground_links);
+            view::add_links(path, &mut base_links);
         }
-        let ground_names = read;
-        let mut ground_paths = outermost(ground_names.iter().cloned());
-        let read = ground_paths
+        let base_names = read;
+        let mut base_paths = outermost(base_names.iter().cloned());
+        let read = base_paths
             .iter()
-            .flat_map(|place| around(place.clone(), &hidden));
-        let mut ground: Vec<(PathFd, Reach)> =
-            read.filter_map(|path| opened(&path, reading(&path))).collect();
+            .flat_map(|place| without_hidden(place.clone(), &hidden));
+        let mut base_rules: Vec<(PathFd, FsAccess)> = read
+            .filter_map(|path| open_for_rule(&path, read_access(&path)))
+            .collect();
         let sink = Path::new("/dev/null");
-        ground.extend(opened(sink, AccessFs::ReadFile | AccessFs::WriteFile));
-        ground_paths.push(sink.to_owned());
+        base_rules.extend(open_for_rule(sink, AccessFs::ReadFile | AccessFs::WriteFile));
+        base_paths.push(sink.to_owned());
         Ok(Self {
-            ground,
-            ground_paths,
-            ground_names,
-            ground_links,
+            base_rules,
+            base_paths,
+            base_names,
+            base_links,
             linked,
             environments,
             home,
             hidden,
-            landlock: landlock(),
+            landlock: detect_landlock_abi(),
             starters: Default::default(),
         })
     }
 
     /// Returns the restrictions that are enforced for a program with these permits.
-    pub(crate) fn holds(&self, may: &Permits) -> Holds {
+    pub(crate) fn enforcement(&self, may: &Permits) -> SandboxEnforcement {
         let is_filtered = has_host_list(may) || self.starter(may).is_ok_and(Starter::is_filtered);
-        held_by(self.landlock, is_filtered)
+        enforced_by(self.landlock, is_filtered)
     }
 
     /// Returns the starter for programs with these permits, creating it if necessary.
@@ -297,28 +303,28 @@ impl Sandbox {
         if let Some(starter) = known.get() {
             return Ok(starter);
         }
-        let made = Filter::new(may, self.landlock)?.starter()?;
+        let made = SyscallFilter::new(may, self.landlock)?.starter()?;
         Ok(known.get_or_init(|| made))
     }
 
     /// Whether a program can signal only its own descendants.
-    pub(crate) fn holds_signals(&self) -> bool {
-        self.landlock >= KEEPS_SIGNALS
+    pub(crate) fn restricts_signals(&self) -> bool {
+        self.landlock >= SIGNAL_SCOPE_ABI
     }
 
     /// Runs `start` on a thread that is confined to the program's permits, which every process that it spawns inherits.
     /// `start` returns its result and a closure that the thread runs afterwards.
-    pub(crate) fn within<T: Send + 'static, Then: FnOnce()>(
+    pub(crate) fn run_confined<T: Send + 'static, Then: FnOnce()>(
         &self,
         may: &Permits,
-        places: &Places<'_>,
+        places: &ProgramPaths<'_>,
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
         self.check_writable(&may.write)?;
         let grants = self.grants(may, places);
         let launcher = self.narrowing_launcher(may, places, &grants);
-        let rules = self.files(may, places, &grants);
-        let mut rules = rules.map_err(|error| unconfined(&error))?;
+        let rules = self.build_ruleset(may, places, &grants);
+        let mut rules = rules.map_err(|error| sandbox_error(&error))?;
         let has_host_list = has_host_list(may);
         // A starter's filter would forbid creating the namespace.
         let threads = (!has_host_list).then(|| self.starter(may)).transpose()?;
@@ -343,13 +349,13 @@ impl Sandbox {
             if is_filtered && !may.attributes {
                 spawner.broker = AttributeBroker::intercept(writable)?;
             }
-            let needed = spawner.launcher.iter().flat_map(Launcher::needs);
-            for (path, reach) in needed.filter_map(|path| opened(path, reading(path))) {
+            let needed = spawner.launcher.iter().flat_map(Launcher::required_paths);
+            for (path, reach) in needed.filter_map(|path| open_for_rule(path, read_access(path))) {
                 let rule = PathBeneath::new(path, reach);
-                rules = rules.add_rule(rule).map_err(|error| unconfined(&error))?;
+                rules = rules.add_rule(rule).map_err(|error| sandbox_error(&error))?;
             }
-            let status = rules.restrict_self().map_err(|error| unconfined(&error))?;
-            held_by(status.landlock.into(), is_filtered).check(may.strict)?;
+            let status = rules.restrict_self().map_err(|error| sandbox_error(&error))?;
+            enforced_by(status.landlock.into(), is_filtered).check(may.strict)?;
             Ok(spawner)
         };
         let work = move || match restrict().and_then(start) {
@@ -388,7 +394,7 @@ impl Sandbox {
     }
 
     /// Collects the paths that the program may read because of its permits, its runtime and its location.
-    fn grants(&self, may: &Permits, places: &Places<'_>) -> Grants {
+    fn grants(&self, may: &Permits, places: &ProgramPaths<'_>) -> Grants {
         let mut grants = Grants::default();
         // `/proc/self` resolves to this process, whose environment contains secrets.
         let own = fs::canonicalize("/proc/self").ok();
@@ -405,11 +411,11 @@ impl Sandbox {
             grants.read.push(place);
         }
         let home = self.home.as_deref();
-        let mut sources: Vec<Sources> = Vec::new();
+        let mut sources: Vec<EditableSources> = Vec::new();
         sources.extend(
             self.environments
                 .iter()
-                .map(|root| Sources::of_trusted(root, home)),
+                .map(|root| EditableSources::from_trusted(root, home)),
         );
         // A script may start the interpreter of an environment that `may.read` names.
         let environments = may.read.iter().filter(|place| runtimes::is_environment(place));
@@ -420,8 +426,8 @@ impl Sandbox {
                 // The hidden directory contains bundle files, uploads and programs' output, none of which is trusted as
                 // a runtime.
                 if !root.starts_with(&self.hidden) && !self.environments.contains(&root) {
-                    grants.read.extend(runtimes::parts(&root));
-                    sources.push(Sources::of_named(&root, home));
+                    grants.read.extend(runtimes::required_paths(&root));
+                    sources.push(EditableSources::from_untrusted(&root, home));
                 }
             }
         }
@@ -440,12 +446,17 @@ impl Sandbox {
     pub(crate) fn import_roots(&self, may: &Permits) -> Vec<PathBuf> {
         let environments = self.environments.iter().chain(&may.read);
         environments
-            .flat_map(|root| Sources::of_trusted(root, self.home.as_deref()).roots)
+            .flat_map(|root| EditableSources::from_trusted(root, self.home.as_deref()).roots)
             .collect()
     }
 
     /// Returns a launcher if the program needs one to read its own statistics.
-    fn narrowing_launcher(&self, may: &Permits, places: &Places<'_>, grants: &Grants) -> Option<Launcher> {
+    fn narrowing_launcher(
+        &self,
+        may: &Permits,
+        places: &ProgramPaths<'_>,
+        grants: &Grants,
+    ) -> Option<Launcher> {
         if !grants.reads_own_process || self.landlock == ABI::Unsupported {
             return None;
         }
@@ -453,40 +464,40 @@ impl Sandbox {
             .into_iter()
             .chain(places.workspace);
         let own: Vec<PathBuf> = own.map(Path::to_owned).collect();
-        let all = [&self.ground_paths[..], &grants.read, &grants.listed, &own].concat();
+        let all = [&self.base_paths[..], &grants.read, &grants.listed, &own].concat();
         Some(Launcher::new(may, self.landlock)?.narrowing(all))
     }
 
     /// Builds the program's Landlock ruleset.
-    fn files(
+    fn build_ruleset(
         &self,
         may: &Permits,
-        places: &Places<'_>,
+        places: &ProgramPaths<'_>,
         grants: &Grants,
     ) -> Result<RulesetCreated, RulesetError> {
-        let mut rules = ruleset(&may.network)?;
-        for (path, reach) in &self.ground {
+        let mut rules = empty_ruleset(&may.network)?;
+        for (path, reach) in &self.base_rules {
             rules = rules.add_rule(PathBeneath::new(path.as_fd(), *reach))?;
         }
         let read = grants
             .read
             .iter()
-            .flat_map(|place| around(place.clone(), &self.hidden));
-        let read = read.filter_map(|path| opened(&path, reading(&path)));
+            .flat_map(|place| without_hidden(place.clone(), &self.hidden));
+        let read = read.filter_map(|path| open_for_rule(&path, read_access(&path)));
         let listed = grants.listed.iter();
-        let listed = listed.filter_map(|place| opened(place, AccessFs::ReadDir.into()));
+        let listed = listed.filter_map(|place| open_for_rule(place, AccessFs::ReadDir.into()));
         // A device node created by root would give access to any disk and to the machine's memory.
         let devices = AccessFs::MakeChar | AccessFs::MakeBlock;
         let own = [
-            opened(places.bundle, reading(places.bundle)),
-            opened(places.scratch, AccessFs::from_all(WANTED) & !devices),
+            open_for_rule(places.bundle, read_access(places.bundle)),
+            open_for_rule(places.scratch, AccessFs::from_all(TARGET_ABI) & !devices),
         ];
         let written = may
             .write
             .iter()
             .map(PathBuf::as_path)
             .chain(places.workspace)
-            .filter_map(|path| opened(path, AccessFs::from_all(WANTED) & !devices));
+            .filter_map(|path| open_for_rule(path, AccessFs::from_all(TARGET_ABI) & !devices));
         for (path, reach) in read.chain(listed).chain(written).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;
         }
@@ -507,7 +518,7 @@ fn inherited(folder: &Path) -> impl Iterator<Item = PathBuf> {
     resolved.filter(|real| INHERITED.contains(&runtimes::name(real)))
 }
 
-fn unconfined(error: &RulesetError) -> io::Error {
+fn sandbox_error(error: &RulesetError) -> io::Error {
     io::Error::other(format!("it cannot be sandboxed: {error}"))
 }
 
@@ -532,7 +543,7 @@ fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
 /// Landlock rules can only grant access, so files created next to the hidden directory later are inaccessible until the
 /// next start. A data directory inside a readable path is not rejected, because a container that works in
 /// `/usr/src/app` could then run no job.
-fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
+fn without_hidden(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     if place.starts_with(hidden) {
         return Vec::new();
     }
@@ -542,16 +553,17 @@ fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(place).into_iter().flatten().flatten();
     // Skip symlinks. Their targets are accessible only if a rule covers them directly.
     let own = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()));
-    own.flat_map(|entry| around(entry.path(), hidden)).collect()
+    own.flat_map(|entry| without_hidden(entry.path(), hidden))
+        .collect()
 }
 
 /// Creates a ruleset that allows nothing yet.
-fn ruleset(network: &Network) -> Result<RulesetCreated, RulesetError> {
+fn empty_ruleset(network: &Network) -> Result<RulesetCreated, RulesetError> {
     let rules = Ruleset::default()
-        .handle_access(AccessFs::from_all(WANTED))?
-        .scope(Scope::from_all(WANTED))?;
+        .handle_access(AccessFs::from_all(TARGET_ABI))?
+        .scope(Scope::from_all(TARGET_ABI))?;
     let rules = if network.is_off() {
-        rules.handle_access(AccessNet::from_all(WANTED))?
+        rules.handle_access(AccessNet::from_all(TARGET_ABI))?
     } else {
         rules
     };
@@ -559,24 +571,24 @@ fn ruleset(network: &Network) -> Result<RulesetCreated, RulesetError> {
 }
 
 /// Returns the rights for reading and executing `path`.
-fn reading(path: &Path) -> Reach {
+fn read_access(path: &Path) -> FsAccess {
     let is_folder = fs::metadata(path).is_ok_and(|path| path.is_dir());
     if is_folder {
-        AccessFs::from_read(WANTED)
+        AccessFs::from_read(TARGET_ABI)
     } else {
         AccessFs::ReadFile | AccessFs::Execute
     }
 }
 
 /// Opens `path` for use in a rule, or returns `None` if it cannot be opened.
-fn opened(path: &Path, reach: Reach) -> Option<(PathFd, Reach)> {
+fn open_for_rule(path: &Path, reach: FsAccess) -> Option<(PathFd, FsAccess)> {
     PathFd::new(path).ok().map(|path| (path, reach))
 }
 
 /// Detects the kernel's Landlock ABI by restricting a temporary thread.
-fn landlock() -> ABI {
+fn detect_landlock_abi() -> ABI {
     let looking = thread::Builder::new().spawn(|| {
-        let status = ruleset(&Network::default())
+        let status = empty_ruleset(&Network::default())
             .and_then(RulesetCreated::restrict_self)
             .ok()?;
         Some(ABI::from(status.landlock))
@@ -586,19 +598,19 @@ fn landlock() -> ABI {
 }
 
 /// Returns the restrictions that this Landlock ABI enforces, together with the seccomp filter if `is_filtered`.
-fn held_by(landlock: ABI, is_filtered: bool) -> Holds {
-    Holds {
-        files: landlock >= KEEPS_WHOLE || (landlock >= ABI::V1 && is_filtered),
+fn enforced_by(landlock: ABI, is_filtered: bool) -> SandboxEnforcement {
+    SandboxEnforcement {
+        files: landlock >= TRUNCATE_ABI || (landlock >= ABI::V1 && is_filtered),
         network: is_filtered,
-        signals: landlock >= KEEPS_SIGNALS,
+        signals: landlock >= SIGNAL_SCOPE_ABI,
     }
 }
 
 /// Detects the restrictions that this machine enforces by applying them to temporary threads.
-pub fn holds() -> Holds {
-    let landlock = landlock();
-    let starter = Filter::new(&Permits::default(), landlock).and_then(Filter::starter);
-    held_by(landlock, starter.is_ok_and(|starter| starter.is_filtered()))
+pub fn enforcement() -> SandboxEnforcement {
+    let landlock = detect_landlock_abi();
+    let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::starter);
+    enforced_by(landlock, starter.is_ok_and(|starter| starter.is_filtered()))
 }
 
 /// Checks that this machine can enforce a host list, by isolating an empty program. The error includes the remedy.
@@ -608,7 +620,7 @@ pub fn check_host_lists() -> io::Result<()> {
         ..Permits::default()
     };
     let checking = thread::Builder::new().spawn(move || {
-        let launcher = Spawner::isolating(&may, landlock(), None)?.launcher;
+        let launcher = Spawner::isolating(&may, detect_landlock_abi(), None)?.launcher;
         launcher.map_or(Ok(()), |launcher| launcher.check())
     })?;
     let checked = checking.join();

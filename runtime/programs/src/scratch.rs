@@ -26,29 +26,29 @@ use tokio::runtime::Handle;
 const ENTRIES_MAX: usize = 64;
 
 /// Creates scratch directories.
-pub(crate) struct Scratches {
+pub(crate) struct ScratchPool {
     root: PathBuf,
     /// The prefix of all directory names. It is followed by the ID of the creating process.
     prefix: String,
-    outer: Mutex<Outer>,
+    outer: Mutex<OuterDirs>,
 }
 
 /// The outer directories, each of which contains at most one scratch directory.
 #[derive(Default)]
-struct Outer {
+struct OuterDirs {
     /// The empty outer directories. They are removed when none is in use.
     free: Vec<TempDir>,
     used: usize,
 }
 
 /// The scratch directory of one program, removed on drop.
-pub(crate) struct Scratch {
+pub(crate) struct ProgramScratchDir {
     /// The scratch directory and its outer directory. `None` once they are handed over for removal.
     folders: Option<(TempDir, TempDir)>,
-    scratches: Arc<Scratches>,
+    scratches: Arc<ScratchPool>,
 }
 
-impl Scratches {
+impl ScratchPool {
     /// Creates a pool under `root`, which must exist by the time the first directory is created.
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
@@ -70,12 +70,12 @@ impl Scratches {
     }
 
     /// Creates a scratch directory for one program.
-    pub(crate) fn make(self: &Arc<Self>) -> io::Result<Scratch> {
+    pub(crate) fn make(self: &Arc<Self>) -> io::Result<ProgramScratchDir> {
         let free = self.lock().free.pop();
         let outer = free.map_or_else(|| self.folder_in(&self.root), Ok)?;
         let folder = self.folder_in(outer.path())?;
         self.lock().used += 1;
-        Ok(Scratch {
+        Ok(ProgramScratchDir {
             folders: Some((folder, outer)),
             scratches: Arc::clone(self),
         })
@@ -91,7 +91,7 @@ impl Scratches {
     }
 
     /// Removes the directories left by processes that no longer exist.
-    pub(crate) fn clear(&self) {
+    pub(crate) fn remove_stale(&self) {
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let maker = name
@@ -124,12 +124,12 @@ impl Scratches {
         drop(unused);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Outer> {
+    fn lock(&self) -> MutexGuard<'_, OuterDirs> {
         self.outer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Scratch {
+impl ProgramScratchDir {
     pub(crate) fn path(&self) -> &Path {
         self.folders
             .as_ref()
@@ -159,13 +159,13 @@ impl Scratch {
     }
 }
 
-impl AsRef<Path> for Scratch {
+impl AsRef<Path> for ProgramScratchDir {
     fn as_ref(&self) -> &Path {
         self.path()
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ProgramScratchDir {
     fn drop(&mut self) {
         let Some((folder, outer)) = self.folders.take() else {
             return;

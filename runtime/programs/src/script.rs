@@ -16,26 +16,26 @@ const CRLF: &str = "the script has CR LF line endings; save it with LF";
 
 /// The result of inspecting a script.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Script {
+pub(crate) struct ScriptInfo {
     /// The interpreter in the `#!` line, if any.
     pub(crate) interpreter: Option<PathBuf>,
     /// A problem that explains any failure of the program.
-    pub(crate) flaw: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
-impl Script {
+impl ScriptInfo {
     /// Inspects an executable file, or the file in `operand` if the executable is a shell. `find` searches `PATH`.
-    pub(crate) fn of(executable: &Path, operand: Option<&[u8]>, find: impl Fn(&str) -> PathBuf) -> Self {
+    pub(crate) fn inspect(executable: &Path, operand: Option<&[u8]>, find: impl Fn(&str) -> PathBuf) -> Self {
         if is_shell(executable) {
             let flaw = operand.filter(|text| first_line(text).ends_with(b"\r"));
             return Self {
                 interpreter: None,
-                flaw: flaw.map(|_| CRLF.to_owned()),
+                problem: flaw.map(|_| CRLF.to_owned()),
             };
         }
         let mut head = Vec::new();
         // Opening a pipe would block.
-        if crate::is_program(executable) {
+        if crate::is_executable(executable) {
             let _ = File::open(executable).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
         }
         Self::parse(&head, find)
@@ -44,7 +44,7 @@ impl Script {
     fn parse(head: &[u8], find: impl Fn(&str) -> PathBuf) -> Self {
         let line = String::from_utf8_lossy(first_line(head));
         if line.starts_with("\u{feff}#!") {
-            return Self::flawed(
+            return Self::with_problem(
                 "the script has a byte order mark before `#!`; save it without one".to_owned(),
             );
         }
@@ -63,24 +63,24 @@ impl Script {
             _ => return Self::default(),
         };
         if name.ends_with('\r') || (line.ends_with('\r') && is_shell(&interpreter)) {
-            return Self::flawed(CRLF.to_owned());
+            return Self::with_problem(CRLF.to_owned());
         }
         if !interpreter.is_absolute() || !interpreter.exists() {
-            return Self::flawed(format!(
+            return Self::with_problem(format!(
                 "the interpreter `{}` in the script's first line was not found; install it or change that line",
                 name.escape_debug()
             ));
         }
         Self {
             interpreter: Some(interpreter),
-            flaw: None,
+            problem: None,
         }
     }
 
-    const fn flawed(flaw: String) -> Self {
+    const fn with_problem(flaw: String) -> Self {
         Self {
             interpreter: None,
-            flaw: Some(flaw),
+            problem: Some(flaw),
         }
     }
 }

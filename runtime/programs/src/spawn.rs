@@ -8,7 +8,7 @@ use tokio::process::Child;
 use tokio::task::JoinSet;
 
 /// A process that has just started.
-pub(crate) struct Spawned {
+pub(crate) struct SpawnedChild {
     pub(crate) child: Child,
     /// The proxy's listener, if the program has a host list.
     pub(crate) listener: Option<TcpListener>,
@@ -20,7 +20,7 @@ pub(crate) struct Spawned {
 pub(crate) const TRIES_MAX: u32 = 50;
 
 /// Retries `start` while it fails because the executable is busy, up to [`TRIES_MAX`] attempts.
-pub(crate) fn until_free<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn retry_while_busy<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut tries = 1;
     loop {
         match start() {

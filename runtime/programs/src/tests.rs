@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_contracts::ports::program::{Exit, Heard, Told};
+use anthill_contracts::ports::program::{Exit, ProcessEvent, ProgramInput};
 
 use super::*;
-use crate::keeper::MARK;
-use crate::running::{COMPLAINT_BYTES_MAX, HELD_BYTES_MAX, LINE_BYTES_MAX, OUTPUT_BYTES_MAX, SILENCE_MAX};
-use crate::spawn::{TRIES_MAX, until_free};
+use crate::reaper::MARK;
+use crate::running::{
+    BUFFERED_BYTES_MAX, LINE_BYTES_MAX, OUTPUT_BYTES_MAX, SILENCE_MAX, STDERR_TAIL_BYTES_MAX,
+};
+use crate::spawn::{TRIES_MAX, retry_while_busy};
 
 #[cfg(target_os = "linux")]
 mod abuses;
@@ -18,10 +20,10 @@ mod abuses;
 /// Longest wait for something that takes milliseconds.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-fn host(folder: &Path) -> Host {
+fn host(folder: &Path) -> ProgramHost {
     let variables = [("PATH", "/usr/local/bin:/usr/bin:/bin"), ("SECRET", "s3cr3t")];
     let environment = variables.map(|(name, value)| (name.to_owned(), OsString::from(value)));
-    Host::new(folder.to_owned(), environment.into())
+    ProgramHost::new(folder.to_owned(), environment.into())
 }
 
 fn shell(script: &str) -> Program {
@@ -42,8 +44,8 @@ fn start(program: &Program) -> Started {
     }
 }
 
-async fn exchange(started: &mut Started, bytes: &str, is_last: bool) -> Heard {
-    let told = Told {
+async fn exchange(started: &mut Started, bytes: &str, is_last: bool) -> ProcessEvent {
+    let told = ProgramInput {
         bytes: bytes.into(),
         is_last,
     };
@@ -51,12 +53,12 @@ async fn exchange(started: &mut Started, bytes: &str, is_last: bool) -> Heard {
     heard.await.expect("it says something in time")
 }
 
-fn line(text: &str) -> Heard {
-    Heard::Line(text.into())
+fn line(text: &str) -> ProcessEvent {
+    ProcessEvent::Line(text.into())
 }
 
-fn code(code: i32) -> Heard {
-    Heard::Ended(Exit {
+fn code(code: i32) -> ProcessEvent {
+    ProcessEvent::Ended(Exit {
         code: Some(code),
         ..Exit::default()
     })
@@ -79,7 +81,7 @@ async fn dies(id: &str) {
 }
 
 #[tokio::test]
-async fn a_program_is_told_and_answers_line_by_line() {
+async fn program_exchanges_data_line_by_line() {
     let mut program = start(&shell(
         "while read -r line; do echo \"<$line>\"; done; printf end; exit 3",
     ));
@@ -91,7 +93,7 @@ async fn a_program_is_told_and_answers_line_by_line() {
 }
 
 #[tokio::test]
-async fn a_program_that_reads_nothing_hinders_no_exchange() {
+async fn unread_stdin_does_not_block_output() {
     let mut program = start(&shell("echo first; sleep 0.05; echo second"));
     let much = "x".repeat(1024 * 1024);
     assert_eq!(exchange(&mut program, &much, false).await, line("first"));
@@ -100,27 +102,27 @@ async fn a_program_that_reads_nothing_hinders_no_exchange() {
 }
 
 #[tokio::test]
-async fn what_it_complains_of_is_told_with_its_end() {
+async fn exit_message_includes_stderr() {
     let mut program = start(&shell("echo it is broken >&2; kill -TERM $$"));
-    let Heard::Ended(exit) = exchange(&mut program, "", true).await else {
+    let ProcessEvent::Ended(exit) = exchange(&mut program, "", true).await else {
         panic!("it ends");
     };
-    assert_eq!(exit.words(), "signal 15: it is broken");
+    assert_eq!(exit.describe(), "signal 15: it is broken");
 }
 
 #[tokio::test]
-async fn a_flood_is_cut_off() {
+async fn endless_line_is_rejected() {
     let mut program = start(&shell("tr '\\0' x < /dev/zero"));
     let heard = exchange(&mut program, "", false).await;
-    assert_eq!(heard, Heard::TooMuch(LINE_BYTES_MAX));
+    assert_eq!(heard, ProcessEvent::TooMuch(LINE_BYTES_MAX));
 }
 
 #[tokio::test]
-async fn a_line_is_heard_up_to_the_bound() {
+async fn line_length_is_limited() {
     let whole = usize::try_from(LINE_BYTES_MAX - 1).expect("it fits into memory");
     let table = [
-        (whole, Heard::Line(vec![b'x'; whole])),
-        (whole + 1, Heard::TooMuch(LINE_BYTES_MAX)),
+        (whole, ProcessEvent::Line(vec![b'x'; whole])),
+        (whole + 1, ProcessEvent::TooMuch(LINE_BYTES_MAX)),
     ];
     for (bytes, expected) in table {
         let mut program = start(&shell(&format!("head -c {bytes} /dev/zero | tr '\\0' x; echo")));
@@ -131,7 +133,7 @@ async fn a_line_is_heard_up_to_the_bound() {
 }
 
 #[tokio::test]
-async fn all_that_it_says_is_heard_up_to_the_bound() {
+async fn total_output_is_limited() {
     let lines = OUTPUT_BYTES_MAX / LINE_BYTES_MAX;
     let bytes = LINE_BYTES_MAX - 1;
     let longest = format!("head -c {bytes} /dev/zero | tr '\\0' x; echo");
@@ -140,18 +142,21 @@ async fn all_that_it_says_is_heard_up_to_the_bound() {
     )));
     for line in 0..lines {
         let heard = exchange(&mut program, "", true).await;
-        assert!(matches!(heard, Heard::Line(_)), "line {line} is within the bound");
+        assert!(
+            matches!(heard, ProcessEvent::Line(_)),
+            "line {line} is within the bound"
+        );
     }
     let heard = exchange(&mut program, "", true).await;
-    assert_eq!(heard, Heard::TooMuch(OUTPUT_BYTES_MAX));
+    assert_eq!(heard, ProcessEvent::TooMuch(OUTPUT_BYTES_MAX));
 }
 
 #[tokio::test]
-async fn of_a_complaint_the_end_is_kept_up_to_the_bound() {
-    let whole = "x".repeat(COMPLAINT_BYTES_MAX);
+async fn long_stderr_is_truncated_to_its_tail() {
+    let whole = "x".repeat(STDERR_TAIL_BYTES_MAX);
     for complaint in [whole.clone(), format!("a{whole}")] {
         let mut program = start(&shell(&format!("printf %s {complaint} >&2")));
-        let Heard::Ended(exit) = exchange(&mut program, "", true).await else {
+        let ProcessEvent::Ended(exit) = exchange(&mut program, "", true).await else {
             panic!("it ends");
         };
         assert_eq!(exit.complaint, whole);
@@ -159,10 +164,10 @@ async fn of_a_complaint_the_end_is_kept_up_to_the_bound() {
 }
 
 #[test]
-fn a_busy_file_is_tried_up_to_the_bound() {
+fn busy_executable_is_retried_up_to_the_limit() {
     let start = |busy: u32| {
         let mut tries = 0;
-        let started = until_free(|| {
+        let started = retry_while_busy(|| {
             tries += 1;
             if tries > busy {
                 Ok(())
@@ -177,12 +182,12 @@ fn a_busy_file_is_tried_up_to_the_bound() {
 }
 
 #[tokio::test]
-async fn a_dropped_program_dies_with_its_children_whatever_they_ignore() {
+async fn drop_kills_program_and_children_that_ignore_signals() {
     let script = "trap '' HUP INT TERM; (trap '' HUP INT TERM; sleep 1000) & echo $!; echo $$; wait";
     let mut program = start(&shell(script));
     let mut ids = Vec::new();
     for _ in 0..2 {
-        let Heard::Line(id) = exchange(&mut program, "", false).await else {
+        let ProcessEvent::Line(id) = exchange(&mut program, "", false).await else {
             panic!("it says its id");
         };
         ids.push(String::from_utf8(id).expect("a number"));
@@ -195,7 +200,7 @@ async fn a_dropped_program_dies_with_its_children_whatever_they_ignore() {
 }
 
 #[tokio::test]
-async fn what_is_written_after_its_end_is_heard() {
+async fn output_written_after_exit_is_read() {
     let script = "(sleep 0.3; seq 1 3; sleep 0.3; echo last) & exit 0";
     let mut program = start(&shell(script));
     for expected in ["1", "2", "3", "last"] {
@@ -205,12 +210,12 @@ async fn what_is_written_after_its_end_is_heard() {
 }
 
 #[tokio::test]
-async fn secrets_that_it_was_given_are_no_part_of_its_complaint() {
+async fn secrets_are_redacted_from_stderr() {
     // The second one is longer than what is kept of it, and cut off within a value.
     for complaint in ["the key $SECRET is wrong", &"${SECRET}".repeat(1000)] {
         let mut program = shell(&format!("echo \"{complaint}\" >&2; exit 3"));
         program.env = vec!["SECRET".to_owned()];
-        let Heard::Ended(exit) = exchange(&mut start(&program), "", true).await else {
+        let ProcessEvent::Ended(exit) = exchange(&mut start(&program), "", true).await else {
             panic!("it ends");
         };
         assert!(exit.complaint.contains("[SECRET]"), "{exit:?}");
@@ -221,14 +226,14 @@ async fn secrets_that_it_was_given_are_no_part_of_its_complaint() {
 
 /// A setting that is hidden tears JSON apart: `{"all_good": true}` became `{"all_good": [CI]}`.
 #[tokio::test]
-async fn of_the_variables_that_it_asks_for_only_those_are_hidden_that_are_called_secrets() {
+async fn only_variables_named_like_secrets_are_redacted() {
     let settings = [("CI", "true"), ("STAGE", "test-1"), ("REGISTRY_KEYS", "true")];
     let secrets = [("API_KEY", "s3cr3t-1"), ("db_password", "s3cr3t-2")];
     let path = [("PATH", "/usr/local/bin:/usr/bin:/bin")];
     let variables = settings.iter().chain(&secrets).chain(&path);
     let environment = variables.map(|(name, value)| ((*name).to_owned(), OsString::from(value)));
     let folder = tempfile::tempdir().expect("a folder");
-    let host = Host::new(folder.path().to_owned(), environment.collect());
+    let host = ProgramHost::new(folder.path().to_owned(), environment.collect());
     let said = r#"{"all_good": true, "stage": "test-1"}"#;
     let mut program = shell(&format!("echo '{said}'; echo $API_KEY; echo $db_password"));
     program.env = settings
@@ -248,7 +253,7 @@ async fn of_the_variables_that_it_asks_for_only_those_are_hidden_that_are_called
 
 /// Each line was looked at by itself, and told a part that was too short to be known or stood elsewhere in its group.
 #[tokio::test]
-async fn a_secret_that_no_line_holds_is_hidden_all_the_same() {
+async fn secret_spanning_several_lines_is_redacted() {
     let long = "s3cr3t-".repeat(12);
     let variables = [
         ("PATH", "/usr/local/bin:/usr/bin:/bin"),
@@ -257,7 +262,7 @@ async fn a_secret_that_no_line_holds_is_hidden_all_the_same() {
     ];
     let environment = variables.map(|(name, value)| (name.to_owned(), OsString::from(value)));
     let folder = tempfile::tempdir().expect("a folder");
-    let host = Host::new(folder.path().to_owned(), environment.into());
+    let host = ProgramHost::new(folder.path().to_owned(), environment.into());
     let mut program = shell("echo \"$LINES_KEY\"; echo; printf %s \"user:$LONG_KEY\" | base64; printf end");
     program.env = ["LINES_KEY", "LONG_KEY"].map(str::to_owned).into();
     let process = host.start(&program, &ProgramFiles::default(), &Vec::new());
@@ -272,14 +277,14 @@ async fn a_secret_that_no_line_holds_is_hidden_all_the_same() {
 }
 
 #[tokio::test]
-async fn lines_wait_for_each_other_up_to_the_bound() {
-    for (bytes, is_heard) in [(HELD_BYTES_MAX, false), (HELD_BYTES_MAX + 1, true)] {
+async fn buffering_for_redaction_is_bounded() {
+    for (bytes, is_heard) in [(BUFFERED_BYTES_MAX, false), (BUFFERED_BYTES_MAX + 1, true)] {
         // The end of the line counts, too.
         let script = format!("head -c {} /dev/zero | tr '\\0' x; echo; sleep 100", bytes - 1);
         let mut program = shell(&script);
         program.env = vec!["SECRET".to_owned()];
         let mut started = start(&program);
-        let told = Told {
+        let told = ProgramInput {
             bytes: Vec::new(),
             is_last: true,
         };
@@ -294,24 +299,24 @@ async fn lines_wait_for_each_other_up_to_the_bound() {
 }
 
 #[tokio::test]
-async fn half_a_line_that_is_cut_off_is_no_whole_work() {
+async fn cut_off_partial_line_marks_output_incomplete() {
     let script = "(printf total:; echo still here >&2; sleep 1000) & exit 0";
     let mut program = start(&shell(script));
     assert_eq!(exchange(&mut program, "", true).await, line("total:"));
-    let Heard::Ended(exit) = exchange(&mut program, "", true).await else {
+    let ProcessEvent::Ended(exit) = exchange(&mut program, "", true).await else {
         panic!("nothing more is heard");
     };
     assert!(exit.is_cut, "{exit:?}");
 }
 
 #[tokio::test]
-async fn a_child_that_is_left_behind_does_not_hold_the_output_open() {
+async fn leftover_child_cannot_keep_stdout_open() {
     let mut program = start(&shell("sleep 1000 & echo $!"));
-    let Heard::Line(id) = exchange(&mut program, "", true).await else {
+    let ProcessEvent::Line(id) = exchange(&mut program, "", true).await else {
         panic!("it says the id of its child");
     };
     let clock = SystemClock::new();
-    let Heard::Ended(exit) = exchange(&mut program, "", true).await else {
+    let ProcessEvent::Ended(exit) = exchange(&mut program, "", true).await else {
         panic!("it has ended");
     };
     assert!(exit.is_cut && exit.code == Some(0), "{exit:?}");
@@ -324,7 +329,7 @@ async fn a_child_that_is_left_behind_does_not_hold_the_output_open() {
 }
 
 #[tokio::test]
-async fn it_is_given_what_it_asks_for_and_no_more() {
+async fn program_inherits_only_requested_variables() {
     let mut program = shell("env | cut -d= -f1 | grep -vE '^(PWD|_|SHLVL|OLDPWD)$' | sort | tr '\\n' ' '");
     assert_eq!(
         exchange(&mut start(&program), "", true).await,
@@ -340,7 +345,7 @@ async fn it_is_given_what_it_asks_for_and_no_more() {
 }
 
 #[tokio::test]
-async fn files_of_the_bundle_are_laid_out_and_mended() {
+async fn bundle_files_are_extracted_and_repaired() {
     let folder = tempfile::tempdir().expect("a folder");
     let script = Blob::new(&b"#!/bin/sh\ncat programs/data/words.txt\n"[..]);
     let words = Blob::new(&b"hello\n"[..]);
@@ -350,10 +355,10 @@ async fn files_of_the_bundle_are_laid_out_and_mended() {
     let say = async || {
         let program = Program::new(vec!["programs/say".to_owned()]);
         let mut process = host.start(&program, &files, &Vec::new()).expect("it starts");
-        process.exchange(Told::default()).await
+        process.exchange(ProgramInput::default()).await
     };
     assert_eq!(say().await, line("hello"));
-    let laid_out = place::placed(folder.path(), &files).expect("it is there");
+    let laid_out = bundle_dirs::materialize(folder.path(), &files).expect("it is there");
     fs::remove_file(laid_out.join("programs/data/words.txt")).expect("it can be deleted");
     assert_eq!(say().await, line("hello"), "a file that is gone is written anew");
     let entries = fs::read_dir(folder.path()).expect("it is there").flatten();
@@ -375,7 +380,7 @@ async fn files_of_the_bundle_are_laid_out_and_mended() {
 
 /// They piled up, one folder for each version of each bundle that had ever run.
 #[tokio::test]
-async fn files_of_bundles_go_when_no_program_uses_them() {
+async fn unused_bundle_files_are_removed() {
     let folder = tempfile::tempdir().expect("a folder");
     let host = host(folder.path());
     assert_eq!(host.remove_unused().ok(), Some((0, 0)));
@@ -399,7 +404,7 @@ async fn files_of_bundles_go_when_no_program_uses_them() {
 
 /// The tasks of a new bundle begin together, and each of them finds that nothing is laid out yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_first_starts_at_once_all_find_their_files() {
+async fn concurrent_first_starts_all_find_their_files() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = (0..50).map(|number| {
         let script = Blob::new(&b"#!/bin/sh\nls programs | wc -l\n"[..]);
@@ -414,11 +419,11 @@ async fn many_first_starts_at_once_all_find_their_files() {
         starts.spawn(async move {
             let program = Program::new(vec![format!("programs/{number}")]);
             let mut process = host.start(&program, &files, &Vec::new()).expect("it starts");
-            process.exchange(Told::default()).await
+            process.exchange(ProgramInput::default()).await
         });
     }
     for heard in starts.join_all().await {
-        let Heard::Line(count) = heard else {
+        let ProcessEvent::Line(count) = heard else {
             panic!("it says how many files there are: {heard:?}");
         };
         assert_eq!(count.trim_ascii(), b"50");
@@ -426,7 +431,7 @@ async fn many_first_starts_at_once_all_find_their_files() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_a_trouble_of_the_job() {
+async fn missing_program_is_a_job_level_failure() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = Program::new(vec!["no-such-program".to_owned()]);
     let refused = host(folder.path())
@@ -443,12 +448,12 @@ async fn what_is_not_there_is_a_trouble_of_the_job() {
 }
 
 #[tokio::test]
-async fn the_keeper_ends_what_a_killed_runtime_leaves() {
-    let keeper = Keeper::new(std::env::temp_dir());
+async fn reaper_kills_programs_when_the_runtime_dies() {
+    let keeper = Reaper::new(std::env::temp_dir());
     let mut ids = Vec::new();
     let mut children = Vec::new();
     for _ in 0..3 {
-        keeper.watch().expect("it watches");
+        keeper.ensure_running().expect("it watches");
         let mut command = std::process::Command::new("sh");
         command.args(["-c", "trap '' TERM; sleep 1000 & wait"]);
         let child = command
@@ -458,13 +463,13 @@ async fn the_keeper_ends_what_a_killed_runtime_leaves() {
             .spawn();
         let child = child.expect("a shell");
         keeper
-            .take(rustix::process::Pid::from_child(&child))
+            .register(rustix::process::Pid::from_child(&child))
             .expect("the keeper takes it");
         ids.push(child.id().to_string());
         children.push(child);
     }
     let second: i32 = ids[1].parse().expect("a number");
-    keeper.end(rustix::process::Pid::from_raw(second).expect("it is not 0"));
+    keeper.kill_group(rustix::process::Pid::from_raw(second).expect("it is not 0"));
     dies(&ids[1]).await;
     assert!(lives(&ids[0]) && lives(&ids[2]));
     // What the operating system does with the keeper's input when this process is killed.
@@ -479,9 +484,9 @@ async fn the_keeper_ends_what_a_killed_runtime_leaves() {
 /// A program that had just begun was in no list yet when the runtime died, and one in a session of its own is in no group.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_keeper_finds_what_is_in_no_list() {
-    let keeper = Keeper::new(std::env::temp_dir());
-    let mark = keeper.watch().expect("it watches");
+async fn reaper_finds_unregistered_processes_by_marker() {
+    let keeper = Reaper::new(std::env::temp_dir());
+    let mark = keeper.ensure_running().expect("it watches");
     let start = |mark: &str| {
         let mut command = std::process::Command::new("sleep");
         let command = command.arg("30").env(MARK, mark).process_group(0);
@@ -501,9 +506,9 @@ async fn the_keeper_finds_what_is_in_no_list() {
 /// A process that has left its group and thrown its mark away still has a parent.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_keeper_finds_what_has_left_its_group_without_a_mark() {
-    let keeper = Keeper::new(std::env::temp_dir());
-    keeper.watch().expect("it watches");
+async fn reaper_finds_unmarked_processes_that_left_their_group() {
+    let keeper = Reaper::new(std::env::temp_dir());
+    keeper.ensure_running().expect("it watches");
     let mut command = std::process::Command::new("sh");
     // The second one's parent is in the group, and has lost its own.
     let script =
@@ -515,7 +520,7 @@ async fn the_keeper_finds_what_has_left_its_group_without_a_mark() {
         .spawn();
     let mut child = child.expect("a shell");
     let group = rustix::process::Pid::from_child(&child);
-    keeper.take(group).expect("the keeper takes it");
+    keeper.register(group).expect("the keeper takes it");
     let said = io::BufReader::new(child.stdout.take().expect("it is piped"));
     let ids: Vec<String> = io::BufRead::lines(said)
         .take(2)
@@ -547,25 +552,25 @@ async fn leaves(id: &str, group: &str) {
 /// Somebody may end the shell that watches: the next program has another one, which knows of those that live.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_keeper_that_was_killed_is_followed_by_another_one() {
-    let keeper = Keeper::new(std::env::temp_dir());
-    let mark = keeper.watch().expect("it watches");
+async fn killed_reaper_is_replaced() {
+    let keeper = Reaper::new(std::env::temp_dir());
+    let mark = keeper.ensure_running().expect("it watches");
     let mut command = std::process::Command::new("sleep");
     let mut child = command.arg("30").process_group(0).spawn().expect("it starts");
     keeper
-        .take(rustix::process::Pid::from_child(&child))
+        .register(rustix::process::Pid::from_child(&child))
         .expect("it is taken in");
-    let watching = keeper.shell().expect("it watches");
+    let watching = keeper.shell_pid().expect("it watches");
     rustix::process::kill_process(watching, rustix::process::Signal::KILL).expect("it lives");
     dies(&watching.as_raw_nonzero().to_string()).await;
-    assert_eq!(keeper.watch().expect("another one watches"), mark);
+    assert_eq!(keeper.ensure_running().expect("another one watches"), mark);
     drop(keeper);
     dies(&child.id().to_string()).await;
     child.wait().expect("it has ended");
 }
 
 #[tokio::test]
-async fn a_file_that_escaped_the_limit_is_reported_at_the_end() {
+async fn oversized_file_is_reported_on_exit() {
     for (bytes, excess) in [
         (1 << 20, None),
         ((1 << 20) + 1, Some("more than 1 MiB in a file")),
@@ -574,13 +579,13 @@ async fn a_file_that_escaped_the_limit_is_reported_at_the_end() {
             shell("mkdir $TMPDIR/a; ln -s /bin/sh $TMPDIR/link; echo $TMPDIR/a/file; read -r go");
         program.may.disk_mib = 1;
         let mut started = start(&program);
-        let Heard::Line(path) = exchange(&mut started, "", false).await else {
+        let ProcessEvent::Line(path) = exchange(&mut started, "", false).await else {
             panic!("it names a file");
         };
         // The file is sparse, so the warden does not count it.
         let file = fs::File::create(&*String::from_utf8_lossy(&path)).expect("a file");
         file.set_len(bytes).expect("a size");
-        let Heard::Ended(exit) = exchange(&mut started, "go\n", true).await else {
+        let ProcessEvent::Ended(exit) = exchange(&mut started, "go\n", true).await else {
             panic!("it ends");
         };
         assert_eq!(exit.excess.as_deref(), excess);

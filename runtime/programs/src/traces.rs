@@ -17,16 +17,16 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process, test_kill_process};
 
-use crate::keeper::MARK;
+use crate::reaper::MARK;
 
 /// The timeout for an insider's reply.
-const PATIENCE: Duration = Duration::from_millis(50);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The nice value of the highest scheduling priority.
-pub(crate) const HIGHEST: i32 = -20;
+pub(crate) const HIGHEST_PRIORITY: i32 = -20;
 
 /// The means of identifying one program's processes.
-pub(crate) struct Traces {
+pub(crate) struct ProcessTraces {
     /// The value of the processes' [`MARK`] variable.
     pub(crate) mark: String,
     /// `None` if the kernel cannot restrict signals.
@@ -35,11 +35,11 @@ pub(crate) struct Traces {
 
 /// A handle to a thread of this process in a program's Landlock domain. The thread exits when this is dropped.
 pub(crate) struct Insider {
-    asked: SyncSender<Request>,
+    requests: SyncSender<InsiderRequest>,
 }
 
 /// A request to identify, and optionally signal, a program's processes.
-struct Request {
+struct InsiderRequest {
     processes: Vec<Pid>,
     /// The signal to send to the program's processes, or `None` to only identify them.
     signal: Option<Signal>,
@@ -49,49 +49,49 @@ struct Request {
 }
 
 /// The request loop that the thread runs while its [`Insider`] exists.
-pub(crate) struct Duty {
-    asked: Receiver<Request>,
+pub(crate) struct InsiderLoop {
+    requests: Receiver<InsiderRequest>,
 }
 
 impl Insider {
     /// Creates an insider for the current thread, which must already be confined and must then run the returned
-    /// [`Duty`].
+    /// [`InsiderLoop`].
     ///
     /// Returns `None` if the thread can signal `outside`, a process outside the sandbox, because it would then mistake
     /// every process for the program's.
-    pub(crate) fn here(outside: Pid) -> Option<(Self, Duty)> {
+    pub(crate) fn for_current_thread(outside: Pid) -> Option<(Self, InsiderLoop)> {
         if test_kill_process(outside) != Err(Errno::PERM) {
             return None;
         }
-        let (asked, asking) = sync_channel(1);
-        Some((Self { asked }, Duty { asked: asking }))
+        let (requests, asking) = sync_channel(1);
+        Some((Self { requests }, InsiderLoop { requests: asking }))
     }
 
     /// Kills any of `processes` that belong to the program, and returns their number. Returns 1 if the insider does not
     /// reply in time.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
-        self.ask(processes, Some(Signal::KILL))
+        self.request(processes, Some(Signal::KILL))
             .map_or(1, |killed| killed.len())
     }
 
     /// Returns the `processes` that belong to the program, or `None` if the insider does not reply in time.
-    pub(crate) fn own(&self, processes: Vec<Pid>) -> Option<Vec<Pid>> {
-        self.ask(processes, None)
+    pub(crate) fn identify(&self, processes: Vec<Pid>) -> Option<Vec<Pid>> {
+        self.request(processes, None)
     }
 
     /// Sends a request with a short timeout. The watchdog must not block on the insider, which may compete for the CPU
     /// with thousands of the program's processes.
-    fn ask(&self, processes: Vec<Pid>, signal: Option<Signal>) -> Option<Vec<Pid>> {
+    fn request(&self, processes: Vec<Pid>, signal: Option<Signal>) -> Option<Vec<Pid>> {
         let (reply, replied) = sync_channel(1);
-        let request = Request {
+        let request = InsiderRequest {
             processes,
             signal,
             reply,
         };
-        if let Err(TrySendError::Full(_)) = self.asked.try_send(request) {
+        if let Err(TrySendError::Full(_)) = self.requests.try_send(request) {
             return None;
         }
-        match replied.recv_timeout(PATIENCE) {
+        match replied.recv_timeout(REPLY_TIMEOUT) {
             Ok(own) => Some(own),
             Err(RecvTimeoutError::Timeout) => None,
             // An insider that has exited finds no processes.
@@ -100,15 +100,15 @@ impl Insider {
     }
 }
 
-impl Duty {
+impl InsiderLoop {
     /// Serves requests until the [`Insider`] is dropped.
-    pub(crate) fn fulfil(self) {
+    pub(crate) fn run(self) {
         // The program has already started, so it does not inherit this priority. If raising it is not permitted, the
         // per-user process limit applies instead.
-        let _ = setpriority_process(None, HIGHEST);
+        let _ = setpriority_process(None, HIGHEST_PRIORITY);
         // The threads of one process can always signal each other.
         let own = getpid();
-        for mut request in self.asked {
+        for mut request in self.requests {
             let reaches = |process: Pid| match request.signal {
                 Some(signal) => kill_process(process, signal).is_ok(),
                 None => test_kill_process(process).is_ok(),

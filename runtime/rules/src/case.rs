@@ -2,7 +2,7 @@
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::{Amount, Usd};
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
 use anthill_contracts::ports::tool::EffectClass;
 use serde::Deserialize;
@@ -23,13 +23,13 @@ pub struct Case {
     /// The tool's effect class; [`Self::EFFECT`] if unknown.
     pub effect: Option<EffectClass>,
     pub args: Value,
-    pub spent: Spent,
+    pub spent: CaseUsage,
     /// Whether the task has read untrusted text.
     pub untrusted: bool,
     pub draft: bool,
     /// Whether the call compensates another one.
     pub undo: bool,
-    pub expect: Option<Decision>,
+    pub expect: Option<PolicyDecision>,
     /// A rule that is expected to be among the deciding rules.
     pub rule: Option<String>,
 }
@@ -37,7 +37,7 @@ pub struct Case {
 /// The fields of the variable `spent`.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Spent {
+pub struct CaseUsage {
     usd: Option<Usd>,
     tokens_in: u64,
     tokens_out: u64,
@@ -57,7 +57,7 @@ impl Default for Case {
             tool: String::new(),
             effect: None,
             args: Value::Object(Map::new()),
-            spent: Spent::default(),
+            spent: CaseUsage::default(),
             untrusted: false,
             draft: false,
             undo: false,

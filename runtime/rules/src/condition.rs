@@ -27,18 +27,18 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// A compiled expression.
 #[derive(Debug)]
-pub(crate) struct Condition {
+pub(crate) struct CelCondition {
     expression: IdedExpr,
     patterns: Vec<Pattern>,
 }
 
 /// The names that one evaluation can resolve.
-struct Names<'a> {
+struct NameResolver<'a> {
     variables: &'a Variables<'a>,
     patterns: &'a [Pattern],
 }
 
-impl Condition {
+impl CelCondition {
     /// Compiles an expression, or returns the problem and its remedy. Each regular expression decrements
     /// `patterns_left`.
     pub(crate) fn compile(source: &str, patterns_left: &mut usize) -> Result<Self, String> {
@@ -74,7 +74,7 @@ impl Condition {
     }
 
     fn interpret(&self, variables: &Variables<'_>) -> Result<bool, String> {
-        let names = Names {
+        let names = NameResolver {
             variables,
             patterns: &self.patterns,
         };
@@ -86,7 +86,7 @@ impl Condition {
     }
 }
 
-impl VariableResolver for Names<'_> {
+impl VariableResolver for NameResolver<'_> {
     fn resolve<'b>(&'b self, name: &str) -> Option<CowVal<'b, 'b>> {
         match name.strip_prefix(PATTERN) {
             Some(index) => Some(CowVal::Borrowed(self.patterns.get(index.parse::<usize>().ok()?)?)),

@@ -8,7 +8,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_text::toml_file;
@@ -17,7 +17,7 @@ use serde_json::json;
 use toml::Spanned;
 
 use crate::case::Case;
-use crate::condition::Condition;
+use crate::condition::CelCondition;
 
 /// The prefix of the names of a bundle's rules.
 const BUNDLE: &str = "bundle:";
@@ -37,7 +37,7 @@ pub enum Author {
 
 /// An error in a policy file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flaw {
+pub struct PolicyFileError {
     /// 1-based.
     pub line: usize,
     /// The problem and its remedy.
@@ -47,20 +47,20 @@ pub struct Flaw {
 /// A valid policy file. The default has no rules.
 #[derive(Debug, Default)]
 pub struct PolicyFile {
-    pub(crate) default: Option<Decision>,
-    pub(crate) rules: Arc<[Rule]>,
+    pub(crate) default: Option<PolicyDecision>,
+    pub(crate) rules: Arc<[CompiledRule]>,
     tests: Vec<Case>,
     digest: Option<Digest>,
     /// The tools that the bundle defines, if this is a bundle's policy.
-    pub(crate) own_tools: BTreeSet<String>,
+    pub(crate) bundle_tools: BTreeSet<String>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Rule {
+pub(crate) struct CompiledRule {
     pub(crate) name: String,
     tools: Option<BTreeSet<String>>,
-    pub(crate) when: Option<Condition>,
-    pub(crate) decision: Decision,
+    pub(crate) when: Option<CelCondition>,
+    pub(crate) decision: PolicyDecision,
     pub(crate) message: String,
     pub(crate) quorum: u32,
     pub(crate) approvers: Option<BTreeSet<String>>,
@@ -72,7 +72,7 @@ pub(crate) struct Rule {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileForm {
-    default: Option<Spanned<Decision>>,
+    default: Option<Spanned<PolicyDecision>>,
     #[serde(default)]
     rules: Vec<Spanned<RuleForm>>,
     #[serde(default)]
@@ -85,7 +85,7 @@ struct RuleForm {
     name: String,
     tools: Option<BTreeSet<String>>,
     when: Option<Spanned<String>>,
-    decision: Decision,
+    decision: PolicyDecision,
     #[serde(default)]
     message: String,
     quorum: Option<u32>,
@@ -94,13 +94,13 @@ struct RuleForm {
 }
 
 /// The state of validating one file.
-struct Reader {
+struct PolicyValidator {
     author: Author,
     /// The offset of each line break.
     breaks: Vec<usize>,
     names: BTreeSet<String>,
     patterns_left: usize,
-    flaws: Vec<Flaw>,
+    flaws: Vec<PolicyFileError>,
 }
 
 impl Author {
@@ -126,7 +126,7 @@ impl Author {
     }
 }
 
-impl Flaw {
+impl PolicyFileError {
     /// Describes the first error of a file in one line, and counts the others.
     pub fn summary(file: impl fmt::Display, flaws: &[Self]) -> String {
         match flaws {
@@ -137,7 +137,7 @@ impl Flaw {
     }
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for PolicyFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.line, self.message)
     }
@@ -148,12 +148,12 @@ impl PolicyFile {
     pub const IN_BUNDLE: &str = "policy.toml";
 
     /// Parses, validates and compiles a file, or returns its errors in line order.
-    pub fn parse(text: &str, author: Author) -> Result<Self, Vec<Flaw>> {
+    pub fn parse(text: &str, author: Author) -> Result<Self, Vec<PolicyFileError>> {
         if text.len() > author.bytes_max() {
             let message = format!("the file is larger than {} bytes; shorten it", author.bytes_max());
-            return Err(vec![Flaw { line: 1, message }]);
+            return Err(vec![PolicyFileError { line: 1, message }]);
         }
-        let mut reader = Reader {
+        let mut reader = PolicyValidator {
             author,
             breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
             names: BTreeSet::new(),
@@ -180,11 +180,11 @@ impl PolicyFile {
     /// Returns these rules as the policy of `bundle`. A name of one of the bundle's tools is then never treated as an
     /// alias, in any rule.
     #[must_use]
-    pub fn of_bundle(&self, bundle: &Bundle) -> Self {
+    pub fn for_bundle(&self, bundle: &Bundle) -> Self {
         Self {
             rules: Arc::clone(&self.rules),
             tests: Vec::new(),
-            own_tools: bundle.tools.keys().cloned().collect(),
+            bundle_tools: bundle.tools.keys().cloned().collect(),
             ..*self
         }
     }
@@ -211,7 +211,7 @@ impl PolicyFile {
     }
 }
 
-impl Rule {
+impl CompiledRule {
     /// Whether the rule's filter covers a tool. A name in `own`, the bundle's tools, is not treated as an alias.
     pub(crate) fn covers(&self, tool: &str, own: &BTreeSet<String>) -> bool {
         self.tools.as_ref().is_none_or(|tools| {
@@ -222,7 +222,7 @@ impl Rule {
     }
 }
 
-impl Reader {
+impl PolicyValidator {
     fn line(&self, offset: usize) -> usize {
         1 + self.breaks.partition_point(|at| *at < offset)
     }
@@ -230,12 +230,12 @@ impl Reader {
     fn reject(&mut self, offset: usize, message: impl Into<String>) {
         let line = self.line(offset);
         let message = message.into();
-        self.flaws.push(Flaw { line, message });
+        self.flaws.push(PolicyFileError { line, message });
     }
 
     fn file(&mut self, mut form: FileForm, digest: Digest) -> PolicyFile {
         if let Some(default) = &form.default
-            && (self.author, *default.get_ref()) == (Author::Bundle, Decision::Allow)
+            && (self.author, *default.get_ref()) == (Author::Bundle, PolicyDecision::Allow)
         {
             let message = "a bundle cannot set `default = \"allow\"`; remove it, or use `ask` or `deny`";
             self.reject(default.span().start, message);
@@ -251,18 +251,18 @@ impl Reader {
             rules: form.rules.into_iter().map(|rule| self.rule(rule)).collect(),
             tests: form.tests.into_iter().map(|test| self.test(test)).collect(),
             digest: Some(digest),
-            own_tools: BTreeSet::new(),
+            bundle_tools: BTreeSet::new(),
         }
     }
 
-    fn rule(&mut self, form: Spanned<RuleForm>) -> Rule {
+    fn rule(&mut self, form: Spanned<RuleForm>) -> CompiledRule {
         let offset = form.span().start;
         let form = form.into_inner();
         if let Err(problem) = self.check_rule(&form).and_then(|()| check_terms(&form)) {
             self.reject(offset, format!("rule `{}`: {problem}", form.name));
         }
         let when = form.when.as_ref().and_then(|source| {
-            let compiled = Condition::compile(source.get_ref(), &mut self.patterns_left);
+            let compiled = CelCondition::compile(source.get_ref(), &mut self.patterns_left);
             let reject =
                 |problem| self.reject(source.span().start, format!("rule `{}`: {problem}", form.name));
             compiled.map_err(reject).ok()
@@ -281,7 +281,7 @@ impl Reader {
         let fields = json!([
             name, tools, source, decision, message, quorum, approvers, expires.0
         ]);
-        Rule {
+        CompiledRule {
             name,
             tools,
             when,
@@ -301,7 +301,7 @@ impl Reader {
         if !self.names.insert(form.name.clone()) {
             return Err("an earlier rule has the same name; rename one".to_owned());
         }
-        if (self.author, form.decision) == (Author::Bundle, Decision::Allow) {
+        if (self.author, form.decision) == (Author::Bundle, PolicyDecision::Allow) {
             return Err("a bundle can only tighten the policy; use `ask` or `deny`".to_owned());
         }
         if form.tools.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -351,7 +351,7 @@ impl Reader {
 /// Checks the keys that only an `ask` rule has.
 fn check_terms(form: &RuleForm) -> Result<(), String> {
     let has_terms = form.quorum.is_some() || form.approvers.is_some() || form.expires.is_some();
-    if has_terms && form.decision != Decision::Ask {
+    if has_terms && form.decision != PolicyDecision::Ask {
         return Err("`quorum`, `approvers` and `expires` apply only to `ask`; remove them".to_owned());
     }
     let quorum = form.quorum.unwrap_or(1);

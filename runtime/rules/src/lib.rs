@@ -11,7 +11,7 @@ mod file;
 mod live;
 mod ruling;
 
-pub use case::{Case, Spent};
-pub use file::{Author, Flaw, PolicyFile};
-pub use live::{DraftSwitch, LivePolicy, Settings};
+pub use case::{Case, CaseUsage};
+pub use file::{Author, PolicyFile, PolicyFileError};
+pub use live::{DraftSwitch, LivePolicy, PolicySettings};
 pub use ruling::{Explanation, RuleOutcome, RuleResult, explain};

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{CallFacts, Policy, PolicyRuling, Rules};
 
-use crate::file::{Author, Flaw, PolicyFile};
+use crate::file::{Author, PolicyFile, PolicyFileError};
 use crate::ruling::{self, RuleResult};
 
 /// Maximum number of cached bundle files.
@@ -18,7 +18,7 @@ const CACHED_MAX: usize = 64;
 
 /// The operator's part of the policy.
 #[derive(Debug, Default)]
-pub struct Settings {
+pub struct PolicySettings {
     pub file: PolicyFile,
     /// Whether the submitter of a job may approve its calls.
     pub self_approval: bool,
@@ -32,7 +32,7 @@ pub struct Settings {
 /// A [`Policy`] whose settings can be replaced. A replacement also applies to [`Rules`] that it returned earlier.
 #[derive(Debug)]
 pub struct LivePolicy {
-    current: Arc<Current>,
+    current: Arc<LivePolicyState>,
     compiled: Mutex<BTreeMap<Digest, Arc<PolicyFile>>>,
 }
 
@@ -42,13 +42,13 @@ pub type DraftSwitch = Box<dyn Fn(&TenantId) -> bool + Send + Sync>;
 /// Returns the time at which the data was last restored from a backup.
 type RestoreTime = Box<dyn Fn() -> Option<Timestamp> + Send + Sync>;
 
-struct Current(
-    RwLock<Arc<Settings>>,
+struct LivePolicyState(
+    RwLock<Arc<PolicySettings>>,
     RwLock<Option<DraftSwitch>>,
     RwLock<Option<RestoreTime>>,
 );
 
-impl std::fmt::Debug for Current {
+impl std::fmt::Debug for LivePolicyState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
     }
@@ -56,13 +56,13 @@ impl std::fmt::Debug for Current {
 
 #[derive(Debug)]
 struct BundleRules {
-    current: Arc<Current>,
+    current: Arc<LivePolicyState>,
     bundle: String,
     file: PolicyFile,
 }
 
-impl Current {
-    fn get(&self) -> Arc<Settings> {
+impl LivePolicyState {
+    fn get(&self) -> Arc<PolicySettings> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -78,9 +78,9 @@ impl LivePolicy {
         *self.current.2.write().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(time));
     }
 
-    pub fn new(settings: Settings) -> Self {
+    pub fn new(settings: PolicySettings) -> Self {
         Self {
-            current: Arc::new(Current(
+            current: Arc::new(LivePolicyState(
                 RwLock::new(Arc::new(settings)),
                 RwLock::default(),
                 RwLock::default(),
@@ -89,12 +89,12 @@ impl LivePolicy {
         }
     }
 
-    pub fn settings(&self) -> Arc<Settings> {
+    pub fn settings(&self) -> Arc<PolicySettings> {
         self.current.get()
     }
 
     /// Replaces the settings for all later decisions.
-    pub fn replace(&self, settings: Settings) {
+    pub fn replace(&self, settings: PolicySettings) {
         *self.current.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 
@@ -105,7 +105,7 @@ impl LivePolicy {
             return Ok(Arc::clone(file));
         }
         let parsed = PolicyFile::parse(text, Author::Bundle);
-        let file = Arc::new(parsed.map_err(|flaws| Flaw::summary(PolicyFile::IN_BUNDLE, &flaws))?);
+        let file = Arc::new(parsed.map_err(|flaws| PolicyFileError::summary(PolicyFile::IN_BUNDLE, &flaws))?);
         let mut compiled = lock();
         if compiled.len() >= CACHED_MAX {
             compiled.pop_first();
@@ -121,7 +121,7 @@ impl Policy for LivePolicy {
         Ok(Arc::new(BundleRules {
             current: Arc::clone(&self.current),
             bundle: bundle.name.clone(),
-            file: file.transpose()?.unwrap_or_default().of_bundle(bundle),
+            file: file.transpose()?.unwrap_or_default().for_bundle(bundle),
         }))
     }
 
@@ -138,13 +138,13 @@ impl Rules for BundleRules {
     fn may_apply(&self, tool: &str) -> bool {
         let settings = self.current.get();
         let mut rules = settings.file.rules.iter().chain(self.file.rules.iter());
-        rules.any(|rule| rule.covers(tool, &self.file.own_tools))
+        rules.any(|rule| rule.covers(tool, &self.file.bundle_tools))
     }
 
     fn forbids(&self, facts: &CallFacts<'_>) -> bool {
         let mut is_denied = false;
         ruling::decide(&self.current.get().file, &self.file, facts, |rule, result| {
-            is_denied |= rule.decision == Decision::Deny && *result == RuleResult::Match;
+            is_denied |= rule.decision == PolicyDecision::Deny && *result == RuleResult::Match;
         });
         is_denied
     }

@@ -4,12 +4,12 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
 use serde::Serialize;
 
 use crate::condition::{Fuel, Variables};
-use crate::file::{PolicyFile, Rule};
+use crate::file::{CompiledRule, PolicyFile};
 
 /// Maximum length of the combined messages, which are journaled with each call.
 const MESSAGE_CHARS_MAX: usize = 2000;
@@ -32,7 +32,7 @@ pub enum RuleResult {
 pub struct RuleOutcome<'a> {
     pub rule: &'a str,
     /// The rule's decision for calls that it matches.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     #[serde(flatten)]
     pub result: RuleResult,
 }
@@ -46,11 +46,11 @@ pub struct Explanation<'a> {
 }
 
 /// The strictest decision so far, with the rules and the default that led to it.
-struct Tally<'a> {
-    decision: Decision,
-    rules: Vec<&'a Rule>,
+struct StrictestDecision<'a> {
+    decision: PolicyDecision,
+    rules: Vec<&'a CompiledRule>,
     /// The first rule that failed, with its error.
-    failure: Option<(&'a Rule, String)>,
+    failure: Option<(&'a CompiledRule, String)>,
     /// The message of a default that has the same decision.
     default: Option<String>,
 }
@@ -77,11 +77,11 @@ pub(crate) fn decide<'a>(
     operator: &'a PolicyFile,
     bundle: &'a PolicyFile,
     facts: &CallFacts<'_>,
-    mut observe: impl FnMut(&'a Rule, &RuleResult),
+    mut observe: impl FnMut(&'a CompiledRule, &RuleResult),
 ) -> PolicyRuling {
     let variables = OnceCell::new();
-    let mut tally = Tally {
-        decision: Decision::Allow,
+    let mut tally = StrictestDecision {
+        decision: PolicyDecision::Allow,
         rules: Vec::new(),
         failure: None,
         default: None,
@@ -92,13 +92,15 @@ pub(crate) fn decide<'a>(
         let mut has_match = false;
         for rule in file.rules.iter() {
             let result = match &rule.when {
-                _ if !rule.covers(facts.tool, &bundle.own_tools) => RuleResult::OtherTool,
+                _ if !rule.covers(facts.tool, &bundle.bundle_tools) => RuleResult::OtherTool,
                 None => RuleResult::Match,
-                Some(when) => match when.holds(variables.get_or_init(|| Variables::of(facts)), &mut fuel) {
-                    Ok(true) => RuleResult::Match,
-                    Ok(false) => RuleResult::NoMatch,
-                    Err(error) => RuleResult::Failed(error),
-                },
+                Some(when) => {
+                    match when.holds(variables.get_or_init(|| Variables::from_facts(facts)), &mut fuel) {
+                        Ok(true) => RuleResult::Match,
+                        Ok(false) => RuleResult::NoMatch,
+                        Err(error) => RuleResult::Failed(error),
+                    }
+                }
             };
             observe(rule, &result);
             has_match |= result == RuleResult::Match;
@@ -106,7 +108,7 @@ pub(crate) fn decide<'a>(
         }
         match (file.default.filter(|_| facts.effect.writes()), fallback) {
             _ if has_match => {}
-            (Some(Decision::Allow), _) | (None, None) => {}
+            (Some(PolicyDecision::Allow), _) | (None, None) => {}
             (Some(decision), _) => {
                 let word = decision.as_str();
                 tally.add_default(
@@ -120,9 +122,9 @@ pub(crate) fn decide<'a>(
     tally.ruling()
 }
 
-impl<'a> Tally<'a> {
+impl<'a> StrictestDecision<'a> {
     /// Adopts a stricter decision. Returns whether `decision` is now the strictest.
-    fn raise(&mut self, decision: Decision) -> bool {
+    fn raise(&mut self, decision: PolicyDecision) -> bool {
         if decision > self.decision {
             self.decision = decision;
             self.rules.clear();
@@ -131,17 +133,17 @@ impl<'a> Tally<'a> {
         decision == self.decision
     }
 
-    fn add_rule(&mut self, rule: &'a Rule, result: RuleResult) {
+    fn add_rule(&mut self, rule: &'a CompiledRule, result: RuleResult) {
         match result {
             RuleResult::Match if self.raise(rule.decision) => self.rules.push(rule),
-            RuleResult::Failed(error) if self.raise(Decision::Deny) => {
+            RuleResult::Failed(error) if self.raise(PolicyDecision::Deny) => {
                 self.failure.get_or_insert((rule, error));
             }
             _ => {}
         }
     }
 
-    fn add_default(&mut self, decision: Decision, message: String) {
+    fn add_default(&mut self, decision: PolicyDecision, message: String) {
         if self.raise(decision) {
             self.default.get_or_insert(message);
         }
@@ -168,7 +170,7 @@ impl<'a> Tally<'a> {
             digest: Digest::of_parts(self.rules.iter().map(|rule| rule.digest.as_bytes().as_slice())),
             ..PolicyRuling::without_rule(self.decision, message)
         };
-        if self.decision == Decision::Ask {
+        if self.decision == PolicyDecision::Ask {
             self.set_terms(&mut ruling);
         }
         ruling
@@ -189,7 +191,7 @@ impl<'a> Tally<'a> {
             ruling.approvers = common.into_iter().collect();
             return;
         }
-        ruling.decision = Decision::Deny;
+        ruling.decision = PolicyDecision::Deny;
         ruling.message = format!(
             "the call cannot be approved: its rules need a quorum of {}, but their `approvers` have {} in common",
             ruling.quorum,

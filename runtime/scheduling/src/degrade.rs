@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
 
 /// The window over which the error rate is measured.
 const WINDOW: Duration = Duration::from_mins(2);
@@ -19,7 +19,7 @@ const WINDOW: Duration = Duration::from_mins(2);
 const CALLS_MIN: u64 = 10;
 
 /// The fraction of its limit below which a metric counts as recovered.
-const AWAY: f64 = 0.5;
+const RECOVERY_RATIO: f64 = 0.5;
 
 /// The thresholds at which a tenant is degraded automatically. Without any, it never is.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -34,25 +34,25 @@ pub struct DegradeRule {
 
 /// Counts of one tenant's model and tool calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Calls {
+pub struct TenantCallCounts {
     /// All finished calls, including failed ones.
     pub ended: u64,
     pub failed: u64,
 }
 
 /// A tenant's current wait for a slot, and its calls that finished since the previous sample.
-pub type Figures = (Duration, Calls);
+pub type LoadSample = (Duration, TenantCallCounts);
 
 /// A tenant's load relative to its limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Reading {
+enum LoadBand {
     /// At or above a limit.
-    Reached,
+    AtLimit,
     /// Between a limit and half of it.
     #[default]
-    Near,
+    Elevated,
     /// Below half of every limit.
-    Away,
+    Low,
 }
 
 /// Tracks the degradation levels of all tenants.
@@ -62,17 +62,17 @@ pub struct Regulators(BTreeMap<TenantId, Regulator>);
 /// Tracks the degradation level of one tenant.
 #[derive(Debug, Default)]
 struct Regulator {
-    level: Level,
-    reading: Reading,
+    level: DegradationLevel,
+    load: LoadBand,
     /// The time of the last change to the load or the level.
     since: Duration,
     /// The call counts within the window, with the times of their samples, oldest first.
-    seen: VecDeque<(Duration, Calls)>,
+    window: VecDeque<(Duration, TenantCallCounts)>,
 }
 
 impl DegradeRule {
     /// Returns the highest ratio of a metric to its limit, or `None` if there are no limits.
-    fn nearness(&self, queue_age: Duration, error_rate: f64) -> Option<f64> {
+    fn load_ratio(&self, queue_age: Duration, error_rate: f64) -> Option<f64> {
         let waits = self
             .queue_age
             .map(|most| queue_age.as_secs_f64() / most.as_secs_f64());
@@ -90,9 +90,9 @@ impl Regulators {
     pub fn regulate(
         &mut self,
         rule: &DegradeRule,
-        figures: &BTreeMap<TenantId, Figures>,
+        figures: &BTreeMap<TenantId, LoadSample>,
         now: Duration,
-    ) -> Vec<(TenantId, Level)> {
+    ) -> Vec<(TenantId, DegradationLevel)> {
         for tenant in figures.keys() {
             if self.0.len() < Self::TENANTS_MAX {
                 self.0.entry(tenant.clone()).or_default();
@@ -106,7 +106,7 @@ impl Regulators {
             if level != before {
                 changed.push((tenant.clone(), level));
             }
-            !regulator.is_at_rest()
+            !regulator.is_idle()
         });
         changed
     }
@@ -114,27 +114,32 @@ impl Regulators {
 
 impl Regulator {
     /// Applies a sample, and returns the new level.
-    fn regulate(&mut self, rule: &DegradeRule, (queue_age, calls): Figures, now: Duration) -> Level {
+    fn regulate(
+        &mut self,
+        rule: &DegradeRule,
+        (queue_age, calls): LoadSample,
+        now: Duration,
+    ) -> DegradationLevel {
         let error_rate = self.error_rate(calls, now);
-        let Some(nearness) = rule.nearness(queue_age, error_rate) else {
+        let Some(nearness) = rule.load_ratio(queue_age, error_rate) else {
             *self = Self::default();
             return self.level;
         };
         let reading = if nearness >= 1.0 {
-            Reading::Reached
-        } else if nearness < AWAY {
-            Reading::Away
+            LoadBand::AtLimit
+        } else if nearness < RECOVERY_RATIO {
+            LoadBand::Low
         } else {
-            Reading::Near
+            LoadBand::Elevated
         };
-        if reading != self.reading {
-            self.reading = reading;
+        if reading != self.load {
+            self.load = reading;
             self.since = now;
         }
         let lasted = now.saturating_sub(self.since);
         let level = match reading {
-            Reading::Reached if lasted >= rule.lasting => self.level.higher(),
-            Reading::Away if lasted >= 2 * rule.lasting => self.level.lower(),
+            LoadBand::AtLimit if lasted >= rule.lasting => self.level.higher(),
+            LoadBand::Low if lasted >= 2 * rule.lasting => self.level.lower(),
             _ => return self.level,
         };
         // Restart the timer for the next level change.
@@ -144,23 +149,23 @@ impl Regulator {
     }
 
     /// Adds `calls` to the window, and returns the fraction of its calls that failed.
-    fn error_rate(&mut self, calls: Calls, now: Duration) -> f64 {
+    fn error_rate(&mut self, calls: TenantCallCounts, now: Duration) -> f64 {
         if calls.ended > 0 {
-            self.seen.push_back((now, calls));
+            self.window.push_back((now, calls));
         }
-        let is_over = |(at, _): &mut (Duration, Calls)| now.saturating_sub(*at) >= WINDOW;
-        while self.seen.pop_front_if(is_over).is_some() {}
-        let ended: u64 = self.seen.iter().map(|(_, calls)| calls.ended).sum();
+        let is_over = |(at, _): &mut (Duration, TenantCallCounts)| now.saturating_sub(*at) >= WINDOW;
+        while self.window.pop_front_if(is_over).is_some() {}
+        let ended: u64 = self.window.iter().map(|(_, calls)| calls.ended).sum();
         if ended < CALLS_MIN {
             return 0.0;
         }
-        let failed: u64 = self.seen.iter().map(|(_, calls)| calls.failed).sum();
+        let failed: u64 = self.window.iter().map(|(_, calls)| calls.failed).sum();
         failed as f64 / ended as f64
     }
 
     /// Whether this is equivalent to a new regulator, and can be dropped.
-    fn is_at_rest(&self) -> bool {
-        self.level == Level::Usual && self.reading != Reading::Reached && self.seen.is_empty()
+    fn is_idle(&self) -> bool {
+        self.level == DegradationLevel::Usual && self.load != LoadBand::AtLimit && self.window.is_empty()
     }
 }
 

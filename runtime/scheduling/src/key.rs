@@ -16,22 +16,22 @@ const ADMIN: &str = "admin";
 const USER: &str = "user";
 
 /// Length of an id. About 2^47 possible ids make collisions unlikely.
-const ID_LETTERS: usize = 8;
+const ID_CHARS: usize = 8;
 
 /// Length of a secret, which encodes 160 bits.
-const SECRET_LETTERS: usize = 27;
+const SECRET_CHARS: usize = 27;
 
 /// Length of a checksum, which encodes 32 bits.
-const CHECKSUM_LETTERS: usize = 6;
+const CHECKSUM_CHARS: usize = 6;
 
 /// The number of characters generated from one random 128-bit number.
-const DRAWN_LETTERS: usize = 21;
+const CHARS_PER_U128: usize = 21;
 
 /// Base 62, in ASCII order.
 const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The context string for domain separation of key hashes.
-const HASHED_FOR: &str = "anthill 2026 api key";
+const HASH_CONTEXT: &str = "anthill 2026 api key";
 
 /// The error for a malformed key or a wrong checksum. It omits the input, which may be most of a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -50,11 +50,11 @@ pub struct KeyParts {
 }
 
 impl KeyParts {
-    fn of(kind: &str, id: &str, text: &str) -> Self {
+    fn new(kind: &str, id: &str, text: &str) -> Self {
         Self {
             id: id.to_owned(),
             is_admin: kind == ADMIN,
-            hash: blake3::derive_key(HASHED_FOR, text.as_bytes()).into(),
+            hash: blake3::derive_key(HASH_CONTEXT, text.as_bytes()).into(),
         }
     }
 }
@@ -64,20 +64,19 @@ pub struct KeyText;
 
 impl KeyText {
     /// Generates a key from `random`. Returns its text, which is shown only once, and the parts to store.
-    pub fn make(is_admin: bool, random: [u128; 2]) -> (String, KeyParts) {
+    pub fn generate(is_admin: bool, random: [u128; 2]) -> (String, KeyParts) {
         let [first, second] = random;
-        let drawn =
-            letters(first, DRAWN_LETTERS) + &letters(second, ID_LETTERS + SECRET_LETTERS - DRAWN_LETTERS);
-        let (id, secret) = drawn.split_at(ID_LETTERS);
+        let drawn = base62(first, CHARS_PER_U128) + &base62(second, ID_CHARS + SECRET_CHARS - CHARS_PER_U128);
+        let (id, secret) = drawn.split_at(ID_CHARS);
         let kind = if is_admin { ADMIN } else { USER };
         let body = format!("{PREFIX}_{kind}_{id}_{secret}");
         let text = format!("{body}_{}", checksum(&body));
-        let parts = KeyParts::of(kind, id, &text);
+        let parts = KeyParts::new(kind, id, &text);
         (text, parts)
     }
 
     /// Parses a key and verifies its checksum. Does not check that the key exists or is still valid.
-    pub fn read(text: &str) -> Result<KeyParts, KeyTextError> {
+    pub fn parse(text: &str) -> Result<KeyParts, KeyTextError> {
         let (body, sum) = text.rsplit_once('_').ok_or(KeyTextError)?;
         if sum != checksum(body) {
             return Err(KeyTextError);
@@ -85,9 +84,9 @@ impl KeyText {
         let parts: Vec<&str> = body.splitn(5, '_').collect();
         match parts[..] {
             [PREFIX, kind @ (ADMIN | USER), id, secret]
-                if is_word(id, ID_LETTERS) && is_word(secret, SECRET_LETTERS) =>
+                if is_base62(id, ID_CHARS) && is_base62(secret, SECRET_CHARS) =>
             {
-                Ok(KeyParts::of(kind, id, text))
+                Ok(KeyParts::new(kind, id, text))
             }
             _ => Err(KeyTextError),
         }
@@ -95,7 +94,7 @@ impl KeyText {
 }
 
 /// Returns the `count` least significant base-62 digits of `number`.
-fn letters(mut number: u128, count: usize) -> String {
+fn base62(mut number: u128, count: usize) -> String {
     let mut letters = String::with_capacity(count);
     for _ in 0..count {
         let digit = usize::try_from(number % 62).expect("a remainder of 62 is small");
@@ -106,10 +105,10 @@ fn letters(mut number: u128, count: usize) -> String {
 }
 
 fn checksum(body: &str) -> String {
-    letters(crc32fast::hash(body.as_bytes()).into(), CHECKSUM_LETTERS)
+    base62(crc32fast::hash(body.as_bytes()).into(), CHECKSUM_CHARS)
 }
 
-fn is_word(text: &str, letters: usize) -> bool {
+fn is_base62(text: &str, letters: usize) -> bool {
     text.len() == letters && text.bytes().all(|letter| ALPHABET.contains(&letter))
 }
 

@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anthill_contracts::id::NodeId;
-use anthill_contracts::ports::cluster::{Departure, NodeCard, Poll, Polled, Renewal};
+use anthill_contracts::ports::cluster::{ClusterPollResult, Departure, NodeCard, Poll, Renewal};
 
 /// The polling interval of an idle node, unless its lease is very short.
 const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns the control version of a cluster.
-pub fn control_version(polled: &Polled) -> u64 {
+pub fn control_version(polled: &ClusterPollResult) -> u64 {
     polled.versions.values().copied().max().unwrap_or_default()
 }
 
 /// Whether every node has applied a control version or departed. A node that joins later applies it before it trusts its lease.
-pub fn is_applied_everywhere(polled: &Polled, version: u64) -> bool {
+pub fn is_applied_everywhere(polled: &ClusterPollResult, version: u64) -> bool {
     control_version(polled) >= version && polled.nodes.iter().all(|node| node.applied >= version)
 }
 
 /// A successful poll and its result.
 #[derive(Debug, Clone, Copy)]
-pub struct Contact<'a> {
+pub struct CompletedPoll<'a> {
     /// The request.
     pub poll: Poll,
     /// A time no later than when the request was sent.
@@ -33,7 +33,7 @@ pub struct Contact<'a> {
     /// A time no earlier than when the response arrived.
     pub received: Duration,
     /// The response.
-    pub polled: &'a Polled,
+    pub polled: &'a ClusterPollResult,
     /// The descriptions of the nodes, which include their lease periods.
     pub cards: &'a BTreeMap<NodeId, NodeCard>,
 }
@@ -51,12 +51,12 @@ pub struct NodeLease {
     pending: Option<(u64, Duration)>,
     is_over: bool,
     received: Duration,
-    peers: BTreeMap<NodeId, Observation>,
+    peers: BTreeMap<NodeId, PeerObservation>,
 }
 
 /// Tracks the time since a peer last renewed its lease.
 #[derive(Debug, Clone, Copy)]
-struct Observation {
+struct PeerObservation {
     renewals: u64,
     period: Duration,
     silence: Duration,
@@ -100,7 +100,7 @@ impl NodeLease {
     }
 
     /// Handles a successful poll, and returns the nodes to expire.
-    pub fn on_contact(&mut self, contact: Contact<'_>) -> Vec<(NodeId, Departure)> {
+    pub fn on_poll(&mut self, contact: CompletedPoll<'_>) -> Vec<(NodeId, Departure)> {
         let nodes = &contact.polled.nodes;
         if self.is_over || nodes.iter().all(|node| node.node_id != self.node_id) {
             self.end();
@@ -120,7 +120,7 @@ impl NodeLease {
         self.observe(contact);
         let silent = self.peers.iter().filter(|(_, peer)| peer.silence >= peer.period);
         silent
-            .map(|(node_id, &Observation { renewals, .. })| (*node_id, Departure::Expired { renewals }))
+            .map(|(node_id, &PeerObservation { renewals, .. })| (*node_id, Departure::Expired { renewals }))
             .collect()
     }
 
@@ -161,7 +161,7 @@ impl NodeLease {
         peer.is_some_and(|peer| peer.silence > peer.period / 2)
     }
 
-    fn observe(&mut self, contact: Contact<'_>) {
+    fn observe(&mut self, contact: CompletedPoll<'_>) {
         let elapsed = contact.received.saturating_sub(self.received);
         let peers = contact
             .polled
@@ -169,7 +169,7 @@ impl NodeLease {
             .iter()
             .filter(|node| node.node_id != self.node_id);
         let peers = peers.filter_map(|node| {
-            let mut peer = Observation {
+            let mut peer = PeerObservation {
                 renewals: node.renewals,
                 period: Duration::from_millis(contact.cards.get(&node.node_id)?.lease_ms),
                 silence: Duration::ZERO,

@@ -3,28 +3,28 @@
 //! A step's worst case is reserved before it runs. Afterwards its actual cost is committed and the rest is released. In
 //! the job and in each task, `committed + reserved <= limit` always holds (invariant I8), except for costs that have
 //! already been incurred, whose excess is tracked. An actual cost may exceed its reservation if a provider does not
-//! enforce the cap ([`Ledger::overrun`]), and journaled amounts are booked even if the limits have since been lowered.
+//! enforce the cap ([`BudgetLedger::overrun`]), and journaled amounts are booked even if the limits have since been lowered.
 //!
 //! A reservation belongs to a step rather than an attempt, so the next attempt at an unfinished step reuses it.
 //! Reservations are not RAII guards, because a crash would drop them, and their purpose is to survive crashes. If an
 //! agent or its process dies after a request was sent, the step may already have been billed, so the next attempt
-//! reserves its cost again ([`Ledger::lose`]).
+//! reserves its cost again ([`BudgetLedger::charge_lost_call`]).
 
 mod account;
 
 use std::collections::BTreeMap;
 
-use account::Account;
+use account::BudgetAccount;
 use anthill_contracts::id::{StepId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use serde::{Deserialize, Serialize};
 
 /// The limits, spending and reservations of a job and its tasks.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ledger {
-    job: Account,
-    tasks: BTreeMap<TaskId, Account>,
-    held: BTreeMap<StepId, Held>,
+pub struct BudgetLedger {
+    job: BudgetAccount,
+    tasks: BTreeMap<TaskId, BudgetAccount>,
+    held: BTreeMap<StepId, OpenReservation>,
     /// The amount charged to the job but to no task.
     taskless: Amount,
     overrun: Amount,
@@ -32,7 +32,7 @@ pub struct Ledger {
 
 /// A step's reservation.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Held {
+struct OpenReservation {
     task_id: TaskId,
     amount: Amount,
     /// Whether the model request has been sent, so that the amount may already be spent.
@@ -40,21 +40,21 @@ struct Held {
     is_asked: bool,
 }
 
-/// The result of a successful reservation. Only [`Reserved::Again`] needs no new journal event.
+/// The result of a successful reservation. Only [`ReserveOutcome::Unchanged`] needs no new journal event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reserved {
+pub enum ReserveOutcome {
     /// A new reservation was made.
-    Fresh,
+    Created,
     /// The step's smaller reservation was raised to this amount.
     Raised(Amount),
     /// The step's existing reservation already suffices.
-    Again,
+    Unchanged,
 }
 
 /// The error when an amount would exceed a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the budget of the {owner} does not have enough {dimension} left")]
-pub struct Refusal {
+pub struct BudgetExceeded {
     pub dimension: Dimension,
     pub owner: LimitOwner,
 }
@@ -77,7 +77,7 @@ impl std::fmt::Display for LimitOwner {
 
 /// A violated ledger invariant, which always indicates a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum LedgerInvariantError {
     /// The job exceeds a limit by more than incurred costs explain.
     #[error("the job is above its limit of {0}")]
     JobAboveLimit(Dimension),
@@ -95,11 +95,11 @@ pub enum Broken {
     JobCommitted,
 }
 
-impl Ledger {
+impl BudgetLedger {
     /// Creates an empty ledger for a job with these limits.
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: BudgetLimits) -> Self {
         Self {
-            job: Account::new(limits),
+            job: BudgetAccount::new(limits),
             tasks: BTreeMap::new(),
             held: BTreeMap::new(),
             taskless: Amount::ZERO,
@@ -109,25 +109,25 @@ impl Ledger {
 
     /// Raises the job's limits to `limits`. Missing or lower values are ignored, and unlimited dimensions stay
     /// unlimited.
-    pub fn set_limits(&mut self, limits: Limits) {
-        let raised = account::raised(self.job.limits(), &limits);
+    pub fn raise_limits(&mut self, limits: BudgetLimits) {
+        let raised = account::raised_limits(self.job.limits(), &limits);
         self.job.set_limits(raised);
     }
 
     /// Returns the job's limits.
-    pub fn limits(&self) -> Limits {
+    pub fn limits(&self) -> BudgetLimits {
         *self.job.limits()
     }
 
     /// Replaces the job's limits, even with lower ones.
-    pub fn replace_limits(&mut self, limits: Limits) {
+    pub fn replace_limits(&mut self, limits: BudgetLimits) {
         self.job.set_limits(limits);
     }
 
     /// Sets a task's own limits, replacing any earlier ones. A task that is never opened is subject only to the job's
     /// limits.
-    pub fn open_task(&mut self, task_id: TaskId, limits: Limits) {
-        self.task(task_id).set_limits(limits);
+    pub fn open_task(&mut self, task_id: TaskId, limits: BudgetLimits) {
+        self.task_account(task_id).set_limits(limits);
     }
 
     /// Reserves a step's worst case in both the job and the task. On error, nothing changes.
@@ -136,86 +136,91 @@ impl Ledger {
     ///
     /// # Panics
     /// Panics if the step has a reservation under another task. Step ids are derived from their task's id.
-    pub fn reserve(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) -> Result<Reserved, Refusal> {
+    pub fn reserve(
+        &mut self,
+        task_id: TaskId,
+        step_id: StepId,
+        amount: Amount,
+    ) -> Result<ReserveOutcome, BudgetExceeded> {
         let Some(kept) = self.reservation(task_id, step_id) else {
-            self.take(task_id, step_id, amount, amount)?;
-            return Ok(Reserved::Fresh);
+            self.reserve_extra(task_id, step_id, amount, amount)?;
+            return Ok(ReserveOutcome::Created);
         };
         let missing = amount.minus(kept);
         if missing.is_zero() {
-            return Ok(Reserved::Again);
+            return Ok(ReserveOutcome::Unchanged);
         }
         let whole = kept.plus(missing);
-        self.take(task_id, step_id, missing, whole)?;
-        Ok(Reserved::Raised(whole))
+        self.reserve_extra(task_id, step_id, missing, whole)?;
+        Ok(ReserveOutcome::Raised(whole))
     }
 
     /// Restores a journaled reservation regardless of the current limits, because a provider may already have been
     /// called. If the step has a reservation, the larger amount in each dimension applies.
     ///
     /// # Panics
-    /// See [`Ledger::reserve`].
+    /// See [`BudgetLedger::reserve`].
     pub fn adopt(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
         let kept = self.reservation(task_id, step_id).unwrap_or(Amount::ZERO);
         // Cap the amount so that the sum cannot saturate, or it could not be released exactly.
-        let missing = account::least(amount.minus(kept), account::headroom(self.job.reserved()));
+        let missing = account::min_amount(amount.minus(kept), account::headroom(self.job.reserved()));
         self.job.adopt(missing);
-        self.task(task_id).adopt(missing);
-        self.keep(task_id, step_id, kept.plus(missing));
+        self.task_account(task_id).adopt(missing);
+        self.store_reservation(task_id, step_id, kept.plus(missing));
     }
 
     /// Commits a step's actual cost and releases the rest of its reservation. Any excess is also committed, and
     /// recorded as overrun. Does nothing if the step has no reservation.
     pub fn settle(&mut self, step_id: StepId, actual: Amount) {
-        let Some(Held { task_id, amount, .. }) = self.held.remove(&step_id) else {
+        let Some(OpenReservation { task_id, amount, .. }) = self.held.remove(&step_id) else {
             return;
         };
         self.overrun = self.overrun.plus(actual.minus(amount));
         self.job.settle(amount, actual);
-        self.task(task_id).settle(amount, actual);
+        self.task_account(task_id).settle(amount, actual);
     }
 
     /// Records that a step's model request is being sent, so its reservation may be spent from now on.
-    pub fn ask(&mut self, step_id: StepId) {
+    pub fn mark_sent(&mut self, step_id: StepId) {
         if let Some(held) = self.held.get_mut(&step_id) {
             held.is_asked = true;
         }
     }
 
     /// Whether a step's model request was sent and its outcome is still unknown.
-    pub fn is_asked(&self, step_id: StepId) -> bool {
+    pub fn is_sent(&self, step_id: StepId) -> bool {
         self.held.get(&step_id).is_some_and(|held| held.is_asked)
     }
 
     /// Commits the possible cost of a step whose outcome is unknown. The step keeps the rest of its reservation, and
     /// must reserve this amount again when it is retried. Does nothing if the step has no reservation.
-    pub fn lose(&mut self, step_id: StepId, cost: Amount) {
+    pub fn charge_lost_call(&mut self, step_id: StepId, cost: Amount) {
         let Some(held) = self.held.get_mut(&step_id) else {
             return;
         };
         let task_id = held.task_id;
-        let lost = account::least(held.amount, cost);
+        let lost = account::min_amount(held.amount, cost);
         held.amount = held.amount.minus(lost);
         held.is_asked = false;
         self.job.settle(lost, cost);
-        self.task(task_id).settle(lost, cost);
+        self.task_account(task_id).settle(lost, cost);
     }
 
     /// Releases a step's unused reservation, if it has one.
     pub fn release(&mut self, step_id: StepId) {
-        let Some(Held { task_id, amount, .. }) = self.held.remove(&step_id) else {
+        let Some(OpenReservation { task_id, amount, .. }) = self.held.remove(&step_id) else {
             return;
         };
         self.job.release(amount);
-        self.task(task_id).release(amount);
+        self.task_account(task_id).release(amount);
     }
 
     /// Commits a cost without a reservation, such as the start of an agent. On error, nothing changes.
-    pub fn charge(&mut self, task_id: Option<TaskId>, amount: Amount) -> Result<(), Refusal> {
-        self.room(task_id, &amount)?;
+    pub fn charge(&mut self, task_id: Option<TaskId>, amount: Amount) -> Result<(), BudgetExceeded> {
+        self.check_affordable(task_id, &amount)?;
         self.job.commit(amount);
         match task_id {
-            Some(task_id) => self.task(task_id).commit(amount),
+            Some(task_id) => self.task_account(task_id).commit(amount),
             None => self.taskless = self.taskless.plus(amount),
         }
         Ok(())
@@ -223,7 +228,7 @@ impl Ledger {
 
     /// Commits an incurred cost regardless of the limits, such as the wall time of an earlier run.
     pub fn charge_unchecked(&mut self, amount: Amount) {
-        self.job.book(amount);
+        self.job.commit_unchecked(amount);
         self.taskless = self.taskless.plus(amount);
     }
 
@@ -239,12 +244,16 @@ impl Ledger {
 
     /// Returns a task's total spending.
     pub fn task_committed(&self, task_id: TaskId) -> Amount {
-        self.tasks.get(&task_id).map_or(Amount::ZERO, Account::committed)
+        self.tasks
+            .get(&task_id)
+            .map_or(Amount::ZERO, BudgetAccount::committed)
     }
 
     /// Returns the total reserved for a task's steps in flight.
     pub fn task_reserved(&self, task_id: TaskId) -> Amount {
-        self.tasks.get(&task_id).map_or(Amount::ZERO, Account::reserved)
+        self.tasks
+            .get(&task_id)
+            .map_or(Amount::ZERO, BudgetAccount::reserved)
     }
 
     /// Returns the total by which actual costs exceeded their reservations.
@@ -260,12 +269,12 @@ impl Ledger {
     }
 
     /// Whether a step has a reservation.
-    pub fn holds(&self, step_id: StepId) -> bool {
+    pub fn has_reservation(&self, step_id: StepId) -> bool {
         self.held.contains_key(&step_id)
     }
 
     /// Returns the amount that is reserved for a step.
-    pub fn held_by(&self, step_id: StepId) -> Amount {
+    pub fn reserved_for(&self, step_id: StepId) -> Amount {
         self.held.get(&step_id).map_or(Amount::ZERO, |held| held.amount)
     }
 
@@ -287,9 +296,9 @@ impl Ledger {
 
     /// Checks the invariants: no scope exceeds a limit by more than incurred costs explain, and the reserved and
     /// committed totals match their parts.
-    pub fn check(&self) -> Result<(), Broken> {
-        if let Some(dimension) = self.job.excess() {
-            return Err(Broken::JobAboveLimit(dimension));
+    pub fn check(&self) -> Result<(), LedgerInvariantError> {
+        if let Some(dimension) = self.job.unexplained_excess() {
+            return Err(LedgerInvariantError::JobAboveLimit(dimension));
         }
         let mut held = BTreeMap::<TaskId, Amount>::new();
         for (task_id, _, amount) in self.outstanding() {
@@ -298,19 +307,19 @@ impl Ledger {
         }
         let mut committed = self.taskless;
         for (task_id, account) in &self.tasks {
-            if let Some(dimension) = account.excess() {
-                return Err(Broken::TaskAboveLimit(*task_id, dimension));
+            if let Some(dimension) = account.unexplained_excess() {
+                return Err(LedgerInvariantError::TaskAboveLimit(*task_id, dimension));
             }
             if account.reserved() != held.get(task_id).copied().unwrap_or_default() {
-                return Err(Broken::TaskReserved(*task_id));
+                return Err(LedgerInvariantError::TaskReserved(*task_id));
             }
             committed = committed.plus(account.committed());
         }
         if self.job.reserved() != held.into_values().fold(Amount::ZERO, Amount::plus) {
-            return Err(Broken::JobReserved);
+            return Err(LedgerInvariantError::JobReserved);
         }
         if self.job.committed() != committed {
-            return Err(Broken::JobCommitted);
+            return Err(LedgerInvariantError::JobCommitted);
         }
         Ok(())
     }
@@ -323,23 +332,23 @@ impl Ledger {
     }
 
     /// Reserves `extra` in the job and the task, bringing the step's reservation to `whole`.
-    fn take(
+    fn reserve_extra(
         &mut self,
         task_id: TaskId,
         step_id: StepId,
         extra: Amount,
         whole: Amount,
-    ) -> Result<(), Refusal> {
-        self.room(Some(task_id), &extra)?;
+    ) -> Result<(), BudgetExceeded> {
+        self.check_affordable(Some(task_id), &extra)?;
         self.job.reserve(extra);
-        self.task(task_id).reserve(extra);
-        self.keep(task_id, step_id, whole);
+        self.task_account(task_id).reserve(extra);
+        self.store_reservation(task_id, step_id, whole);
         Ok(())
     }
 
     /// Stores a step's reservation, and marks its request as not yet sent.
-    fn keep(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
-        let held = Held {
+    fn store_reservation(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
+        let held = OpenReservation {
             task_id,
             amount,
             is_asked: false,
@@ -348,17 +357,19 @@ impl Ledger {
     }
 
     /// Checks that both the job and the task can afford `wish`.
-    fn room(&self, task_id: Option<TaskId>, wish: &Amount) -> Result<(), Refusal> {
-        let refuse = |owner| move |dimension| Err(Refusal { dimension, owner });
-        self.job.lacks(wish).map_or(Ok(()), refuse(LimitOwner::Job))?;
+    fn check_affordable(&self, task_id: Option<TaskId>, wish: &Amount) -> Result<(), BudgetExceeded> {
+        let refuse = |owner| move |dimension| Err(BudgetExceeded { dimension, owner });
+        self.job
+            .short_dimension(wish)
+            .map_or(Ok(()), refuse(LimitOwner::Job))?;
         task_id
             .and_then(|task_id| self.tasks.get(&task_id))
-            .and_then(|account| account.lacks(wish))
+            .and_then(|account| account.short_dimension(wish))
             .map_or(Ok(()), refuse(LimitOwner::Task))
     }
 
     /// Returns a task's account, creating one without limits if necessary.
-    fn task(&mut self, task_id: TaskId) -> &mut Account {
+    fn task_account(&mut self, task_id: TaskId) -> &mut BudgetAccount {
         self.tasks.entry(task_id).or_default()
     }
 }

@@ -6,13 +6,13 @@
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
-pub mod chunks;
 pub mod degrade;
+pub mod fair_queue;
 pub mod key;
 pub mod lease;
 pub mod ledger;
 pub mod periods;
 pub mod rollout;
-pub mod turns;
+pub mod shared_budget;
 
-pub use ledger::{Broken, Ledger, LimitOwner, Refusal, Reserved};
+pub use ledger::{BudgetExceeded, BudgetLedger, LedgerInvariantError, LimitOwner, ReserveOutcome};

@@ -5,18 +5,19 @@
 //! minute, leaving no definite time at which work resumes. A call is charged to the periods in which it ends. Until
 //! then its worst case is reserved in all periods, even across midnight, so that no period ends above its limit.
 
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use anthill_contracts::ports::clock::Timestamp;
 pub use anthill_contracts::ports::operations::Period;
 use anthill_contracts::ports::operations::PeriodLimits;
 
 /// The dimensions that are limited across jobs.
-pub(crate) const COUNTED: [Dimension; 3] = [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
+pub(crate) const PERIOD_DIMENSIONS: [Dimension; 3] =
+    [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
 
 /// The reason why a call does not fit a budget. In the derived order, the longest-lasting shortage is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
-    pub cause: Cause,
+    pub cause: ShortageCause,
     /// The end of the period.
     pub until: Timestamp,
     pub period: Period,
@@ -29,7 +30,7 @@ pub struct Shortage {
 
 /// The cause of a shortage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum ShortageCause {
     /// Reservations of calls in flight. The call may fit once they end.
     Reserved,
     /// Past spending. The call may fit in the next period.
@@ -40,38 +41,38 @@ pub enum Cause {
 
 /// The spending in the current periods, and the reservations of calls in flight.
 #[derive(Debug, Clone, Default)]
-pub struct Spending {
+pub struct PeriodSpending {
     /// The start of each period and the spending since then, in the order of [`Period::ALL`].
     spent: [(Timestamp, Amount); 3],
     reserved: Amount,
 }
 
-impl Spending {
+impl PeriodSpending {
     /// Adds earlier spending to the period that contains `now`.
-    pub fn add(&mut self, period: Period, now: Timestamp, amount: Amount) {
-        self.turn_to(now);
+    pub fn add_spent(&mut self, period: Period, now: Timestamp, amount: Amount) {
+        self.roll_over(now);
         let (_, spent) = &mut self.spent[period as usize];
         *spent = spent.plus(amount);
     }
 
     /// Returns the spending in the period that contains `now`.
     pub fn spent(&mut self, period: Period, now: Timestamp) -> Amount {
-        self.turn_to(now);
+        self.roll_over(now);
         self.spent[period as usize].1
     }
 
     /// Returns the reason why a call that may cost `worst` does not fit the budget now, or `None` if it fits.
     /// Dimensions that the call does not use are ignored.
     pub fn shortage(&mut self, budget: &PeriodLimits, now: Timestamp, worst: Amount) -> Option<Shortage> {
-        self.turn_to(now);
+        self.roll_over(now);
         let mut found: Option<Shortage> = None;
         for (period, (start, spent)) in Period::ALL.into_iter().zip(&self.spent) {
-            for dimension in COUNTED {
+            for dimension in PERIOD_DIMENSIONS {
                 let Some(limit) = period.limits(budget).get(dimension) else {
                     continue;
                 };
                 let counts = [worst, *spent, self.reserved].map(|amount| amount.get(dimension));
-                let shortage = cause(limit, counts).map(|cause| Shortage {
+                let shortage = shortage_cause(limit, counts).map(|cause| Shortage {
                     cause,
                     until: period.end(*start),
                     period,
@@ -102,7 +103,7 @@ impl Spending {
 
     /// Books a call's cost and releases its reservation.
     pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
-        self.turn_to(now);
+        self.roll_over(now);
         self.reserved = self.reserved.minus(reserved);
         for (_, spent) in &mut self.spent {
             *spent = spent.plus(cost);
@@ -110,7 +111,7 @@ impl Spending {
     }
 
     /// Resets the periods that have ended. A clock that is set back resets none.
-    fn turn_to(&mut self, now: Timestamp) {
+    fn roll_over(&mut self, now: Timestamp) {
         for (period, spent) in Period::ALL.into_iter().zip(&mut self.spent) {
             let start = period.start(now);
             if start > spent.0 {
@@ -128,30 +129,33 @@ pub fn nearly_spent(budget: &PeriodLimits, amounts: [&Amount; 3]) -> Option<(Per
             let limit = period.limits(budget).get(*dimension);
             limit.is_some_and(|limit| spent.get(*dimension) >= limit - limit / 10)
         };
-        Some((period, COUNTED.into_iter().find(is_near)?))
+        Some((period, PERIOD_DIMENSIONS.into_iter().find(is_near)?))
     })
 }
 
 /// Returns the fraction of a period's budget that is spent in its most used dimension, or 0 if none is limited.
-pub fn share_spent(limits: &Limits, spent: &Amount) -> f64 {
+pub fn fraction_spent(limits: &BudgetLimits, spent: &Amount) -> f64 {
     let share = |dimension| {
         let limit = limits.get(dimension)?;
         Some(spent.get(dimension) as f64 / limit.max(1) as f64)
     };
-    COUNTED.into_iter().filter_map(share).fold(0.0, f64::max)
+    PERIOD_DIMENSIONS
+        .into_iter()
+        .filter_map(share)
+        .fold(0.0, f64::max)
 }
 
 /// Returns the reason why `worst` does not fit within `limit` on top of `spent` and `reserved`, or `None` if it fits.
-const fn cause(limit: u64, [worst, spent, reserved]: [u64; 3]) -> Option<Cause> {
+const fn shortage_cause(limit: u64, [worst, spent, reserved]: [u64; 3]) -> Option<ShortageCause> {
     let with_spent = worst.saturating_add(spent);
     if worst == 0 || with_spent.saturating_add(reserved) <= limit {
         None
     } else if worst > limit {
-        Some(Cause::Limit)
+        Some(ShortageCause::Limit)
     } else if with_spent > limit {
-        Some(Cause::Spent)
+        Some(ShortageCause::Spent)
     } else {
-        Some(Cause::Reserved)
+        Some(ShortageCause::Reserved)
     }
 }
 

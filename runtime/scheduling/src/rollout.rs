@@ -7,9 +7,9 @@ use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::provenance::Trial;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::rollouts::{
-    Evidence, Rollout, RolloutRequest, RolloutState, Stage, Tally, Trigger,
+    RollbackEvidence, RollbackTrigger, Rollout, RolloutRequest, RolloutStage, RolloutState, RolloutTally,
 };
-use sequential::Test;
+use sequential::SequentialTest;
 use serde::{Deserialize, Serialize};
 
 mod sequential;
@@ -17,7 +17,7 @@ mod sequential;
 /// Maximum number of tenants in the tenant stage.
 const LISTED_MAX: usize = 100;
 /// The number of counted jobs to remember, so that a job that resumes and ends again counts only once.
-const REMEMBERED: usize = 256;
+const COUNTED_JOBS_MAX: usize = 256;
 
 /// The maximum drop in the candidate's mean score, in thousandths, that still allows a rollout to advance
 /// automatically.
@@ -25,14 +25,14 @@ const SCORE_TOLERANCE: u64 = 50;
 
 /// A rollout and the state of its statistical tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Course {
+pub struct RolloutMachine {
     /// The publicly visible state.
     pub rollout: Rollout,
-    tests: [Test; 4],
+    tests: [SequentialTest; 4],
     counted: VecDeque<JobId>,
     /// Set once the stage's required number of jobs have started.
     #[serde(default)]
-    pub closing: Option<Closing>,
+    pub closing: Option<StageWait>,
     /// Jobs submitted before this time have already been awaited.
     #[serde(default)]
     pub awaited_until: Timestamp,
@@ -44,7 +44,7 @@ pub struct Course {
 
 /// The wait for a stage's open jobs. The first jobs to finish are a biased sample, because failures may be slow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Closing {
+pub struct StageWait {
     /// The time from which jobs that are still open count as failures.
     pub deadline: Timestamp,
     /// The jobs that were open when the stage reached its required number, and are not counted yet.
@@ -52,7 +52,7 @@ pub struct Closing {
 }
 
 /// Validates a request, and returns its stages.
-pub fn stages(request: &RolloutRequest) -> Result<Vec<Stage>, String> {
+pub fn stages(request: &RolloutRequest) -> Result<Vec<RolloutStage>, String> {
     let RolloutRequest { steps, tenants, .. } = request;
     if !steps.is_sorted_by(|one, next| one < next) || steps.iter().any(|step| !(1..100).contains(step)) {
         return Err("invalid steps: expected rising percentages from 1 to 99, such as 10,50".to_owned());
@@ -68,18 +68,21 @@ pub fn stages(request: &RolloutRequest) -> Result<Vec<Stage>, String> {
             "invalid rollout: expected at least 1 job per stage, and at most {LISTED_MAX} tenants"
         ));
     }
-    let first = (!tenants.is_empty()).then(|| Stage::Tenants(tenants.clone()));
-    let shares = steps.iter().chain(&[100]).map(|percent| Stage::Share(*percent));
+    let first = (!tenants.is_empty()).then(|| RolloutStage::Tenants(tenants.clone()));
+    let shares = steps
+        .iter()
+        .chain(&[100])
+        .map(|percent| RolloutStage::Share(*percent));
     Ok(request
         .shadow_percent
-        .map(Stage::Shadow)
+        .map(RolloutStage::Shadow)
         .into_iter()
         .chain(first)
         .chain(shares)
         .collect())
 }
 
-impl Course {
+impl RolloutMachine {
     /// Creates the machine for a new rollout.
     pub fn new(rollout: Rollout) -> Self {
         Self {
@@ -93,7 +96,7 @@ impl Course {
     }
 
     /// Whether a job falls within a `percent` sample, based on a hash of its id.
-    fn draws(&self, job_id: JobId, percent: u8) -> bool {
+    fn is_sampled(&self, job_id: JobId, percent: u8) -> bool {
         let hash = Digest::of_parts([self.rollout.rollout_id.as_bytes().as_slice(), job_id.as_bytes()]);
         hash.as_bytes()
             .first_chunk()
@@ -101,9 +104,9 @@ impl Course {
     }
 
     /// Whether a new job is to be shadowed.
-    pub fn shadows(&self, job_id: JobId) -> bool {
+    pub fn should_shadow(&self, job_id: JobId) -> bool {
         let rollout = &self.rollout;
-        matches!(rollout.stages.get(rollout.stage), Some(Stage::Shadow(percent)) if rollout.is_active() && self.draws(job_id, *percent))
+        matches!(rollout.stages.get(rollout.stage), Some(RolloutStage::Shadow(percent)) if rollout.is_active() && self.is_sampled(job_id, *percent))
     }
 
     /// Returns whether a new job runs on the candidate, and its trial if it takes part in the tests.
@@ -116,14 +119,14 @@ impl Course {
         } = &self.rollout;
         let first = stages
             .iter()
-            .position(|stage| matches!(stage, Stage::Tenants(tenants) if tenants.contains(tenant)));
+            .position(|stage| matches!(stage, RolloutStage::Tenants(tenants) if tenants.contains(tenant)));
         let (is_candidate, stage) = match (stages.get(*stage).filter(|_| self.rollout.is_active()), first) {
-            (None | Some(Stage::Shadow(_)), _) => return (false, None),
-            (Some(Stage::Share(100)), _) => return (true, None),
+            (None | Some(RolloutStage::Shadow(_)), _) => return (false, None),
+            (Some(RolloutStage::Share(100)), _) => return (true, None),
             // These tenants' jobs are not sampled, so they stay in the tenant stage.
             (_, Some(first)) => (true, first),
-            (Some(Stage::Share(percent)), None) => (self.draws(job_id, *percent), *stage),
-            (Some(Stage::Tenants(_)), None) => (false, *stage),
+            (Some(RolloutStage::Share(percent)), None) => (self.is_sampled(job_id, *percent), *stage),
+            (Some(RolloutStage::Tenants(_)), None) => (false, *stage),
         };
         let trial = Trial {
             rollout_id: *rollout_id,
@@ -134,8 +137,8 @@ impl Course {
     }
 
     /// Counts a finished job, given as a tally of one job. This may roll back the candidate.
-    pub fn observe(&mut self, job_id: JobId, trial: Trial, job: Tally) {
-        self.forget(job_id);
+    pub fn observe(&mut self, job_id: JobId, trial: Trial, job: RolloutTally) {
+        self.stop_awaiting(job_id);
         let rollout = &mut self.rollout;
         if !rollout.is_active() || trial.rollout_id != rollout.rollout_id || self.counted.contains(&job_id) {
             return;
@@ -146,11 +149,11 @@ impl Course {
         }
         self.counted.push_back(job_id);
         self.counted
-            .drain(..self.counted.len().saturating_sub(REMEMBERED));
+            .drain(..self.counted.len().saturating_sub(COUNTED_JOBS_MAX));
         let mut before = rollout.of_stable.plus(rollout.of_candidate);
         let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
-            Some(Stage::Share(percent)) => Some(f64::from(*percent) / 100.0),
+            Some(RolloutStage::Share(percent)) => Some(f64::from(*percent) / 100.0),
             // Pair each job of a first-stage tenant with an upper bound on the mean of the earlier jobs.
             _ if rollout.of_earlier.jobs >= Rollout::BASELINE_MIN => {
                 before = rollout.of_earlier;
@@ -166,7 +169,7 @@ impl Course {
             1.0
         };
         rollout.evidence.clear();
-        for (trigger, test) in Trigger::ALL.into_iter().zip(&mut self.tests) {
+        for (trigger, test) in RollbackTrigger::ALL.into_iter().zip(&mut self.tests) {
             if let Some((harm, share)) = harm(trigger, job, before, discount).zip(share) {
                 test.observe(harm, trial.is_candidate, share);
             }
@@ -178,7 +181,7 @@ impl Course {
                 let bound = harm + 2.5 * (harm * (1.0 - harm) / jobs).sqrt() + 4.0 / jobs;
                 test.observe(bound.min(1.0), false, share);
             }
-            rollout.evidence.push(Evidence {
+            rollout.evidence.push(RollbackEvidence {
                 trigger,
                 value: test.evidence(),
             });
@@ -193,7 +196,7 @@ impl Course {
         if let Some(evidence) = rollout
             .evidence
             .iter()
-            .find(|evidence| evidence.value >= Evidence::THRESHOLD)
+            .find(|evidence| evidence.value >= RollbackEvidence::THRESHOLD)
         {
             let jobs = rollout.of_candidate.jobs;
             let trigger = evidence.trigger.words();
@@ -205,7 +208,7 @@ impl Course {
     }
 
     /// Like [`Self::observe`], but also records the mean score of the job's checks, if it has one.
-    pub fn observe_scored(&mut self, job_id: JobId, trial: Trial, job: Tally, score: Option<u64>) {
+    pub fn observe_scored(&mut self, job_id: JobId, trial: Trial, job: RolloutTally, score: Option<u64>) {
         let was_counted = self.counted.contains(&job_id);
         self.observe(job_id, trial, job);
         if let Some(score) = score.filter(|_| !was_counted && self.counted.contains(&job_id)) {
@@ -222,17 +225,17 @@ impl Course {
     }
 
     /// Whether the stage has its required number of jobs, and their results allow it to advance.
-    pub fn is_full(&self) -> bool {
+    pub fn can_advance(&self) -> bool {
         let rollout = &self.rollout;
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
     /// Starts waiting for a stage's open jobs if enough have started. `open` includes each job's submission time, and
     /// `of_candidate` is the number that run on the candidate.
-    pub fn close(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
+    pub fn close_stage(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
         let started = self.rollout.stage_jobs as usize + of_candidate;
         let is_due =
-            self.is_full() || (of_candidate > 0 && started >= self.rollout.stage_jobs_needed as usize);
+            self.can_advance() || (of_candidate > 0 && started >= self.rollout.stage_jobs_needed as usize);
         if is_due && self.closing.is_none() {
             // A job that was submitted just before `now` may not be listed yet, and belongs to the next wait.
             let ends = open.iter().map(|(at, _)| now.min(Timestamp(at.0 + 1)));
@@ -241,12 +244,12 @@ impl Course {
             open.retain(|job_id| !self.counted.contains(job_id));
             self.rollout.awaited_jobs = open.len();
             let deadline = Timestamp(now.0.saturating_add(self.rollout.wait.0));
-            self.closing = Some(Closing { deadline, open });
+            self.closing = Some(StageWait { deadline, open });
         }
     }
 
     /// Stops waiting for a job.
-    pub fn forget(&mut self, job_id: JobId) {
+    pub fn stop_awaiting(&mut self, job_id: JobId) {
         if let Some(closing) = &mut self.closing {
             closing.open.retain(|open| *open != job_id);
             self.rollout.awaited_jobs = closing.open.len();
@@ -254,8 +257,8 @@ impl Course {
     }
 
     /// Advances if all awaited jobs are counted and the stage can still advance.
-    pub fn conclude(&mut self) {
-        if self.closing.take_if(|closing| closing.open.is_empty()).is_some() && self.is_full() {
+    pub fn advance_if_ready(&mut self) {
+        if self.closing.take_if(|closing| closing.open.is_empty()).is_some() && self.can_advance() {
             self.advance();
         }
     }
@@ -281,13 +284,13 @@ impl Course {
 }
 
 /// Returns the mean harm of `jobs` for one trigger, from 0 to 1.
-fn harm(trigger: Trigger, jobs: Tally, before: Tally, discount: f64) -> Option<f64> {
+fn harm(trigger: RollbackTrigger, jobs: RolloutTally, before: RolloutTally, discount: f64) -> Option<f64> {
     let count = jobs.jobs.max(1) as f64;
     match trigger {
-        Trigger::Failures => Some(jobs.failures as f64 / count),
-        Trigger::Cost => excess_cost(jobs, before, discount),
-        Trigger::Denials => Some(jobs.denials as f64 / count),
-        Trigger::Rejections => Some(jobs.rejections as f64 / count),
+        RollbackTrigger::Failures => Some(jobs.failures as f64 / count),
+        RollbackTrigger::Cost => excess_cost(jobs, before, discount),
+        RollbackTrigger::Denials => Some(jobs.denials as f64 / count),
+        RollbackTrigger::Rejections => Some(jobs.rejections as f64 / count),
     }
 }
 
@@ -296,7 +299,7 @@ fn harm(trigger: Trigger, jobs: Tally, before: Tally, discount: f64) -> Option<f
 ///
 /// A version's mean of this value is higher exactly when its cost per success is higher. Costs are in tokens if no
 /// model has a price.
-fn excess_cost(job: Tally, before: Tally, discount: f64) -> Option<f64> {
+fn excess_cost(job: RolloutTally, before: RolloutTally, discount: f64) -> Option<f64> {
     let (cost, total) = if before.usd_micro > 0 {
         (job.usd_micro, before.usd_micro)
     } else {

@@ -11,168 +11,168 @@ use anthill_contracts::id::{ModelName, ScopePath, SignalId};
 use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, EDIT_SOURCE, GuardMode, IMPORT_SOURCE, Origin, Receipt, SignalState,
+    Arm, BundleClass, EDIT_SOURCE, FactOrigin, GuardMode, IMPORT_SOURCE, Receipt, SignalState,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS};
-use crate::base::counters::Counters;
-use crate::base::cut::Snapshots;
-use crate::base::holdings::{Holdings, indexed_signal};
+use crate::base::choose::{NOVEL_RUNS, RecallDecision, SignalChoice, SignalChooser};
+use crate::base::counters::PendingCounters;
+use crate::base::fact_store::{FactStore, indexed_signal};
 use crate::base::learn::Learner;
-use crate::base::report::Reports;
+use crate::base::report::ReportBuilder;
+use crate::base::snapshot::SnapshotCache;
 use crate::base::trials::Trials;
-use crate::base::views::Views;
+use crate::base::views::ViewCache;
 use crate::beliefs::lifecycle;
-use crate::beliefs::reporters::Reporters;
+use crate::beliefs::reporters::ReporterScreen;
 use crate::choice::guard::GuardBook;
-use crate::choice::hygiene;
 use crate::choice::outage::Outage;
 use crate::choice::retrieval::{DocumentId, Vector};
-use crate::facts::exchange::Exchange;
-use crate::facts::fact::{Fact, ScopeId, Why};
-use crate::facts::replica::{Delta, Proof, Replica, Versions};
-use crate::facts::writer::count_at_start;
+use crate::choice::sanitize;
+use crate::facts::exchange::FactExchange;
+use crate::facts::fact::{Fact, ScopeId, TombstoneReason};
+use crate::facts::replica::{Delta, Proof, Replica, VersionVector};
+use crate::facts::writer::seq_at_start;
 
 mod benefit;
-mod choices;
 mod choose;
 mod conventions;
 mod corrections;
 mod counters;
 mod curate;
-mod cut;
 mod erasure;
 mod eviction;
 mod external;
+mod fact_store;
 mod guards;
-mod holdings;
 mod learn;
+mod maintenance;
 mod recurrence;
 mod report;
 mod retraction;
 mod route;
 mod shipped;
+mod snapshot;
+mod track_records;
 mod trials;
-mod upkeep;
 mod verdicts;
 mod views;
 
-pub use self::erasure::{ErasedSignals, TaskErasures, Teachers};
-pub use crate::facts::exchange::Received;
+pub use self::erasure::{ErasedSignals, ErasureFilter, TaskErasures};
+pub use crate::facts::exchange::MergeReport;
 pub use crate::facts::lineage::Revocation;
 pub use anthill_contracts::knowledge::report::{
-    Considered, Counts, ExposureRow, Interval, Life, ModelRow, QueryAnswer, Relative, SignalRow, Stats,
-    TenantView, Verdict,
+    ConsideredSignal, ExposureRow, Interval, KnowledgeBaseStats, KnowledgeCounters, ModelRow, QueryAnswer,
+    RelatedSignal, SelectionDecision, SignalHistory, SignalRow, TenantView,
 };
-pub use curate::Mergeable;
-pub use cut::Snapshot;
+pub use curate::DuplicateGroup;
 pub use external::{ExternalRecall, LessonOrigin};
-pub use holdings::{Builtin, Opening, Revoked};
-pub use learn::{Concluded, Contributed, Contribution, Refusal};
-pub use report::Query;
+pub use fact_store::{Builtin, KnowledgeInit, RevocationResult};
+pub use learn::{Contribution, ContributionResult, LearningResult, SignalRejection};
+pub use maintenance::{MaintenanceScan, ScanFindings, TickReport};
+pub use report::ExplainQuery;
 pub use retraction::Retraction;
-pub use shipped::{SHIPPED_RUNS_MAX, Shipped};
-pub use upkeep::{Findings, Survey, Ticked};
+pub use shipped::{SHIPPED_RUNS_MAX, ShippedMeasurement};
+pub use snapshot::KnowledgeSnapshot;
 pub use verdicts::{VERDICT_SOURCE, revised_run};
-pub use views::VIEW_MS;
+pub use views::VIEW_TTL_MS;
 
 /// The knowledge base of one node.
 pub struct KnowledgeBase {
-    held: Holdings,
-    views: Views,
-    snapshots: Snapshots,
+    store: FactStore,
+    views: ViewCache,
+    snapshots: SnapshotCache,
     trials: Trials,
-    reporters: Reporters,
+    reporters: ReporterScreen,
     /// The lessons due for renewal that were selected since the last tick, as (tenant, lesson).
-    aging: BTreeSet<(u128, SignalId)>,
+    pending_renewals: BTreeSet<(u128, SignalId)>,
     /// The time of the last scan for notes that need renewal.
     renewed_at: u64,
-    counts: Counts,
-    counters: Counters,
+    counts: KnowledgeCounters,
+    counters: PendingCounters,
     /// The last tenant that a tick maintained. The next tick continues after it.
-    looked_after: Option<u128>,
+    last_maintained_tenant: Option<u128>,
 }
 
 impl KnowledgeBase {
     /// Opens a knowledge base from its stored facts.
-    pub fn open(opening: Opening) -> Self {
-        Self::over(Holdings::open(opening))
+    pub fn open(opening: KnowledgeInit) -> Self {
+        Self::from_store(FactStore::open(opening))
     }
 
     /// Returns a copy from which reports can be computed elsewhere. It shares signals and indexes with this base, and
     /// can answer queries in `scope`.
     #[must_use]
-    pub fn for_reading(&mut self, scope: Option<&ScopePath>) -> Self {
+    pub fn copy_for_reports(&mut self, scope: Option<&ScopePath>) -> Self {
         if let Some(scope) = scope {
-            self.held.index_tree(scope);
+            self.store.index_tree(scope);
         }
-        Self::over(self.held.for_reading(scope))
+        Self::from_store(self.store.copy_for_reports(scope))
     }
 
-    fn over(held: Holdings) -> Self {
+    fn from_store(store: FactStore) -> Self {
         Self {
-            held,
-            views: Views::default(),
-            snapshots: Snapshots::default(),
+            store,
+            views: ViewCache::default(),
+            snapshots: SnapshotCache::default(),
             trials: Trials::default(),
-            reporters: Reporters::default(),
-            aging: BTreeSet::new(),
+            reporters: ReporterScreen::default(),
+            pending_renewals: BTreeSet::new(),
             renewed_at: 0,
-            counts: Counts::default(),
-            counters: Counters::default(),
-            looked_after: None,
+            counts: KnowledgeCounters::default(),
+            counters: PendingCounters::default(),
+            last_maintained_tenant: None,
         }
     }
 
     /// Advances the writers past every sequence number that this node may have used, even if its store has lost writes.
     /// Call this each time the node starts.
     pub fn start(&mut self, now: u64) {
-        self.held.write_beyond(count_at_start(now));
+        self.store.set_seq_floor(seq_at_start(now));
     }
 
     pub const fn replica(&self) -> &Replica {
-        &self.held.replica
+        &self.store.replica
     }
 
     /// Returns the facts to persist: all but the built-in ones, each origin's in write order.
     pub fn facts(&self) -> Vec<Fact> {
-        self.held.facts()
+        self.store.facts()
     }
 
     /// Returns the version vector, which must be persisted with the facts.
-    pub fn versions(&self) -> Versions {
-        self.held.versions()
+    pub fn versions(&self) -> VersionVector {
+        self.store.versions()
     }
 
     /// Returns the numbers of the tenants for which this node has written facts, in ascending order.
     pub fn tenant_numbers(&self) -> impl Iterator<Item = u128> {
-        self.held.tenant_numbers()
+        self.store.tenant_numbers()
     }
 
     /// Returns the event counts since the base was opened.
-    pub const fn counts(&self) -> &Counts {
+    pub const fn counts(&self) -> &KnowledgeCounters {
         &self.counts
     }
 
     /// Returns the facts that may be shared with a reader who acts for `tenant`.
-    pub fn shared(&self, tenant: u128) -> Vec<Fact> {
-        self.held.shared(tenant)
+    pub fn facts_shared_with(&self, tenant: u128) -> Vec<Fact> {
+        self.store.facts_shared_with(tenant)
     }
 
     /// Removes every fact that a tenant may not read, so that no report can reveal one. Use this only on a base that is
     /// not persisted.
     pub fn restrict(&mut self, tenant: u128) {
-        self.held.restrict(tenant);
+        self.store.restrict(tenant);
         self.views.clear();
     }
 
     /// Returns the facts that were removed since the last call, and removes them from the search. The first call starts the tracking.
     pub fn take_removed(&mut self) -> Vec<Fact> {
-        let removed = self.held.replica.take_removed();
+        let removed = self.store.replica.take_removed();
         let changed: BTreeSet<SignalId> = removed.iter().filter_map(indexed_signal).collect();
         for id in changed {
-            self.held.reindex(id);
+            self.store.reindex(id);
         }
         removed
     }
@@ -180,14 +180,14 @@ impl KnowledgeBase {
     /// Returns whether a tenant of this node may read a signal.
     pub fn is_readable(&self, signal: SignalId, tenant: u128) -> bool {
         let tenants = BTreeSet::from([tenant]);
-        let reader = self.held.audience(&tenants);
-        let mut claims = self.held.replica.claims(signal);
-        claims.any(|claim| reader.serves(claim.author) || reader.sees(claim.author, claim.share))
+        let reader = self.store.audience(&tenants);
+        let mut claims = self.store.replica.claims(signal);
+        claims.any(|claim| reader.serves(claim.author) || reader.may_see(claim.author, claim.share))
     }
 
     /// Merges facts that come without version spans, for example from a file. An import never convicts an origin of
     /// equivocation, because a file cannot prove who wrote a fact.
-    pub fn import(&mut self, facts: Vec<Fact>, now: u64) -> Received {
+    pub fn import(&mut self, facts: Vec<Fact>, now: u64) -> MergeReport {
         let spans = Vec::new();
         let received = self.receive(Delta { spans, facts }, now);
         self.views.clear();
@@ -195,9 +195,15 @@ impl KnowledgeBase {
     }
 
     /// Revokes signals and everything derived from them, on all of a tenant's nodes. They stay readable for auditing,
-    /// unless [`Why::Erasure`] also deletes their content.
-    pub fn revoke(&mut self, what: &Revocation, why: Why, tenant: u128, now: u64) -> Revoked {
-        let mut revoked = self.held.revoke(what, why, tenant, now);
+    /// unless [`TombstoneReason::Erasure`] also deletes their content.
+    pub fn revoke(
+        &mut self,
+        what: &Revocation,
+        why: TombstoneReason,
+        tenant: u128,
+        now: u64,
+    ) -> RevocationResult {
+        let mut revoked = self.store.revoke(what, why, tenant, now);
         revoked.facts.extend(self.erase_inherited_tasks(now));
         self.views.clear();
         revoked
@@ -205,13 +211,13 @@ impl KnowledgeBase {
 
     /// Creates a routing signal for each model in the request that has none yet. Returns the facts to persist and
     /// replicate.
-    pub fn enlist(&mut self, ask: &RecallRequest, now: u64) -> Vec<Fact> {
-        route::enlist(&mut self.held, ask, now)
+    pub fn register_models(&mut self, ask: &RecallRequest, now: u64) -> Vec<Fact> {
+        route::register_models(&mut self.store, ask, now)
     }
 
     /// Returns the models that have a routing signal in a scope or its ancestors, sorted by name.
-    pub fn models_known(&self, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
-        route::models_known(&self.held, scope)
+    pub fn known_models(&self, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
+        route::known_models(&self.store, scope)
     }
 
     /// Selects the signals to show to a run.
@@ -221,47 +227,47 @@ impl KnowledgeBase {
 
     /// Like [`Self::recall`], but also ranks by `vector`, the embedding of the task's text, if one is given.
     pub fn recall_with(&mut self, asked: &RecallRequest, vector: Option<&Vector>, now: u64) -> Receipt {
-        let tenant = Origin::tenant_number(&asked.tenant);
-        self.views.refresh(&self.held, tenant, now);
-        self.held.index_tree(&asked.scope);
+        let tenant = FactOrigin::tenant_number(&asked.tenant);
+        self.views.refresh(&self.store, tenant, now);
+        self.store.index_tree(&asked.scope);
         let decided = self.chooser(tenant).decide(asked, vector, now, &BTreeSet::new());
-        self.issue(asked, decided, now)
+        self.issue_receipt(asked, decided, now)
     }
 
     /// Issues the receipt for a decision, which was made on the live knowledge or on the job's snapshot.
-    fn issue(&mut self, asked: &RecallRequest, decided: Decided, now: u64) -> Receipt {
-        let Decided {
+    fn issue_receipt(&mut self, asked: &RecallRequest, decided: RecallDecision, now: u64) -> Receipt {
+        let RecallDecision {
             bundle,
             mut exposures,
             choice,
             routed,
         } = decided;
-        self.count(&choice);
-        for place in &choice.taken {
+        self.count_recall(&choice);
+        for place in &choice.selected {
             let known = &choice.considered[*place];
             let signal = &choice.signals[*place];
             if signal.body.text().is_none() {
-                if known.verdict != Verdict::Withheld && known.runs < NOVEL_RUNS {
+                if known.verdict != SelectionDecision::Withheld && known.runs < NOVEL_RUNS {
                     self.trials.start(signal.id, asked.receipt_id, now);
                 }
                 continue;
             }
-            let lesson = (Origin::tenant_number(&asked.tenant), signal.id);
-            if self.held.needs_renewal(signal.created.0, now) {
-                self.aging.insert(lesson);
+            let lesson = (FactOrigin::tenant_number(&asked.tenant), signal.id);
+            if self.store.needs_renewal(signal.created.0, now) {
+                self.pending_renewals.insert(lesson);
             }
-            if known.verdict != Verdict::Withheld {
-                *self.counters.showings.entry(lesson).or_default() += 1;
+            if known.verdict != SelectionDecision::Withheld {
+                *self.counters.impressions.entry(lesson).or_default() += 1;
             }
         }
         let reads_text = asked.reads_text || asked.models.iter().any(|model| model.reads_text);
         let task =
-            (reads_text && !asked.receipt_id.is_external()).then(|| hygiene::task_excerpt(asked.own_text()));
+            (reads_text && !asked.receipt_id.is_external()).then(|| sanitize::task_excerpt(asked.own_text()));
         let (model, weighed) = match routed {
             None => (None, Vec::new()),
             Some(routed) => {
                 exposures.insert(0, routed.exposure);
-                (Some(routed.model), routed.weighed)
+                (Some(routed.model), routed.considered)
             }
         };
         Receipt {
@@ -281,12 +287,12 @@ impl KnowledgeBase {
         }
     }
 
-    fn count(&mut self, choice: &Choice) {
+    fn count_recall(&mut self, choice: &SignalChoice) {
         self.counts.recalls += 1;
         self.counts.control += u64::from(choice.arm == Arm::Control);
-        for place in &choice.taken {
+        for place in &choice.selected {
             let known = &choice.considered[*place];
-            if known.verdict == Verdict::Withheld {
+            if known.verdict == SelectionDecision::Withheld {
                 self.counts.withheld += 1;
                 continue;
             }
@@ -296,16 +302,16 @@ impl KnowledgeBase {
     }
 
     /// Learns from the outcome of a run. The caller must report each receipt only once.
-    pub fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
+    pub fn record_outcome(&mut self, conclusion: &RunReport, now: u64) -> LearningResult {
         if let Some(option) = option_of(&conclusion.receipt) {
-            let facts = choices::measure(&mut self.held, option, conclusion, now);
-            return Concluded {
+            let facts = track_records::record_outcome(&mut self.store, option, conclusion, now);
+            return LearningResult {
                 facts,
-                ..Concluded::default()
+                ..LearningResult::default()
             };
         }
         self.end_trials(&conclusion.receipt);
-        self.learner().conclude(conclusion, now)
+        self.learner().record_outcome(conclusion, now)
     }
 
     /// Returns the track records of options, as a tenant sees them.
@@ -316,10 +322,10 @@ impl KnowledgeBase {
         options: &[SignalId],
         now: u64,
     ) -> Vec<TrackRecord> {
-        self.views.refresh(&self.held, tenant, now);
+        self.views.refresh(&self.store, tenant, now);
         let record = |option: &SignalId| {
-            Some(choices::record(
-                &self.held,
+            Some(track_records::track_record(
+                &self.store,
                 self.views.get(tenant)?,
                 *option,
                 scope,
@@ -341,7 +347,11 @@ impl KnowledgeBase {
 
     /// Adds a signal. An exact duplicate is merged with the known signal. A near duplicate is linked to it, and their
     /// evidence is pooled from then on.
-    pub fn contribute(&mut self, contribution: &Contribution, now: u64) -> Result<Contributed, Refusal> {
+    pub fn contribute(
+        &mut self,
+        contribution: &Contribution,
+        now: u64,
+    ) -> Result<ContributionResult, SignalRejection> {
         if [EDIT_SOURCE, IMPORT_SOURCE].contains(&&*contribution.proposal.source) {
             return self.import_lesson(contribution, now);
         }
@@ -350,29 +360,38 @@ impl KnowledgeBase {
 
     /// Whether a tenant's runs have reported outcomes in a scope.
     pub fn has_runs(&self, scope: &ScopePath, tenant: u128) -> bool {
-        let mut cells = self.held.replica.scope_cells(ScopeId::of(scope));
+        let mut cells = self.store.replica.scope_cells(ScopeId::of(scope));
         cells.any(|(origin, _)| origin.tenant == tenant)
     }
 
     /// Records that a tool does not respond on this node, so that all of the tenant's nodes avoid it for a while.
-    pub fn note_outage(&mut self, outage: &Outage, tenant: u128, now: u64) -> Result<Contributed, Refusal> {
-        self.learner().note_outage(outage, tenant, now)
+    pub fn record_outage(
+        &mut self,
+        outage: &Outage,
+        tenant: u128,
+        now: u64,
+    ) -> Result<ContributionResult, SignalRejection> {
+        self.learner().record_outage(outage, tenant, now)
     }
 
     /// Returns the guards in effect for a tenant, each in the strongest mode that its evidence and `mode_max` allow.
     pub fn guards(&self, tenant: u128, mode_max: GuardMode, now: u64) -> GuardBook {
-        guards::book(&self.held, tenant, mode_max, now)
+        guards::build_book(&self.store, tenant, mode_max, now)
     }
 
     /// Returns up to `max` documents that have no embedding yet, with their texts, in ID order. They start after
     /// `after`, so that a document that never gets an embedding does not block the others.
-    pub fn without_vector(&mut self, max: usize, after: Option<DocumentId>) -> Vec<(DocumentId, String)> {
-        self.held.without_vector(max, after)
+    pub fn unembedded_documents(
+        &mut self,
+        max: usize,
+        after: Option<DocumentId>,
+    ) -> Vec<(DocumentId, String)> {
+        self.store.unembedded_documents(max, after)
     }
 
     /// Sets a document's embedding. Returns whether the document is indexed.
     pub fn set_vector(&mut self, document: DocumentId, vector: Vector) -> bool {
-        self.held.set_vector(document, vector)
+        self.store.set_vector(document, vector)
     }
 
     /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
@@ -381,34 +400,34 @@ impl KnowledgeBase {
     }
 
     /// Returns the history of a signal, or `None` if it is unknown.
-    pub fn show(&self, id: SignalId, tenant: u128, now: u64) -> Option<Life> {
-        self.reports(tenant, now).show(id)
+    pub fn signal_history(&self, id: SignalId, tenant: u128, now: u64) -> Option<SignalHistory> {
+        self.reports(tenant, now).signal_history(id)
     }
 
     /// Returns statistics of the knowledge base, as a tenant sees it.
-    pub fn stats(&self, tenant: u128, now: u64) -> Stats {
+    pub fn stats(&self, tenant: u128, now: u64) -> KnowledgeBaseStats {
         self.reports(tenant, now).stats(&BTreeMap::new())
     }
 
     /// Like [`Self::stats`], but for the whole node. Signal states are per tenant, so this combines the states of the
     /// tenants that have used a signal on this node. It counts as quarantined if any of them has quarantined it.
-    pub fn node_stats(&mut self, now: u64) -> Stats {
+    pub fn node_stats(&mut self, now: u64) -> KnowledgeBaseStats {
         let mut used = BTreeSet::new();
-        for key in self.held.replica.signal_keys() {
-            let origins = self.held.replica.cells(key).map(|(origin, _)| origin);
-            let own = origins.filter(|origin| origin.node == self.held.node);
+        for key in self.store.replica.signal_keys() {
+            let origins = self.store.replica.cells(key).map(|(origin, _)| origin);
+            let own = origins.filter(|origin| origin.node == self.store.node);
             used.extend(own.map(|origin| (origin.tenant, key.signal)));
         }
         let mut states = BTreeMap::new();
         for (tenant, signal) in used {
             // A stale view is good enough: rebuilding the views of all tenants would stall every run.
             if self.views.get(tenant).is_none() {
-                self.views.renew(&self.held, tenant, now);
+                self.views.rebuild(&self.store, tenant, now);
             }
             let Some(view) = self.views.get(tenant) else {
                 continue;
             };
-            let state = lifecycle::state(&self.held.replica, view, signal, now, &self.held.params).state;
+            let state = lifecycle::state(&self.store.replica, view, signal, now, &self.store.params).state;
             let known = states.entry(signal).or_insert(state);
             *known = match (*known, state) {
                 (SignalState::Retired, other) | (other, SignalState::Retired) => other,
@@ -419,17 +438,22 @@ impl KnowledgeBase {
     }
 
     /// Explains what a recall would select now, and why.
-    pub fn query(&mut self, query: &Query, now: u64) -> QueryAnswer {
-        let tenant = Origin::tenant_number(&query.tenant);
-        self.views.refresh(&self.held, tenant, now);
-        let ask = report::ask_of(&self.held, query);
-        self.held.index_tree(&ask.scope);
+    pub fn query(&mut self, query: &ExplainQuery, now: u64) -> QueryAnswer {
+        let tenant = FactOrigin::tenant_number(&query.tenant);
+        self.views.refresh(&self.store, tenant, now);
+        let ask = report::recall_request(&self.store, query);
+        self.store.index_tree(&ask.scope);
         let choice = self
             .chooser(tenant)
             .choose(&ask, query.vector.as_ref(), now, &BTreeSet::new());
         let reports = self.reports(tenant, now);
         let models = reports.models(&ask);
-        let taken = reports.rows(choice.taken.iter().map(|place| choice.considered[*place].signal));
+        let taken = reports.rows(
+            choice
+                .selected
+                .iter()
+                .map(|place| choice.considered[*place].signal),
+        );
         let mut considered = choice.considered;
         considered.sort_by(|left, right| {
             (right.relevance * right.draw)
@@ -443,9 +467,9 @@ impl KnowledgeBase {
         }
     }
 
-    fn chooser(&self, tenant: u128) -> Chooser<'_> {
-        Chooser {
-            held: &self.held,
+    fn chooser(&self, tenant: u128) -> SignalChooser<'_> {
+        SignalChooser {
+            store: &self.store,
             view: self.views.get(tenant),
             trials: &self.trials,
         }
@@ -453,35 +477,35 @@ impl KnowledgeBase {
 
     const fn learner(&mut self) -> Learner<'_> {
         Learner {
-            held: &mut self.held,
+            store: &mut self.store,
             views: &mut self.views,
             counts: &mut self.counts,
         }
     }
 
-    fn reports(&self, tenant: u128, now: u64) -> Reports<'_> {
-        Reports::new(&self.held, self.counts, tenant, now)
+    fn reports(&self, tenant: u128, now: u64) -> ReportBuilder<'_> {
+        ReportBuilder::new(&self.store, self.counts, tenant, now)
     }
 }
 
-impl Exchange for KnowledgeBase {
+impl FactExchange for KnowledgeBase {
     fn replica(&self) -> &Replica {
-        &self.held.replica
+        &self.store.replica
     }
 
-    fn receive(&mut self, delta: Delta, now: u64) -> Received {
-        let received = self.held.receive(delta, now);
-        self.views.note(&self.held, &received.news, now);
-        self.counts.poisoned += (received.refused + received.unfit) as u64;
+    fn receive(&mut self, delta: Delta, now: u64) -> MergeReport {
+        let received = self.store.receive(delta, now);
+        self.views.apply_facts(&self.store, &received.new_facts, now);
+        self.counts.poisoned += (received.rejected + received.invalid_signals) as u64;
         received
     }
 
-    fn keep_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
-        self.held.replica.keep_proof(fact, proof)
+    fn store_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
+        self.store.replica.store_proof(fact, proof)
     }
 
-    fn convict(&mut self, origin: Origin, tenant: u128, now: u64) -> Option<Fact> {
-        self.held.tombstone_equivocator(origin, tenant, now)
+    fn convict(&mut self, origin: FactOrigin, tenant: u128, now: u64) -> Option<Fact> {
+        self.store.tombstone_equivocator(origin, tenant, now)
     }
 }
 

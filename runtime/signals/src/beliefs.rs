@@ -2,6 +2,7 @@
 
 pub mod alarm;
 pub mod audit;
+pub mod change_point;
 pub mod comparison;
 pub mod contrast;
 pub mod credit;
@@ -14,7 +15,6 @@ pub mod regime;
 pub mod reporters;
 pub mod shrinkage;
 pub mod trust;
-pub mod turn;
 pub mod view;
 pub mod votes;
 pub mod writers;

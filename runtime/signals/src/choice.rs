@@ -2,10 +2,10 @@
 
 pub mod draw;
 pub mod email;
+pub mod escalation;
 pub mod guard;
-pub mod hygiene;
-pub mod ladder;
 pub mod outage;
 pub mod retrieval;
 pub mod route;
-pub mod way;
+pub mod sanitize;
+pub mod strategy;

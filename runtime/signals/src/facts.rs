@@ -7,10 +7,10 @@ pub mod fact;
 pub mod fixed;
 #[cfg(test)]
 pub mod laws;
+pub mod legacy_tenants;
 pub mod lineage;
 pub mod redact;
 pub mod replica;
-pub mod short;
 pub mod tally;
 pub mod visibility;
 pub mod writer;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anthill_contracts::ports::store::StoreError;
 
-use self::tree::Tree;
+use self::tree::MemberTree;
 
 mod members;
 mod sparse;
@@ -21,7 +21,7 @@ mod tree;
 const MEMBERS_MAX: usize = 1_000_000;
 
 /// The size of a tar header.
-const BLOCK: u64 = 512;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 /// Limits on unpacked sizes.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ pub struct ArchiveLimits {
 
 /// A reader for an archive in any supported format. All problems with the archive are reported as
 /// [`StoreError::Invalid`].
-pub struct Archive<R> {
+pub struct ArchiveReader<R> {
     source: R,
     limits: ArchiveLimits,
 }
@@ -45,11 +45,11 @@ pub struct ArchiveEntry {
     /// The relative path, without `.` or `..`. A caller may change it before extracting.
     pub name: PathBuf,
     /// The content, or the reason why the entry cannot be extracted.
-    content: Result<Content, &'static str>,
+    content: Result<MemberRef, &'static str>,
 }
 
 /// The type of an archive member.
-enum Kind {
+enum MemberKind {
     /// A file with its declared unpacked size.
     File {
         bytes: u64,
@@ -64,7 +64,7 @@ enum Kind {
 
 /// A reference to the archive member that holds a file's bytes.
 #[derive(Debug, Clone, Copy)]
-struct Content {
+struct MemberRef {
     member: usize,
     bytes: u64,
     /// Whether this member replaced an earlier file of the same name.
@@ -93,7 +93,7 @@ impl ArchiveEntry {
     }
 }
 
-impl<R: Read + Seek> Archive<R> {
+impl<R: Read + Seek> ArchiveReader<R> {
     /// Wraps `source`. The format is detected from its first bytes.
     pub const fn new(source: R, limits: ArchiveLimits) -> Self {
         Self { source, limits }
@@ -102,14 +102,14 @@ impl<R: Read + Seek> Archive<R> {
     /// Lists the entries. A link to a directory is replaced by the files in that directory.
     pub fn list(&mut self) -> Result<Vec<ArchiveEntry>, StoreError> {
         let limits = self.limits;
-        let mut tree = Tree::default();
+        let mut tree = MemberTree::default();
         let mut total = 0_u64;
-        members::each(&mut self.source, limits.bytes_max, &mut |number, member| {
+        members::for_each(&mut self.source, limits.bytes_max, &mut |number, member| {
             if number >= MEMBERS_MAX {
                 return Err(invalid(format!("it has more than {MEMBERS_MAX} entries")));
             }
             let name = tree::normalized(&member.name)?;
-            if let Kind::File { bytes } = member.kind {
+            if let MemberKind::File { bytes } = member.kind {
                 total = total.saturating_add(bytes);
                 limits.check_total(total)?;
                 if bytes > limits.file_bytes_max && !tree::is_hidden(&name) {
@@ -140,13 +140,13 @@ impl<R: Read + Seek> Archive<R> {
             wanted.entry(content.member).or_default().push(&entry.name);
         }
         self.limits.check_total(total)?;
-        members::each(&mut self.source, self.limits.bytes_max, &mut |number, member| {
-            let (Some(names), Kind::File { bytes }) = (wanted.get(&number), member.kind) else {
+        members::for_each(&mut self.source, self.limits.bytes_max, &mut |number, member| {
+            let (Some(names), MemberKind::File { bytes }) = (wanted.get(&number), member.kind) else {
                 return Ok(());
             };
-            let mut content = Exact {
+            let mut content = ExactSizeReader {
                 inner: member.content,
-                left: bytes,
+                remaining: bytes,
                 name: names[0],
             };
             store(names, &mut content)
@@ -169,13 +169,13 @@ impl ArchiveLimits {
 }
 
 /// A reader that fails unless the content has exactly its declared size, which the limits were checked against.
-struct Exact<'a> {
+struct ExactSizeReader<'a> {
     inner: &'a mut dyn Read,
-    left: u64,
+    remaining: u64,
     name: &'a Path,
 }
 
-impl Read for Exact<'_> {
+impl Read for ExactSizeReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let name = self.name.display();
         let damaged = |why: &str| io::Error::other(format!("`{name}` is damaged: {why}"));
@@ -183,11 +183,11 @@ impl Read for Exact<'_> {
             .inner
             .read(into)
             .map_err(|error| damaged(&error.to_string()))?;
-        if read == 0 && self.left > 0 && !into.is_empty() {
+        if read == 0 && self.remaining > 0 && !into.is_empty() {
             return Err(damaged("it is truncated"));
         }
-        let left = self.left.checked_sub(read as u64);
-        self.left = left.ok_or_else(|| damaged("it is larger than declared"))?;
+        let left = self.remaining.checked_sub(read as u64);
+        self.remaining = left.ok_or_else(|| damaged("it is larger than declared"))?;
         Ok(read)
     }
 }

@@ -14,10 +14,10 @@ use anthill_contracts::ports::store::StoreError;
 use crate::sqlite::directory;
 use crate::sqlite::failure::io_failure;
 
-const ENDING: &str = "bundle";
+const BUNDLE_EXTENSION: &str = "bundle";
 
 /// The extension of a bundle file while it is being written.
-pub(crate) const DRAFT_ENDING: &str = "part";
+pub(crate) const PARTIAL_EXTENSION: &str = "part";
 
 /// The pushed bundles of a data directory.
 pub struct BundleFolder {
@@ -31,22 +31,22 @@ impl BundleFolder {
     }
 
     /// Returns the path of the tenant's bundle with this digest. The file may not exist.
-    pub fn place(&self, tenant: &TenantId, address: Digest) -> PathBuf {
-        let name = format!("{}.{ENDING}", name_of(address));
-        self.home(tenant).join(name)
+    pub fn path(&self, tenant: &TenantId, address: Digest) -> PathBuf {
+        let name = format!("{}.{BUNDLE_EXTENSION}", file_stem_for(address));
+        self.tenant_dir(tenant).join(name)
     }
 
     /// Returns the directory of the tenant's bundles, which may not exist.
-    pub(crate) fn home(&self, tenant: &TenantId) -> PathBuf {
+    pub(crate) fn tenant_dir(&self, tenant: &TenantId) -> PathBuf {
         self.root().join(tenant.as_str())
     }
 
     /// Stores a bundle for a tenant. Blocks until it is durable.
-    pub fn keep(&self, tenant: &TenantId, body: &Blob) -> Result<(), StoreError> {
-        let place = self.place(tenant, body.digest());
-        let home = self.home(tenant);
+    pub fn store(&self, tenant: &TenantId, body: &Blob) -> Result<(), StoreError> {
+        let place = self.path(tenant, body.digest());
+        let home = self.tenant_dir(tenant);
         directory::create(&home)?;
-        let draft = place.with_extension(DRAFT_ENDING);
+        let draft = place.with_extension(PARTIAL_EXTENSION);
         let written = directory::write_synced(&draft, body.bytes()).and_then(|()| fs::rename(&draft, &place));
         written.map_err(|error| io_failure(&place, &error))?;
         [&home, &self.root(), &self.dir]
@@ -57,11 +57,11 @@ impl BundleFolder {
     /// Reads the bundle at `place` and verifies its digest. Returns `None` if the path is not a bundle file. Blocks on
     /// disk I/O.
     pub fn read(place: &Path) -> Option<Result<Blob, StoreError>> {
-        let is_body = place.extension() == Some(OsStr::new(ENDING)) && place.is_file();
+        let is_body = place.extension() == Some(OsStr::new(BUNDLE_EXTENSION)) && place.is_file();
         is_body.then(|| {
             let bytes = fs::read(place).map_err(|error| io_failure(place, &error))?;
             let body = Blob::new(bytes);
-            if place.file_stem() == Some(OsStr::new(&name_of(body.digest()))) {
+            if place.file_stem() == Some(OsStr::new(&file_stem_for(body.digest()))) {
                 return Ok(body);
             }
             let detail = "a pushed bundle does not match its digest".to_owned();
@@ -74,7 +74,7 @@ impl BundleFolder {
     }
 }
 
-fn name_of(address: Digest) -> String {
+fn file_stem_for(address: Digest) -> String {
     let hash = blake3::Hash::from_bytes(*address.as_bytes());
     hash.to_hex().as_str().to_owned()
 }

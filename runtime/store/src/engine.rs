@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::store::{Costs, Scrub, Store, StoreError};
 use futures::future::BoxFuture;
 
-use crate::{Grown, SqliteStore};
+use crate::{JobAppends, SqliteStore};
 
 /// A storage engine that a daemon can run on.
 pub trait Engine: Store {
@@ -17,24 +17,24 @@ pub trait Engine: Store {
     fn failure(&self) -> Option<StoreError>;
 
     /// Waits until the read models include this process's appends. Returns `false` if they cannot be updated.
-    fn projects(&self) -> BoxFuture<'_, bool>;
+    fn sync_projections(&self) -> BoxFuture<'_, bool>;
 
     /// Waits until all previously enqueued writes are durable.
-    fn writes(&self) -> Stored<'_, ()>;
+    fn flush(&self) -> StoreFuture<'_, ()>;
 
-    /// Starts tracking the jobs that this process appends to, for [`Self::grown`]. Jobs whose last frame is from
+    /// Starts tracking the jobs that this process appends to, for [`Self::take_appends`]. Jobs whose last frame is from
     /// `since` or later are marked as changed at once.
-    fn follow(&self, since: Timestamp) -> Stored<'_, ()>;
+    fn start_change_feed(&self, since: Timestamp) -> StoreFuture<'_, ()>;
 
-    /// Waits until a job has been appended to since the last call of [`Self::grown`].
-    fn grows(&self) -> BoxFuture<'_, ()>;
+    /// Waits until a job has been appended to since the last call of [`Self::take_appends`].
+    fn wait_for_appends(&self) -> BoxFuture<'_, ()>;
 
     /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
-    fn grown(&self) -> Grown;
+    fn take_appends(&self) -> JobAppends;
 
     /// Returns the jobs whose last frame, from any process, is from `since` or later, and possibly some more. Each
     /// comes with the sequence number of its last frame, if known.
-    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<(JobId, Option<u64>)>>;
+    fn changed_since(&self, since: Timestamp) -> StoreFuture<'_, Vec<(JobId, Option<u64>)>>;
 
     /// Returns the jobs appended to since the last call, if the store knows them without a query. Supports only one
     /// consumer.
@@ -43,60 +43,60 @@ pub trait Engine: Store {
     }
 
     /// Returns the sequence numbers in the range whose frames were appended by a node with a different name.
-    fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
+    fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> StoreFuture<'_, BTreeSet<u64>> {
         Box::pin(async { Ok(BTreeSet::new()) })
     }
 
     /// Adds costs that belong to no job to a tenant's spending in the hour that starts at `hour`.
-    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()>;
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()>;
 
     /// Erases deleted data from the store's files. Does nothing by default, because a database server does this itself.
-    fn scrub(&self, _depth: Scrub) -> Stored<'_, ()> {
+    fn scrub(&self, _depth: Scrub) -> StoreFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
     /// Returns the tenants that have jobs. A tenant whose first job has just started may be missing.
-    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>>;
+    fn tenants(&self) -> StoreFuture<'_, BTreeSet<TenantId>>;
 
     /// Returns the subset of `jobs` that certainly have no journal. Jobs with a new or corrupt journal are not
     /// included.
-    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>>;
+    fn jobs_without_journal(&self, jobs: Vec<JobId>) -> StoreFuture<'_, BTreeSet<JobId>>;
 }
 
 impl Engine for SqliteStore {
-    fn scrub(&self, depth: Scrub) -> Stored<'_, ()> {
+    fn scrub(&self, depth: Scrub) -> StoreFuture<'_, ()> {
         Box::pin(self.scrub(depth))
     }
 
-    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()> {
-        Box::pin(self.book((hour, tenant, costs)))
+    fn add_costs(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> StoreFuture<'_, ()> {
+        Box::pin(self.add_costs((hour, tenant, costs)))
     }
 
     fn failure(&self) -> Option<StoreError> {
         self.failure()
     }
 
-    fn projects(&self) -> BoxFuture<'_, bool> {
-        Box::pin(self.projects())
+    fn sync_projections(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.sync_projections())
     }
 
-    fn writes(&self) -> Stored<'_, ()> {
-        Box::pin(self.writes())
+    fn flush(&self) -> StoreFuture<'_, ()> {
+        Box::pin(self.flush())
     }
 
-    fn follow(&self, since: Timestamp) -> Stored<'_, ()> {
-        Box::pin(self.follow(since))
+    fn start_change_feed(&self, since: Timestamp) -> StoreFuture<'_, ()> {
+        Box::pin(self.start_change_feed(since))
     }
 
-    fn grows(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.grows())
+    fn wait_for_appends(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.wait_for_appends())
     }
 
-    fn grown(&self) -> Grown {
-        self.grown()
+    fn take_appends(&self) -> JobAppends {
+        self.take_appends()
     }
 
-    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<(JobId, Option<u64>)>> {
+    fn changed_since(&self, since: Timestamp) -> StoreFuture<'_, Vec<(JobId, Option<u64>)>> {
         Box::pin(async move {
             let jobs = self.changed_since(since).await?;
             Ok(jobs.into_iter().map(|job_id| (job_id, None)).collect())
@@ -107,11 +107,11 @@ impl Engine for SqliteStore {
         self.take_changed()
     }
 
-    fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>> {
+    fn tenants(&self) -> StoreFuture<'_, BTreeSet<TenantId>> {
         Box::pin(self.tenants())
     }
 
-    fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>> {
-        Box::pin(self.without_journal(jobs))
+    fn jobs_without_journal(&self, jobs: Vec<JobId>) -> StoreFuture<'_, BTreeSet<JobId>> {
+        Box::pin(self.jobs_without_journal(jobs))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The projector, readers whose projection lags behind, and their tests all use this code, so a row means the same
 //! whatever its source. [`JobState`] defines what an event means. This module determines which rows the event changes,
-//! and emits append-only data (steps, versions, reviews, memos) through the [`Delta`].
+//! and emits append-only data (steps, versions, reviews, memos) through the [`ProjectionDelta`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeBounds;
@@ -24,11 +24,11 @@ use anthill_contracts::ports::store::{
     ArtifactRow, Costs, DailySpending, JobRow, JobStatus, Memo, QuestionRow, StepRow, TaskRow,
 };
 
-use calls::CallFacts;
-use unjudged::Unjudged;
+use calls::CallMetadata;
+use pending_replies::PendingReplies;
 
 mod calls;
-mod unjudged;
+mod pending_replies;
 
 /// The fold of one job's journal, from which its mutable rows are computed.
 #[derive(Debug, Clone)]
@@ -40,23 +40,23 @@ pub struct JobFold {
     submitted_at: Option<Timestamp>,
     updated_at: Timestamp,
     /// Start and end times, indexed by task position.
-    times: Vec<Times>,
+    times: Vec<TaskTimestamps>,
     steps: u64,
     /// Model costs per hour, keyed by the start of the hour.
     costs: BTreeMap<Timestamp, Costs>,
     spending: Vec<DailySpending>,
     /// The model budget reserved for each step in flight, and the hour in which its request was sent, if it was.
-    held: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
+    reservations: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
     /// One element for each ledger entry.
-    calls: Vec<CallFacts>,
-    unjudged: Unjudged,
+    calls: Vec<CallMetadata>,
+    pending_replies: PendingReplies,
     /// The warning about the first table that a map reads in chunks.
-    chunked_table: Option<String>,
+    chunk_warning: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Times {
+struct TaskTimestamps {
     started: Option<Timestamp>,
     ended: Option<Timestamp>,
     attempt: Option<Timestamp>,
@@ -70,7 +70,7 @@ struct VersionEntry {
 
 /// The projection changes caused by one or more frames.
 #[derive(Debug, Clone, Default)]
-pub struct Delta {
+pub struct ProjectionDelta {
     /// Positions of tasks that are new or changed.
     pub tasks: BTreeSet<usize>,
     /// Positions of ledger entries that are new or changed.
@@ -120,11 +120,11 @@ impl JobFold {
             steps: 0,
             costs: BTreeMap::new(),
             spending: Vec::new(),
-            held: BTreeMap::new(),
+            reservations: BTreeMap::new(),
             versions: HashMap::new(),
             calls: Vec::new(),
-            unjudged: Unjudged::default(),
-            chunked_table: None,
+            pending_replies: PendingReplies::default(),
+            chunk_warning: None,
         }
     }
 
@@ -192,7 +192,7 @@ impl JobFold {
                 .iter()
                 .map(ToString::to_string)
                 .chain(state.task_warning_lines())
-                .chain(self.chunked_table.clone())
+                .chain(self.chunk_warning.clone())
                 .chain(
                     spec.table()
                         .into_iter()
@@ -202,7 +202,7 @@ impl JobFold {
             draft: spec.draft,
             effects: state.calls.counts(),
             provenance: state.provenance.clone(),
-            trouble: state.trouble(),
+            trouble: state.failure_summary(),
             user: spec.end_user().cloned(),
             labels: spec.labels.clone(),
             conversation: spec.conversation.as_ref().map(|context| context.key.clone()),
@@ -229,7 +229,7 @@ impl JobFold {
             reason: task.reason,
             detail: task.detail.as_deref().map(str::to_owned).or_else(|| {
                 let is_answered_row = task.status == TaskStatus::Succeeded && self.state.table().is_some();
-                is_answered_row.then(|| self.state.flaw_of(task_id))?
+                is_answered_row.then(|| self.state.incomplete_reason(task_id))?
             }),
             spent: task.spent,
             reused: task.reused.as_deref().cloned(),
@@ -282,7 +282,7 @@ impl JobFold {
     }
 
     /// Applies the next frame, and adds its changes to `delta`.
-    pub fn apply(&mut self, frame: Frame, delta: &mut Delta) {
+    pub fn apply(&mut self, frame: Frame, delta: &mut ProjectionDelta) {
         assert_eq!(frame.seq, self.seq + 1, "a journal is folded frame by frame");
         self.seq = frame.seq;
         self.head = frame.hash;
@@ -292,13 +292,13 @@ impl JobFold {
             let changed = self.state.apply(&event);
             let is_start = matches!(event, JobEvent::TaskStarted { .. });
             for position in &changed {
-                self.note_time(*position, frame.at);
+                self.update_times(*position, frame.at);
                 if is_start && let Some(times) = self.times.get_mut(*position) {
                     times.attempt = Some(frame.at);
                 }
             }
-            self.note_calls(frame.at, delta);
-            self.list(event, frame.at, changed.first().copied(), delta);
+            self.update_calls(frame.at, delta);
+            self.emit_rows(event, frame.at, changed.first().copied(), delta);
             delta.tasks.extend(changed);
         }
     }
@@ -313,18 +313,18 @@ impl JobFold {
         }
     }
 
-    fn note_time(&mut self, position: usize, at: Timestamp) {
+    fn update_times(&mut self, position: usize, at: Timestamp) {
         let status = self.state.tasks[position].status;
         if position >= self.times.len() {
             if status == TaskStatus::Pending {
                 return;
             }
-            self.times.resize(position + 1, Times::default());
+            self.times.resize(position + 1, TaskTimestamps::default());
         }
         let times = &mut self.times[position];
         match status {
             // The task was reopened. Reset its times, so that the gap does not count as work.
-            TaskStatus::Pending if times.ended.is_some() => *times = Times::default(),
+            TaskStatus::Pending if times.ended.is_some() => *times = TaskTimestamps::default(),
             TaskStatus::Pending => {}
             TaskStatus::Running => {
                 times.started.get_or_insert(at);
@@ -337,35 +337,41 @@ impl JobFold {
 
     /// Adds an event's append-only rows to `delta`, and updates the costs. `changed` is the position of the task that
     /// the event changed, if any.
-    fn list(&mut self, event: JobEvent, at: Timestamp, changed: Option<usize>, delta: &mut Delta) {
+    fn emit_rows(
+        &mut self,
+        event: JobEvent,
+        at: Timestamp,
+        changed: Option<usize>,
+        delta: &mut ProjectionDelta,
+    ) {
         match event {
             JobEvent::JobSubmitted { .. } => {
                 self.submitted_at.get_or_insert(at);
             }
             JobEvent::PlanProposed { .. } | JobEvent::PlanPatched { .. } => delta.has_new_plan = true,
             JobEvent::BudgetReserved { step_id, amount, .. } => {
-                self.give_back(step_id, delta);
-                self.held.insert(step_id, (amount.of_models(), None));
+                self.release_reservation(step_id, delta);
+                self.reservations.insert(step_id, (amount.model_usage(), None));
             }
-            JobEvent::NodeExpanded { items, .. } if self.chunked_table.is_none() => {
+            JobEvent::NodeExpanded { items, .. } if self.chunk_warning.is_none() => {
                 let is_brief = self
                     .state
                     .spec
                     .as_ref()
                     .and_then(|spec| spec.bundle.as_ref()?.name())
                     .is_none_or(|name| name == "brief");
-                self.chunked_table = items
+                self.chunk_warning = items
                     .iter()
                     .filter_map(|item| item.document.as_ref())
                     .filter(|chunk| !is_brief || chunk.start > 0)
                     .find_map(|chunk| chunk_warning(&chunk.path));
             }
-            JobEvent::StepAsked { step_id, .. } => self.ask(step_id, at, delta),
-            JobEvent::BudgetReleased { step_id, .. } => self.give_back(step_id, delta),
+            JobEvent::StepAsked { step_id, .. } => self.mark_request_sent(step_id, at, delta),
+            JobEvent::BudgetReleased { step_id, .. } => self.release_reservation(step_id, delta),
             // The reserved amount remains charged. Older versions did not journal that the request was sent.
             JobEvent::StepLost { step_id, .. } => {
-                self.ask(step_id, at, delta);
-                if let Some((amount, asked)) = self.held.remove(&step_id) {
+                self.mark_request_sent(step_id, at, delta);
+                if let Some((amount, asked)) = self.reservations.remove(&step_id) {
                     DailySpending::add_to(&mut self.spending, asked.unwrap_or(at), None, amount);
                 }
             }
@@ -377,24 +383,26 @@ impl JobFold {
                     .memos
                     .extend(names.filter_map(|name| entry(*name, *name.as_bytes().first_chunk()?)));
                 let answer = details.and_then(|details| entry(details.cache_key?, *step.step_id.as_bytes()));
-                delta.memos.extend(self.unjudged.follow(task_id, &step, answer));
-                self.record(task_id, step, at, delta);
+                delta
+                    .memos
+                    .extend(self.pending_replies.on_step(task_id, &step, answer));
+                self.record_step(task_id, step, at, delta);
             }
             JobEvent::ArtifactPosted { version, .. }
             | JobEvent::TextExtracted { version }
             | JobEvent::WorkspaceChanged { version }
             | JobEvent::SharedArtifactChanged { version, .. } => {
-                self.post(version, at, delta);
+                self.record_artifact(version, at, delta);
             }
-            JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),
+            JobEvent::ArtifactReviewed { review, .. } => self.record_review(review, delta),
             JobEvent::TaskFailed { task_id, .. }
             | JobEvent::TaskRetried {
                 task_id,
                 reason: Some(_),
                 ..
-            } => drop(self.unjudged.take(task_id)),
+            } => drop(self.pending_replies.take(task_id)),
             JobEvent::TaskSucceeded { task_id, memo, .. } => {
-                delta.memos.extend(self.unjudged.take(task_id));
+                delta.memos.extend(self.pending_replies.take(task_id));
                 delta.memos.extend(
                     changed
                         .zip(memo)
@@ -405,7 +413,7 @@ impl JobFold {
         }
     }
 
-    fn record(&mut self, task_id: TaskId, step: StepRecord, at: Timestamp, delta: &mut Delta) {
+    fn record_step(&mut self, task_id: TaskId, step: StepRecord, at: Timestamp, delta: &mut ProjectionDelta) {
         let at_bound = step.billing().at_bound;
         DailySpending::add_to(&mut self.spending, at, Some(&step.kind), step.cost);
         let row = StepRow {
@@ -421,8 +429,8 @@ impl JobFold {
         };
         delta.steps.push((self.steps, row));
         self.steps += 1;
-        self.give_back(step.step_id, delta);
-        let cost = step.cost.of_models();
+        self.release_reservation(step.step_id, delta);
+        let cost = step.cost.model_usage();
         if !cost.is_zero() {
             let hour = at.start_of_hour();
             let costs = self.costs.entry(hour).or_default();
@@ -434,8 +442,8 @@ impl JobFold {
 
     /// Counts a step's reservation as an unknown cost once its request is sent, because nothing else records the cost
     /// if the process dies.
-    fn ask(&mut self, step_id: StepId, at: Timestamp, delta: &mut Delta) {
-        if let Some((amount, asked @ None)) = self.held.get_mut(&step_id) {
+    fn mark_request_sent(&mut self, step_id: StepId, at: Timestamp, delta: &mut ProjectionDelta) {
+        if let Some((amount, asked @ None)) = self.reservations.get_mut(&step_id) {
             let hour = at.start_of_hour();
             *asked = Some(hour);
             let costs = self.costs.entry(hour).or_default();
@@ -444,15 +452,15 @@ impl JobFold {
         }
     }
 
-    fn give_back(&mut self, step_id: StepId, delta: &mut Delta) {
-        if let Some((amount, Some(hour))) = self.held.remove(&step_id) {
+    fn release_reservation(&mut self, step_id: StepId, delta: &mut ProjectionDelta) {
+        if let Some((amount, Some(hour))) = self.reservations.remove(&step_id) {
             let costs = self.costs.entry(hour).or_default();
             costs.unknown = costs.unknown.minus(amount);
             delta.hours.insert(hour);
         }
     }
 
-    fn post(&mut self, version: Arc<ArtifactVersion>, at: Timestamp, delta: &mut Delta) {
+    fn record_artifact(&mut self, version: Arc<ArtifactVersion>, at: Timestamp, delta: &mut ProjectionDelta) {
         let position = self.versions.len() as u64;
         let key = (version.artifact_id, version.version);
         if self.versions.contains_key(&key) {
@@ -467,7 +475,7 @@ impl JobFold {
         delta.artifacts.push((position, row));
     }
 
-    fn review(&mut self, review: Review, delta: &mut Delta) {
+    fn record_review(&mut self, review: Review, delta: &mut ProjectionDelta) {
         let Some(entry) = self.versions.get_mut(&(review.artifact_id, review.version)) else {
             return;
         };

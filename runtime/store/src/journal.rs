@@ -10,13 +10,13 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::{Append, Snapshot, StoreError};
+use anthill_contracts::ports::store::{Append, JournalSnapshot, StoreError};
 
 use crate::encoding::BODY_BYTES_MAX;
 
-mod link;
+mod cursor;
 
-pub use link::{Flaw, Link, RawFrame, WalkError};
+pub use cursor::{ChainCorruption, ChainCursor, RawFrame, WalkError};
 
 /// The predecessor hash of the first frame of every journal.
 pub const GENESIS: Digest = Digest::from_bytes([0; 32]);
@@ -28,7 +28,8 @@ pub const SEQ_MAX: u64 = u32::MAX as u64;
 const CHAIN_CONTEXT: &str = "anthill 2026 journal frame v1";
 
 /// A hasher with the derived key, cached because the derivation costs an extra hash.
-static CHAIN: LazyLock<blake3::Hasher> = LazyLock::new(|| blake3::Hasher::new_derive_key(CHAIN_CONTEXT));
+static CHAIN_HASHER: LazyLock<blake3::Hasher> =
+    LazyLock::new(|| blake3::Hasher::new_derive_key(CHAIN_CONTEXT));
 
 /// The current epoch and last frame of a job's journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -43,7 +44,7 @@ pub struct JournalHead {
 
 /// The reason why an append is rejected. A rejection changes nothing and does not affect other appends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Verdict {
+pub enum AppendRejection {
     /// Another epoch owns the job.
     Fenced { current: u64 },
     /// The frame's sequence number is not the next one.
@@ -53,9 +54,9 @@ pub enum Verdict {
     },
 }
 
-impl Verdict {
+impl AppendRejection {
     /// Converts the rejection of the given append into a store error.
-    pub const fn refusal(self, job_id: JobId, epoch: u64, seq: u64) -> StoreError {
+    pub const fn into_store_error(self, job_id: JobId, epoch: u64, seq: u64) -> StoreError {
         match self {
             Self::Fenced { current } => StoreError::Fenced {
                 job_id,
@@ -83,12 +84,12 @@ impl JournalHead {
 
     /// Checks that a frame with this epoch and sequence number may be appended. An epoch that was never granted is also
     /// rejected.
-    pub const fn admit(&self, epoch: u64, seq: u64) -> Result<(), Verdict> {
+    pub const fn admit(&self, epoch: u64, seq: u64) -> Result<(), AppendRejection> {
         if epoch != self.epoch || epoch == 0 {
-            return Err(Verdict::Fenced { current: self.epoch });
+            return Err(AppendRejection::Fenced { current: self.epoch });
         }
         if seq != self.last_seq + 1 || seq > SEQ_MAX {
-            return Err(Verdict::OutOfOrder { last: self.last_seq });
+            return Err(AppendRejection::OutOfOrder { last: self.last_seq });
         }
         Ok(())
     }
@@ -116,7 +117,7 @@ pub struct FrameHeader {
 
 impl FrameHeader {
     /// Builds the header of an append. Fails if its timestamp is too large to store.
-    pub fn of(append: &Append) -> Result<Self, StoreError> {
+    pub fn from_append(append: &Append) -> Result<Self, StoreError> {
         let Append {
             job_id,
             seq,
@@ -140,8 +141,8 @@ impl FrameHeader {
 /// Computes a frame's hash from the previous hash, its header and its encoded body.
 ///
 /// Every field but the last has a fixed length, so different frames never produce the same hash input.
-pub fn chain(prev: Digest, header: &FrameHeader, body: &[u8]) -> Digest {
-    let mut hasher = CHAIN.clone();
+pub fn frame_hash(prev: Digest, header: &FrameHeader, body: &[u8]) -> Digest {
+    let mut hasher = CHAIN_HASHER.clone();
     hasher.update(prev.as_bytes()).update(header.job_id.as_bytes());
     for number in [header.seq, header.epoch, header.at.0] {
         hasher.update(&number.to_le_bytes());
@@ -161,7 +162,7 @@ pub fn snapshot_hash(job_id: JobId, seq: u64, state: &[u8]) -> Digest {
 }
 
 /// Rejects a snapshot that is too large to store.
-pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), StoreError> {
+pub fn check_snapshot(snapshot: &JournalSnapshot) -> Result<(), StoreError> {
     let bytes = snapshot.state.len();
     if bytes > BODY_BYTES_MAX {
         let detail = format!("a snapshot of {bytes} bytes exceeds the limit of {BODY_BYTES_MAX}");
@@ -171,7 +172,7 @@ pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), StoreError> {
 }
 
 /// Returns the digests of earlier jobs' outputs that an append references but does not include as blobs.
-pub fn taken_over(append: &Append) -> Vec<Digest> {
+pub fn reused_outputs(append: &Append) -> Vec<Digest> {
     let is_brought = |digest: &Digest| append.blobs.iter().any(|blob| blob.digest() == *digest);
     let named = append.events.iter().filter_map(|event| match event {
         JobEvent::TaskSucceeded {

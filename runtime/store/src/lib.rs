@@ -9,35 +9,35 @@
 //! This crate may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod archive;
+pub mod blob_cache;
+pub mod blob_codec;
 mod bundles;
+pub mod change_feed;
 pub mod control;
 mod encoding;
 mod engine;
 pub mod fold;
-pub mod growth;
 pub mod journal;
 pub mod listing;
 mod memory;
 pub mod metrics;
 mod node_directory;
 pub mod ownership;
-pub mod packing;
-pub mod recent;
 mod sqlite;
 pub mod tail;
 #[cfg(test)]
 mod testing;
 mod uploads;
 
-pub use archive::{Archive, ArchiveEntry, ArchiveLimits};
+pub use archive::{ArchiveEntry, ArchiveLimits, ArchiveReader};
 pub use bundles::BundleFolder;
+pub use change_feed::{JobAppends, NewFrame};
 pub use encoding::{decode_events, encode_events};
 pub use engine::Engine;
-pub use growth::{Grown, NewFrame};
 pub use memory::MemoryKnowledge;
 pub use node_directory::NodeDirectory;
 pub use sqlite::{
-    CheckStage, ControlDb, Damage, Exported, ExportedFrame, KnowledgeDb, SqliteStore, StoreOptions, backup,
-    check_formats, check_integrity, verify_trail,
+    CheckStage, ControlDb, Damage, ExportedFrame, ExportedPage, KnowledgeDb, SqliteStore, StoreOptions,
+    backup, check_formats, check_integrity, verify_audit_log,
 };
 pub use uploads::{DirectoryFiles, UploadDraft, UploadFolder};

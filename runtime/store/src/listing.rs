@@ -1,7 +1,7 @@
 //! Row limits and aggregation for list queries, shared by all engines.
 
 use anthill_contracts::job::call::CallState;
-use anthill_contracts::ports::calls::{CallFilter, OpenCalls};
+use anthill_contracts::ports::calls::{CallFilter, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobFilter;
 
@@ -26,7 +26,7 @@ pub const fn calls_max(filter: &CallFilter) -> usize {
 }
 
 /// Adds `count` calls that await approval or are in doubt to `open`. The oldest of them entered `state` at `since`.
-pub fn add_open(open: &mut OpenCalls, state: CallState, count: u64, since: Timestamp) {
+pub fn add_open(open: &mut OpenCallCounts, state: CallState, count: u64, since: Timestamp) {
     if state == CallState::Waiting {
         open.waiting += count;
         open.waiting_since = Some(open.waiting_since.map_or(since, |oldest| oldest.min(since)));

@@ -14,22 +14,22 @@ use futures::future::BoxFuture;
 /// data.
 #[derive(Debug, Default)]
 pub struct MemoryKnowledge {
-    rows: Mutex<Rows>,
+    rows: Mutex<KnowledgeRows>,
 }
 
 #[derive(Debug, Default)]
-struct Rows {
+struct KnowledgeRows {
     facts: BTreeMap<Vec<u8>, Vec<u8>>,
     receipts: BTreeMap<ReceiptId, ReceiptRow>,
 }
 
 impl MemoryKnowledge {
-    fn with<T>(&self, look: impl FnOnce(&mut Rows) -> T) -> T {
+    fn with_rows<T>(&self, look: impl FnOnce(&mut KnowledgeRows) -> T) -> T {
         look(&mut self.rows.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Rows {
+impl KnowledgeRows {
     fn commit(&mut self, batch: KnowledgeBatch) {
         for row in batch.facts {
             match row.value {
@@ -87,11 +87,11 @@ impl Rows {
 
 impl KnowledgeStore for MemoryKnowledge {
     fn load_facts(&self) -> BoxFuture<'_, Result<Vec<FactRow>, KnowledgeError>> {
-        Box::pin(async move { Ok(self.with(|rows| rows.facts())) })
+        Box::pin(async move { Ok(self.with_rows(|rows| rows.facts())) })
     }
 
     fn receipt(&self, receipt_id: ReceiptId) -> BoxFuture<'_, Result<Option<ReceiptRow>, KnowledgeError>> {
-        Box::pin(async move { Ok(self.with(|rows| rows.receipts.get(&receipt_id).cloned())) })
+        Box::pin(async move { Ok(self.with_rows(|rows| rows.receipts.get(&receipt_id).cloned())) })
     }
 
     fn receipts_since(
@@ -99,7 +99,7 @@ impl KnowledgeStore for MemoryKnowledge {
         from: Timestamp,
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>> {
-        Box::pin(async move { Ok(self.with(|rows| rows.receipts_since(from, rows_max))) })
+        Box::pin(async move { Ok(self.with_rows(|rows| rows.receipts_since(from, rows_max))) })
     }
 
     fn open_receipts(
@@ -108,7 +108,7 @@ impl KnowledgeStore for MemoryKnowledge {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>> {
         Box::pin(async move {
-            let mut rows = self.with(|rows| rows.receipts_since(from, usize::MAX));
+            let mut rows = self.with_rows(|rows| rows.receipts_since(from, usize::MAX));
             rows.retain(|row| row.conclusion.is_none() && !row.receipt_id.is_external());
             rows.reverse();
             rows.truncate(rows_max);
@@ -118,7 +118,7 @@ impl KnowledgeStore for MemoryKnowledge {
 
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
         // Apply the batch now rather than on the first poll, so that batches commit in call order.
-        self.with(|rows| rows.commit(batch));
+        self.with_rows(|rows| rows.commit(batch));
         Box::pin(async { Ok(()) })
     }
 

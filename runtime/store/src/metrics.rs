@@ -70,12 +70,12 @@ pub fn describe() {
         Unit::Bytes,
         "Bytes of journals and blobs freed. Moves when jobs are removed."
     );
-    begin_at_zero();
+    init_to_zero();
 }
 
 /// Initializes the metrics. A counter that first appears with its first event shows no increase, so its alert would not
 /// fire.
-fn begin_at_zero() {
+fn init_to_zero() {
     for name in [FRAMES, PROJECTED, REMOVED_JOBS, REMOVED_BYTES] {
         counter!(name).increment(0);
     }

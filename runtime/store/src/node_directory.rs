@@ -7,20 +7,20 @@ use std::path::Path;
 use anthill_contracts::ports::store::StoreError;
 
 use crate::SqliteStore;
-use crate::sqlite::directory::{self, Claim, NODE_MARKER};
+use crate::sqlite::directory::{self, DirectoryLock, NODE_MARKER};
 use crate::sqlite::failure::io_failure;
 
 /// The lock on a node's data directory.
 #[derive(Debug)]
 pub struct NodeDirectory {
-    _claim: Claim,
+    _claim: DirectoryLock,
 }
 
 impl NodeDirectory {
     /// Locks `dir` and marks it as belonging to a cluster node. Fails if it has a journal that was not migrated to a
     /// cluster.
-    pub fn claim(dir: &Path) -> Result<Self, StoreError> {
-        let mut claim = directory::claim(dir)?;
+    pub fn lock(dir: &Path) -> Result<Self, StoreError> {
+        let mut claim = directory::lock_journal(dir)?;
         if !Self::is_marked(dir) {
             if SqliteStore::is_at(dir) {
                 let detail = format!(
@@ -32,7 +32,7 @@ impl NodeDirectory {
             }
             Self::mark(dir, "")?;
         }
-        claim.sign()?;
+        claim.record_holder()?;
         Ok(Self { _claim: claim })
     }
 

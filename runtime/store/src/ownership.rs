@@ -1,12 +1,12 @@
-//! Node leases, job owners and commands in memory: the pure [`Tables`], and the [`MemoryCoordinator`] of a single daemon.
+//! Node leases, job owners and commands in memory: the pure [`CoordinatorTables`], and the [`MemoryCoordinator`] of a single daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{
-    Acquired, Acquisition, Assignment, Claim, Command, CommandId, Departure, Heartbeat, NodeCard, Poll,
-    Polled, Resources, TenantQueue,
+    Acquisition, AcquisitionOutcome, Assignment, ClusterCommand, ClusterPollResult, CommandId, Departure,
+    Heartbeat, JobClaimRequest, NodeCard, Poll, Resources, TenantQueue,
 };
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::store::StoreError;
@@ -17,13 +17,13 @@ pub use memory::MemoryCoordinator;
 
 /// The state behind a [`Coordinator`](anthill_contracts::ports::cluster::Coordinator). Each method is one transaction of that port.
 #[derive(Debug, Clone, Default)]
-pub struct Tables {
+pub struct CoordinatorTables {
     nodes: BTreeMap<NodeId, (Heartbeat, NodeCard)>,
     departed: BTreeSet<NodeId>,
     jobs: BTreeMap<JobId, Assignment>,
     tenants: BTreeMap<TenantId, TenantIndex>,
     versions: BTreeMap<ControlSpace, u64>,
-    commands: Vec<Command>,
+    commands: Vec<ClusterCommand>,
 }
 
 /// An index of one tenant's jobs, so that a claim can skip a tenant at its limit without scanning them.
@@ -65,7 +65,7 @@ pub const fn is_blank(row: &Assignment) -> bool {
     row.owner.is_none() && row.wake_at.is_none() && row.deaths == 0
 }
 
-impl Tables {
+impl CoordinatorTables {
     /// Adds a live node.
     pub fn join(&mut self, node_id: NodeId, card: NodeCard) -> Result<(), StoreError> {
         if self.departed.contains(&node_id) {
@@ -104,14 +104,14 @@ impl Tables {
     }
 
     /// Increments the control version after a change in `space`, and returns the new version.
-    pub fn touch(&mut self, space: ControlSpace) -> u64 {
+    pub fn bump_version(&mut self, space: ControlSpace) -> u64 {
         let version = self.versions.values().max().map_or(1, |last| last + 1);
         self.versions.insert(space, version);
         version
     }
 
     /// Renews the node's lease if requested, and returns the state of the cluster.
-    pub fn poll(&mut self, poll: Poll) -> Polled {
+    pub fn poll(&mut self, poll: Poll) -> ClusterPollResult {
         if let Some(((heartbeat, _), renewal)) = self.nodes.get_mut(&poll.node_id).zip(poll.renewal) {
             heartbeat.renewals += 1;
             heartbeat.applied = renewal.applied;
@@ -120,8 +120,8 @@ impl Tables {
         let mut nodes: Vec<_> = self.nodes.values().map(|(heartbeat, _)| *heartbeat).collect();
         nodes.sort_by_key(|node| node.rank);
         let wakes = self.tenants.values().filter_map(|tenant| tenant.waking.first());
-        let is_open = |command: &&Command| command.to == poll.node_id && command.reply.is_none();
-        Polled {
+        let is_open = |command: &&ClusterCommand| command.to == poll.node_id && command.reply.is_none();
+        ClusterPollResult {
             nodes,
             versions: self.versions.clone(),
             next_wake: wakes.map(|(wake_at, _)| *wake_at).min(),
@@ -154,7 +154,7 @@ impl Tables {
     }
 
     /// Makes a node the owner of a job, unless another node owns it.
-    pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
+    pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<AcquisitionOutcome, StoreError> {
         let node_id = acquisition.node_id;
         let job_id = acquisition.job_id;
         let tenant = &acquisition.tenant;
@@ -164,12 +164,14 @@ impl Tables {
         let row = self.jobs.get(&job_id).cloned();
         let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
         Ok(match row.owner {
-            Some(owner) if owner == node_id => Acquired::Granted(row),
-            Some(owner) => Acquired::Owned(owner),
-            None if acquisition.tenant_jobs_max.is_some_and(|most| running() >= most) => Acquired::TenantFull,
+            Some(owner) if owner == node_id => AcquisitionOutcome::Granted(row),
+            Some(owner) => AcquisitionOutcome::Owned(owner),
+            None if acquisition.tenant_jobs_max.is_some_and(|most| running() >= most) => {
+                AcquisitionOutcome::TenantFull
+            }
             None => {
                 let tenant = tenant.clone();
-                Acquired::Granted(self.grant(node_id, Assignment { tenant, ..row }))
+                AcquisitionOutcome::Granted(self.grant(node_id, Assignment { tenant, ..row }))
             }
         })
     }
@@ -196,7 +198,7 @@ impl Tables {
     }
 
     /// Makes a node the owner of due jobs, and returns them.
-    pub fn claim(&mut self, claim: &Claim) -> Result<Vec<Assignment>, StoreError> {
+    pub fn claim(&mut self, claim: &JobClaimRequest) -> Result<Vec<Assignment>, StoreError> {
         self.check_live(claim.node_id)?;
         let mut due = Vec::new();
         for (name, tenant) in &self.tenants {
@@ -235,7 +237,7 @@ impl Tables {
     }
 
     /// Stores a command, unless one with its id exists.
-    pub fn send(&mut self, command: Command) -> Result<(), StoreError> {
+    pub fn send(&mut self, command: ClusterCommand) -> Result<(), StoreError> {
         self.check_live(command.from)?;
         if self.commands.iter().all(|stored| stored.id != command.id) {
             self.commands.push(command);
@@ -244,7 +246,7 @@ impl Tables {
     }
 
     /// Returns the stored commands with these IDs, oldest first.
-    pub fn commands(&self, ids: &[CommandId]) -> Vec<Command> {
+    pub fn commands(&self, ids: &[CommandId]) -> Vec<ClusterCommand> {
         let found = self.commands.iter().filter(|command| ids.contains(&command.id));
         found.cloned().collect()
     }

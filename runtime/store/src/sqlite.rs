@@ -19,33 +19,33 @@ use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{
-    Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, Freed, JobFilter, JobRow,
-    JournalStore, Lease, Memo, OpenJobs, ReadModels, Scrub, Snapshot, StepRow, StoreError, TaskRow,
+    Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, JobFilter, JobRow, JournalSnapshot,
+    JournalStore, Lease, Memo, OpenJobs, ReadModels, ReclaimedStorage, Scrub, StepRow, StoreError, TaskRow,
 };
 use futures::future::BoxFuture;
 use rusqlite::Connection;
 
+use crate::blob_cache::BlobCache;
+use crate::change_feed::JobAppends;
 use crate::encoding::encode_events;
-use crate::growth::Grown;
-use crate::journal::{FrameHeader, check_snapshot, taken_over};
+use crate::journal::{FrameHeader, check_snapshot, reused_outputs};
 use crate::metrics;
-use crate::recent::Recent;
 use crate::sqlite::blobs::BlobFolder;
-use crate::sqlite::directory::{Claim, JOURNAL_FILE, VIEWS_FILE};
-use crate::sqlite::failure::{Health, read_failure, stopped};
-use crate::sqlite::integrity::Checker;
-use crate::sqlite::projector::{Inbox, Projector, Wanted};
-use crate::sqlite::readers::{Reader, Readers, Tables};
+use crate::sqlite::directory::{DirectoryLock, JOURNAL_FILE, VIEWS_FILE};
+use crate::sqlite::failure::{StoreHealth, read_failure, stopped};
+use crate::sqlite::integrity::IntegrityChecker;
+use crate::sqlite::projector::{Projector, ProjectorQueue, ReadScope};
+use crate::sqlite::readers::{ProjectionStatus, ReaderPool, StoreReader};
 use crate::sqlite::sweep::Sweep;
-use crate::sqlite::writer::{PreparedAppend, Work, Writer, WriterHandle, WriterPorts, Written};
+use crate::sqlite::writer::{JournalWriter, PreparedAppend, WriteAck, WriteOp, WriterHandle, WriterPorts};
 
 mod audit;
 pub mod backup;
 mod blobs;
-mod closing;
+mod clean_shutdown;
 mod control;
 mod creation;
 pub(crate) mod directory;
@@ -59,14 +59,14 @@ mod leases;
 mod options;
 mod projector;
 mod readers;
-mod removed;
+mod removed_costs;
 mod schema;
 mod sweep;
 mod views;
 mod writer;
 
-pub use control::{ControlDb, verify_trail};
-pub use export::{Exported, ExportedFrame};
+pub use control::{ControlDb, verify_audit_log};
+pub use export::{ExportedFrame, ExportedPage};
 pub use integrity::{CheckStage, Damage, check_integrity};
 pub use knowledge::KnowledgeDb;
 pub use options::StoreOptions;
@@ -77,86 +77,90 @@ pub use schema::check_formats;
 const PREPARE_INLINE_BYTES_MAX: usize = 32 * 1024;
 
 /// Delay before a removal is retried when the writer's queue is full.
-const REMOVAL_WAIT: Duration = Duration::from_millis(100);
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A store that keeps journals, blobs and projections in one data directory.
 pub struct SqliteStore {
-    readers: Arc<Readers>,
-    folder: Arc<BlobFolder>,
+    readers: Arc<ReaderPool>,
+    blob_folder: Arc<BlobFolder>,
     path: String,
     /// Allows one audit at a time, because an audit reads everything and must not starve other readers.
-    auditing: tokio::sync::Mutex<()>,
-    owner: Option<Owner>,
+    audit_lock: tokio::sync::Mutex<()>,
+    writable: Option<WritableStore>,
 }
 
 /// The state that only a writable store has.
-struct Owner {
+struct WritableStore {
     writer: WriterHandle,
-    inbox: Arc<Inbox>,
-    recent: Arc<Recent>,
-    health: Arc<Health>,
-    sweeping: tokio::sync::Mutex<()>,
+    inbox: Arc<ProjectorQueue>,
+    blob_cache: Arc<BlobCache>,
+    health: Arc<StoreHealth>,
+    sweep_lock: tokio::sync::Mutex<()>,
     clock: Arc<dyn Clock>,
-    checker: Arc<Checker>,
+    checker: Arc<IntegrityChecker>,
     has_damaged_views: AtomicBool,
     /// Whether the store has passed a full check, in this run or before a clean shutdown, and nothing has suggested
     /// corruption since.
     is_checked: AtomicBool,
     was_clean: bool,
-    threads: Mutex<Option<Threads>>,
+    threads: Mutex<Option<StoreThreads>>,
 }
 
 /// The store's threads and directory lock. The field order ensures that the lock is dropped last.
-struct Threads {
+struct StoreThreads {
     writer: JoinHandle<Connection>,
     projector: JoinHandle<Option<Connection>>,
-    claim: Claim,
+    lock: DirectoryLock,
 }
 
 impl SqliteStore {
     /// Opens a data directory with an exclusive lock, creating it if necessary.
     pub fn open(dir: &Path, clock: Arc<dyn Clock>, options: StoreOptions) -> Result<Self, StoreError> {
-        let mut claim = directory::claim(dir)?;
-        schema::check_format(formats::JOURNAL, &claim.path)?;
-        schema::check_format(formats::VIEWS, &claim.path)?;
-        creation::create(&claim.path, VIEWS_FILE, views::set_up)?;
+        let mut lock = directory::lock_journal(dir)?;
+        schema::check_format(formats::JOURNAL, &lock.path)?;
+        schema::check_format(formats::VIEWS, &lock.path)?;
+        creation::create(&lock.path, VIEWS_FILE, views::set_up)?;
         // Create the journal last, because readers take its presence to mean that the store exists.
-        creation::create(&claim.path, JOURNAL_FILE, |conn| schema::migrate(conn, 0))?;
-        directory::sync(&claim.path)?;
-        claim.sign()?;
-        let folder = Arc::new(BlobFolder::new(&claim.path));
-        folder.sweep()?;
-        let health = Arc::new(Health::default());
-        let inbox = Arc::new(Inbox::new(options.project_linger));
+        creation::create(&lock.path, JOURNAL_FILE, |conn| schema::migrate(conn, 0))?;
+        directory::sync(&lock.path)?;
+        lock.record_holder()?;
+        let blob_folder = Arc::new(BlobFolder::new(&lock.path));
+        blob_folder.remove_unfinished()?;
+        let health = Arc::new(StoreHealth::default());
+        let inbox = Arc::new(ProjectorQueue::new(options.project_linger));
         let readers_max = options.readers_max;
         let ports = WriterPorts {
             health: Arc::clone(&health),
-            inbox: Arc::clone(&inbox),
+            projector: Arc::clone(&inbox),
             clock: Arc::clone(&clock),
         };
-        let stamp = closing::stamp(&claim.path);
-        let (writer, handle) = Writer::open(&claim.path, options, ports)?;
+        let stamp = clean_shutdown::stamp(&lock.path);
+        let (writer, handle) = JournalWriter::open(&lock.path, options, ports)?;
         let projector = Projector::open(
-            &claim.path,
+            &lock.path,
             stamp.as_deref(),
             Arc::clone(&inbox),
             Arc::clone(&clock),
         )?;
         let was_clean = projector.was_clean;
-        let readers = Arc::new(Readers::new(claim.path.clone(), readers_max, Arc::clone(&folder)));
-        let path = claim.path.display().to_string();
-        let threads = Threads {
+        let readers = Arc::new(ReaderPool::new(
+            lock.path.clone(),
+            readers_max,
+            Arc::clone(&blob_folder),
+        ));
+        let path = lock.path.display().to_string();
+        let threads = StoreThreads {
             writer: spawn("anthill-store-writer", &path, move || writer.run())?,
             projector: spawn("anthill-store-projector", &path, move || projector.run())?,
-            claim,
+            lock,
         };
         tracing::info!(path, "the store is open");
-        let owner = Owner {
+        let owner = WritableStore {
             writer: handle,
             inbox,
-            recent: Arc::default(),
+            blob_cache: Arc::default(),
             health,
-            sweeping: tokio::sync::Mutex::default(),
+            sweep_lock: tokio::sync::Mutex::default(),
             clock,
             checker: Arc::default(),
             has_damaged_views: AtomicBool::new(false),
@@ -166,27 +170,31 @@ impl SqliteStore {
         };
         Ok(Self {
             readers,
-            folder,
+            blob_folder,
             path,
-            auditing: tokio::sync::Mutex::default(),
-            owner: Some(owner),
+            audit_lock: tokio::sync::Mutex::default(),
+            writable: Some(owner),
         })
     }
 
     /// Opens a data directory for reading, even while another process writes to it. Takes no lock and creates nothing.
     pub fn open_read_only(dir: &Path) -> Result<Self, StoreError> {
         let path = directory::find(dir)?;
-        let folder = Arc::new(BlobFolder::new(&path));
+        let blob_folder = Arc::new(BlobFolder::new(&path));
         let readers_max = StoreOptions::default().readers_max;
-        let readers = Arc::new(Readers::new(path.clone(), readers_max, Arc::clone(&folder)));
+        let readers = Arc::new(ReaderPool::new(
+            path.clone(),
+            readers_max,
+            Arc::clone(&blob_folder),
+        ));
         readers.warm_up()?;
         schema::check_format(formats::VIEWS, &path)?;
         Ok(Self {
             readers,
-            folder,
+            blob_folder,
             path: path.display().to_string(),
-            auditing: tokio::sync::Mutex::default(),
-            owner: None,
+            audit_lock: tokio::sync::Mutex::default(),
+            writable: None,
         })
     }
 
@@ -197,19 +205,19 @@ impl SqliteStore {
 
     /// Returns the error that stopped the store from accepting writes, if any.
     pub fn failure(&self) -> Option<StoreError> {
-        self.owner.as_ref()?.health.verdict().err()
+        self.writable.as_ref()?.health.outcome().err()
     }
 
     /// Runs one stage of an integrity check of the data directory, on dedicated connections. Closing the store aborts
     /// it with an error.
     pub async fn check(&self, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
-        let owner = self.owner()?;
+        let owner = self.writable()?;
         let checker = Arc::clone(&owner.checker);
         let readers = Arc::clone(&self.readers);
-        let (damage, of_views) = on_disk(move || {
+        let (damage, of_views) = run_blocking(move || {
             let damage = checker.check(readers.dir(), stage)?;
             let of_views = match (stage, &damage) {
-                (CheckStage::Pages, None) => checker.pages(readers.dir(), VIEWS_FILE)?,
+                (CheckStage::Pages, None) => checker.check_pages(readers.dir(), VIEWS_FILE)?,
                 _ => None,
             };
             Ok((damage, of_views))
@@ -226,12 +234,12 @@ impl SqliteStore {
 
     /// Whether the store is large, was closed without known damage, and its journal has not changed since.
     pub fn was_closed_cleanly(&self) -> bool {
-        self.owner.as_ref().is_some_and(|owner| owner.was_clean)
+        self.writable.as_ref().is_some_and(|owner| owner.was_clean)
     }
 
     /// Whether a check has found the projections damaged. Closing the store then discards them, and opening it rebuilds them.
     pub fn has_damaged_views(&self) -> bool {
-        let owner = self.owner.as_ref();
+        let owner = self.writable.as_ref();
         owner.is_some_and(|owner| owner.has_damaged_views.load(Ordering::Relaxed))
     }
 
@@ -239,7 +247,7 @@ impl SqliteStore {
     /// [check](Self::check) can confirm it.
     pub fn take_suspicion(&self) -> bool {
         let is_suspect = self.readers.is_suspect.swap(false, Ordering::Relaxed);
-        if let Some(owner) = &self.owner {
+        if let Some(owner) = &self.writable {
             owner.is_checked.fetch_and(!is_suspect, Ordering::Relaxed);
         }
         is_suspect
@@ -247,52 +255,54 @@ impl SqliteStore {
 
     /// Waits until the projections are up to date. Returns `false` if they cannot be updated, in which case reads fall
     /// back to slowly folding the journal.
-    pub async fn projects(&self) -> bool {
-        match &self.owner {
-            Some(owner) => owner.inbox.works().await,
+    pub async fn sync_projections(&self) -> bool {
+        match &self.writable {
+            Some(owner) => owner.inbox.wait_for_round().await,
             None => false,
         }
     }
 
     /// Waits until all previously enqueued writes are durable.
-    pub async fn writes(&self) -> Result<(), StoreError> {
-        self.write(Work::Probe).await.map(drop)
+    pub async fn flush(&self) -> Result<(), StoreError> {
+        self.write(WriteOp::Probe).await.map(drop)
     }
 
-    /// Starts tracking appends for [`Self::grown`]. Jobs whose last frame is from `since` or later are marked as
+    /// Starts tracking appends for [`Self::take_appends`]. Jobs whose last frame is from `since` or later are marked as
     /// changed at once.
-    pub async fn follow(&self, since: Timestamp) -> Result<(), StoreError> {
-        let growth = &self.owner()?.inbox.growth;
+    pub async fn start_change_feed(&self, since: Timestamp) -> Result<(), StoreError> {
+        let growth = &self.writable()?.inbox.change_feed;
         // Start tracking before the query, so that no append is missed in between.
-        growth.begin();
-        growth.note(self.changed_since(since).await?, &[]);
+        growth.start();
+        growth.publish(self.changed_since(since).await?, &[]);
         Ok(())
     }
 
     /// Returns the jobs whose last frame is from `since` or later.
     pub async fn changed_since(&self, since: Timestamp) -> Result<Vec<JobId>, StoreError> {
         self.readers
-            .run(move |reader| leases::grown_since(&reader.journal, since).map_err(read_failure))
+            .run(move |reader| leases::changed_since(&reader.journal, since).map_err(read_failure))
             .await
     }
 
     /// Returns the jobs appended to since the last call, or `None` on the first call or if there were too many.
     pub fn take_changed(&self) -> Option<BTreeSet<JobId>> {
-        self.owner.as_ref()?.inbox.growth.take_ids()
+        self.writable.as_ref()?.inbox.change_feed.take_ids()
     }
 
-    /// Waits until a job has been appended to since the last call of [`Self::grown`].
-    pub async fn grows(&self) {
-        match &self.owner {
-            Some(owner) => owner.inbox.growth.wait().await,
+    /// Waits until a job has been appended to since the last call of [`Self::take_appends`].
+    pub async fn wait_for_appends(&self) {
+        match &self.writable {
+            Some(owner) => owner.inbox.change_feed.wait().await,
             None => std::future::pending().await,
         }
     }
 
     /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
-    pub fn grown(&self) -> Grown {
-        let owner = self.owner.as_ref();
-        owner.map(|owner| owner.inbox.growth.take()).unwrap_or_default()
+    pub fn take_appends(&self) -> JobAppends {
+        let owner = self.writable.as_ref();
+        owner
+            .map(|owner| owner.inbox.change_feed.take())
+            .unwrap_or_default()
     }
 
     /// Returns the bytes that the journal database uses, which [`StoreOptions::database_bytes_max`] limits.
@@ -305,15 +315,15 @@ impl SqliteStore {
 
     /// Returns the jobs that have a journal, except those with a corrupt lease.
     pub async fn job_ids(&self) -> Result<BTreeSet<JobId>, StoreError> {
-        let leases = self.readers.run(Reader::with_frames).await?;
+        let leases = self.readers.run(StoreReader::leases_with_frames).await?;
         Ok(leases.iter().map(|lease| lease.job_id).collect())
     }
 
     pub(crate) async fn tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
-        self.readers.run(Reader::tenants).await
+        self.readers.run(StoreReader::tenants).await
     }
 
-    pub(crate) async fn without_journal(&self, jobs: Vec<JobId>) -> Result<BTreeSet<JobId>, StoreError> {
+    pub(crate) async fn jobs_without_journal(&self, jobs: Vec<JobId>) -> Result<BTreeSet<JobId>, StoreError> {
         let reading = self.readers.run(move |reader| {
             let is_missing = |job_id: &JobId| {
                 leases::load(&reader.journal, *job_id)
@@ -324,8 +334,8 @@ impl SqliteStore {
         reading.await
     }
 
-    fn owner(&self) -> Result<&Owner, StoreError> {
-        self.owner.as_ref().ok_or_else(|| StoreError::NotWritable {
+    fn writable(&self) -> Result<&WritableStore, StoreError> {
+        self.writable.as_ref().ok_or_else(|| StoreError::NotWritable {
             path: self.path.clone(),
             detail: "it was opened read-only".to_owned(),
         })
@@ -333,55 +343,55 @@ impl SqliteStore {
 
     /// Encodes an append before it is queued, so that the writer thread only has to write.
     async fn prepare(&self, append: Append) -> Result<PreparedAppend, StoreError> {
-        let folder = Arc::clone(&self.folder);
+        let folder = Arc::clone(&self.blob_folder);
         if is_prepared_inline(&append.blobs) {
             return prepare(&folder, &append);
         }
-        on_disk(move || prepare(&folder, &append)).await
+        run_blocking(move || prepare(&folder, &append)).await
     }
 
-    async fn write(&self, work: Work) -> Result<Written, StoreError> {
-        self.owner()?.writer.submit(work).await
+    async fn write(&self, work: WriteOp) -> Result<WriteAck, StoreError> {
+        self.writable()?.writer.submit(work).await
     }
 
     /// Records costs that belong to no job, in the table for the costs of removed jobs.
-    pub(crate) async fn book(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
-        self.write_removal(|| Work::Book(costs.clone())).await
+    pub(crate) async fn add_costs(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
+        self.write_removal(|| WriteOp::AddCosts(costs.clone())).await
     }
 
     /// Erases deleted data from the journal and projection files.
     pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
-        let journal = self.write(Work::Scrub(depth)).await;
-        self.owner()?.inbox.scrub(depth).await.and(journal.map(drop))
+        let journal = self.write(WriteOp::Scrub(depth)).await;
+        self.writable()?.inbox.scrub(depth).await.and(journal.map(drop))
     }
 
     /// Opens a sweep, which scans the journals for space that can be freed.
     async fn open_sweep(&self) -> Result<Sweep, StoreError> {
         let readers = Arc::clone(&self.readers);
-        let folder = Arc::clone(&self.folder);
-        on_disk(move || Sweep::open(readers.dir(), folder)).await
+        let folder = Arc::clone(&self.blob_folder);
+        run_blocking(move || Sweep::open(readers.dir(), folder)).await
     }
 
     /// Submits a removal to the writer. While the queue is full, waits and retries so that appends take priority.
-    async fn write_removal(&self, removal: impl Fn() -> Work + Send + Sync) -> Result<(), StoreError> {
+    async fn write_removal(&self, removal: impl Fn() -> WriteOp + Send + Sync) -> Result<(), StoreError> {
         loop {
             match self.write(removal()).await {
-                Err(StoreError::Busy { .. }) => tokio::time::sleep(REMOVAL_WAIT).await,
+                Err(StoreError::Busy { .. }) => tokio::time::sleep(REMOVAL_RETRY_DELAY).await,
                 removed => return removed.map(drop),
             }
         }
     }
 
     /// Waits for the projector, if there is one, and returns whether the projections are known to be current.
-    async fn tables(&self, wanted: Wanted) -> Tables {
-        let caught_up = match &self.owner {
-            Some(owner) => owner.inbox.caught_up(wanted).await,
+    async fn wait_for_projector(&self, wanted: ReadScope) -> ProjectionStatus {
+        let caught_up = match &self.writable {
+            Some(owner) => owner.inbox.wait_until_current(wanted).await,
             None => false,
         };
         if caught_up {
-            Tables::CaughtUp
+            ProjectionStatus::CaughtUp
         } else {
-            Tables::Doubtful
+            ProjectionStatus::MaybeStale
         }
     }
 }
@@ -396,10 +406,12 @@ impl Drop for SqliteStore {
 impl Close for SqliteStore {
     fn close(&self) -> Result<(), StoreError> {
         self.readers.close();
-        let Some(owner) = &self.owner else { return Ok(()) };
+        let Some(owner) = &self.writable else {
+            return Ok(());
+        };
         owner.checker.cancel();
-        self.folder.close();
-        owner.recent.clear();
+        self.blob_folder.close();
+        owner.blob_cache.clear();
         owner.inbox.tails.clear();
         owner.writer.close();
         let threads = owner
@@ -407,13 +419,13 @@ impl Close for SqliteStore {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let Some(Threads {
+        let Some(StoreThreads {
             writer,
             projector,
-            claim,
+            lock,
         }) = threads
         else {
-            return owner.health.verdict();
+            return owner.health.outcome();
         };
         let journal = writer.join();
         if journal.is_err() {
@@ -427,46 +439,46 @@ impl Close for SqliteStore {
             None
         });
         drop(journal);
-        let is_sound = owner.health.verdict().is_ok()
+        let is_sound = owner.health.outcome().is_ok()
             && !self.take_suspicion()
             && owner.is_checked.load(Ordering::Relaxed);
         if let Some(views) = views.filter(|_| is_sound)
-            && let Err(error) = closing::mark(&views, &claim.path)
+            && let Err(error) = clean_shutdown::mark(&views, &lock.path)
         {
             tracing::warn!(%error, "cannot record the clean shutdown, so the next start reads all jobs");
         }
         if self.has_damaged_views() {
-            projector::remove_tables(&claim.path);
+            projector::remove_tables(&lock.path);
         }
         tracing::info!(path = self.path, "the store is closed");
-        drop(claim);
-        owner.health.verdict()
+        drop(lock);
+        owner.health.outcome()
     }
 }
 
 impl JournalStore for SqliteStore {
     fn take_lease(&self, job_id: JobId, holder: NodeId) -> BoxFuture<'_, Result<Lease, StoreError>> {
         Box::pin(async move {
-            match self.write(Work::TakeLease { job_id, holder }).await? {
-                Written::Leased(lease) => Ok(lease),
-                Written::Done => unreachable!("a lease is answered with a lease"),
+            match self.write(WriteOp::TakeLease { job_id, holder }).await? {
+                WriteAck::Leased(lease) => Ok(lease),
+                WriteAck::Done => unreachable!("a lease is answered with a lease"),
             }
         })
     }
 
     fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<Durable, StoreError>> {
         Box::pin(async move {
-            let owner = self.owner()?;
+            let owner = self.writable()?;
             owner.health.check()?;
-            let recent = Arc::clone(&owner.recent);
+            let recent = Arc::clone(&owner.blob_cache);
             let blobs = append.blobs.clone();
             let prepared = self
                 .prepare(append)
                 .await
-                .inspect_err(|error| stop_on(&owner.health, error))?;
-            let work = Work::Append(prepared);
+                .inspect_err(|error| stop_unless_invalid(&owner.health, error))?;
+            let work = WriteOp::Append(prepared);
             let durable = owner.writer.enqueue(work)?;
-            Ok(Box::pin(async move { durable.await.map(|_| recent.keep(blobs)) }) as Durable)
+            Ok(Box::pin(async move { durable.await.map(|_| recent.insert(blobs)) }) as Durable)
         })
     }
 
@@ -477,7 +489,7 @@ impl JournalStore for SqliteStore {
         frames_max: usize,
     ) -> BoxFuture<'_, Result<Vec<Frame>, StoreError>> {
         Box::pin(async move {
-            let tails = self.owner.as_ref().map(|owner| &owner.inbox.tails);
+            let tails = self.writable.as_ref().map(|owner| &owner.inbox.tails);
             if let Some(frames) = tails.and_then(|tails| tails.take(job_id, from_seq, frames_max)) {
                 return Ok(frames);
             }
@@ -492,20 +504,26 @@ impl JournalStore for SqliteStore {
         })
     }
 
-    fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn put_snapshot(
+        &self,
+        job_id: JobId,
+        snapshot: JournalSnapshot,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             check_snapshot(&snapshot)?;
-            self.write(Work::PutSnapshot { job_id, snapshot }).await.map(drop)
+            self.write(WriteOp::PutSnapshot { job_id, snapshot })
+                .await
+                .map(drop)
         })
     }
 
-    fn snapshot(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<Snapshot>, StoreError>> {
+    fn snapshot(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<JournalSnapshot>, StoreError>> {
         Box::pin(self.readers.run(move |reader| reader.snapshot(job_id)))
     }
 
     fn verify(&self, job_id: Option<JobId>) -> BoxFuture<'_, Result<AuditReport, StoreError>> {
         Box::pin(async move {
-            let _turn = self.auditing.lock().await;
+            let _turn = self.audit_lock.lock().await;
             // Dropping this future drops the token, which stops the audit. It could otherwise delay process exit by
             // minutes.
             let caller = Arc::new(());
@@ -524,7 +542,7 @@ impl JournalStore for SqliteStore {
     fn remove(&self, job_id: JobId, last_seq: u64) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             // Budgets count spending from the start of the month.
-            let since = self.owner()?.clock.now().start_of_month();
+            let since = self.writable()?.clock.now().start_of_month();
             let looking = self.readers.run(move |reader| {
                 // Report a corrupt row here, because it would stop the writer.
                 leases::load(&reader.journal, job_id)?;
@@ -532,7 +550,7 @@ impl JournalStore for SqliteStore {
                 Ok(reader.costs(job_id, since))
             });
             let costs = looking.await?;
-            let removal = || Work::Remove {
+            let removal = || WriteOp::Remove {
                 job_id,
                 last_seq,
                 costs: costs.clone(),
@@ -546,41 +564,44 @@ impl JournalStore for SqliteStore {
 
 impl BlobStore for SqliteStore {
     fn blob(&self, digest: Digest) -> BoxFuture<'_, Result<Blob, StoreError>> {
-        let recent = self.owner.as_ref().and_then(|owner| owner.recent.find(digest));
+        let recent = self
+            .writable
+            .as_ref()
+            .and_then(|owner| owner.blob_cache.get(digest));
         match recent {
             Some(blob) => Box::pin(std::future::ready(Ok(blob))),
             None => Box::pin(self.readers.run(move |reader| reader.blob(digest))),
         }
     }
 
-    fn sweep(&self) -> BoxFuture<'_, Result<Freed, StoreError>> {
+    fn sweep(&self) -> BoxFuture<'_, Result<ReclaimedStorage, StoreError>> {
         Box::pin(async move {
-            let owner = self.owner()?;
+            let owner = self.writable()?;
             // Of two concurrent sweeps, each would treat the blobs that the other has listed as referenced.
-            let _turn = owner.sweeping.lock().await;
+            let _turn = owner.sweep_lock.lock().await;
             let mut sweep = self.open_sweep().await?;
             loop {
-                let looking = on_disk(move || {
-                    let piece = sweep.next_piece()?;
+                let looking = run_blocking(move || {
+                    let piece = sweep.next_batch()?;
                     Ok((sweep, piece))
                 });
                 let (looked, piece) = looking.await?;
                 sweep = looked;
                 let Some(piece) = piece else { break };
-                self.write_removal(|| Work::Sweep(piece.clone())).await?;
+                self.write_removal(|| WriteOp::Sweep(piece.clone())).await?;
             }
             // Deleted blobs must not remain in the cache.
-            owner.recent.clear();
-            let freed = on_disk(move || sweep.finish()).await?;
+            owner.blob_cache.clear();
+            let freed = run_blocking(move || sweep.finish()).await?;
             ::metrics::counter!(metrics::REMOVED_BYTES).increment(freed.bytes);
             Ok(freed)
         })
     }
 
-    fn would_free(&self, jobs: Vec<JobId>) -> BoxFuture<'_, Result<Freed, StoreError>> {
+    fn would_free(&self, jobs: Vec<JobId>) -> BoxFuture<'_, Result<ReclaimedStorage, StoreError>> {
         Box::pin(async move {
             let sweep = self.open_sweep().await?;
-            on_disk(move || sweep.weigh(&jobs)).await
+            run_blocking(move || sweep.would_free(&jobs)).await
         })
     }
 }
@@ -593,7 +614,7 @@ impl ReadModels for SqliteStore {
         key: Digest,
     ) -> BoxFuture<'_, Result<Option<Memo>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Memo { asker, key }).await;
+            let tables = self.wait_for_projector(ReadScope::Memo { asker, key }).await;
             self.readers
                 .run(move |reader| reader.memo(&tenant, key, tables))
                 .await
@@ -602,21 +623,21 @@ impl ReadModels for SqliteStore {
 
     fn jobs(&self, filter: JobFilter) -> BoxFuture<'_, Result<Vec<JobRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::All).await;
+            let tables = self.wait_for_projector(ReadScope::All).await;
             self.readers.run(move |reader| reader.jobs(&filter, tables)).await
         })
     }
 
     fn job(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<JobRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Job(job_id)).await;
+            let tables = self.wait_for_projector(ReadScope::Job(job_id)).await;
             self.readers.run(move |reader| reader.job(job_id, tables)).await
         })
     }
 
     fn plan(&self, job_id: JobId) -> BoxFuture<'_, Result<Plan, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Job(job_id)).await;
+            let tables = self.wait_for_projector(ReadScope::Job(job_id)).await;
             self.readers.run(move |reader| reader.plan(job_id, tables)).await
         })
     }
@@ -627,7 +648,7 @@ impl ReadModels for SqliteStore {
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<TaskRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Job(job_id)).await;
+            let tables = self.wait_for_projector(ReadScope::Job(job_id)).await;
             self.readers
                 .run(move |reader| reader.tasks((job_id, &positions), tables))
                 .await
@@ -640,7 +661,7 @@ impl ReadModels for SqliteStore {
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<StepRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Job(job_id)).await;
+            let tables = self.wait_for_projector(ReadScope::Job(job_id)).await;
             self.readers
                 .run(move |reader| reader.steps((job_id, &positions), tables))
                 .await
@@ -653,7 +674,7 @@ impl ReadModels for SqliteStore {
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<ArtifactRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::Job(job_id)).await;
+            let tables = self.wait_for_projector(ReadScope::Job(job_id)).await;
             self.readers
                 .run(move |reader| reader.artifacts((job_id, &positions), tables))
                 .await
@@ -662,27 +683,29 @@ impl ReadModels for SqliteStore {
 
     fn calls(&self, filter: CallFilter) -> BoxFuture<'_, Result<Vec<CallRow>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(filter.job_id.map_or(Wanted::All, Wanted::Job)).await;
+            let tables = self
+                .wait_for_projector(filter.job_id.map_or(ReadScope::All, ReadScope::Job))
+                .await;
             self.readers.run(move |reader| reader.calls(filter, tables)).await
         })
     }
 
-    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCalls>, StoreError>> {
+    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCallCounts>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::All).await;
+            let tables = self.wait_for_projector(ReadScope::All).await;
             self.readers.run(move |reader| reader.open_calls(tables)).await
         })
     }
 
     fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::All).await;
+            let tables = self.wait_for_projector(ReadScope::All).await;
             self.readers.run(move |reader| reader.spent(since, tables)).await
         })
     }
 
     fn open_jobs(&self) -> BoxFuture<'_, Result<OpenJobs, StoreError>> {
-        Box::pin(self.readers.run(Reader::open_jobs))
+        Box::pin(self.readers.run(StoreReader::open_jobs))
     }
 
     fn total_size(&self, tenant: TenantId) -> BoxFuture<'_, Result<(u64, u64), StoreError>> {
@@ -701,7 +724,7 @@ fn is_prepared_inline(blobs: &[Blob]) -> bool {
 }
 
 fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, StoreError> {
-    let header = FrameHeader::of(append)?;
+    let header = FrameHeader::from_append(append)?;
     let body = encode_events(&append.events)?;
     // The first frame includes the bundle, which many jobs share.
     let is_shared = append.seq == 1 && !append.events.iter().any(JobEvent::brings_workspace);
@@ -721,12 +744,12 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
         body,
         events: Arc::clone(&append.events),
         blobs,
-        taken_over: taken_over(append),
+        reused_outputs: reused_outputs(append),
     })
 }
 
 /// Runs disk I/O on the blocking pool.
-async fn on_disk<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let worked = tokio::task::spawn_blocking(work).await;
@@ -734,7 +757,7 @@ async fn on_disk<T: Send + 'static>(
 }
 
 /// Stops the store unless the input was merely invalid. Failing to persist a blob counts as a failed write.
-fn stop_on(health: &Health, error: &StoreError) {
+fn stop_unless_invalid(health: &StoreHealth, error: &StoreError) {
     if !matches!(error, StoreError::Invalid { .. }) {
         health.stop(error.clone());
     }
@@ -750,6 +773,30 @@ fn spawn<T: Send + 'static>(
         path: path.to_owned(),
         detail: error.to_string(),
     })
+}
+
+// Released names.
+#[doc(hidden)]
+impl SqliteStore {
+    pub async fn projects(&self) -> bool {
+        self.sync_projections().await
+    }
+
+    pub async fn writes(&self) -> Result<(), StoreError> {
+        self.flush().await
+    }
+
+    pub async fn follow(&self, since: Timestamp) -> Result<(), StoreError> {
+        self.start_change_feed(since).await
+    }
+
+    pub async fn grows(&self) {
+        self.wait_for_appends().await;
+    }
+
+    pub fn grown(&self) -> JobAppends {
+        self.take_appends()
+    }
 }
 
 #[cfg(test)]

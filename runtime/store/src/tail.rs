@@ -21,7 +21,7 @@ const JOBS_MAX: usize = 4096;
 
 /// A frame that has just become durable.
 #[derive(Debug, Clone)]
-pub struct Appended {
+pub struct AppendedFrame {
     pub header: FrameHeader,
     pub hash: Digest,
     pub events: Arc<[JobEvent]>,
@@ -29,14 +29,14 @@ pub struct Appended {
     pub bytes: usize,
 }
 
-impl Appended {
+impl AppendedFrame {
     /// Estimates the memory used by the frame's events.
-    pub fn weight(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes + size_of_val(&*self.events)
     }
 
     /// Returns the frame as a reader would decode it.
-    pub fn frame(&self) -> Frame {
+    pub fn to_frame(&self) -> Frame {
         Frame {
             job_id: self.header.job_id,
             seq: self.header.seq,
@@ -50,36 +50,36 @@ impl Appended {
 
 /// Cache of the newest frames of followed jobs.
 #[derive(Debug, Default)]
-pub struct Tails(Mutex<Kept>);
+pub struct TailCache(Mutex<TailCacheInner>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct TailCacheInner {
     /// Consecutive frames of each job, oldest first.
-    jobs: HashMap<JobId, VecDeque<Appended>>,
+    jobs: HashMap<JobId, VecDeque<AppendedFrame>>,
     bytes: usize,
 }
 
-impl Tails {
+impl TailCache {
     /// Starts caching this job's frames.
     pub fn follow(&self, job_id: JobId) {
         let mut kept = self.lock();
         if kept.jobs.len() >= JOBS_MAX {
-            *kept = Kept::default();
+            *kept = TailCacheInner::default();
         }
         kept.jobs.entry(job_id).or_default();
     }
 
     /// Caches these durable frames if their jobs are followed. Clears the cache if it exceeds its size limit.
-    pub fn keep(&self, frames: &[Appended]) {
+    pub fn insert(&self, frames: &[AppendedFrame]) {
         let kept = &mut *self.lock();
         for frame in frames {
             if let Some(tail) = kept.jobs.get_mut(&frame.header.job_id) {
                 tail.push_back(frame.clone());
-                kept.bytes += frame.weight();
+                kept.bytes += frame.memory_bytes();
             }
         }
         if kept.bytes > BYTES_MAX {
-            *kept = Kept::default();
+            *kept = TailCacheInner::default();
         }
     }
 
@@ -91,17 +91,17 @@ impl Tails {
         let tail = kept.jobs.get_mut(&job_id)?;
         let first = tail.iter().position(|frame| frame.header.seq == from_seq)?;
         let end = tail.len().min(first.saturating_add(frames_max));
-        let taken: Vec<Appended> = tail.drain(..end).collect();
-        kept.bytes -= taken.iter().map(Appended::weight).sum::<usize>();
+        let taken: Vec<AppendedFrame> = tail.drain(..end).collect();
+        kept.bytes -= taken.iter().map(AppendedFrame::memory_bytes).sum::<usize>();
         drop(guard);
-        Some(taken[first..].iter().map(Appended::frame).collect())
+        Some(taken[first..].iter().map(AppendedFrame::to_frame).collect())
     }
 
     pub fn clear(&self) {
-        *self.lock() = Kept::default();
+        *self.lock() = TailCacheInner::default();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, TailCacheInner> {
         // Nothing panics while the lock is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -17,12 +17,12 @@ use std::thread;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::colony::Upload;
+use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::directory_files::entries;
-use crate::archive::{Archive, ArchiveLimits, invalid, invalid_name};
+use crate::archive::{ArchiveLimits, ArchiveReader, invalid, invalid_name};
 use crate::bundles::BundleFolder;
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, stopped};
@@ -41,50 +41,50 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const UPLOADS_MAX: usize = 16;
 
 /// Maximum number of concurrent uploads per tenant, so that one tenant's slow clients cannot block the others.
-const UPLOADS_OF_TENANT_MAX: usize = 4;
+const UPLOADS_PER_TENANT_MAX: usize = 4;
 
 /// Number of files that are synced concurrently. Eight take a twelfth of the sequential time, and more gain nothing.
-const SYNCS: usize = 8;
+const SYNC_THREADS: usize = 8;
 
 /// The directory for incomplete uploads. It is not a valid tenant name.
 const UNFINISHED: &str = ".unfinished";
 
 /// A file that is created in an upload and immediately removed, to set the directory's modification time to the time of
 /// last use.
-const MARK: &str = ".used";
+const USE_MARKER: &str = ".used";
 
 /// The uploads of a data directory.
 pub struct UploadFolder {
     root: PathBuf,
     /// Pushed bundles, which count against the same tenant quota.
     bundles: BundleFolder,
-    unfinished: AtomicU64,
-    room: Arc<Semaphore>,
+    next_temp_number: AtomicU64,
+    permits: Arc<Semaphore>,
     /// A concurrency limit for each tenant that has an upload in progress.
-    shares: Mutex<BTreeMap<TenantId, Arc<Semaphore>>>,
-    sizes: Mutex<BTreeMap<TenantId, Arc<Mutex<Sizes>>>>,
+    tenant_permits: Mutex<BTreeMap<TenantId, Arc<Semaphore>>>,
+    sizes: Mutex<BTreeMap<TenantId, Arc<Mutex<SizesByPath>>>>,
 }
 
 /// Held while an upload is marked as used or removed, so that one just given to a job is not removed. The lock is
 /// process-wide, because jobs open their inputs by path, without the daemon's [`UploadFolder`].
-static FINDING: Mutex<()> = Mutex::new(());
+static LAST_USE_LOCK: Mutex<()> = Mutex::new(());
 
 /// Sizes of uploads and bundles in bytes, by path.
-type Sizes = BTreeMap<PathBuf, u64>;
+type SizesByPath = BTreeMap<PathBuf, u64>;
 
 impl UploadFolder {
     /// The prefix of the paths by which jobs refer to uploads.
-    pub const NAME: &'static str = "upload";
+    pub const PATH_PREFIX: &'static str = "upload";
 
     /// Returns the uploads directory of the data directory `dir`.
-    pub fn below(dir: &Path) -> PathBuf {
+    pub fn root_in(dir: &Path) -> PathBuf {
         dir.join("uploads")
     }
 
     /// Opens the uploads of a data directory that this process has locked, and removes partial uploads left by a killed
     /// process.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        let root = Self::below(dir);
+        let root = Self::root_in(dir);
         directory::create(&root)?;
         directory::sync(dir)?;
         let unfinished = root.join(UNFINISHED);
@@ -97,15 +97,15 @@ impl UploadFolder {
         Ok(Self {
             root,
             bundles: BundleFolder::new(dir),
-            unfinished: AtomicU64::new(0),
-            room: Arc::new(Semaphore::new(UPLOADS_MAX)),
-            shares: Mutex::default(),
+            next_temp_number: AtomicU64::new(0),
+            permits: Arc::new(Semaphore::new(UPLOADS_MAX)),
+            tenant_permits: Mutex::default(),
             sizes: Mutex::default(),
         })
     }
 
     /// Whether a canonical path is inside the uploads directory, for any tenant.
-    pub fn holds(&self, path: &Path) -> bool {
+    pub fn contains(&self, path: &Path) -> bool {
         self.root.canonicalize().is_ok_and(|root| path.starts_with(root))
     }
 
@@ -115,7 +115,7 @@ impl UploadFolder {
         if path.exists() {
             return None;
         }
-        let home = Self::below(dir).join(tenant.as_str());
+        let home = Self::root_in(dir).join(tenant.as_str());
         let uploads = path.ancestors().filter(|folder| is_upload(folder));
         uploads
             .filter_map(Path::parent)
@@ -126,9 +126,9 @@ impl UploadFolder {
 
     /// Marks the uploads that contain these paths as used, before a job reads them. Other paths are ignored. Blocks on
     /// disk I/O.
-    pub fn mark<'a>(dir: &Path, paths: impl IntoIterator<Item = &'a Path>) {
+    pub fn mark_used<'a>(dir: &Path, paths: impl IntoIterator<Item = &'a Path>) {
         // A command may run in a data directory that has never had an upload.
-        let Ok(root) = Self::below(dir).canonicalize() else {
+        let Ok(root) = Self::root_in(dir).canonicalize() else {
             return;
         };
         for path in paths {
@@ -140,24 +140,24 @@ impl UploadFolder {
     }
 
     /// Acquires the tenant's and the global permit for one upload. Returns `None` if either limit is reached.
-    pub fn room(&self, tenant: &TenantId) -> Option<[OwnedSemaphorePermit; 2]> {
-        let own = self.share_of(tenant).try_acquire_owned().ok()?;
-        let common = Arc::clone(&self.room).try_acquire_owned().ok()?;
+    pub fn try_acquire_permits(&self, tenant: &TenantId) -> Option<[OwnedSemaphorePermit; 2]> {
+        let own = self.tenant_semaphore(tenant).try_acquire_owned().ok()?;
+        let common = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         Some([own, common])
     }
 
-    fn share_of(&self, tenant: &TenantId) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+    fn tenant_semaphore(&self, tenant: &TenantId) -> Arc<Semaphore> {
+        let mut shares = self.tenant_permits.lock().unwrap_or_else(PoisonError::into_inner);
         // Drop unused semaphores. Each permit holds a reference to its semaphore.
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let share = shares.entry(tenant.clone());
-        Arc::clone(share.or_insert_with(|| Arc::new(Semaphore::new(UPLOADS_OF_TENANT_MAX))))
+        Arc::clone(share.or_insert_with(|| Arc::new(Semaphore::new(UPLOADS_PER_TENANT_MAX))))
     }
 
     /// Creates an unlinked temporary file for an incoming archive, so that nothing is left behind if the sender stops.
-    pub fn draft(&self) -> Result<File, StoreError> {
-        let path = self.next_unfinished()?;
-        let made = directory::private().create_new(true).open(&path);
+    pub fn temp_file(&self) -> Result<File, StoreError> {
+        let path = self.next_temp_path()?;
+        let made = directory::private_file_options().create_new(true).open(&path);
         let file = made.map_err(|error| io_failure(&path, &error))?;
         fs::remove_file(&path).map_err(|error| io_failure(&path, &error))?;
         Ok(file)
@@ -166,7 +166,7 @@ impl UploadFolder {
     /// Stores the files of an archive, and returns once all of them are durable. Fails with [`StoreError::Invalid`] for
     /// an unacceptable archive, and with [`StoreError::TenantFull`] if the tenant's total would exceed `bytes_max`.
     /// Blocks on disk I/O and on reading the archive.
-    pub fn take(
+    pub fn store_archive(
         &self,
         tenant: &TenantId,
         archive: &mut (impl Read + Seek),
@@ -178,8 +178,8 @@ impl UploadFolder {
     /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on
     /// disk I/O.
     pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<UploadDraft, StoreError> {
-        let draft = Draft(self.next_unfinished()?);
-        let unpacked = Unpacked::of(archive, &draft.0)?;
+        let draft = DraftDir(self.next_temp_path()?);
+        let unpacked = UnpackedFiles::from_archive(archive, &draft.0)?;
         if unpacked.files.is_empty() {
             return Err(invalid("it contains no file that a job can read"));
         }
@@ -192,7 +192,7 @@ impl UploadFolder {
         if root.is_file() {
             return File::open(root).map_err(failed);
         }
-        let mut archive = tar::Builder::new(io::BufWriter::new(self.draft()?));
+        let mut archive = tar::Builder::new(io::BufWriter::new(self.temp_file()?));
         archive.sparse(false);
         let mut paths = entries(root)?;
         while let Some(path) = paths.pop() {
@@ -207,7 +207,7 @@ impl UploadFolder {
             .map_err(failed)
     }
 
-    /// Makes a draft durable and moves it to its final path, with the same quota check as [`Self::take`].
+    /// Makes a draft durable and moves it to its final path, with the same quota check as [`Self::store_archive`].
     pub fn install(
         &self,
         tenant: &TenantId,
@@ -215,12 +215,12 @@ impl UploadFolder {
         bytes_max: Option<u64>,
     ) -> Result<Upload, StoreError> {
         let digest = unpacked.digest();
-        let place = self.place(tenant, digest);
+        let place = self.upload_path(tenant, digest);
         let home = self.root.join(tenant.as_str());
         directory::create(&home)?;
         if !touch(&place) {
             sync(&unpacked.paths(&draft.0))?;
-            self.keep(tenant, &place, unpacked.bytes, bytes_max, || {
+            self.put_within_quota(tenant, &place, unpacked.bytes, bytes_max, || {
                 match fs::rename(&draft.0, &place) {
                     // Another caller has uploaded the same documents in the meantime.
                     Err(_) if place.is_dir() => Ok(()),
@@ -231,7 +231,7 @@ impl UploadFolder {
         directory::sync(&home)?;
         directory::sync(&self.root)?;
         Ok(Upload {
-            path: format!("{}/{digest}", Self::NAME),
+            path: format!("{}/{digest}", Self::PATH_PREFIX),
             files: unpacked.files.len() as u64,
             bytes: unpacked.bytes,
         })
@@ -239,7 +239,7 @@ impl UploadFolder {
 
     /// Calls `put` to store `bytes` bytes at `place`. Fails with [`StoreError::TenantFull`] if the item is new and
     /// would take the tenant's uploads and bundles above `bytes_max`. Blocks on disk I/O.
-    fn keep(
+    fn put_within_quota(
         &self,
         tenant: &TenantId,
         place: &Path,
@@ -253,8 +253,8 @@ impl UploadFolder {
         if let Some(bytes_max) = bytes_max
             && !place.exists()
         {
-            let homes = [self.root.join(tenant.as_str()), self.bundles.home(tenant)];
-            update(&mut sizes, &homes)?;
+            let homes = [self.root.join(tenant.as_str()), self.bundles.tenant_dir(tenant)];
+            refresh_sizes(&mut sizes, &homes)?;
             let all = sizes.values();
             if all.fold(bytes, |sum, bytes| sum.saturating_add(*bytes)) > bytes_max {
                 return Err(StoreError::TenantFull { bytes_max });
@@ -263,31 +263,31 @@ impl UploadFolder {
         put()
     }
 
-    fn sizes_of(&self, tenant: &TenantId) -> Arc<Mutex<Sizes>> {
+    fn sizes_of(&self, tenant: &TenantId) -> Arc<Mutex<SizesByPath>> {
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(sizes.entry(tenant.clone()).or_default())
     }
 
-    fn place(&self, tenant: &TenantId, digest: Digest) -> PathBuf {
+    fn upload_path(&self, tenant: &TenantId, digest: Digest) -> PathBuf {
         let name = blake3::Hash::from_bytes(*digest.as_bytes()).to_hex();
         self.root.join(tenant.as_str()).join(name.as_str())
     }
 
     /// Returns an unused path for an incomplete upload.
-    fn next_unfinished(&self) -> Result<PathBuf, StoreError> {
+    fn next_temp_path(&self) -> Result<PathBuf, StoreError> {
         let folder = self.root.join(UNFINISHED);
         directory::create(&folder)?;
-        let number = self.unfinished.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_temp_number.fetch_add(1, Ordering::Relaxed);
         Ok(folder.join(number.to_string()))
     }
 }
 
 /// Updates an upload's time of last use, and returns whether the upload exists.
 fn touch(place: &Path) -> bool {
-    let _finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _finding = LAST_USE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let is_there = place.is_dir();
     if is_there {
-        let mark = place.join(MARK);
+        let mark = place.join(USE_MARKER);
         // If the file cannot be created, the previous time of use remains.
         let _ = File::create(&mark).and_then(|_| fs::remove_file(&mark));
     }
@@ -296,12 +296,12 @@ fn touch(place: &Path) -> bool {
 
 /// Updates `sizes` to match the contents of the tenant's directories, which may be missing. Each item is measured only
 /// once, because uploads and bundles are immutable.
-fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
-    let mut found = Sizes::new();
+fn refresh_sizes(sizes: &mut SizesByPath, homes: &[PathBuf]) -> Result<(), StoreError> {
+    let mut found = SizesByPath::new();
     for home in homes {
         for place in entries(home)? {
             let known = sizes.get(&place).copied();
-            let bytes = known.unwrap_or_else(|| bytes_of(&place));
+            let bytes = known.unwrap_or_else(|| total_bytes(&place));
             found.insert(place, bytes);
         }
     }
@@ -310,7 +310,7 @@ fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
 }
 
 /// Returns the size of a file, or of all files in a directory tree. Files that are removed concurrently count as empty.
-fn bytes_of(place: &Path) -> u64 {
+fn total_bytes(place: &Path) -> u64 {
     let mut places = vec![place.to_owned()];
     let mut bytes = 0_u64;
     while let Some(place) = places.pop() {
@@ -327,9 +327,9 @@ fn bytes_of(place: &Path) -> u64 {
 }
 
 /// A directory that is removed on drop, unless it was moved to its final path.
-struct Draft(PathBuf);
+struct DraftDir(PathBuf);
 
-impl Drop for Draft {
+impl Drop for DraftDir {
     fn drop(&mut self) {
         // Any leftovers are removed at the next start.
         let _ = fs::remove_dir_all(&self.0);
@@ -338,8 +338,8 @@ impl Drop for Draft {
 
 /// An unpacked upload that is not stored yet. Dropping it removes its files.
 pub struct UploadDraft {
-    draft: Draft,
-    unpacked: Unpacked,
+    draft: DraftDir,
+    unpacked: UnpackedFiles,
 }
 
 impl UploadDraft {
@@ -359,20 +359,20 @@ impl UploadDraft {
 
 /// The files and directories unpacked from an archive.
 #[derive(Default)]
-struct Unpacked {
+struct UnpackedFiles {
     files: BTreeMap<PathBuf, Digest>,
     folders: BTreeSet<PathBuf>,
     bytes: u64,
 }
 
-impl Unpacked {
+impl UnpackedFiles {
     /// Unpacks the visible files of an archive into a new directory.
-    fn of(source: &mut (impl Read + Seek), root: &Path) -> Result<Self, StoreError> {
+    fn from_archive(source: &mut (impl Read + Seek), root: &Path) -> Result<Self, StoreError> {
         let limits = ArchiveLimits {
             bytes_max: ARCHIVE_BYTES_MAX,
             file_bytes_max: FILE_BYTES_MAX,
         };
-        let mut archive = Archive::new(source, limits);
+        let mut archive = ArchiveReader::new(source, limits);
         let mut entries = archive.list()?;
         entries.retain(|entry| !entry.is_hidden() || entry.is_ignore_file());
         if let Some(entry) = entries.iter().find(|entry| entry.is_repeated()) {
@@ -383,33 +383,36 @@ impl Unpacked {
             let Some((first, others)) = names.split_first() else {
                 return Ok(());
             };
-            unpacked.make_file(first, content, root)?;
+            unpacked.write_file(first, content, root)?;
             // These are copies, because not every file system has hard links.
             others.iter().try_for_each(|name| {
-                let mut original = File::open(root.join(first)).map_err(|error| failure(first, &error))?;
-                unpacked.make_file(name, &mut original, root)
+                let mut original =
+                    File::open(root.join(first)).map_err(|error| entry_error(first, &error))?;
+                unpacked.write_file(name, &mut original, root)
             })
         })?;
         Ok(unpacked)
     }
 
-    fn make_file(&mut self, name: &Path, content: &mut dyn Read, root: &Path) -> Result<(), StoreError> {
+    fn write_file(&mut self, name: &Path, content: &mut dyn Read, root: &Path) -> Result<(), StoreError> {
         let folder = name.parent().unwrap_or(Path::new(""));
         if !self.folders.contains(folder) {
-            let made = directory::private_folders()
+            let made = directory::private_dir_builder()
                 .recursive(true)
                 .create(root.join(folder));
-            made.map_err(|error| failure(folder, &error))?;
+            made.map_err(|error| entry_error(folder, &error))?;
             self.folders.extend(folder.ancestors().map(Path::to_owned));
         }
-        let made = directory::private().create_new(true).open(root.join(name));
-        let mut file = made.map_err(|error| failure(name, &error))?;
+        let made = directory::private_file_options()
+            .create_new(true)
+            .open(root.join(name));
+        let mut file = made.map_err(|error| entry_error(name, &error))?;
         let mut hasher = blake3::Hasher::new();
         let mut window = [0; 16 * 1024];
         while let read @ 1.. = content.read(&mut window).map_err(invalid)? {
             hasher.update(&window[..read]);
             let written = file.write_all(&window[..read]);
-            written.map_err(|error| failure(name, &error))?;
+            written.map_err(|error| entry_error(name, &error))?;
         }
         self.bytes += hasher.count();
         let digest = Digest::from_bytes(*hasher.finalize().as_bytes());
@@ -440,10 +443,10 @@ fn is_upload(folder: &Path) -> bool {
 
 /// Syncs files and directories, several in parallel.
 fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
-    let share = paths.len().div_ceil(SYNCS).max(1);
+    let share = paths.len().div_ceil(SYNC_THREADS).max(1);
     let no_thread = |error: io::Error| stopped(error.to_string());
     thread::scope(|scope| {
-        let mut threads = Vec::with_capacity(SYNCS);
+        let mut threads = Vec::with_capacity(SYNC_THREADS);
         for part in paths.chunks(share) {
             let thread = thread::Builder::new().name("anthill-upload-sync".to_owned());
             let syncing = move || part.iter().try_for_each(|path| directory::sync(path));
@@ -458,7 +461,7 @@ fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
 
 /// Converts an I/O error for an archive entry. The whole directory comes from one archive, so a name conflict means
 /// that the archive is invalid.
-fn failure(name: &Path, error: &io::Error) -> StoreError {
+fn entry_error(name: &Path, error: &io::Error) -> StoreError {
     match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory | io::ErrorKind::IsADirectory => {
             invalid_name(name, "appears twice")

@@ -11,7 +11,7 @@ use anthill_contracts::job::document::Encoding;
 use encoding_rs as whatwg;
 
 /// Returns the corresponding `encoding_rs` encoding. UTF-8 and Latin-1 are handled without it.
-fn library(encoding: Encoding) -> &'static whatwg::Encoding {
+fn to_whatwg(encoding: Encoding) -> &'static whatwg::Encoding {
     match encoding {
         Encoding::Utf8 => whatwg::UTF_8,
         Encoding::Latin1 | Encoding::Windows1252 => whatwg::WINDOWS_1252,
@@ -47,13 +47,13 @@ fn library(encoding: Encoding) -> &'static whatwg::Encoding {
 }
 
 /// Returns the supported encoding that has this WHATWG label, if any.
-pub fn by_label(label: &str) -> Option<Encoding> {
+pub fn from_label(label: &str) -> Option<Encoding> {
     let found = whatwg::Encoding::for_label_no_replacement(label.trim().as_bytes())?;
-    by_library(found)
+    from_whatwg(found)
 }
 
 /// Returns the supported encoding that corresponds to an `encoding_rs` encoding, if any.
-pub fn by_library(found: &'static whatwg::Encoding) -> Option<Encoding> {
+pub fn from_whatwg(found: &'static whatwg::Encoding) -> Option<Encoding> {
     if found == whatwg::GBK {
         return Some(Encoding::Gb18030);
     }
@@ -63,7 +63,7 @@ pub fn by_library(found: &'static whatwg::Encoding) -> Option<Encoding> {
     Encoding::ALL
         .iter()
         .copied()
-        .find(|encoding| *encoding != Encoding::Latin1 && library(*encoding) == found)
+        .find(|encoding| *encoding != Encoding::Latin1 && to_whatwg(*encoding) == found)
 }
 
 /// Decodes `bytes`, or returns `None` if they are invalid in this encoding. A byte order mark is preserved as a
@@ -72,7 +72,7 @@ pub fn decode(bytes: &[u8], encoding: Encoding) -> Option<String> {
     match encoding {
         Encoding::Utf8 => std::str::from_utf8(bytes).ok().map(str::to_owned),
         Encoding::Latin1 => Some(whatwg::mem::decode_latin1(bytes).into_owned()),
-        _ => library(encoding)
+        _ => to_whatwg(encoding)
             .decode_without_bom_handling_and_without_replacement(bytes)
             .map(Cow::into_owned),
     }
@@ -88,14 +88,14 @@ pub fn encode(text: &str, encoding: Encoding) -> Option<Vec<u8>> {
         Encoding::Utf16Le => Some(text.encode_utf16().flat_map(u16::to_le_bytes).collect()),
         Encoding::Utf16Be => Some(text.encode_utf16().flat_map(u16::to_be_bytes).collect()),
         _ => {
-            let (bytes, _, unmappable) = library(encoding).encode(text);
+            let (bytes, _, unmappable) = to_whatwg(encoding).encode(text);
             (!unmappable).then(|| bytes.into_owned())
         }
     }
 }
 
 /// Whether equal bytes at any offset mean equal characters, because no character's bytes occur inside another's.
-pub const fn is_self_synchronous(encoding: Encoding) -> bool {
+pub const fn is_self_synchronizing(encoding: Encoding) -> bool {
     !matches!(
         encoding,
         Encoding::Utf16Le
@@ -109,7 +109,7 @@ pub const fn is_self_synchronous(encoding: Encoding) -> bool {
 }
 
 /// Whether `bytes` decode to `text` in any of these encodings. A check uses this when it rereads a file.
-pub fn says(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
+pub fn decodes_to(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
     encodings
         .iter()
         .any(|encoding| decode(bytes, *encoding).as_deref() == Some(text))
@@ -117,47 +117,47 @@ pub fn says(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
 
 /// A run of characters that have the same widths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stretch {
-    text: usize,
-    bytes: usize,
+struct WidthRun {
+    text_offset: usize,
+    source_offset: usize,
     /// Bytes per character in the decoded text.
     text_width: usize,
     /// Bytes per character in the source.
-    bytes_width: usize,
+    source_width: usize,
 }
 
 /// Decoded text that can map its offsets back to the source bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decoded {
+pub struct DecodedText {
     text: String,
     /// Empty for UTF-8, whose offsets need no mapping.
-    stretches: Vec<Stretch>,
+    runs: Vec<WidthRun>,
 }
 
-impl Decoded {
+impl DecodedText {
     /// Decodes `bytes`, or returns `None` if they are invalid in this encoding.
     pub fn new(bytes: Vec<u8>, encoding: Encoding) -> Option<Self> {
         if encoding == Encoding::Utf8 {
             return Some(Self {
                 text: String::from_utf8(bytes).ok()?,
-                stretches: Vec::new(),
+                runs: Vec::new(),
             });
         }
         let text = decode(&bytes, encoding)?;
-        let mut table = Table::default();
+        let mut table = OffsetTableBuilder::default();
         match encoding {
             Encoding::Utf16Le | Encoding::Utf16Be => {
                 text.chars()
                     .for_each(|letter| table.add(letter.len_utf8(), 2 * letter.len_utf16()));
             }
-            _ if is_self_synchronous(encoding) => {
+            _ if is_self_synchronizing(encoding) => {
                 text.chars().for_each(|letter| table.add(letter.len_utf8(), 1));
             }
-            _ => table.add_by_byte(&bytes, encoding),
+            _ => table.add_multibyte(&bytes, encoding),
         }
         Some(Self {
             text,
-            stretches: table.stretches,
+            runs: table.runs,
         })
     }
 
@@ -166,55 +166,55 @@ impl Decoded {
     }
 
     /// Returns the source offset of the character that starts at text offset `at`.
-    pub fn start(&self, at: usize) -> usize {
-        self.stretch(at).map_or(at, |stretch| {
-            stretch.bytes + (at - stretch.text) / stretch.text_width * stretch.bytes_width
+    pub fn source_start(&self, at: usize) -> usize {
+        self.run_at(at).map_or(at, |stretch| {
+            stretch.source_offset + (at - stretch.text_offset) / stretch.text_width * stretch.source_width
         })
     }
 
     /// Returns the source end offset of the character that ends at text offset `at`.
-    pub fn end(&self, at: usize) -> usize {
+    pub fn source_end(&self, at: usize) -> usize {
         let before = at.saturating_sub(1);
-        self.stretch(before).map_or(at, |stretch| {
-            let units = (at - stretch.text).div_ceil(stretch.text_width);
-            stretch.bytes + units * stretch.bytes_width
+        self.run_at(before).map_or(at, |stretch| {
+            let units = (at - stretch.text_offset).div_ceil(stretch.text_width);
+            stretch.source_offset + units * stretch.source_width
         })
     }
 
-    fn stretch(&self, at: usize) -> Option<&Stretch> {
-        let after = self.stretches.partition_point(|stretch| stretch.text <= at);
-        self.stretches.get(after.checked_sub(1)?)
+    fn run_at(&self, at: usize) -> Option<&WidthRun> {
+        let after = self.runs.partition_point(|stretch| stretch.text_offset <= at);
+        self.runs.get(after.checked_sub(1)?)
     }
 }
 
 #[derive(Default)]
-struct Table {
-    stretches: Vec<Stretch>,
+struct OffsetTableBuilder {
+    runs: Vec<WidthRun>,
     text: usize,
     bytes: usize,
 }
 
-impl Table {
-    fn add(&mut self, text_width: usize, bytes_width: usize) {
+impl OffsetTableBuilder {
+    fn add(&mut self, text_width: usize, source_width: usize) {
         let goes_on = self
-            .stretches
+            .runs
             .last()
-            .is_some_and(|last| last.text_width == text_width && last.bytes_width == bytes_width);
+            .is_some_and(|last| last.text_width == text_width && last.source_width == source_width);
         if !goes_on {
-            self.stretches.push(Stretch {
-                text: self.text,
-                bytes: self.bytes,
+            self.runs.push(WidthRun {
+                text_offset: self.text,
+                source_offset: self.bytes,
                 text_width,
-                bytes_width,
+                source_width,
             });
         }
         self.text += text_width;
-        self.bytes += bytes_width;
+        self.bytes += source_width;
     }
 
     /// Finds the widths of multi-byte characters by feeding the decoder one byte at a time until it produces output.
-    fn add_by_byte(&mut self, bytes: &[u8], encoding: Encoding) {
-        let mut decoder = library(encoding).new_decoder_without_bom_handling();
+    fn add_multibyte(&mut self, bytes: &[u8], encoding: Encoding) {
+        let mut decoder = to_whatwg(encoding).new_decoder_without_bom_handling();
         let mut given = [0; 16];
         let mut taken = 0;
         for (position, byte) in bytes.iter().enumerate() {

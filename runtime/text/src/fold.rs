@@ -14,15 +14,15 @@ use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed;
 use crate::script;
 
 /// A placeholder for a hyphen followed by a line break. The hyphen may either split a word or be part of it.
-pub(crate) const BROKEN: char = '\u{1}';
+pub(crate) const LINE_END_HYPHEN: char = '\u{1}';
 
 /// Maximum number of accents on one letter that are sorted into canonical order. No real text has more.
 const ACCENTS_MAX: usize = 32;
 
 /// A folded character, with the offsets of the first and last source characters that it came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sign {
-    pub(crate) letter: char,
+pub(crate) struct FoldedChar {
+    pub(crate) character: char,
     pub(crate) first: u32,
     pub(crate) last: u32,
     /// Whether this is a long dash, which separates parts of a sentence and never occurs within a word or number.
@@ -31,23 +31,23 @@ pub(crate) struct Sign {
 
 /// White space that has been read but not yet emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Gap {
+enum PendingSpace {
     Space,
     LineEnd,
 }
 
 /// Text in folded form, with its source offsets.
 #[derive(Debug, Default)]
-pub struct Folded {
-    signs: Vec<Sign>,
-    gap: Option<(Gap, u32)>,
+pub struct FoldedText {
+    chars: Vec<FoldedChar>,
+    gap: Option<(PendingSpace, u32)>,
     /// The offset of a soft hyphen that directly follows the last character.
-    soft: Option<u32>,
+    soft_hyphen: Option<u32>,
 }
 
-impl Folded {
+impl FoldedText {
     /// Folds `text`, using its byte offsets as source offsets.
-    pub fn of(text: &str) -> Self {
+    pub fn new(text: &str) -> Self {
         let mut folded = Self::default();
         for (at, letter) in text.char_indices() {
             folded.push(letter, at);
@@ -59,17 +59,17 @@ impl Folded {
     pub fn push(&mut self, letter: char, place: usize) {
         let place = u32::try_from(place).unwrap_or(u32::MAX);
         if letter.is_ascii_alphanumeric() {
-            self.begin(place, letter);
+            self.flush_gap(place, letter);
             self.write(letter, place);
         } else if script::is_line_end(letter) {
             self.line_end(place);
         } else if letter.is_whitespace() {
-            self.widen(Gap::Space, place);
+            self.extend_gap(PendingSpace::Space, place);
         } else if letter == '\u{ad}' {
             // After white space, a soft hyphen splits no word.
-            self.soft = self.gap.is_none().then_some(place);
-        } else if !is_unseen(letter) {
-            self.begin(place, letter);
+            self.soft_hyphen = self.gap.is_none().then_some(place);
+        } else if !is_invisible(letter) {
+            self.flush_gap(place, letter);
             self.write_folded(letter, place);
         }
     }
@@ -80,63 +80,63 @@ impl Folded {
     }
 
     pub const fn len(&self) -> usize {
-        self.signs.len()
+        self.chars.len()
     }
 
     pub const fn is_empty(&self) -> bool {
-        self.signs.is_empty()
+        self.chars.is_empty()
     }
 
-    pub(crate) fn signs(&self) -> &[Sign] {
-        &self.signs
+    pub(crate) fn chars(&self) -> &[FoldedChar] {
+        &self.chars
     }
 
     /// Returns the folded text as a string, for comparing whole texts.
     pub fn text(&self) -> String {
-        let plain = |sign: &Sign| match sign.letter {
+        let plain = |sign: &FoldedChar| match sign.character {
             '\n' => ' ',
-            BROKEN => '-',
+            LINE_END_HYPHEN => '-',
             letter => letter,
         };
-        self.signs.iter().map(plain).collect()
+        self.chars.iter().map(plain).collect()
     }
 
     fn line_end(&mut self, place: u32) {
-        self.widen(Gap::LineEnd, place);
+        self.extend_gap(PendingSpace::LineEnd, place);
     }
 
-    fn widen(&mut self, gap: Gap, place: u32) {
+    fn extend_gap(&mut self, gap: PendingSpace, place: u32) {
         self.gap = Some(self.gap.map_or((gap, place), |(known, at)| (known.max(gap), at)));
     }
 
     /// Emits the pending white space or line-end hyphen before the character `next`.
-    fn begin(&mut self, place: u32, next: char) {
-        let soft = self.soft.take();
+    fn flush_gap(&mut self, place: u32, next: char) {
+        let soft = self.soft_hyphen.take();
         let Some((gap, at)) = self.gap.take() else {
             return;
         };
-        let Some(last) = self.signs.last().copied() else {
+        let Some(last) = self.chars.last().copied() else {
             return;
         };
-        if gap == Gap::LineEnd && next.is_alphanumeric() {
-            if let Some(soft) = soft.filter(|_| last.letter.is_alphanumeric()) {
-                return self.put(BROKEN, soft, place.saturating_sub(1).max(soft));
+        if gap == PendingSpace::LineEnd && next.is_alphanumeric() {
+            if let Some(soft) = soft.filter(|_| last.character.is_alphanumeric()) {
+                return self.put(LINE_END_HYPHEN, soft, place.saturating_sub(1).max(soft));
             }
-            let before = self.signs.len().checked_sub(2).map(|at| self.signs[at].letter);
-            if last.letter == '-' && before.is_some_and(is_part_of_word) {
-                if let Some(hyphen) = self.signs.last_mut() {
-                    hyphen.letter = BROKEN;
+            let before = self.chars.len().checked_sub(2).map(|at| self.chars[at].character);
+            if last.character == '-' && before.is_some_and(is_part_of_word) {
+                if let Some(hyphen) = self.chars.last_mut() {
+                    hyphen.character = LINE_END_HYPHEN;
                 }
                 return;
             }
         }
-        let white = if gap == Gap::LineEnd { '\n' } else { ' ' };
+        let white = if gap == PendingSpace::LineEnd { '\n' } else { ' ' };
         self.put(white, at, at);
     }
 
-    fn put(&mut self, letter: char, first: u32, last: u32) {
-        self.signs.push(Sign {
-            letter,
+    fn put(&mut self, character: char, first: u32, last: u32) {
+        self.chars.push(FoldedChar {
+            character,
             first,
             last,
             is_dash: false,
@@ -144,20 +144,20 @@ impl Folded {
     }
 
     fn write_folded(&mut self, letter: char, place: u32) {
-        if let Some(plain) = typographic(letter) {
+        if let Some(plain) = ascii_equivalent(letter) {
             plain.chars().for_each(|plain| self.write(plain, place));
-            if let Some(last) = self.signs.last_mut().filter(|_| is_long_dash(letter)) {
+            if let Some(last) = self.chars.last_mut().filter(|_| is_long_dash(letter)) {
                 last.is_dash = true;
             }
         } else if letter.is_ascii() || is_plain_ideograph(letter) {
             self.write(letter, place);
         } else {
-            self.write_apart(letter, place);
+            self.write_decomposed(letter, place);
         }
     }
 
     /// Emits a character's compatibility decomposition, unless that would change its meaning.
-    fn write_apart(&mut self, letter: char, place: u32) {
+    fn write_decomposed(&mut self, letter: char, place: u32) {
         let apart = || DecomposingNormalizerBorrowed::new_nfkd().normalize_iter(std::iter::once(letter));
         let is_number_of_its_own = !is_wide_digit(letter) && apart().any(|part| part.is_ascii_digit());
         // A standalone accent decomposes into a space and a combining mark, but is not white space.
@@ -166,7 +166,7 @@ impl Folded {
             return self.write(letter, place);
         }
         for part in apart() {
-            match typographic(part) {
+            match ascii_equivalent(part) {
                 Some(plain) => plain.chars().for_each(|plain| self.write(plain, place)),
                 None => self.write(part, place),
             }
@@ -175,14 +175,14 @@ impl Folded {
 
     fn write(&mut self, letter: char, place: u32) {
         if matches!(letter, '-' | '\'')
-            && let Some(last) = self.signs.last_mut()
-            && last.letter == letter
+            && let Some(last) = self.chars.last_mut()
+            && last.character == letter
             && last.last != place
         {
             // Two hyphens become a dash, and two single quotation marks a double one.
             last.last = place;
             last.is_dash = letter == '-';
-            last.letter = if letter == '\'' { '"' } else { letter };
+            last.character = if letter == '\'' { '"' } else { letter };
             return;
         }
         self.put(letter, place, place);
@@ -194,20 +194,20 @@ impl Folded {
     /// Moves the last emitted accent into canonical order.
     fn order_accents(&mut self) {
         let classes = CanonicalCombiningClassMapBorrowed::new();
-        let class = |sign: &Sign| classes.get_u8(sign.letter);
-        let mut at = self.signs.len() - 1;
-        let own = class(&self.signs[at]);
+        let class = |sign: &FoldedChar| classes.get_u8(sign.character);
+        let mut at = self.chars.len() - 1;
+        let own = class(&self.chars[at]);
         if own == 0 {
             return;
         }
         for _ in 0..ACCENTS_MAX {
             let Some(before) = at
                 .checked_sub(1)
-                .filter(|before| class(&self.signs[*before]) > own)
+                .filter(|before| class(&self.chars[*before]) > own)
             else {
                 return;
             };
-            self.signs.swap(before, at);
+            self.chars.swap(before, at);
             at = before;
         }
     }
@@ -236,7 +236,7 @@ const fn is_wide_digit(letter: char) -> bool {
 }
 
 /// Whether this is an invisible character, such as a direction mark, joiner or variation selector.
-const fn is_unseen(letter: char) -> bool {
+const fn is_invisible(letter: char) -> bool {
     matches!(letter,
         '\0'..='\u{8}' | '\u{e}'..='\u{1f}' | '\u{7f}' | '\u{80}'..='\u{84}' | '\u{86}'..='\u{9f}'
         | '\u{34f}' | '\u{61c}' | '\u{640}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}'
@@ -251,7 +251,7 @@ const fn is_long_dash(letter: char) -> bool {
 }
 
 /// Returns the ASCII equivalent of a typographic character.
-const fn typographic(letter: char) -> Option<&'static str> {
+const fn ascii_equivalent(letter: char) -> Option<&'static str> {
     let plain = match letter {
         '\u{201c}'..='\u{201f}'
         | '\u{ab}'

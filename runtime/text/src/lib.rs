@@ -6,9 +6,9 @@
 //! This crate may depend on `contracts`.
 
 pub mod encoding;
-pub mod exact;
-pub mod figures;
+pub mod escape;
 pub mod fold;
+pub mod humanize;
 pub mod line;
 pub mod name;
 pub mod network;

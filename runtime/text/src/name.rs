@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
-use crate::fold::Folded;
+use crate::fold::FoldedText;
 
 /// Maximum length of a name that is matched leniently, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
@@ -22,8 +22,8 @@ pub fn resolve<'a>(known: &[&'a str], given: &str) -> Option<&'a str> {
     if given.len() > NAME_BYTES_MAX {
         return None;
     }
-    let readings = readings(given);
-    let forms: [fn(&str) -> String; 3] = [str::to_owned, composed, loose];
+    let readings = candidate_names(given);
+    let forms: [fn(&str) -> String; 3] = [str::to_owned, composed, normalize_loosely];
     for form in forms {
         let forms_known: Vec<String> = known.iter().map(|name| form(name)).collect();
         for wanted in readings.iter().map(|reading| form(reading)) {
@@ -43,12 +43,12 @@ fn composed(name: &str) -> String {
 }
 
 /// Normalizes case, compatibility forms, invisible characters and repeated white space.
-fn loose(name: &str) -> String {
-    composed(&Folded::of(name).text()).to_lowercase()
+fn normalize_loosely(name: &str) -> String {
+    composed(&FoldedText::new(name).text()).to_lowercase()
 }
 
 /// Returns the possible names that remain after removing quotation marks, escapes, padding and path prefixes.
-fn readings(given: &str) -> Vec<String> {
+fn candidate_names(given: &str) -> Vec<String> {
     let mut readings = vec![given.to_owned()];
     let mut add = |reading: String| {
         if !reading.is_empty() && !readings.contains(&reading) {
@@ -103,7 +103,7 @@ fn unescaped(name: &str) -> String {
 
 /// Formats a name for display on its own line. It is quoted if it contains control characters or starts or ends with
 /// white space, which would be invisible.
-pub fn shown(name: &str) -> Cow<'_, str> {
+pub fn for_display(name: &str) -> Cow<'_, str> {
     let is_plain = !name.contains(|letter: char| letter.is_control()) && name.trim() == name;
     if is_plain {
         return Cow::Borrowed(name);

@@ -9,7 +9,7 @@ use url::{Host, Url};
 use crate::page_url;
 
 /// Cloud metadata services. No name may resolve to them, even within an allowed range.
-const METADATA: [&str; 7] = [
+const METADATA_RANGES: [&str; 7] = [
     "169.254.0.0/16",
     "fe80::/10",
     "100.100.100.200/32",
@@ -68,7 +68,7 @@ impl NetworkRules {
         let is_listed = self.lists(name) || self.ranges.iter().any(|range| range.contains(&address));
         page_url::is_public(address)
             || is_listed
-                && !METADATA
+                && !METADATA_RANGES
                     .into_iter()
                     .flat_map(str::parse::<IpNet>)
                     .any(|range| range.contains(&address))

@@ -10,7 +10,7 @@ const WORD_CHARS_MIN: usize = 3;
 
 /// Returns the distinct lowercase alphanumeric words of at least three characters.
 pub fn words(text: &str) -> BTreeSet<String> {
-    let plain = word::normal(text);
+    let plain = word::normalize(text);
     let is_joint = |letter: char| !letter.is_alphanumeric();
     let mut words: BTreeSet<String> = plain
         .split(is_joint)

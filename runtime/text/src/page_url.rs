@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use url::{Host, Url};
 
 /// The default `https` port, which a listed host may omit.
-const USUAL_PORT: u16 = 443;
+const HTTPS_PORT: u16 = 443;
 
 /// The placeholder for the idempotency key in the URL of a write or a probe.
 pub const KEY_PLACEHOLDER: &str = "idempotency_key";
@@ -29,8 +29,8 @@ pub fn placeholders(template: &str) -> impl Iterator<Item = &str> {
 ///
 /// An argument can never change the host or escape its path segment: placeholders are not allowed before the path,
 /// values are percent-encoded, and `.` and `..` are rejected.
-pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
-    if server(template).contains('{') {
+pub fn expand(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
+    if scheme_and_authority(template).contains('{') {
         return Err(format!(
             "invalid URL `{template}`: arguments are allowed only after the host, so that they cannot choose the server"
         ));
@@ -42,14 +42,14 @@ pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
         match piece.split_once('}') {
             Some((name, rest)) => {
                 let value = arguments.get(name).unwrap_or(&Value::Null);
-                text.push_str(&encoded(&written(name, value)?));
+                text.push_str(&percent_encode(&argument_text(name, value)?));
                 text.push_str(rest);
             }
             None => text.extend(["{", piece]),
         }
     }
     let path = text.split(['?', '#']).next().unwrap_or_default();
-    if leads_elsewhere(path) {
+    if has_dot_segment(path) {
         return Err(format!(
             "invalid URL `{text}`: expected no `.` and no `..` between its slashes"
         ));
@@ -73,25 +73,29 @@ fn without_omitted(template: &str, arguments: &Map<String, Value>) -> String {
     format!("{path}{mark}{}{fragment}", kept.join("&"))
 }
 
-/// Like [`filled`], for a write or its probe: an argument in the path must not be empty or contain a slash.
+/// Like [`expand`], for a write or its probe: an argument in the path must not be empty or contain a slash.
 ///
 /// Without its last segment, `DELETE /orders/{id}` names the whole collection, and many servers decode `%2F` before they
 /// route a request.
-pub fn filled_for_write(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
+pub fn expand_for_write(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
     let path = template.split(['?', '#']).next().unwrap_or_default();
     for name in placeholders(path) {
-        let text = written(name, arguments.get(name).unwrap_or(&Value::Null))?;
-        if text.is_empty() || decoded(&text).iter().any(|byte| matches!(byte, b'/' | b'\\')) {
+        let text = argument_text(name, arguments.get(name).unwrap_or(&Value::Null))?;
+        if text.is_empty()
+            || percent_decode_fully(&text)
+                .iter()
+                .any(|byte| matches!(byte, b'/' | b'\\'))
+        {
             return Err(format!(
                 "invalid argument `{name}`: expected a non-empty value without slashes, because it is part of a URL's path"
             ));
         }
     }
-    filled(template, arguments)
+    expand(template, arguments)
 }
 
 /// Returns the start of a URL, up to the end of its authority.
-fn server(template: &str) -> &str {
+fn scheme_and_authority(template: &str) -> &str {
     // Clients accept any number of slashes before the host, treat `\` as a slash, and ignore tabs and line breaks.
     let stands_before = |sign: char| matches!(sign, '/' | '\\' | '\t' | '\n' | '\r');
     let scheme = template.find(':').map_or(0, |colon| colon + 1);
@@ -102,8 +106,8 @@ fn server(template: &str) -> &str {
 
 /// Whether a server could read any segment of `path` as `.` or `..`. A server may decode repeatedly, treat `\` as `/`,
 /// and ignore everything after a `;`.
-fn leads_elsewhere(path: &str) -> bool {
-    let plain = decoded(path);
+fn has_dot_segment(path: &str) -> bool {
+    let plain = percent_decode_fully(path);
     let mut parts = plain.split(|byte| matches!(byte, b'/' | b'\\'));
     parts.any(|part| {
         let name = part.split(|byte| matches!(byte, b';' | b'?' | b'#')).next();
@@ -112,13 +116,13 @@ fn leads_elsewhere(path: &str) -> bool {
 }
 
 /// Percent-decodes `text` repeatedly, until no escapes remain.
-fn decoded(text: &str) -> Vec<u8> {
+fn percent_decode_fully(text: &str) -> Vec<u8> {
     let mut signs: Vec<u8> = Vec::with_capacity(text.len());
     for byte in text.bytes() {
         signs.push(byte);
         // A decoded byte may complete another escape.
         while let [.., b'%', high, low] = *signs.as_slice()
-            && let Some(sign) = sign_of(high, low)
+            && let Some(sign) = parse_hex_byte(high, low)
         {
             signs.truncate(signs.len() - 3);
             signs.push(sign);
@@ -128,7 +132,7 @@ fn decoded(text: &str) -> Vec<u8> {
 }
 
 /// Parses two hexadecimal digits into a byte.
-fn sign_of(high: u8, low: u8) -> Option<u8> {
+fn parse_hex_byte(high: u8, low: u8) -> Option<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
@@ -148,7 +152,7 @@ pub fn refusal(url: &Url, hosts: &[String]) -> Option<String> {
         return Some("a URL must hold no name and no password: give them as `headers`".to_owned());
     }
     match url.scheme() {
-        "https" if has(&with_port) || (port == USUAL_PORT && has(host)) => None,
+        "https" if has(&with_port) || (port == HTTPS_PORT && has(host)) => None,
         "http" if is_address && has(&with_port) => None,
         "http" if !is_address => Some(format!("invalid URL `http://{host}`: expected `https`")),
         "https" | "http" => Some(format!("`{with_port}` is missing in `hosts`")),
@@ -158,7 +162,7 @@ pub fn refusal(url: &Url, hosts: &[String]) -> Option<String> {
 
 /// Headers that control routing or message framing. Overriding them could make a server treat the remaining bytes as
 /// another request.
-const OF_REQUESTS: [&str; 9] = [
+const RESERVED_HEADERS: [&str; 9] = [
     "connection",
     "content-length",
     "expect",
@@ -172,16 +176,16 @@ const OF_REQUESTS: [&str; 9] = [
 
 /// Whether a tool may set this header: it must have a valid name, such as `authorization`, and not be reserved for the
 /// HTTP client.
-pub fn is_header(name: &str) -> bool {
+pub fn is_allowed_header(name: &str) -> bool {
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     let name = name.to_ascii_lowercase();
     // `proxy-*` headers are addressed to proxies.
-    let is_of_request = OF_REQUESTS.contains(&&*name) || name.starts_with("proxy-");
+    let is_of_request = RESERVED_HEADERS.contains(&&*name) || name.starts_with("proxy-");
     !name.is_empty() && name.bytes().all(is_name) && !is_of_request
 }
 
 /// Converts an argument to its text in a URL, before percent-encoding.
-fn written(name: &str, value: &Value) -> Result<String, String> {
+fn argument_text(name: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::Null => Ok(String::new()),
         Value::String(text) => Ok(text.clone()),
@@ -192,7 +196,7 @@ fn written(name: &str, value: &Value) -> Result<String, String> {
     }
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

@@ -9,11 +9,11 @@
 
 use memchr::memmem::Finder;
 
-use crate::fold::{BROKEN, Folded, Sign, is_part_of_word};
+use crate::fold::{FoldedChar, FoldedText, LINE_END_HYPHEN, is_part_of_word};
 use crate::script;
 
-mod edge;
-mod initial;
+mod boundary;
+mod initial_case;
 
 /// Minimum length of a quotation, since shorter ones would match anywhere and prove nothing. A character of a script
 /// without spaces counts as two.
@@ -23,10 +23,10 @@ pub const WEIGHT_MIN: usize = 8;
 pub const CHARS_MAX: usize = 2000;
 
 /// A quotation of at least this many characters may have been truncated within its last word.
-const CUT_OFF_MIN: usize = 100;
+const TRUNCATED_CHARS_MIN: usize = 100;
 
 /// Maximum number of letters that are added to complete a truncated word.
-const REST_MAX: usize = 64;
+const COMPLETION_CHARS_MAX: usize = 64;
 
 /// Maximum work of a search, in passes over both texts.
 const PASSES_MAX: u64 = 24;
@@ -35,9 +35,9 @@ const PASSES_MAX: u64 = 24;
 #[derive(Debug)]
 pub struct Quotation<'a> {
     text: &'a str,
-    signs: Vec<Sign>,
+    chars: Vec<FoldedChar>,
     /// Leading and trailing hyphens, which become part of a match if the text has them too.
-    edges: (Vec<Sign>, Vec<Sign>),
+    edges: (Vec<FoldedChar>, Vec<FoldedChar>),
     letters: String,
     /// Variants of the quotation with its first letter in the other case.
     recased: Vec<Self>,
@@ -45,7 +45,7 @@ pub struct Quotation<'a> {
 
 /// The location of a quotation in the source text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Found {
+pub struct QuotationMatch {
     /// Source offset of the first character.
     pub first: usize,
     /// Source offset of the last character.
@@ -61,25 +61,25 @@ impl<'a> Quotation<'a> {
         if chars > CHARS_MAX || weight < WEIGHT_MIN {
             return None;
         }
-        let folded = Folded::of(text);
-        let is_joint = |sign: &Sign| is_joint_letter(sign.letter);
-        let signs = folded.signs();
+        let folded = FoldedText::new(text);
+        let is_joint = |sign: &FoldedChar| is_separator(sign.character);
+        let signs = folded.chars();
         let from = signs.iter().position(|sign| !is_joint(sign))?;
         let until = signs.iter().rposition(|sign| !is_joint(sign))? + 1;
         let edges = (signs[..from].to_vec(), signs[until..].to_vec());
-        let spelled = |signs: Vec<Sign>| Self {
+        let spelled = |signs: Vec<FoldedChar>| Self {
             text,
             letters: signs
                 .iter()
-                .map(|sign| sign.letter)
-                .filter(|letter| !is_joint_letter(*letter))
+                .map(|sign| sign.character)
+                .filter(|letter| !is_separator(*letter))
                 .collect(),
-            signs,
+            chars: signs,
             edges: edges.clone(),
             recased: Vec::new(),
         };
         let mut quotation = spelled(signs[from..until].to_vec());
-        quotation.recased = initial::recased(&quotation.signs)
+        quotation.recased = initial_case::recased(&quotation.chars)
             .into_iter()
             .map(spelled)
             .collect();
@@ -96,12 +96,12 @@ impl<'a> Quotation<'a> {
 
     /// Returns the number of folded characters.
     pub const fn len(&self) -> usize {
-        self.signs.len()
+        self.chars.len()
     }
 
     /// Always returns `false`.
     pub const fn is_empty(&self) -> bool {
-        self.signs.is_empty()
+        self.chars.is_empty()
     }
 
     /// Whether the quotation starts with a negative number, whose minus sign must not be ignored like a hyphen.
@@ -109,8 +109,8 @@ impl<'a> Quotation<'a> {
         let (before, _) = &self.edges;
         let has_sign = before
             .last()
-            .is_some_and(|sign| sign.letter == '-' && !sign.is_dash);
-        has_sign && self.signs[0].letter.is_numeric()
+            .is_some_and(|sign| sign.character == '-' && !sign.is_dash);
+        has_sign && self.chars[0].character.is_numeric()
     }
 }
 
@@ -118,45 +118,45 @@ const fn weight(letter: char) -> usize {
     if script::is_unspaced(letter) { 2 } else { 1 }
 }
 
-const fn is_joint_letter(letter: char) -> bool {
-    matches!(letter, ' ' | '\n' | '-' | BROKEN)
+const fn is_separator(letter: char) -> bool {
+    matches!(letter, ' ' | '\n' | '-' | LINE_END_HYPHEN)
 }
 
 /// A folded text prepared for repeated searches.
 #[derive(Debug)]
 pub struct Haystack {
-    signs: Vec<Sign>,
+    chars: Vec<FoldedChar>,
     letters: String,
     /// For each byte of `letters`, the index of its folded character.
     origins: Vec<u32>,
 }
 
 impl Haystack {
-    pub fn new(folded: &Folded) -> Self {
-        let signs = folded.signs().to_vec();
-        let mut letters = String::with_capacity(signs.len());
-        let mut origins = Vec::with_capacity(signs.len());
-        for (number, sign) in (0..).zip(&signs) {
-            if !is_joint_letter(sign.letter) {
-                letters.push(sign.letter);
+    pub fn new(folded: &FoldedText) -> Self {
+        let chars = folded.chars().to_vec();
+        let mut letters = String::with_capacity(chars.len());
+        let mut origins = Vec::with_capacity(chars.len());
+        for (number, sign) in (0..).zip(&chars) {
+            if !is_separator(sign.character) {
+                letters.push(sign.character);
                 origins.resize(letters.len(), number);
             }
         }
         Self {
-            signs,
+            chars,
             letters,
             origins,
         }
     }
 
     /// Whether a quotation may start or end at source offset `place` without splitting a letter, word or number.
-    pub fn is_whole_at(&self, place: usize) -> bool {
-        let at = self.signs.partition_point(|sign| (sign.first as usize) < place);
-        !edge::parts(&self.signs, at)
+    pub fn is_boundary(&self, place: usize) -> bool {
+        let at = self.chars.partition_point(|sign| (sign.first as usize) < place);
+        !boundary::splits_token(&self.chars, at)
     }
 
     /// Returns the first match of the quotation.
-    pub fn find(&self, quotation: &Quotation<'_>) -> Option<Found> {
+    pub fn find(&self, quotation: &Quotation<'_>) -> Option<QuotationMatch> {
         self.find_where(quotation, &|_| true).0
     }
 
@@ -164,12 +164,12 @@ impl Haystack {
     pub fn find_where(
         &self,
         quotation: &Quotation<'_>,
-        takes: &dyn Fn(Found) -> bool,
-    ) -> (Option<Found>, u64) {
+        takes: &dyn Fn(QuotationMatch) -> bool,
+    ) -> (Option<QuotationMatch>, u64) {
         let work_max = PASSES_MAX * (self.letters.len() + quotation.letters.len()) as u64;
         let mut work = 0;
         for spelling in std::iter::once(quotation).chain(&quotation.recased) {
-            let (found, more) = self.find_spelling(spelling, takes, work_max - work);
+            let (found, more) = self.find_variant(spelling, takes, work_max - work);
             work += more;
             if found.is_some() || work > work_max {
                 return (found, work);
@@ -178,12 +178,12 @@ impl Haystack {
         (None, work)
     }
 
-    fn find_spelling(
+    fn find_variant(
         &self,
         quotation: &Quotation<'_>,
-        takes: &dyn Fn(Found) -> bool,
+        takes: &dyn Fn(QuotationMatch) -> bool,
         work_max: u64,
-    ) -> (Option<Found>, u64) {
+    ) -> (Option<QuotationMatch>, u64) {
         let letters = self.letters.as_bytes();
         let needle = quotation.letters.as_bytes();
         let finder = Finder::new(needle);
@@ -194,33 +194,33 @@ impl Haystack {
             // Each search examines the bytes that it skips, and the needle again.
             work += (distance + needle.len()) as u64;
             let start = self.origins[at] as usize;
-            let mut comparison = Comparison {
-                there: &self.signs,
-                here: &quotation.signs,
+            let mut comparison = CandidateMatcher {
+                text: &self.chars,
+                quotation: &quotation.chars,
                 at: (start, 0),
                 steps: 0,
             };
             let end = comparison.run();
             work += comparison.steps;
-            let found = end.and_then(|end| self.stands_alone(start, end, quotation));
+            let found = end.and_then(|end| self.complete_match(start, end, quotation));
             if let Some(found) = found.filter(|found| takes(*found)) {
                 return (Some(found), work);
             }
             if work > work_max {
                 break;
             }
-            from = at + self.width(at);
+            from = at + self.char_len_at(at);
         }
         (None, work)
     }
 
     /// Extends a match by the quotation's leading and trailing hyphens. Returns `None` if the match starts or ends
     /// inside a word or number.
-    fn stands_alone(&self, start: usize, end: usize, quotation: &Quotation<'_>) -> Option<Found> {
+    fn complete_match(&self, start: usize, end: usize, quotation: &Quotation<'_>) -> Option<QuotationMatch> {
         let (before, behind) = &quotation.edges;
-        let alike = |(one, other): &(&Sign, &Sign)| same(one.letter, other.letter);
-        let is_white = |sign: &&Sign| matches!(sign.letter, ' ' | '\n');
-        let there = &self.signs[..start];
+        let alike = |(one, other): &(&FoldedChar, &FoldedChar)| chars_match(one.character, other.character);
+        let is_white = |sign: &&FoldedChar| matches!(sign.character, ' ' | '\n');
+        let there = &self.chars[..start];
         let lead = there
             .iter()
             .rev()
@@ -231,73 +231,76 @@ impl Haystack {
             return None;
         }
         let from = start - lead;
-        let from = from + self.signs[from..start].iter().take_while(is_white).count();
+        let from = from + self.chars[from..start].iter().take_while(is_white).count();
         // A quotation may end with the hyphen that ends a line.
-        let is_line_end = |there: &Sign, here: &Sign| there.letter == BROKEN && here.letter == '-';
-        let goes_on = |pair: &(&Sign, &Sign)| alike(pair) || is_line_end(pair.0, pair.1);
-        let trail = self.signs[end..].iter().zip(behind).take_while(goes_on).count();
+        let is_line_end = |there: &FoldedChar, here: &FoldedChar| {
+            there.character == LINE_END_HYPHEN && here.character == '-'
+        };
+        let goes_on = |pair: &(&FoldedChar, &FoldedChar)| alike(pair) || is_line_end(pair.0, pair.1);
+        let trail = self.chars[end..].iter().zip(behind).take_while(goes_on).count();
         let until = end + trail;
-        let until = until - self.signs[end..until].iter().rev().take_while(is_white).count();
+        let until = until - self.chars[end..until].iter().rev().take_while(is_white).count();
         let until = until + self.rest_of_word(until, quotation);
-        let ends_line = self.signs[until - 1].letter == BROKEN;
-        let is_whole = !edge::parts(&self.signs, from) && (ends_line || !edge::parts(&self.signs, until));
-        is_whole.then(|| Found {
-            first: self.signs[from].first as usize,
-            last: self.signs[until - 1].last as usize,
+        let ends_line = self.chars[until - 1].character == LINE_END_HYPHEN;
+        let is_whole = !boundary::splits_token(&self.chars, from)
+            && (ends_line || !boundary::splits_token(&self.chars, until));
+        is_whole.then(|| QuotationMatch {
+            first: self.chars[from].first as usize,
+            last: self.chars[until - 1].last as usize,
         })
     }
 
     /// Returns the number of letters missing from the last word of a long quotation. The match includes them, so that
     /// the citation agrees with the file. Numbers are never completed.
     fn rest_of_word(&self, until: usize, quotation: &Quotation<'_>) -> usize {
-        let is_letter = |sign: &&Sign| is_part_of_word(sign.letter) && !sign.letter.is_numeric();
+        let is_letter = |sign: &&FoldedChar| is_part_of_word(sign.character) && !sign.character.is_numeric();
         let is_within = until
             .checked_sub(1)
-            .and_then(|last| self.signs.get(last))
-            .is_some_and(|last| is_letter(&last) && !script::is_unspaced(last.letter));
-        if !is_within || quotation.len() < CUT_OFF_MIN {
+            .and_then(|last| self.chars.get(last))
+            .is_some_and(|last| is_letter(&last) && !script::is_unspaced(last.character));
+        if !is_within || quotation.len() < TRUNCATED_CHARS_MIN {
             return 0;
         }
-        let rest = self.signs[until..].iter().take(REST_MAX);
+        let rest = self.chars[until..].iter().take(COMPLETION_CHARS_MAX);
         rest.take_while(is_letter).count()
     }
 
     /// Returns the length in bytes of the character at offset `at` of `letters`.
-    fn width(&self, at: usize) -> usize {
+    fn char_len_at(&self, at: usize) -> usize {
         self.letters[at..].chars().next().map_or(1, char::len_utf8)
     }
 }
 
 /// A character-by-character comparison of a quotation with a candidate in the text.
-struct Comparison<'a> {
-    there: &'a [Sign],
-    here: &'a [Sign],
+struct CandidateMatcher<'a> {
+    text: &'a [FoldedChar],
+    quotation: &'a [FoldedChar],
     at: (usize, usize),
     steps: u64,
 }
 
-impl Comparison<'_> {
+impl CandidateMatcher<'_> {
     /// Returns the end of the match in the text, or `None` if the candidate does not match.
     fn run(&mut self) -> Option<usize> {
-        while self.at.1 < self.here.len() {
+        while self.at.1 < self.quotation.len() {
             self.steps += 1;
-            let there = letter(self.there, self.at.0)?;
-            let here = letter(self.here, self.at.1)?;
-            if same(there, here) {
+            let there = char_at(self.text, self.at.0)?;
+            let here = char_at(self.quotation, self.at.1)?;
+            if chars_match(there, here) {
                 self.at = (self.at.0 + 1, self.at.1 + 1);
-            } else if there == BROKEN {
+            } else if there == LINE_END_HYPHEN {
                 self.at = (
                     self.at.0 + 1,
-                    self.at.1 + broken(self.there, self.at.0, self.here, self.at.1)?,
+                    self.at.1 + match_line_end_hyphen(self.text, self.at.0, self.quotation, self.at.1)?,
                 );
-            } else if here == BROKEN {
+            } else if here == LINE_END_HYPHEN {
                 self.at = (
-                    self.at.0 + broken(self.here, self.at.1, self.there, self.at.0)?,
+                    self.at.0 + match_line_end_hyphen(self.quotation, self.at.1, self.text, self.at.0)?,
                     self.at.1 + 1,
                 );
-            } else if there == '\n' && is_seam(self.there, self.at.0) {
+            } else if there == '\n' && is_ignorable_line_break(self.text, self.at.0) {
                 self.at.0 += 1;
-            } else if here == '\n' && is_seam(self.here, self.at.1) {
+            } else if here == '\n' && is_ignorable_line_break(self.quotation, self.at.1) {
                 self.at.1 += 1;
             } else {
                 return None;
@@ -307,32 +310,32 @@ impl Comparison<'_> {
     }
 }
 
-fn letter(signs: &[Sign], at: usize) -> Option<char> {
-    signs.get(at).map(|sign| sign.letter)
+fn char_at(signs: &[FoldedChar], at: usize) -> Option<char> {
+    signs.get(at).map(|sign| sign.character)
 }
 
-fn same(one: char, other: char) -> bool {
+fn chars_match(one: char, other: char) -> bool {
     let plain = |letter| if letter == '\n' { ' ' } else { letter };
     plain(one) == plain(other)
 }
 
 /// Returns the number of characters of `other` that match a line-end hyphen: a hyphen, a hyphen and white space, or
 /// none if it splits a word. Parts are never joined next to a digit or before a capital letter.
-fn broken(own: &[Sign], at: usize, other: &[Sign], place: usize) -> Option<usize> {
-    if letter(other, place) == Some('-') {
-        let white = letter(other, place + 1).is_some_and(|next| matches!(next, ' ' | '\n'));
+fn match_line_end_hyphen(own: &[FoldedChar], at: usize, other: &[FoldedChar], place: usize) -> Option<usize> {
+    if char_at(other, place) == Some('-') {
+        let white = char_at(other, place + 1).is_some_and(|next| matches!(next, ' ' | '\n'));
         return Some(1 + usize::from(white));
     }
-    let before = at.checked_sub(1).and_then(|before| letter(own, before));
-    let after = letter(own, at + 1);
+    let before = at.checked_sub(1).and_then(|before| char_at(own, before));
+    let after = char_at(own, at + 1);
     let parts_word = before.is_some_and(|before| is_part_of_word(before) && !before.is_numeric())
         && after.is_some_and(|after| after.is_alphabetic() && !after.is_uppercase());
     parts_word.then_some(0)
 }
 
 /// Whether the line break at `at` is within text of a script that allows line breaks anywhere.
-fn is_seam(signs: &[Sign], at: usize) -> bool {
-    let sides = [at.checked_sub(1), Some(at + 1)].map(|at| at.and_then(|at| letter(signs, at)));
+fn is_ignorable_line_break(signs: &[FoldedChar], at: usize) -> bool {
+    let sides = [at.checked_sub(1), Some(at + 1)].map(|at| at.and_then(|at| char_at(signs, at)));
     let [Some(before), Some(after)] = sides else {
         return false;
     };

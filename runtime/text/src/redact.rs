@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::Value;
 
-mod written;
+mod unescape;
 
 /// Shorter values are not treated as secrets, because they would match everywhere.
 const BYTES_MIN: usize = 4;
@@ -22,13 +22,13 @@ const BYTES_MIN: usize = 4;
 const LINE_BYTES_MIN: usize = 8;
 
 /// Minimum length for matching with punctuation and white space removed. Shorter values would match unrelated text.
-const BARE_BYTES_MIN: usize = 12;
+const STRIPPED_BYTES_MIN: usize = 12;
 
 /// Maximum depth of nested escapes that are decoded, such as JSON within a JSON string within a URL.
-const LAYERS: usize = 3;
+const ESCAPE_DEPTH_MAX: usize = 3;
 
 /// Maximum length of the escape for one byte of a secret: `\u0073`.
-const BYTES_FOR_ONE: usize = 6;
+const ESCAPE_BYTES_MAX: usize = 6;
 
 /// Line widths of base64, as wrapped by the `base64` command and in PEM key files.
 const BASE64_COLUMNS: [usize; 2] = [76, 64];
@@ -37,7 +37,7 @@ const BASE64_COLUMNS: [usize; 2] = [76, 64];
 const BYTES_IN_HEX_LINE: usize = 30;
 
 /// JSON literals, as used for flags. They are not secrets, and replacing them would make JSON invalid.
-const SWITCHES: [&str; 3] = ["true", "false", "null"];
+const JSON_LITERALS: [&str; 3] = ["true", "false", "null"];
 
 /// Substrings that mark a setting's name as that of a secret.
 const SECRET_NAMES: [&str; 7] = ["KEY", "TOKEN", "SECRET", "PASS", "CREDENTIAL", "AUTH", "COOKIE"];
@@ -59,19 +59,19 @@ pub struct Redactor {
     forms: Option<AhoCorasick>,
     /// The replacement for each form, such as `[API_KEY]`.
     names: Vec<String>,
-    longest: usize,
+    match_bytes_max: usize,
 }
 
 /// An occurrence of a secret in a text.
 #[derive(Debug)]
-struct Found {
-    place: Range<usize>,
+struct SecretMatch {
+    range: Range<usize>,
     /// The index of the form that matched.
     form: usize,
 }
 
 /// Maps a range in decoded text to its range in the original text.
-type Whence<'a> = dyn Fn(&Range<usize>) -> Range<usize> + 'a;
+type RangeMapper<'a> = dyn Fn(&Range<usize>) -> Range<usize> + 'a;
 
 impl Redactor {
     /// Creates a redactor from pairs of name and value.
@@ -79,10 +79,10 @@ impl Redactor {
         let mut forms: BTreeMap<Vec<u8>, &str> = BTreeMap::new();
         let mut longest = 0;
         for (name, value) in secrets {
-            for value in with_inner(value) {
-                if value.len() >= BYTES_MIN && !SWITCHES.contains(&value.as_str()) {
+            for value in with_nested_secrets(value) {
+                if value.len() >= BYTES_MIN && !JSON_LITERALS.contains(&value.as_str()) {
                     let found = forms_of(&value).into_iter().chain(lines_of(&value));
-                    forms.extend(found.flat_map(as_read).map(|form| (form, name)));
+                    forms.extend(found.flat_map(with_decoded_variants).map(|form| (form, name)));
                     longest = longest.max(value.len());
                 }
             }
@@ -98,90 +98,95 @@ impl Redactor {
         Self {
             forms: Some(forms.expect("secrets are few and short")),
             names,
-            longest: longest * BYTES_FOR_ONE,
+            match_bytes_max: longest * ESCAPE_BYTES_MAX,
         }
     }
 
     /// Returns the maximum length of an encoded secret, in bytes. A truncated text may start with a fragment of one
     /// that is up to one byte shorter.
-    pub const fn longest(&self) -> usize {
-        self.longest
+    pub const fn match_bytes_max(&self) -> usize {
+        self.match_bytes_max
     }
 
     /// Redacts `text`. JSON or JSON Lines that contained a secret is serialized again, so that it remains valid.
-    pub fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        self.cleaned(text).map_or(Cow::Borrowed(text), Cow::Owned)
+    pub fn redact<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        self.try_redact(text).map_or(Cow::Borrowed(text), Cow::Owned)
     }
 
-    /// Like [`Self::text`], but for bytes that need not be UTF-8.
-    pub fn bytes<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+    /// Like [`Self::redact`], but for bytes that need not be UTF-8.
+    pub fn redact_bytes<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         if let Ok(text) = str::from_utf8(bytes) {
-            return match self.cleaned(text) {
+            return match self.try_redact(text) {
                 Some(cleaned) => cleaned.into_bytes().into(),
                 None => bytes.into(),
             };
         }
-        match self.found(bytes) {
+        match self.find_all(bytes) {
             found if found.is_empty() => bytes.into(),
-            found => self.without(&found, bytes, "").into(),
+            found => self.replace_matches(&found, bytes, "").into(),
         }
     }
 
     /// Returns the occurrences of secrets in `text`, in order and without overlaps.
-    fn found(&self, text: &[u8]) -> Vec<Found> {
+    fn find_all(&self, text: &[u8]) -> Vec<SecretMatch> {
         let mut found = Vec::new();
         if let Some(forms) = &self.forms {
-            look(forms, text, &Range::<usize>::clone, LAYERS, &mut found);
+            search(forms, text, &Range::<usize>::clone, ESCAPE_DEPTH_MAX, &mut found);
         }
-        found.sort_by_key(|found| found.place.end);
+        found.sort_by_key(|found| found.range.end);
         let mut apart = Vec::new();
         for found in found {
-            add(&mut apart, found);
+            push_merged(&mut apart, found);
         }
         apart
     }
 
     /// Replaces each occurrence in `text` with the secret's name, enclosed in `mark`.
-    fn without<'a>(&self, found: impl IntoIterator<Item = &'a Found>, text: &[u8], mark: &str) -> Vec<u8> {
+    fn replace_matches<'a>(
+        &self,
+        found: impl IntoIterator<Item = &'a SecretMatch>,
+        text: &[u8],
+        mark: &str,
+    ) -> Vec<u8> {
         let mut clean = Vec::with_capacity(text.len());
         let mut end = 0;
-        for Found { place, form } in found {
-            clean.extend_from_slice(&text[end..place.start]);
+        for SecretMatch { range, form } in found {
+            clean.extend_from_slice(&text[end..range.start]);
             clean.extend([mark, &self.names[*form], mark].concat().bytes());
-            end = place.end;
+            end = range.end;
         }
         clean.extend_from_slice(&text[end..]);
         clean
     }
 
     /// Redacts `text`, or returns `None` if it contains no secret.
-    fn cleaned(&self, text: &str) -> Option<String> {
-        let found = self.found(text.as_bytes());
+    fn try_redact(&self, text: &str) -> Option<String> {
+        let found = self.find_all(text.as_bytes());
         if found.is_empty() {
             return None;
         }
-        let by_parts = self.cleaned_json(text, &found);
-        let clean = match by_parts.or_else(|| self.cleaned_lines(text, &found)) {
+        let by_parts = self.redact_json(text, &found);
+        let clean = match by_parts.or_else(|| self.redact_lines(text, &found)) {
             // Search again, because serializing may have made further secrets recognizable.
-            Some(text) => self.without(&self.found(text.as_bytes()), text.as_bytes(), ""),
-            None => self.without(&found, text.as_bytes(), ""),
+            Some(text) => self.replace_matches(&self.find_all(text.as_bytes()), text.as_bytes(), ""),
+            None => self.replace_matches(&found, text.as_bytes(), ""),
         };
         Some(String::from_utf8_lossy(&clean).into_owned())
     }
 
     /// Redacts each line separately, since any of them may be JSON. Returns `None` if there is only one line, or a
     /// secret spans lines.
-    fn cleaned_lines(&self, text: &str, found: &[Found]) -> Option<String> {
-        let mut secrets = found.iter().map(|found| &text.as_bytes()[found.place.clone()]);
+    fn redact_lines(&self, text: &str, found: &[SecretMatch]) -> Option<String> {
+        let mut secrets = found.iter().map(|found| &text.as_bytes()[found.range.clone()]);
         if !text.contains('\n') || secrets.any(|secret| secret.contains(&b'\n')) {
             return None;
         }
-        let lines: Vec<Cow<'_, str>> = text.split('\n').map(|line| self.text(line)).collect();
+        let lines: Vec<Cow<'_, str>> = text.split('\n').map(|line| self.redact(line)).collect();
         Some(lines.join("\n"))
     }
 
     /// Redacts the strings and numbers of a JSON text individually, so that it remains valid.
-    fn cleaned_json(&self, text: &str, found: &[Found]) -> Option<String> {
+    fn redact_json(&self, text: &str, found: &[SecretMatch]) -> Option<String> {
         let mut value = serde_json::from_str::<Value>(text).ok()?;
         if value.is_number() {
             // Treat a bare number as plain text.
@@ -189,42 +194,42 @@ impl Redactor {
         }
         // A secret that is itself JSON spans several strings, so replace it with a single one.
         let text = text.as_bytes();
-        let is_more = |found: &&Found| holds_quotation_mark(&text[found.place.clone()]);
+        let is_more = |found: &&SecretMatch| has_unescaped_quote(&text[found.range.clone()]);
         let is_changed = found.iter().any(|found| is_more(&found));
         if is_changed {
-            let changed = self.without(found.iter().filter(is_more), text, "\"");
+            let changed = self.replace_matches(found.iter().filter(is_more), text, "\"");
             value = serde_json::from_slice(&changed).ok()?;
         }
-        (self.clean(&mut value) || is_changed).then(|| value.to_string())
+        (self.redact_value(&mut value) || is_changed).then(|| value.to_string())
     }
 
     /// Redacts all keys, strings and numbers in `value`, and returns whether any contained a secret.
-    fn clean(&self, value: &mut Value) -> bool {
+    fn redact_value(&self, value: &mut Value) -> bool {
         let mut found = false;
         match value {
             Value::Null | Value::Bool(_) => {}
             Value::Number(number) => {
-                if let Some(cleaned) = self.cleaned(&number.to_string()) {
+                if let Some(cleaned) = self.try_redact(&number.to_string()) {
                     *value = Value::String(cleaned);
                     found = true;
                 }
             }
             // The string may itself be JSON, if a program passes on another one's output.
             Value::String(text) => {
-                if let Some(cleaned) = self.cleaned(text) {
+                if let Some(cleaned) = self.try_redact(text) {
                     *text = cleaned;
                     found = true;
                 }
             }
             Value::Array(items) => {
                 for item in items {
-                    found |= self.clean(item);
+                    found |= self.redact_value(item);
                 }
             }
             Value::Object(members) => {
                 for (name, mut member) in std::mem::take(members) {
-                    found |= self.clean(&mut member);
-                    let cleaned = self.cleaned(&name);
+                    found |= self.redact_value(&mut member);
+                    let cleaned = self.try_redact(&name);
                     found |= cleaned.is_some();
                     members.insert(cleaned.unwrap_or(name), member);
                 }
@@ -235,57 +240,68 @@ impl Redactor {
 }
 
 /// Whether a JSON fragment has an unescaped quotation mark, and so extends beyond one string.
-fn holds_quotation_mark(part: &[u8]) -> bool {
+fn has_unescaped_quote(part: &[u8]) -> bool {
     let is_escaped = |at: usize| at > 0 && part[at - 1] == b'\\';
     (0..part.len()).any(|at| part[at] == b'"' && !is_escaped(at))
 }
 
 /// Searches `text` for secrets: verbatim, with punctuation removed, and after decoding up to `layers` levels of
 /// escapes.
-fn look(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, layers: usize, found: &mut Vec<Found>) {
-    found.extend(within(forms, text, whence, BYTES_MIN));
-    if let Some(bare) = written::bare(text) {
-        let in_text = |place: &Range<usize>| whence(&bare.place(place));
-        found.extend(within(forms, &bare.letters, &in_text, BARE_BYTES_MIN));
+fn search(
+    forms: &AhoCorasick,
+    text: &[u8],
+    whence: &RangeMapper<'_>,
+    layers: usize,
+    found: &mut Vec<SecretMatch>,
+) {
+    found.extend(find_forms(forms, text, whence, BYTES_MIN));
+    if let Some(bare) = unescape::strip_punctuation(text) {
+        let in_text = |place: &Range<usize>| whence(&bare.source_range(place));
+        found.extend(find_forms(forms, &bare.bytes, &in_text, STRIPPED_BYTES_MIN));
     }
     if layers > 0
-        && let Some(read) = written::signs(text)
+        && let Some(read) = unescape::decode_escapes(text)
     {
-        let in_text = |place: &Range<usize>| whence(&read.place(place));
-        look(forms, &read.letters, &in_text, layers - 1, found);
+        let in_text = |place: &Range<usize>| whence(&read.source_range(place));
+        search(forms, &read.bytes, &in_text, layers - 1, found);
     }
 }
 
 /// Returns the matches of at least `bytes_min` bytes, with their ranges mapped to the original text.
-fn within(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, bytes_min: usize) -> Vec<Found> {
+fn find_forms(
+    forms: &AhoCorasick,
+    text: &[u8],
+    whence: &RangeMapper<'_>,
+    bytes_min: usize,
+) -> Vec<SecretMatch> {
     let mut apart = Vec::new();
     for form in forms.find_overlapping_iter(text) {
         if form.range().len() >= bytes_min {
-            let place = form.range();
+            let range = form.range();
             let form = form.pattern().as_usize();
-            add(&mut apart, Found { place, form });
+            push_merged(&mut apart, SecretMatch { range, form });
         }
     }
     for found in &mut apart {
-        found.place = whence(&found.place);
+        found.range = whence(&found.range);
     }
     apart
 }
 
 /// Appends a match to a list of matches that end no later. Overlapping ones are merged under the name of the longest,
 /// because a remainder of one secret could reveal the rest.
-fn add(apart: &mut Vec<Found>, mut new: Found) {
-    while let Some(last) = apart.pop_if(|last| last.place.end > new.place.start) {
-        if last.place.len() > new.place.len() {
+fn push_merged(apart: &mut Vec<SecretMatch>, mut new: SecretMatch) {
+    while let Some(last) = apart.pop_if(|last| last.range.end > new.range.start) {
+        if last.range.len() > new.range.len() {
             new.form = last.form;
         }
-        new.place = last.place.start.min(new.place.start)..last.place.end.max(new.place.end);
+        new.range = last.range.start.min(new.range.start)..last.range.end.max(new.range.end);
     }
     apart.push(new);
 }
 
 /// Returns `value` and the secrets nested in it. Services issue keys in JSON files, from which programs extract them.
-fn with_inner(value: &str) -> Vec<String> {
+fn with_nested_secrets(value: &str) -> Vec<String> {
     let mut values = vec![value.to_owned()];
     if let Ok(parsed) = serde_json::from_str::<Value>(value) {
         gather_secrets(&parsed, &mut values);
@@ -332,13 +348,15 @@ fn forms_of(value: &str) -> Vec<Vec<u8>> {
 
 /// Returns a form together with its decoded variants. A secret may contain text that looks like an escape, such as
 /// `%41`, which the search will decode.
-fn as_read(form: Vec<u8>) -> Vec<Vec<u8>> {
-    let read = |form: &Vec<u8>| written::signs(form).map(|read| read.letters);
-    let mut forms: Vec<Vec<u8>> = std::iter::successors(Some(form), read).take(1 + LAYERS).collect();
-    let bare = forms.iter().filter_map(|form| written::bare(form));
-    let bare: Vec<Vec<u8>> = bare.map(|bare| bare.letters).collect();
+fn with_decoded_variants(form: Vec<u8>) -> Vec<Vec<u8>> {
+    let read = |form: &Vec<u8>| unescape::decode_escapes(form).map(|read| read.bytes);
+    let mut forms: Vec<Vec<u8>> = std::iter::successors(Some(form), read)
+        .take(1 + ESCAPE_DEPTH_MAX)
+        .collect();
+    let bare = forms.iter().filter_map(|form| unescape::strip_punctuation(form));
+    let bare: Vec<Vec<u8>> = bare.map(|bare| bare.bytes).collect();
     forms.retain(|form| form.len() >= BYTES_MIN);
-    forms.extend(bare.into_iter().filter(|form| form.len() >= BARE_BYTES_MIN));
+    forms.extend(bare.into_iter().filter(|form| form.len() >= STRIPPED_BYTES_MIN));
     forms
 }
 

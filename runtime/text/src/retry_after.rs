@@ -8,7 +8,7 @@ use anthill_contracts::ports::clock::Timestamp;
 const RESET_SECONDS_MAX: f64 = 1e9;
 
 /// Returns the delay that `Retry-After` requests, in any of its common forms. `header` looks up a header's value.
-pub fn asked<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
+pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
     if let Some(ms) = header("retry-after-ms").and_then(number) {
         return seconds(ms / 1000.0);
     }
@@ -28,7 +28,7 @@ pub fn asked<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Op
 }
 
 /// Returns the delay until the rate limit resets, if it is exhausted.
-pub fn of_rate_limit<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
+pub fn rate_limit_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
     ["x-ratelimit", "ratelimit", "x-rate-limit"]
         .iter()
         .find_map(|prefix| {

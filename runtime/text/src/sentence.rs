@@ -12,7 +12,7 @@ use crate::script;
 const SPACED_CHARS_MIN: usize = 60;
 
 /// Maximum run of non-alphanumeric characters that is segmented as a unit. A longer run ends no sentence.
-const SIGNS_MAX: usize = 32;
+const SYMBOL_RUN_MAX: usize = 32;
 
 /// Maximum length of a known abbreviation in bytes, including any leading punctuation.
 const ABBREVIATION_BYTES_MAX: usize = 32;
@@ -24,9 +24,9 @@ const CLOSING_MAX: usize = 16;
 pub fn split(text: &str) -> Vec<(usize, &str)> {
     let mut sentences = Vec::new();
     let mut start = 0;
-    for end in bounds(text) {
+    for end in unicode_boundaries(text) {
         let so_far = &text[start..end];
-        let goes_on = ends_in_abbreviation(so_far) || begins_small(&text[end..]);
+        let goes_on = ends_in_abbreviation(so_far) || starts_lowercase(&text[end..]);
         if end < text.len() && goes_on && !so_far.ends_with('\n') {
             continue;
         }
@@ -41,12 +41,12 @@ pub fn split(text: &str) -> Vec<(usize, &str)> {
 ///
 /// The segmenter looks ahead to the next letter from every symbol after a full stop, which takes quadratic time. The
 /// text is therefore passed to it in parts, split within long runs of symbols.
-fn bounds(text: &str) -> Vec<usize> {
+fn unicode_boundaries(text: &str) -> Vec<usize> {
     let mut parts = Vec::new();
     let mut signs = 0;
     for (at, letter) in text.char_indices() {
         signs = if letter.is_alphanumeric() { 0 } else { signs + 1 };
-        if signs > SIGNS_MAX {
+        if signs > SYMBOL_RUN_MAX {
             parts.push(at);
             signs = 1;
         }
@@ -92,7 +92,7 @@ fn push_trimmed<'a>(out: &mut Vec<(usize, &'a str)>, text: &'a str, range: std::
     }
 }
 
-fn begins_small(rest: &str) -> bool {
+fn starts_lowercase(rest: &str) -> bool {
     rest.chars().next().is_some_and(char::is_lowercase)
 }
 
@@ -124,7 +124,7 @@ fn ends_in_abbreviation(text: &str) -> bool {
 }
 
 /// Whether `text` ends with sentence-final punctuation of any script, ignoring closing quotation marks and brackets.
-pub fn is_ended(text: &str) -> bool {
+pub fn has_terminator(text: &str) -> bool {
     let mut end = text.chars().rev().take(CLOSING_MAX + 1);
     end.find(|letter| !is_closing(*letter)).is_some_and(ends_sentence)
 }

@@ -10,9 +10,9 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer, Error, ValueDeserializer};
 
 /// A visitor that accepts only finite numbers. Unlike a plain check, its errors carry the position of the value.
-struct Finite;
+struct FiniteNumberVisitor;
 
-impl Visitor<'_> for Finite {
+impl Visitor<'_> for FiniteNumberVisitor {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,7 +52,7 @@ fn convert(value: &mut Spanned<DeValue<'_>>, text: &str) -> Result<(), Error> {
             *value.get_mut() = DeValue::String(written.into());
             Ok(())
         }
-        DeValue::Float(_) => ValueDeserializer::from(value.clone()).deserialize_any(Finite),
+        DeValue::Float(_) => ValueDeserializer::from(value.clone()).deserialize_any(FiniteNumberVisitor),
         DeValue::Array(items) => items.iter_mut().try_for_each(|item| convert(item, text)),
         DeValue::Table(table) => table.iter_mut().try_for_each(|(_, item)| convert(item, text)),
         DeValue::String(_) | DeValue::Integer(_) | DeValue::Boolean(_) => Ok(()),

@@ -12,10 +12,10 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use rust_stemmers::{Algorithm, Stemmer};
 use unicode_segmentation::UnicodeSegmentation as _;
 
-use crate::fold::Folded;
+use crate::fold::FoldedText;
 use crate::script;
 
-mod stop;
+mod stop_words;
 
 /// Maximum length of a word. Anything longer is treated as data and ignored.
 const WORD_BYTES_MAX: usize = 64;
@@ -24,17 +24,17 @@ const WORD_BYTES_MAX: usize = 64;
 const SAMPLE_WORDS: usize = 2000;
 
 /// A language is detected only if at least one in this many words is one of its stop words.
-const FUNCTION_WORD_ONE_IN: usize = 12;
+const STOP_WORD_ONE_IN: usize = 12;
 
 /// The n-gram length for syllabic scripts.
-const GROUP: usize = 3;
+const SYLLABIC_NGRAM_CHARS: usize = 3;
 
 /// Normalizes `text` for word comparison, preserving case.
-pub fn normal(text: &str) -> Cow<'_, str> {
+pub fn normalize(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);
     }
-    let folded = Folded::of(text).text();
+    let folded = FoldedText::new(text).text();
     Cow::Owned(
         ComposingNormalizerBorrowed::new_nfc()
             .normalize(&folded)
@@ -43,8 +43,8 @@ pub fn normal(text: &str) -> Cow<'_, str> {
 }
 
 /// Normalizes `text` for comparison as a whole: lowercases it, collapses white space and removes trailing full stops.
-pub fn compared(text: &str) -> String {
-    let plain = normal(text).to_lowercase();
+pub fn comparison_key(text: &str) -> String {
+    let plain = normalize(text).to_lowercase();
     let words: Vec<&str> = plain.split_whitespace().collect();
     words.join(" ").trim_end_matches(['.', '\u{3002}']).to_owned()
 }
@@ -53,19 +53,19 @@ pub fn compared(text: &str) -> String {
 pub struct Language {
     stemmer: Stemmer,
     is_english: bool,
-    stop: HashSet<&'static str>,
-    weak: HashSet<String>,
+    stop_words: HashSet<&'static str>,
+    weak_terms: HashSet<String>,
 }
 
 /// All known languages, built once because indexing the stop words takes longer than tokenizing most texts.
-static KNOWN: LazyLock<Vec<Language>> =
-    LazyLock::new(|| stop::LANGUAGES.iter().map(Language::known).collect());
+static KNOWN_LANGUAGES: LazyLock<Vec<Language>> =
+    LazyLock::new(|| stop_words::LANGUAGES.iter().map(Language::from_spec).collect());
 
-/// For each stop word, the languages that have it, as indices into [`KNOWN`].
-static FUNCTION_WORDS: LazyLock<HashMap<&'static str, Vec<usize>>> = LazyLock::new(|| {
+/// For each stop word, the languages that have it, as indices into [`KNOWN_LANGUAGES`].
+static LANGUAGES_BY_STOP_WORD: LazyLock<HashMap<&'static str, Vec<usize>>> = LazyLock::new(|| {
     let mut words: HashMap<&'static str, Vec<usize>> = HashMap::new();
-    for (place, language) in KNOWN.iter().enumerate() {
-        for word in &language.stop {
+    for (place, language) in KNOWN_LANGUAGES.iter().enumerate() {
+        for word in &language.stop_words {
             words.entry(word).or_default().push(place);
         }
     }
@@ -75,17 +75,17 @@ static FUNCTION_WORDS: LazyLock<HashMap<&'static str, Vec<usize>>> = LazyLock::n
 impl Language {
     /// Returns English, the default language.
     pub fn english() -> &'static Self {
-        &KNOWN[0]
+        &KNOWN_LANGUAGES[0]
     }
 
     /// Detects the language of `text`, defaulting to English.
-    pub fn of(text: &str) -> &'static Self {
-        let plain = normal(text);
-        let mut counts = vec![0_usize; KNOWN.len()];
+    pub fn detect(text: &str) -> &'static Self {
+        let plain = normalize(text);
+        let mut counts = vec![0_usize; KNOWN_LANGUAGES.len()];
         let mut words = 0;
         for word in plain.unicode_words().take(SAMPLE_WORDS) {
             words += 1;
-            for place in FUNCTION_WORDS
+            for place in LANGUAGES_BY_STOP_WORD
                 .get(word.to_lowercase().as_str())
                 .into_iter()
                 .flatten()
@@ -93,44 +93,44 @@ impl Language {
                 counts[*place] += 1;
             }
         }
-        let told = counts.into_iter().zip(&*KNOWN);
+        let told = counts.into_iter().zip(&*KNOWN_LANGUAGES);
         let best = told
-            .filter(|(count, _)| count * FUNCTION_WORD_ONE_IN >= words)
+            .filter(|(count, _)| count * STOP_WORD_ONE_IN >= words)
             // The first language wins a tie.
             .min_by_key(|(count, _)| std::cmp::Reverse(*count));
         best.map_or_else(Self::english, |(_, known)| known)
     }
 
-    fn known(known: &stop::Known) -> Self {
+    fn from_spec(known: &stop_words::LanguageSpec) -> Self {
         let stemmer = Stemmer::create(known.algorithm);
-        let weak = known
+        let weak_terms = known
             .weak
             .split_whitespace()
             .map(|word| stemmer.stem(word).into_owned())
             .collect();
         Self {
-            stop: known.stop.split_whitespace().collect(),
+            stop_words: known.stop.split_whitespace().collect(),
             is_english: known.algorithm == Algorithm::English,
-            weak,
+            weak_terms,
             stemmer,
         }
     }
 
     /// Whether a lowercase word is a stop word.
-    pub fn is_stop(&self, word: &str) -> bool {
-        self.stop.contains(word)
+    pub fn is_stop_word(&self, word: &str) -> bool {
+        self.stop_words.contains(word)
     }
 
     /// Whether a term is so common in questions that it is only weak evidence of relevance.
     pub fn is_weak(&self, term: &str) -> bool {
-        self.weak.contains(term)
+        self.weak_terms.contains(term)
     }
 
     /// Returns the terms of `text` in order, including repetitions. An identifier such as `read_file` and a word
     /// hyphenated at a line break both yield the whole as well as the parts.
     pub fn terms(&self, text: &str) -> Vec<String> {
-        let plain = normal(text);
-        let mut terms = Terms {
+        let plain = normalize(text);
+        let mut terms = TermCollector {
             language: self,
             found: Vec::new(),
         };
@@ -141,24 +141,24 @@ impl Language {
                 run = match run {
                     Some((start, end)) if end == at => Some((start, at + word.len())),
                     open => {
-                        terms.unspaced(open.map(|(start, end)| &plain[start..end]));
+                        terms.add_unspaced(open.map(|(start, end)| &plain[start..end]));
                         Some((at, at + word.len()))
                     }
                 };
                 continue;
             }
-            terms.unspaced(run.take().map(|(start, end)| &plain[start..end]));
+            terms.add_unspaced(run.take().map(|(start, end)| &plain[start..end]));
             if let Some((start, first)) = before
-                && is_parted(&plain[start + first.len()..at], word)
+                && is_hyphenated(&plain[start + first.len()..at], word)
             {
-                terms.word(&format!("{first}{word}"));
+                terms.add_word(&format!("{first}{word}"));
             }
-            terms.word(word);
+            terms.add_word(word);
             before = Some((at, word));
         }
-        terms.unspaced(run.map(|(start, end)| &plain[start..end]));
+        terms.add_unspaced(run.map(|(start, end)| &plain[start..end]));
         if terms.found.is_empty() {
-            terms.kana(&plain);
+            terms.add_kana(&plain);
         }
         terms.found
     }
@@ -168,7 +168,7 @@ impl Language {
         let single_letter = word.len() == 1 && !word.starts_with(|c: char| c.is_ascii_digit());
         // A contraction such as "don't" is tokenized as one word with an apostrophe.
         let contraction = self.is_english && word.contains('\'');
-        if word.is_empty() || single_letter || contraction || self.is_stop(word) {
+        if word.is_empty() || single_letter || contraction || self.is_stop_word(word) {
             return None;
         }
         let has_stem = !self.is_english || word.bytes().all(|byte| byte.is_ascii_lowercase());
@@ -181,7 +181,7 @@ impl Language {
 }
 
 /// Whether a hyphen followed by white space splits a single word, as in `phero- mone`.
-fn is_parted(between: &str, next: &str) -> bool {
+fn is_hyphenated(between: &str, next: &str) -> bool {
     let white = between.strip_prefix('-');
     white.is_some_and(|white| !white.is_empty() && white.trim().is_empty())
         && next.starts_with(char::is_lowercase)
@@ -195,13 +195,13 @@ fn korean_stem(word: &str) -> Option<String> {
     (is_korean && word.chars().count() > 1).then(|| word.chars().take(2).collect())
 }
 
-struct Terms<'a> {
+struct TermCollector<'a> {
     language: &'a Language,
     found: Vec<String>,
 }
 
-impl Terms<'_> {
-    fn word(&mut self, word: &str) {
+impl TermCollector<'_> {
+    fn add_word(&mut self, word: &str) {
         if word.len() > WORD_BYTES_MAX {
             return;
         }
@@ -217,12 +217,12 @@ impl Terms<'_> {
     }
 
     /// Adds the terms of a run of text in a script without spaces.
-    fn unspaced(&mut self, run: Option<&str>) {
+    fn add_unspaced(&mut self, run: Option<&str>) {
         let mut rest = run.unwrap_or_default();
         let mut start = 0;
         let mut at = 0;
         while let Some(letter) = rest[at..].chars().next() {
-            let particle = stop::UNSPACED
+            let particle = stop_words::UNSPACED_PARTICLES
                 .iter()
                 .find(|particle| rest[at..].starts_with(**particle));
             let skipped = match particle {
@@ -233,16 +233,16 @@ impl Terms<'_> {
                     continue;
                 }
             };
-            self.groups(&rest[start..at]);
+            self.add_ngrams(&rest[start..at]);
             rest = &rest[at + skipped..];
             start = 0;
             at = 0;
         }
-        self.groups(&rest[start..]);
+        self.add_ngrams(&rest[start..]);
     }
 
     /// Adds hiragana bigrams, for Japanese that is written only in kana.
-    fn kana(&mut self, text: &str) {
+    fn add_kana(&mut self, text: &str) {
         let letters: Vec<char> = text
             .chars()
             .filter(|letter| script::is_hiragana(*letter))
@@ -251,12 +251,16 @@ impl Terms<'_> {
             .extend(letters.windows(2).map(|pair| pair.iter().collect()));
     }
 
-    fn groups(&mut self, run: &str) {
+    fn add_ngrams(&mut self, run: &str) {
         let letters: Vec<char> = run.chars().collect();
         let Some(first) = letters.first() else {
             return;
         };
-        let size = if script::is_syllabic(*first) { GROUP } else { 2 };
+        let size = if script::is_syllabic(*first) {
+            SYLLABIC_NGRAM_CHARS
+        } else {
+            2
+        };
         if letters.len() < size {
             self.found.push(run.to_owned());
         } else {

@@ -19,20 +19,20 @@ pub fn describe() {
         "Search indexes built over a job's documents. Moves when an agent searches them for the first time."
     );
     anthill_documents::metrics::describe();
-    begin_at_zero();
+    init_counters();
 }
 
 /// Initializes the counters to zero. A counter that first appears with an event shows no increase, so its alert would
 /// not fire.
-fn begin_at_zero() {
+fn init_counters() {
     counter!(INDEXES).increment(0);
     for tool in ["of_bundle", "unknown"] {
-        tool_known(tool);
+        init_tool_counters(tool);
     }
 }
 
 /// Initializes a tool's call counters to zero.
-pub(crate) fn tool_known(name: &str) {
+pub(crate) fn init_tool_counters(name: &str) {
     for outcome in ["ok", "refused"] {
         counter!(CALLS, "tool" => name.to_owned(), "outcome" => outcome).increment(0);
     }

@@ -14,58 +14,60 @@ use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::tool::{
     EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
 };
-use anthill_contracts::ports::workspace::{Called, Commands, Workspace, WorkspacePrograms};
+use anthill_contracts::ports::workspace::{
+    Workspace, WorkspaceCallOutcome, WorkspaceCommandConfig, WorkspacePrograms,
+};
 use futures::future::{BoxFuture, FutureExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use self::arguments::Arguments;
+use self::arguments::ArgumentSchema;
+use self::bundle_tools::BundleToolRunner;
 use self::files::{ListFiles, ReadFile};
 use self::glob::Glob;
 use self::grep::Grep;
-use self::own::OwnToolRunner;
-use self::search::Search;
-use self::views::{View, Views};
+use self::input_cache::{InputCaches, InputView};
+use self::search::SearchPassages;
 
 mod arguments;
+mod bundle_tools;
 mod conversation;
 mod files;
 mod glob;
 mod grep;
 mod index;
+mod input_cache;
 mod output;
-mod own;
 mod search;
-mod views;
 mod workspace;
 
+pub use self::bundle_tools::{BundleToolPorts, RESULT_BYTES_MAX, http_client};
 pub use self::files::READ_BYTES_MAX;
 pub use self::index::INDEX_BYTES_MAX;
 pub use self::output::OUTPUT_BYTES_MAX;
-pub use self::own::{OwnToolPorts, RESULT_BYTES_MAX, http_client};
 
 pub const POST_ARTIFACT: &str = "post_artifact";
 
 /// The toolbox that all jobs share. It provides `list_files`, `read_file`, `search`, `grep` and `glob` over the calling
 /// job's inputs.
 pub struct StandardToolbox {
-    tools: Vec<Arc<Tool>>,
-    views: Arc<Views>,
-    own: Option<OwnToolRunner>,
+    tools: Vec<Arc<BuiltinToolEntry>>,
+    views: Arc<InputCaches>,
+    bundle_tools: Option<BundleToolRunner>,
     workspaces: Option<Arc<dyn WorkspacePrograms>>,
 }
 
 /// A built-in tool's spec, argument schema and handler.
-struct Tool {
+struct BuiltinToolEntry {
     spec: ToolSpec,
-    arguments: Arguments,
-    work: fn(&View, &Arguments, &Value) -> Result<ToolOutput, String>,
+    arguments: ArgumentSchema,
+    handler: fn(&InputView, &ArgumentSchema, &Value) -> Result<ToolOutput, String>,
 }
 
-impl Tool {
-    fn new<T: Work>() -> Arc<Self> {
-        let arguments = Arguments::of::<T>();
+impl BuiltinToolEntry {
+    fn new<T: RunBuiltinTool>() -> Arc<Self> {
+        let arguments = ArgumentSchema::of::<T>();
         Arc::new(Self {
             spec: ToolSpec {
                 name: T::NAME.to_owned(),
@@ -74,50 +76,50 @@ impl Tool {
                 effect: EffectClass::Read,
             },
             arguments,
-            work: |view, arguments, given| arguments.take::<T>(given)?.work(view),
+            handler: |view, arguments, given| arguments.parse::<T>(given)?.run(view),
         })
     }
 }
 
 /// The implementation of a built-in tool, defined on the type of its arguments.
-trait Work: JsonSchema + for<'de> Deserialize<'de> {
+trait RunBuiltinTool: JsonSchema + for<'de> Deserialize<'de> {
     /// The name that the model calls.
     const NAME: &'static str;
     /// The description that the model sees.
     const DESCRIPTION: &'static str;
 
     /// Runs the tool. An error message is returned to the model.
-    fn work(self, view: &View) -> Result<ToolOutput, String>;
+    fn run(self, view: &InputView) -> Result<ToolOutput, String>;
 }
 
 impl StandardToolbox {
     pub fn new() -> Self {
         let tools = vec![
-            Tool::new::<ListFiles>(),
-            Tool::new::<ReadFile>(),
-            Tool::new::<Search>(),
-            Tool::new::<Grep>(),
-            Tool::new::<Glob>(),
-            Tool::new::<Remember>(),
-            Tool::new::<Remind>(),
-            Tool::new::<SendMessage>(),
+            BuiltinToolEntry::new::<ListFiles>(),
+            BuiltinToolEntry::new::<ReadFile>(),
+            BuiltinToolEntry::new::<SearchPassages>(),
+            BuiltinToolEntry::new::<Grep>(),
+            BuiltinToolEntry::new::<Glob>(),
+            BuiltinToolEntry::new::<Remember>(),
+            BuiltinToolEntry::new::<Remind>(),
+            BuiltinToolEntry::new::<SendMessage>(),
         ];
         for tool in &tools {
-            crate::metrics::tool_known(&tool.spec.name);
+            crate::metrics::init_tool_counters(&tool.spec.name);
         }
         Self {
             tools,
-            views: Arc::new(Views::default()),
-            own: None,
+            views: Arc::new(InputCaches::default()),
+            bundle_tools: None,
             workspaces: None,
         }
     }
 
     /// Enables bundle-defined tools.
     #[must_use]
-    pub fn with_own(self, ports: OwnToolPorts) -> Self {
+    pub fn with_bundle_tools(self, ports: BundleToolPorts) -> Self {
         Self {
-            own: Some(OwnToolRunner::new(ports)),
+            bundle_tools: Some(BundleToolRunner::new(ports)),
             ..self
         }
     }
@@ -148,10 +150,10 @@ impl Toolbox for StandardToolbox {
         async move {
             // Bundle-defined tools take precedence, so a job that started with one still uses it if the node now has a
             // built-in tool of that name.
-            if let (Some(tool), Some(own)) = (context.own.tools.get(&call.tool), &self.own) {
+            if let (Some(tool), Some(own)) = (context.own.tools.get(&call.tool), &self.bundle_tools) {
                 let output = own.run(&context, tool, &call).await;
                 // Use one label for all of them, because their names have unlimited cardinality.
-                count("of_bundle", if output.ok { "ok" } else { "refused" });
+                record_call("of_bundle", if output.ok { "ok" } else { "refused" });
                 return output;
             }
             if let Some(copy) = context
@@ -159,8 +161,9 @@ impl Toolbox for StandardToolbox {
                 .as_ref()
                 .filter(|_| TOOLS.contains(&call.tool.as_str()))
             {
-                let Called { text, edit } = Arc::clone(copy).call(call.tool.clone(), call.args).await;
-                count(&call.tool, if text.is_ok() { "ok" } else { "refused" });
+                let WorkspaceCallOutcome { text, edit } =
+                    Arc::clone(copy).call(call.tool.clone(), call.args).await;
+                record_call(&call.tool, if text.is_ok() { "ok" } else { "refused" });
                 let output = text.map_or_else(ToolOutput::failure, ToolOutput::success);
                 let has_edited = edit.is_some();
                 let edit = edit.map(Box::new);
@@ -171,16 +174,16 @@ impl Toolbox for StandardToolbox {
                 };
             }
             let Some(tool) = self.tools.iter().find(|tool| tool.spec.name == call.tool) else {
-                count("unknown", "refused");
+                record_call("unknown", "refused");
                 return ToolOutput::failure(format!("there is no tool `{}`", call.tool));
             };
             let work = Arc::clone(tool);
             let views = Arc::clone(&self.views);
             let ran = tokio::task::spawn_blocking(move || {
                 // `search` needs parsed documents, so it always uses the job's inputs instead of the workspace.
-                let copy = context.workspace.filter(|_| call.tool != Search::NAME);
-                let view = views.of(&copy.map_or(context.sources, |copy| copy.sources()));
-                (work.work)(&view, &work.arguments, &call.args).unwrap_or_else(ToolOutput::failure)
+                let copy = context.workspace.filter(|_| call.tool != SearchPassages::NAME);
+                let view = views.view_for(&copy.map_or(context.sources, |copy| copy.sources()));
+                (work.handler)(&view, &work.arguments, &call.args).unwrap_or_else(ToolOutput::failure)
             });
             let output = ran.await.unwrap_or_else(|error| {
                 tracing::error!(tool = %tool.spec.name, %error, "a tool panicked");
@@ -189,7 +192,7 @@ impl Toolbox for StandardToolbox {
                     tool.spec.name
                 ))
             });
-            count(&tool.spec.name, if output.ok { "ok" } else { "refused" });
+            record_call(&tool.spec.name, if output.ok { "ok" } else { "refused" });
             output
         }
         .boxed()
@@ -198,28 +201,33 @@ impl Toolbox for StandardToolbox {
     fn write(&self, context: ToolContext, call: ToolCall, step: WriteStep) -> BoxFuture<'_, WriteOutcome> {
         async move {
             let tool = context.own.tools.get(&call.tool);
-            let (Some(tool), Some(own)) = (tool.filter(|tool| tool.effect.writes()), &self.own) else {
+            let (Some(tool), Some(own)) = (tool.filter(|tool| tool.effect.writes()), &self.bundle_tools)
+            else {
                 let message = format!("this node has no write tool `{}`", call.tool);
                 return WriteOutcome::Blocked(AgentFailure::defect(message));
             };
             let outcome = own.write(&context, tool, &call, step).await;
             if step == WriteStep::Send {
                 let is_done = matches!(outcome, WriteOutcome::Done(_));
-                count("of_bundle", if is_done { "ok" } else { "refused" });
+                record_call("of_bundle", if is_done { "ok" } else { "refused" });
             }
             outcome
         }
         .boxed()
     }
 
-    fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+    fn workspace(
+        &self,
+        packs: &[Blob],
+        commands: WorkspaceCommandConfig,
+    ) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let programs = self.workspaces.clone();
         let programs = programs.ok_or_else(|| AgentFailure::defect("this node has no workspaces"))?;
         workspace::open(packs, commands, programs)
     }
 }
 
-fn count(tool: &str, outcome: &'static str) {
+fn record_call(tool: &str, outcome: &'static str) {
     metrics::counter!(crate::metrics::CALLS, "tool" => tool.to_owned(), "outcome" => outcome).increment(1);
 }
 
@@ -242,7 +250,7 @@ pub fn post_artifact_spec() -> ToolSpec {
         description: "Posts a version of an artifact to the job's blackboard, where it is reviewed. \
                       Posting again under the same name makes a new version."
             .to_owned(),
-        schema: Arc::new(Arguments::of::<PostArtifact>().schema().clone()),
+        schema: Arc::new(ArgumentSchema::of::<PostArtifact>().schema().clone()),
         effect: EffectClass::IdempotentWrite,
     }
 }

@@ -15,9 +15,9 @@ const HIDDEN: &str = "[A message is hidden here, because the model's provider ma
 
 /// The numbers of consecutive rejections after which prompts omit, respectively: the call arguments of the rejected
 /// turns; answered turns; and the notes, reminder texts and summary.
-const HIDES_ARGUMENTS: usize = 2;
-const HIDES_TURNS: usize = 3;
-const HIDES_RECORDS: usize = 4;
+const HIDE_ARGUMENTS_AFTER: usize = 2;
+const HIDE_TURNS_AFTER: usize = 3;
+const HIDE_RECORDS_AFTER: usize = 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FilterState {
@@ -37,7 +37,7 @@ impl FilterState {
 
     /// Hides suspect content in a job's context. No turns are hidden from a summary, because it replaces them.
     pub(super) fn apply(&self, context: &mut TurnContext, is_turn: bool) {
-        let hides_all = is_turn && self.rejections >= HIDES_RECORDS;
+        let hides_all = is_turn && self.rejections >= HIDE_RECORDS_AFTER;
         let is_suspect = |text: &str| hides_all || self.suspects.contains(&Digest::of(text.as_bytes()));
         if context.notes.extract_if(.., |_, text| is_suspect(text)).count() > 0 {
             context.notes.insert("hidden".to_owned(), HIDDEN.to_owned());
@@ -49,22 +49,22 @@ impl FilterState {
         {
             HIDDEN.clone_into(&mut reminder.text);
         }
-        if is_turn && self.rejections >= HIDES_ARGUMENTS {
-            leave_out(context, self.rejections, 0);
+        if is_turn && self.rejections >= HIDE_ARGUMENTS_AFTER {
+            hide_history(context, self.rejections, 0);
         }
     }
 
     pub(super) fn record_success(&mut self) {
         let rejections = std::mem::take(&mut self.rejections);
-        self.passed_after = (rejections >= HIDES_ARGUMENTS).then_some(rejections);
+        self.passed_after = (rejections >= HIDE_ARGUMENTS_AFTER).then_some(rejections);
     }
 
     /// Records that the last turn in the history was rejected. `shown` is the context that it ran with.
     pub(super) fn record_rejection(&mut self, context: &mut TurnContext, shown: Option<&TurnContext>) {
         if let Some(rejections) = self.passed_after.take() {
-            leave_out(context, rejections, 2);
+            hide_history(context, rejections, 2);
             let records = shown
-                .filter(|_| rejections >= HIDES_RECORDS)
+                .filter(|_| rejections >= HIDE_RECORDS_AFTER)
                 .into_iter()
                 .flat_map(record_texts);
             self.suspects
@@ -72,7 +72,7 @@ impl FilterState {
         }
         self.rejections += 1;
         if let Some(last) = context.history.last_mut() {
-            replace(last, REMOVED);
+            redact_turn(last, REMOVED);
         }
     }
 }
@@ -104,9 +104,9 @@ fn record_texts(context: &TurnContext) -> impl Iterator<Item = &String> {
 }
 
 /// Hides the content that is suspect after `rejections` rejections, except in the `kept` latest turns.
-fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize) {
+fn hide_history(context: &mut TurnContext, rejections: usize, kept: usize) {
     let answered = rejections
-        .checked_sub(HIDES_TURNS)
+        .checked_sub(HIDE_TURNS_AFTER)
         .map_or(0, |doublings| 1 << doublings.min(16));
     for turn in context
         .history
@@ -116,18 +116,18 @@ fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize) {
         .take(rejections + answered)
     {
         if turn.message != REMOVED {
-            replace(turn, HIDDEN);
+            redact_turn(turn, HIDDEN);
         }
         turn.calls.iter_mut().for_each(|call| call.arguments.clear());
     }
-    if rejections >= HIDES_RECORDS {
+    if rejections >= HIDE_RECORDS_AFTER {
         context.summary.clear();
     }
 }
 
 /// Replaces a turn's message with `note` and clears its reply and results. Its calls stay, so that the agent does not
 /// repeat a write.
-fn replace(turn: &mut PastTurn, note: &str) {
+fn redact_turn(turn: &mut PastTurn, note: &str) {
     note.clone_into(&mut turn.message);
     "[Omitted]".clone_into(&mut turn.reply);
     turn.calls.iter_mut().for_each(|call| call.result.clear());

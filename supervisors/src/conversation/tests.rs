@@ -6,7 +6,7 @@ use super::*;
 fn contexts(summaries: JobStatus) -> Vec<Arc<TurnContext>> {
     let job = serde_json::from_value(serde_json::json!({ "name": "a", "model": "fake/m" })).expect("a job");
     let settings = Arc::new(ConversationSettings::new(job));
-    let mut conversation = Conversation::default();
+    let mut conversation = ConversationState::default();
     let mut contexts = Vec::new();
     for _ in 0..200 {
         conversation.enqueue(
@@ -20,15 +20,15 @@ fn contexts(summaries: JobStatus) -> Vec<Arc<TurnContext>> {
             },
             Some(Arc::clone(&settings)),
         );
-        while let Some((start, _)) = conversation.next(Timestamp(0)) {
+        while let Some((start, _)) = conversation.next_entry(Timestamp(0)) {
             conversation.apply(Timestamp(0), start, Attachment::Notes(BTreeMap::new()));
             let turn = conversation.turn.clone().expect("a turn");
             contexts.extend(turn.to.and_then(|_| turn.spec.conversation.clone()));
             let status = turn.to.map_or(summaries, |_| JobStatus::Succeeded);
-            conversation.end(
+            conversation.end_turn(
                 TurnEnd {
                     text: "text".to_owned(),
-                    ..unstarted(status, String::new())
+                    ..unstarted_turn_end(status, String::new())
                 },
                 Attachment::None,
             );
@@ -52,25 +52,28 @@ fn short_turns_are_summarized_after_fifty() {
 }
 
 #[test]
-fn without_summaries_the_oldest_turns_are_left_out_and_counted() {
+fn unsummarized_old_turns_are_omitted_and_counted() {
     let last = contexts(JobStatus::Failed).pop().expect("a turn");
     assert_eq!((last.history.len(), last.omitted), (151, 48));
 }
 
 /// Returns a conversation whose second turn runs, for a message from `sender` under settings from `author`.
-fn in_second_turn(author: Caller, sender: Caller, share: &str) -> Conversation {
+fn in_second_turn(author: Caller, sender: Caller, share: &str) -> ConversationState {
     let job = serde_json::json!({ "name": "a", "knowledge": { "share": share } });
     let settings = ConversationSettings::new(serde_json::from_value(job).expect("a job"));
-    let mut conversation = Conversation::default();
+    let mut conversation = ConversationState::default();
     add(&mut conversation, "hi", author, Some(Arc::new(settings)));
-    conversation.end(unstarted(JobStatus::Failed, String::new()), Attachment::None);
+    conversation.end_turn(
+        unstarted_turn_end(JobStatus::Failed, String::new()),
+        Attachment::None,
+    );
     add(&mut conversation, "hi", sender, None);
-    conversation.turn = conversation.start(Some(2), BTreeMap::new());
+    conversation.turn = conversation.build_turn(Some(2), BTreeMap::new());
     conversation
 }
 
 fn add(
-    conversation: &mut Conversation,
+    conversation: &mut ConversationState,
     text: &str,
     caller: Caller,
     settings: Option<Arc<ConversationSettings>>,
@@ -91,7 +94,7 @@ fn add(
 }
 
 #[test]
-fn the_author_of_the_settings_decides_the_right_to_paths_and_no_other() {
+fn settings_author_determines_only_path_access() {
     let key = Caller {
         name: "key a".to_owned(),
         tenant: Some(Caller::owner().acting_tenant()),
@@ -127,7 +130,7 @@ fn steering_takes_up_to_a_quarter_of_the_context() {
         add(&mut conversation, &"x".repeat(bytes), Caller::owner(), None);
     }
     let joined: Vec<_> = conversation
-        .steering(job_id)
+        .steering_messages(job_id)
         .iter()
         .map(|message| message.seq)
         .collect();
@@ -143,8 +146,8 @@ fn a_reminder_of_a_late_turn_dates_from_its_message() {
         text: "pay".to_owned(),
     };
     let reminders = Attachment::Reminders([("r".to_owned(), reminder)].into());
-    conversation.end(unstarted(JobStatus::Succeeded, String::new()), reminders);
-    let (event, sender) = conversation.next(Timestamp(9020)).expect("the reminder");
+    conversation.end_turn(unstarted_turn_end(JobStatus::Succeeded, String::new()), reminders);
+    let (event, sender) = conversation.next_entry(Timestamp(9020)).expect("the reminder");
     conversation.apply(Timestamp(9020), event, sender);
     assert_eq!(conversation.mailbox[0].sender.since, Some(Timestamp(20)));
 }

@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::ops::Deref;
 
-use anthill_actors::step_agent::MORE_TIME;
+use anthill_actors::step_agent::TIMEOUT_PAUSE_SUFFIX;
 use anthill_contracts::codes;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use anthill_contracts::job::child::ChildPhase;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::step::TASK_AT_STEP_LIMIT;
 use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::wait::Wanted;
+use anthill_contracts::job::wait::WaitRequest;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_scheduling::ledger::Ledger;
+use anthill_scheduling::ledger::BudgetLedger;
 use serde::{Deserialize, Serialize};
 
 use super::provider_retries::ProviderRetries;
@@ -25,7 +25,7 @@ use super::provider_retries::ProviderRetries;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BudgetedJob {
     state: JobState,
-    pub ledger: Ledger,
+    pub ledger: BudgetLedger,
     /// The per-task step limit, if a top-up has raised it since the job started. Otherwise 0.
     #[serde(default)]
     raised_steps: u64,
@@ -82,16 +82,16 @@ impl BudgetedJob {
         }
         if let JobEvent::StepRecorded { task_id, step } = event
             && let Some(state) = self.state.waits.of(*task_id, &self.state.tasks)
-            && let Wanted::Parent(call) = &state.wait.wanted
+            && let WaitRequest::Parent(call) = &state.wait.wanted
         {
             self.relayed_tools.insert(call.tool.clone());
             self.relayed = self.relayed.plus(step.cost);
-            self.allow(self.ledger.limits(), step.cost);
+            self.set_limits_with_extra(self.ledger.limits(), step.cost);
         }
     }
 
-    fn allow(&mut self, limits: Limits, more: Amount) {
-        self.ledger.replace_limits(Limits::from_fn(|dimension| {
+    fn set_limits_with_extra(&mut self, limits: BudgetLimits, more: Amount) {
+        self.ledger.replace_limits(BudgetLimits::from_fn(|dimension| {
             Some(limits.get(dimension)?.saturating_add(more.get(dimension)))
         }));
     }
@@ -99,7 +99,7 @@ impl BudgetedJob {
     pub fn new(job_id: JobId) -> Self {
         Self {
             state: JobState::new(job_id),
-            ledger: Ledger::new(Limits::default()),
+            ledger: BudgetLedger::new(BudgetLimits::default()),
             raised_steps: 0,
             has_paused_over_steps: false,
             time_pauses: 0,
@@ -121,7 +121,7 @@ impl BudgetedJob {
             && *reason != ReasonCode::Interrupted
         {
             self.has_paused_over_steps = detail.starts_with(TASK_AT_STEP_LIMIT);
-            self.time_pauses += u32::from(detail.ends_with(MORE_TIME));
+            self.time_pauses += u32::from(detail.ends_with(TIMEOUT_PAUSE_SUFFIX));
             if is_outage(*reason, detail) {
                 self.provider_retries = self.provider_retries.after_pause(self.spent);
             }
@@ -133,9 +133,9 @@ impl BudgetedJob {
                 ..
             } => drop(self.retried.insert(*task_id)),
             JobEvent::TaskReopened { task_id, .. } => drop(self.retried.remove(task_id)),
-            JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
+            JobEvent::JobSubmitted { spec } => self.ledger = BudgetLedger::new(spec.budget),
             JobEvent::BudgetToppedUp { limits } if self.job_id.is_child() => {
-                self.allow(
+                self.set_limits_with_extra(
                     *limits,
                     Amount {
                         wall_ms: self.spent.wall_ms,
@@ -151,8 +151,8 @@ impl BudgetedJob {
             } => self.ledger.adopt(*task_id, *step_id, *amount),
             JobEvent::BudgetReleased { step_id, .. } => self.ledger.release(*step_id),
             JobEvent::StepRecorded { step, .. } => self.ledger.settle(step.step_id, step.cost),
-            JobEvent::StepAsked { step_id, .. } => self.ledger.ask(*step_id),
-            JobEvent::StepLost { step_id, cost, .. } => self.ledger.lose(*step_id, *cost),
+            JobEvent::StepAsked { step_id, .. } => self.ledger.mark_sent(*step_id),
+            JobEvent::StepLost { step_id, cost, .. } => self.ledger.charge_lost_call(*step_id, *cost),
             JobEvent::TaskStarted { task_id, .. } if self.has_agent(*task_id) => self.charge_agent(*task_id),
             JobEvent::WaitEnded { task_id, outcome } if !outcome.spent.is_zero() => {
                 self.open_account(*task_id);
@@ -204,12 +204,12 @@ impl BudgetedJob {
 
     /// Raises the job's limits. A new step limit also raises the per-task step limit if the two were equal, the job had
     /// no step limit, or it paused at the per-task limit.
-    fn top_up(&mut self, limits: Limits) {
+    fn top_up(&mut self, limits: BudgetLimits) {
         let are_equal = self
             .spec
             .as_ref()
             .is_some_and(|spec| spec.budget.steps == Some(spec.work.steps_per_task_max.into()));
-        self.ledger.set_limits(limits);
+        self.ledger.raise_limits(limits);
         let is_for_tasks =
             are_equal || self.has_paused_over_steps || self.ledger.left(Dimension::Steps).is_none();
         let steps = limits
@@ -244,7 +244,7 @@ impl BudgetedJob {
                 .task_committed(task_id)
                 .plus(self.ledger.task_reserved(task_id))
         };
-        let limits = Limits::from_fn(|dimension| {
+        let limits = BudgetLimits::from_fn(|dimension| {
             let own = node
                 .budget
                 .get(dimension)

@@ -72,12 +72,12 @@ impl<'a> ChildLink<'a> {
         loop {
             let order = Arc::clone(&self.orders.borrow_and_update());
             if let Err(problem) = self.read().await {
-                self.tolerate(problem.into()).await?;
+                self.back_off(problem.into()).await?;
                 continue;
             }
-            let mut report = Box::new(ChildReport::of(&order, &self.child, self.seq, applied.is_some()));
+            let mut report = Box::new(ChildReport::new(&order, &self.child, self.seq, applied.is_some()));
             report.node.clone_from(&node);
-            if report.is_last() {
+            if report.is_final() {
                 return Ok(LeadInput::Child(report));
             }
             let is_awaited = order.answers.iter().any(|answer| {
@@ -100,7 +100,7 @@ impl<'a> ChildLink<'a> {
                         node = Some(name);
                         applied = Some((order, clock.mono()));
                     }
-                    Err(problem) => self.tolerate(problem).await?,
+                    Err(problem) => self.back_off(problem).await?,
                 }
                 continue;
             }
@@ -144,7 +144,7 @@ impl<'a> ChildLink<'a> {
 
     /// Sleeps before a retry, or returns the error after too many failures. Ownership changes and outages are retried
     /// indefinitely.
-    async fn tolerate(&mut self, problem: UserError) -> Result<(), UserError> {
+    async fn back_off(&mut self, problem: UserError) -> Result<(), UserError> {
         debug!(job_id = %self.child.job_id, %problem, "cannot reach a child job; retrying");
         let passing = [
             &codes::OWNER_CHANGED,

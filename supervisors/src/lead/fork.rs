@@ -13,7 +13,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::job::state::JobState;
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::knowledge::signal::{Receipt, SignalBody, worker_receipt};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
@@ -26,7 +26,7 @@ use super::machine::Inheritance;
 const PAGE_FRAMES: usize = 512;
 
 /// A fork's parent job, with all its steps and receipts.
-pub(crate) struct Parent {
+pub(crate) struct ForkParent {
     pub(crate) job: JobState,
     receipts: BTreeMap<ReceiptId, Receipt>,
     /// Maps the parent's task IDs to the fork's.
@@ -35,7 +35,7 @@ pub(crate) struct Parent {
     live: BTreeSet<TaskId>,
 }
 
-impl Parent {
+impl ForkParent {
     /// Loads `job_id` for a fork that runs live from the task `at`. If the job no longer exists, the result has no
     /// spec.
     pub(crate) async fn read(
@@ -89,7 +89,7 @@ impl Parent {
     }
 
     /// Returns the (parent, fork) IDs of the tasks that are served from the parent's record.
-    fn served(&self) -> impl Iterator<Item = (TaskId, TaskId)> {
+    fn served_tasks(&self) -> impl Iterator<Item = (TaskId, TaskId)> {
         let pairs = self.tasks.iter().map(|(theirs, own)| (*theirs, *own));
         pairs.filter(|(theirs, _)| !self.live.contains(theirs))
     }
@@ -141,7 +141,7 @@ impl Parent {
         let names = roles[1].bundle().tools.keys();
         let same_tools = names.filter(|name| address(roles[0], name) == address(roles[1], name));
         let mut recording = Recording::new(store, same_tools.cloned().collect());
-        for (theirs, own) in self.served() {
+        for (theirs, own) in self.served_tasks() {
             if let Some(task) = self.job.tasks.get(&theirs) {
                 recording.add(
                     own,
@@ -155,7 +155,7 @@ impl Parent {
 
     pub(crate) fn knowledge(mut self, live: Arc<dyn Knowledge>) -> RecordedKnowledge {
         let served: Vec<_> = self
-            .served()
+            .served_tasks()
             .filter(|(theirs, _)| self.job.tasks.get(theirs).is_some())
             .collect();
         let mut receipts = BTreeMap::new();
@@ -168,7 +168,7 @@ impl Parent {
             let pairs = receipts_of(theirs).zip(receipts_of(own));
             receipts.extend(pairs.filter_map(|(theirs, own)| Some((own, self.receipts.remove(&theirs)?))));
         }
-        let none = Cut {
+        let none = SnapshotRef {
             digest: Digest::of(&[]),
             at: Timestamp::default(),
         };
@@ -219,14 +219,14 @@ fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
 
 /// Serves a fork's agents the receipts that the parent's agents got. Tasks that run live use the current knowledge.
 pub(crate) struct RecordedKnowledge {
-    cut: Cut,
+    cut: SnapshotRef,
     tasks: BTreeSet<TaskId>,
     receipts: BTreeMap<ReceiptId, Receipt>,
     live: Arc<dyn Knowledge>,
 }
 
 impl Knowledge for RecordedKnowledge {
-    fn cut(&self, _: JobId) -> BoxFuture<'_, Result<Cut, KnowledgeError>> {
+    fn cut(&self, _: JobId) -> BoxFuture<'_, Result<SnapshotRef, KnowledgeError>> {
         Box::pin(std::future::ready(Ok(self.cut)))
     }
 
@@ -239,7 +239,7 @@ impl Knowledge for RecordedKnowledge {
         let recorded = self
             .receipts
             .get(&ask.receipt_id)
-            .map(|receipt| adapted(receipt.clone(), &ask));
+            .map(|receipt| adapt_receipt(receipt.clone(), &ask));
         let detail = "the parent's agent was shown nothing".to_owned();
         Box::pin(std::future::ready(
             recorded.ok_or(KnowledgeError::Refused { detail }),
@@ -255,7 +255,7 @@ impl Knowledge for RecordedKnowledge {
 }
 
 /// Adapts a parent's receipt to the fork, dropping any model or strategy that the fork does not offer.
-fn adapted(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
+fn adapt_receipt(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
     receipt.receipt_id = ask.receipt_id;
     receipt.job_id = ask.job_id;
     receipt.task_id = ask.task_id;

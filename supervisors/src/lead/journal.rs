@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anthill_contracts::fault::Fault;
+use anthill_contracts::fault::FaultKind;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::store::{Append, Durable, Store, StoreError};
 use futures::future::BoxFuture;
@@ -13,24 +13,24 @@ use super::budgeted_job::BudgetedJob;
 const TRIES_MAX: u32 = 200;
 
 /// The delay between attempts.
-const WAIT: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Appends a frame and waits until it is durable, retrying while the store's queue is full.
-pub(crate) async fn append_patiently(store: &dyn Store, append: Append) -> Result<(), StoreError> {
-    enqueue_patiently(store, append).await?.await
+pub(crate) async fn append_with_retry(store: &dyn Store, append: Append) -> Result<(), StoreError> {
+    enqueue_with_retry(store, append).await?.await
 }
 
 /// Enqueues a frame, retrying while the store's queue is full. The lead cannot make progress without it anyway.
-pub(crate) async fn enqueue_patiently(store: &dyn Store, append: Append) -> Result<Durable, StoreError> {
-    patiently(|| store.enqueue(append.clone())).await
+pub(crate) async fn enqueue_with_retry(store: &dyn Store, append: Append) -> Result<Durable, StoreError> {
+    retry_transient(|| store.enqueue(append.clone())).await
 }
 
-async fn patiently<'a, T>(
+async fn retry_transient<'a, T>(
     enqueue: impl Fn() -> BoxFuture<'a, Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     for _ in 1..TRIES_MAX {
         match enqueue().await {
-            Err(error) if error.fault() == Fault::Transient => tokio::time::sleep(WAIT).await,
+            Err(error) if error.fault() == FaultKind::Transient => tokio::time::sleep(RETRY_DELAY).await,
             outcome => return outcome,
         }
     }

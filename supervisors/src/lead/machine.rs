@@ -30,18 +30,18 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{NoRules, Rules};
 use anthill_contracts::ports::tool::ToolSpec;
-use changes::Owners;
+use changes::ArtifactOwners;
 use children::ChildLinks;
-use ending::{Closing, LeadState};
-use ladder::Ladder;
-use material::Material;
-use phases::Phases;
-use record::Record;
-use reopening::Reopening;
-use rounds::Rounds;
-use shares::Shares;
-use standing::{NodePhase, Standing};
+use escalation::ModelEscalation;
+use invalidation::Invalidator;
+use journal_buffer::JournalBuffer;
+use lifecycle::{LeadState, StopMode};
+use phases::TaskPhases;
+use plan_progress::{NodePhase, PlanProgress};
+use rounds::SubplanRounds;
+use subplan_budgets::SubplanBudgets;
 use substates::{EffectState, InputState, LearningState, PlanningState, WorkspaceProgress};
+use task_context::TaskContext;
 
 use super::budgeted_job::BudgetedJob;
 
@@ -50,13 +50,11 @@ mod agentless;
 mod agents;
 mod approvals;
 mod artifacts;
-mod asking;
 mod assignment;
 mod batches;
 mod budgeting;
-mod bugs;
 mod call_answer;
-mod cancelling;
+mod cancellation;
 mod changes;
 mod child_protocol;
 mod children;
@@ -67,68 +65,72 @@ mod coordination;
 mod crashes;
 mod delegation;
 mod dispatch;
-mod ending;
+mod ensembles;
+mod escalation;
 mod frames;
 mod history;
 mod inheritance;
 mod interrupts;
-mod ladder;
+mod invalidation;
+mod journal_buffer;
+mod lead_calls;
 mod learning;
 mod lessons;
+mod lifecycle;
 mod listed_text;
 mod listing;
 mod lookup;
-mod material;
 mod messages;
+mod mutants;
+mod node_inputs;
 mod nodes;
 mod objections;
 mod parts;
 mod phases;
+mod plan_progress;
 mod planning;
 mod plans;
 mod questions;
-mod reading;
+mod recall_request;
 mod recalls;
-mod record;
 mod relays;
-mod reopening;
-mod repeats;
 mod reports;
 mod restart_group;
 mod rework;
 mod rounds;
 mod row_history;
 mod rows;
-mod sending;
-mod shares;
 mod stalls;
-mod standing;
-mod steering;
+mod subplan_budgets;
 mod substates;
 mod supervision;
+mod task_context;
 mod tasks;
 mod texts;
 mod tree_history;
 mod turn_history;
-mod waiting;
 mod workspace;
+mod write_dedup;
+mod write_delivery;
 
-pub use assignment::{AgentPlan, AgentTask};
-pub use bugs::{Bugs, LeadBugs, NoBugs};
+pub use assignment::{AgentAssignment, AgentTask};
 pub use call_answer::{CallAnswer, CallAnswerKind};
 pub use child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
+pub use escalation::tier_outcome;
 pub use inheritance::Inheritance;
-pub use ladder::tier_end;
-pub(super) use learning::cost_of;
-pub use learning::unreported;
+pub use learning::unacknowledged_reports;
+pub(super) use learning::work_cost;
 pub use listed_text::{ListedText, LoadedText};
-pub use listing::Listed;
-pub use lookup::{Lookup, PartialResult};
-pub use material::Prices;
-pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep, RunStart};
+pub use listing::InputListing;
+pub use lookup::{MemoLookup, PartialResult};
+pub use messages::{Invalidation, JobRequest, LeadAction, LeadContext, LeadInput, RunStart};
+pub use mutants::{LeadMutants, MutantConfig, NoMutants};
+pub use node_inputs::{
+    AnswerComparison, EnsembleAnswers, NodeInputQuery, NodeInputs, QuestionDraft, QuestionSubject,
+};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
-pub use reading::{Answers, Compared, Found, QuestionDraft, Reading, Subject};
+pub use task_context::Prices;
 pub use turn_history::TurnWrites;
 
 /// Maximum number of appends in flight: one being synced, and one queued so that the store can start on it immediately.
@@ -136,8 +138,8 @@ pub const FRAMES_AHEAD_MAX: usize = 2;
 
 /// The lead's state machine for one job.
 #[derive(Debug, Clone)]
-pub struct Lead<B = NoBugs> {
-    record: Record,
+pub struct Lead<B = NoMutants> {
+    journal: JournalBuffer,
     /// The roles that can run the job's tasks.
     roles: Arc<Roles>,
     /// The tools available to agents.
@@ -148,59 +150,59 @@ pub struct Lead<B = NoBugs> {
     /// The time at which the expiry timer for approvals and waiting calls fires, if it is armed.
     expiry_timer: Option<Timestamp>,
     /// The earliest deadline of a waiting call.
-    waits_due: Option<Timestamp>,
+    next_wait_deadline: Option<Timestamp>,
     /// Cancelled tasks whose in-flight model calls are allowed to finish.
-    leftovers: BTreeSet<TaskId>,
+    draining_tasks: BTreeSet<TaskId>,
     /// The events to journal right after `JobSubmitted` if the job is new.
-    opening: Vec<JobEvent>,
+    initial_events: Vec<JobEvent>,
     /// Cached copies of the job's spec, one for each other model that workers are routed to.
-    routed: BTreeMap<ModelName, Arc<JobSpec>>,
+    specs_by_model: BTreeMap<ModelName, Arc<JobSpec>>,
     /// The content of the plan node output that a tool changed most recently.
-    newest_body: Option<Blob>,
+    last_edited_output: Option<Blob>,
     planning: PlanningState,
     inputs: InputState,
     effects: EffectState,
     workspace: WorkspaceProgress,
     learning: LearningState,
     children: ChildLinks,
-    supervisors: supervision::Supervisors,
+    supervisors: supervision::SupervisionState,
     /// In a child job, the time since which all agents have been waiting for the parent.
     idle_since: Option<Timestamp>,
     /// The phase of each active task.
-    phases: Phases,
+    phases: TaskPhases,
     /// Reservations that are waiting for budget, in request order.
-    deferred: VecDeque<(AgentKey, Reservation)>,
+    budget_waiters: VecDeque<(AgentKey, Reservation)>,
     /// Tasks whose memo lookup has finished, each with the key under which its own result will be stored.
-    looked_up: BTreeMap<TaskId, Option<Digest>>,
+    memo_keys: BTreeMap<TaskId, Option<Digest>>,
     /// The phase of each plan node that this lead has started, by index.
     nodes: BTreeMap<usize, NodePhase>,
     /// The owners of the artifacts that tasks propose to change.
-    owners: Owners,
+    owners: ArtifactOwners,
     /// The number of times each task was reopened in this run because its inputs changed.
-    reworked: BTreeMap<TaskId, u32>,
+    rework_counts: BTreeMap<TaskId, u32>,
     /// Whether the agents were asked to stop. No more are started afterwards.
-    stopping: bool,
+    is_stopping_agents: bool,
     /// Whether any work was submitted since the job started closing.
-    gets_on: bool,
+    has_progressed: bool,
     /// Row tasks that failed because of their provider, each with the number of rows that the provider had answered at
     /// that time.
     unanswered_rows: BTreeMap<TaskId, usize>,
     /// Whether the job is about to be cancelled, and therefore starts no more writes.
     is_interrupted: bool,
     state: LeadState,
-    bugs: B,
+    mutants: B,
 }
 
 impl Lead {
     /// Creates a lead from the state folded from a journal. `seq` is the sequence number of the journal's last frame.
     pub fn new(job: BudgetedJob, seq: u64, roles: Arc<Roles>) -> Self {
-        Self::with_bugs(job, seq, roles, NoBugs)
+        Self::with_mutants(job, seq, roles, NoMutants)
     }
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Like [`Lead::new`], but with mutants enabled.
-    pub fn with_bugs(job: BudgetedJob, seq: u64, roles: Arc<Roles>, bugs: B) -> Self {
+    pub fn with_mutants(job: BudgetedJob, seq: u64, roles: Arc<Roles>, mutants: B) -> Self {
         Self {
             planning: PlanningState {
                 rejected_plans: u32::try_from(job.refused.len()).unwrap_or(u32::MAX),
@@ -210,32 +212,32 @@ impl<B: Bugs> Lead<B> {
             effects: EffectState::default(),
             workspace: WorkspaceProgress::default(),
             learning: LearningState::default(),
-            record: Record::new(job, seq),
+            journal: JournalBuffer::new(job, seq),
             roles,
             tools: Arc::default(),
             prices: Prices::default(),
             rules: Arc::new(NoRules),
             expiry_timer: None,
-            waits_due: None,
-            leftovers: BTreeSet::new(),
-            opening: Vec::new(),
-            routed: BTreeMap::new(),
-            newest_body: None,
+            next_wait_deadline: None,
+            draining_tasks: BTreeSet::new(),
+            initial_events: Vec::new(),
+            specs_by_model: BTreeMap::new(),
+            last_edited_output: None,
             children: ChildLinks::default(),
-            supervisors: supervision::Supervisors::default(),
+            supervisors: supervision::SupervisionState::default(),
             idle_since: None,
-            phases: Phases::default(),
-            deferred: VecDeque::new(),
-            looked_up: BTreeMap::new(),
+            phases: TaskPhases::default(),
+            budget_waiters: VecDeque::new(),
+            memo_keys: BTreeMap::new(),
             nodes: BTreeMap::new(),
-            owners: Owners::new(),
-            reworked: BTreeMap::new(),
-            stopping: false,
-            gets_on: false,
+            owners: ArtifactOwners::new(),
+            rework_counts: BTreeMap::new(),
+            is_stopping_agents: false,
+            has_progressed: false,
             unanswered_rows: BTreeMap::new(),
             is_interrupted: false,
             state: LeadState::New,
-            bugs,
+            mutants,
         }
     }
 
@@ -256,74 +258,74 @@ impl<B: Bugs> Lead<B> {
 
     /// Sets the events that record a new job's submission choices and provenance.
     #[must_use]
-    pub fn with_opening(mut self, events: Vec<JobEvent>) -> Self {
-        self.opening = events;
+    pub fn with_initial_events(mut self, events: Vec<JobEvent>) -> Self {
+        self.initial_events = events;
         self
     }
 
     /// Sets the state that a fork inherits from its parent.
     #[must_use]
     pub fn with_inheritance(mut self, inheritance: Arc<Inheritance>) -> Self {
-        self.record.inheritance = inheritance;
+        self.journal.inheritance = inheritance;
         self
     }
 
     /// Replaces the inheritance. The lead must not have started any task yet.
-    pub(crate) fn inherit(&mut self, inheritance: Arc<Inheritance>) {
-        self.record.inheritance = inheritance;
+    pub(crate) fn set_inheritance(&mut self, inheritance: Arc<Inheritance>) {
+        self.journal.inheritance = inheritance;
     }
 
     /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. A shadow never may, because
     /// it must be measured and stay hidden. A fork's task may only if the parent's task was reused.
     pub fn shares_work(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
-        !job.job_id.is_shadow() && (job.fork().is_none() || self.record.inheritance.was_reused(task_id))
+        let job = &self.journal.job;
+        !job.job_id.is_shadow() && (job.fork().is_none() || self.journal.inheritance.was_reused(task_id))
     }
 
     /// Returns the job's current state, including events that are not durable yet.
     pub const fn job(&self) -> &BudgetedJob {
-        &self.record.job
+        &self.journal.job
     }
 
     /// Returns the sequence number of the last frame submitted to the store.
     pub const fn seq(&self) -> u64 {
-        self.record.seq
+        self.journal.seq
     }
 
     /// Returns the number of input documents, or 0 if they have not been listed in this run.
-    pub fn documents(&self) -> usize {
+    pub fn document_count(&self) -> usize {
         self.inputs.document_count.unwrap_or_default()
     }
 
     /// Returns a read-only view of the plan's progress.
-    fn standing(&self) -> Standing<'_> {
-        Standing {
-            job: &self.record.job,
+    fn progress(&self) -> PlanProgress<'_> {
+        PlanProgress {
+            job: &self.journal.job,
             nodes: &self.nodes,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Returns the view from which agents' inputs are built.
-    fn material(&self) -> Material<'_> {
-        Material {
-            standing: self.standing(),
-            job: &self.record.job,
+    fn task_context(&self) -> TaskContext<'_> {
+        TaskContext {
+            progress: self.progress(),
+            job: &self.journal.job,
             roles: &self.roles,
             tools: &self.tools,
             prices: &self.prices,
-            documents: self.documents(),
-            listed: self.inputs.listing.as_ref(),
+            document_count: self.document_count(),
+            listing: self.inputs.listing.as_ref(),
             owners: &self.owners,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Returns a view of the subplans' remaining budgets.
-    const fn shares(&self) -> Shares<'_> {
-        Shares {
-            job: &self.record.job,
-            deferred: &self.deferred,
+    const fn subplan_budgets(&self) -> SubplanBudgets<'_> {
+        SubplanBudgets {
+            job: &self.journal.job,
+            waiters: &self.budget_waiters,
             phases: &self.phases,
         }
     }
@@ -331,111 +333,116 @@ impl<B: Bugs> Lead<B> {
     /// Returns the handler for plan nodes that need no agent.
     fn agentless(&mut self) -> AgentlessNodes<'_> {
         AgentlessNodes {
-            record: &mut self.record,
+            journal: &mut self.journal,
             nodes: &mut self.nodes,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Returns the handler that invalidates and reopens work.
-    fn reopening(&mut self) -> Reopening<'_> {
-        Reopening {
-            record: &mut self.record,
-            looked_up: &mut self.looked_up,
+    fn invalidator(&mut self) -> Invalidator<'_> {
+        Invalidator {
+            journal: &mut self.journal,
+            memo_keys: &mut self.memo_keys,
             nodes: &self.nodes,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Returns the handler that escalates tasks to larger models.
-    fn ladder(&mut self) -> Ladder<'_> {
-        Ladder {
-            record: &mut self.record,
+    fn model_escalation(&mut self) -> ModelEscalation<'_> {
+        ModelEscalation {
+            journal: &mut self.journal,
             roles: &self.roles,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Returns the handler that repeats subplans.
-    fn rounds(&mut self) -> Rounds<'_> {
-        Rounds {
-            record: &mut self.record,
+    fn rounds(&mut self) -> SubplanRounds<'_> {
+        SubplanRounds {
+            journal: &mut self.journal,
             roles: &self.roles,
             nodes: &self.nodes,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
     /// Whether all emitted events are durable.
-    pub fn is_settled(&self) -> bool {
-        self.record.outbox.in_flight.is_empty() && self.record.outbox.events.is_empty()
+    pub fn is_synced(&self) -> bool {
+        self.journal.outbox.in_flight.is_empty() && self.journal.outbox.events.is_empty()
     }
 
     /// Whether any events are buffered until the next frame or [`LeadInput::Flush`].
     pub const fn has_buffered_events(&self) -> bool {
-        self.record.outbox.buffered > 0
+        self.journal.outbox.buffered > 0
     }
 
     /// Whether any agent is waiting for other steps to release budget.
     pub fn waits_for_budget(&self) -> bool {
-        !self.deferred.is_empty()
+        !self.budget_waiters.is_empty()
     }
 
     /// Whether the job has ended or paused, and that fact is durable.
     pub fn has_ended(&self) -> bool {
-        self.state == LeadState::Ended && self.is_settled()
+        self.state == LeadState::Ended && self.is_synced()
     }
 
     /// Handles one input and appends the resulting actions to `out`.
-    pub fn step(&mut self, cx: Cx, input: LeadInput, out: &mut Vec<LeadStep>) {
-        self.record.now = cx.now;
-        self.record.level = cx.level;
+    pub fn step(&mut self, cx: LeadContext, input: LeadInput, out: &mut Vec<LeadAction>) {
+        self.journal.now = cx.now;
+        self.journal.degradation = cx.degradation;
         match input {
-            LeadInput::Begin(start) => self.on_begin(start),
+            LeadInput::Start(start) => self.on_start(start),
             LeadInput::Appended { seq } => self.on_appended(seq, out),
             _ if matches!(self.state, LeadState::New | LeadState::Ended) => {}
-            LeadInput::Listed { listed } => self.on_listed(listed),
+            LeadInput::InputsListed { listed } => self.on_listed(listed),
             LeadInput::TextsLoaded { texts } => self.on_texts_loaded(texts),
-            LeadInput::Read { reading, found } => self.on_read(*reading, found),
-            LeadInput::Templated { plan, reasons } => self.on_templated(plan, reasons),
+            LeadInput::InputsQueried { reading, found } => self.on_inputs_queried(*reading, found),
+            LeadInput::PlanMade { plan, reasons } => self.on_plan_made(plan, reasons),
             LeadInput::MemoLookedUp { task_id, key, memo } => self.on_memo(task_id, key, memo),
             LeadInput::Recalled { key, receipt } => self.on_recalled(key, receipt),
-            LeadInput::CutTaken { cut } => self.on_cut_taken(cut),
-            LeadInput::CutLost { key } => self.on_cut_lost(key),
-            LeadInput::Concluded { receipt_id, kept } => self.record.on_concluded(receipt_id, kept),
+            LeadInput::SnapshotPinned { cut } => self.on_snapshot_pinned(cut),
+            LeadInput::SnapshotLost { key } => self.on_snapshot_lost(key),
+            LeadInput::RunReported {
+                receipt_id,
+                is_acknowledged,
+            } => self.journal.on_run_reported(receipt_id, is_acknowledged),
             LeadInput::Report(report) => self.on_report(cx, report),
-            LeadInput::Child(report) => self.on_child(report),
-            LeadInput::Validated {
+            LeadInput::Child(report) => self.on_child_report(report),
+            LeadInput::PlanValidated {
                 plan,
                 author,
                 reasons,
-            } => self.on_validated(plan, author, reasons),
+            } => self.on_plan_validated(plan, author, reasons),
             LeadInput::Crashed { agent, detail } => self.on_crashed(cx, agent, &detail),
-            LeadInput::BackoffOver { task_id } if self.leftovers.contains(&task_id) => self.dismiss(task_id),
-            LeadInput::BackoffOver { task_id } => self.crashes().end_wait(task_id),
+            LeadInput::BackoffOver { task_id } if self.draining_tasks.contains(&task_id) => {
+                self.stop_cancelled_task(task_id);
+            }
+            LeadInput::BackoffOver { task_id } => self.crashes().end_backoff(task_id),
             LeadInput::ExpiryDue => self.expiry_timer = None,
-            LeadInput::WallOver => self.on_wall_over(),
-            LeadInput::Flush => self.record.outbox.buffered = 0,
+            LeadInput::WallTimeExhausted => self.on_wall_time_exhausted(),
+            LeadInput::Flush => self.journal.outbox.buffered = 0,
             // A lead that is about to end ignores requests, because the job would not act on them.
             LeadInput::Request(_) if self.state != LeadState::Working => {}
             LeadInput::Request(request) => self.on_request(cx, request),
-            LeadInput::Cancel => self.close(Closing::Cancel),
-            LeadInput::Drain => self.close(Closing::Drain),
-            LeadInput::Interrupt => self.close(Closing::interrupted()),
+            LeadInput::Cancel => self.close(StopMode::Cancel),
+            LeadInput::Drain => self.close(StopMode::Drain),
+            LeadInput::Interrupt => self.close(StopMode::interrupted()),
             LeadInput::BlackboardEnded => self.on_blackboard_ended(),
             LeadInput::PatchMade { merges, patch } => self.on_patch(merges, patch),
             LeadInput::AgentsStopped => self.on_agents_stopped(),
-            LeadInput::PartialReady { body } => self.on_partial(cx, body),
+            LeadInput::PartialReady { body } => self.on_partial_result(cx, body),
         }
-        self.go_on(cx, out);
+        self.advance(cx, out);
     }
 
     /// Checks the machine's invariants.
     pub fn check(&self) -> Result<(), String> {
-        self.record.job.check()
+        self.journal.job.check()
     }
 
-    fn on_begin(&mut self, start: RunStart) {
+    fn on_start(&mut self, start: RunStart) {
         let RunStart {
             node_id,
             epoch,
@@ -447,66 +454,66 @@ impl<B: Bugs> Lead<B> {
         } = start;
         assert!(self.state == LeadState::New, "a lead begins once");
         self.state = LeadState::Working;
-        if let Some(spec) = spec.filter(|_| self.record.job.spec.is_none()) {
-            self.record.outbox.blobs.extend(bundle);
-            self.record.emit(JobEvent::JobSubmitted { spec });
-            for event in std::mem::take(&mut self.opening) {
-                self.record.emit(event);
+        if let Some(spec) = spec.filter(|_| self.journal.job.spec.is_none()) {
+            self.journal.outbox.blobs.extend(bundle);
+            self.journal.emit(JobEvent::JobSubmitted { spec });
+            for event in std::mem::take(&mut self.initial_events) {
+                self.journal.emit(event);
             }
         }
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let ended = job.status.is_terminal().then(|| DeferredEnd {
             status: job.status,
             reason: job.reason,
             detail: job.detail.clone(),
             output: job.output,
         });
-        self.record.emit(JobEvent::LeadChanged { node_id, epoch });
-        self.record.book_lost(None);
+        self.journal.emit(JobEvent::LeadChanged { node_id, epoch });
+        self.journal.charge_lost_calls(None);
         self.release_cancelled();
-        if self.record.job.job_id.is_child() {
+        if self.journal.job.job_id.is_child() {
             // The open reservations may come from an earlier, larger grant.
-            self.record.release_steps();
+            self.journal.release_all_tasks();
         }
         if let Some(limits) = topup {
-            self.record.emit(JobEvent::BudgetToppedUp { limits });
+            self.journal.emit(JobEvent::BudgetToppedUp { limits });
         }
         if let Some(invalid) = invalid {
-            self.reopening().invalidate(&invalid);
+            self.invalidator().invalidate(&invalid);
             self.withdraw_patch();
         }
         match (request, ended) {
             // Apply the answer before the work that the question is about is reopened. An answer that an earlier lead
             // already applied changes nothing.
-            (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.record, answer)),
+            (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.journal, answer)),
             (Some(JobRequest::RetryRows { model, retries }), _)
-                if retries == self.record.job.rows.retries =>
+                if retries == self.journal.job.rows.retries =>
             {
                 self.retry_rows(Some(&model));
             }
             (Some(JobRequest::Compensate { by }), Some(then)) => {
                 let by = Some(by);
                 let then = Box::new(then);
-                self.record.emit(JobEvent::CompensationStarted { by, then });
+                self.journal.emit(JobEvent::CompensationStarted { by, then });
             }
             _ => {}
         }
         // This blackboard holds only what is already journaled, so it need not wait for a frame. Agents that start soon
         // will query it.
-        let blackboard = self.blackboard();
-        self.record.at_once(blackboard);
-        if let Some(left_ms) = self.record.job.wall_left_ms() {
-            self.record.hold(LeadStep::ArmWall { left_ms });
+        let blackboard = self.open_blackboard_action();
+        self.journal.issue_now(blackboard);
+        if let Some(left_ms) = self.journal.job.wall_left_ms() {
+            self.journal.defer(LeadAction::ArmWallTimer { left_ms });
         }
-        self.record.conclude_ended();
-        self.take_up();
+        self.journal.resend_reports();
+        self.resume_work();
         self.pause_crashing_child();
     }
 
     /// Handles a person's request, and replies once its effects are durable.
-    fn on_request(&mut self, cx: Cx, request: JobRequest) {
+    fn on_request(&mut self, cx: LeadContext, request: JobRequest) {
         let outcome = match request {
-            JobRequest::Answer(answer) => questions::on_answer(&mut self.record, answer),
+            JobRequest::Answer(answer) => questions::on_answer(&mut self.journal, answer),
             JobRequest::Call(answer) => self.on_call_answer(&answer).map(|()| false),
             JobRequest::Relayed(answers) => {
                 self.on_relayed(&answers);
@@ -517,11 +524,13 @@ impl<B: Bugs> Lead<B> {
                 Ok(false)
             }
             JobRequest::PauseWithParent => {
-                self.close(Closing::Held(Box::new(child_protocol::parent_pauses())));
+                self.close(StopMode::Blocked(
+                    Box::new(child_protocol::parent_pause_blocker()),
+                ));
                 Ok(false)
             }
             JobRequest::TopUp(limits) => {
-                self.record.raise_limits(cx, limits);
+                self.journal.raise_limits(cx, limits);
                 Ok(false)
             }
             JobRequest::Compensate { .. } | JobRequest::RetryRows { .. } => Err(UserError::new(
@@ -530,11 +539,11 @@ impl<B: Bugs> Lead<B> {
             )),
         };
         let has_ended_task = outcome == Ok(true);
-        let reply = LeadStep::Reply(outcome.map(drop));
-        if self.bugs.planted().replies_at_once {
-            self.record.at_once(reply);
+        let reply = LeadAction::Reply(outcome.map(drop));
+        if self.mutants.enabled().replies_before_sync {
+            self.journal.issue_now(reply);
         } else {
-            self.record.hold(reply);
+            self.journal.defer(reply);
         }
         if has_ended_task {
             self.advance_nodes();
@@ -542,15 +551,15 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Returns the action that starts a blackboard with all artifact versions recorded so far.
-    fn blackboard(&self) -> LeadStep {
-        let tasks = self.record.job.tasks.values();
+    fn open_blackboard_action(&self) -> LeadAction {
+        let tasks = self.journal.job.tasks.values();
         let mut versions: Vec<_> = tasks.flat_map(|task| task.versions.iter().cloned()).collect();
-        if self.bugs.planted().forgets_version {
+        if self.mutants.enabled().forgets_version {
             versions.pop();
         }
-        versions.extend(self.record.job.workspace.versions().cloned());
+        versions.extend(self.journal.job.workspace.versions().cloned());
         versions.extend(
-            self.record
+            self.journal
                 .job
                 .shared
                 .named
@@ -558,27 +567,27 @@ impl<B: Bugs> Lead<B> {
                 .flat_map(|artifact| &artifact.versions)
                 .cloned(),
         );
-        LeadStep::OpenBlackboard { versions }
+        LeadAction::OpenBlackboard { versions }
     }
 
-    fn on_listed(&mut self, listed: Result<Listed, AgentFailure>) {
+    fn on_listed(&mut self, listed: Result<InputListing, AgentFailure>) {
         match listed {
             Err(failure) => self.pause(failure.reason, failure.detail),
             Ok(listed) => self.store_texts(listed),
         }
     }
 
-    fn use_listing(&mut self, listed: Listed) {
+    fn use_listing(&mut self, listed: InputListing) {
         self.inputs.document_count = Some(listed.documents);
         self.inputs.is_listing_requested = false;
         if std::mem::take(&mut self.inputs.retries_unread) && self.state == LeadState::Working {
-            match self.record.job.table() {
+            match self.journal.job.table() {
                 Some(_) => self.retry_rows(None),
-                None => self.reopening().retry_unread(&listed.items),
+                None => self.invalidator().retry_unread(&listed.items),
             }
         }
         self.inputs.listing = Some(listed);
-        match self.record.job.plan {
+        match self.journal.job.plan {
             Some(_) => self.advance_nodes(),
             None if self.state == LeadState::Working => self.make_plan(),
             None => {}
@@ -586,13 +595,13 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Starts ready tasks, finishes the job if possible, and submits the next frame.
-    fn go_on(&mut self, cx: Cx, out: &mut Vec<LeadStep>) {
-        self.go_on_after_outage();
+    fn advance(&mut self, cx: LeadContext, out: &mut Vec<LeadAction>) {
+        self.resume_after_outage();
         if self.state == LeadState::Working {
-            self.settle_faults();
-            self.retry_deferred();
+            self.handle_faults();
+            self.retry_budget_waiters();
             self.expire_approvals();
-            if questions::close_overdue(&mut self.record) {
+            if questions::close_overdue(&mut self.journal) {
                 self.advance_nodes();
             }
         }
@@ -602,7 +611,7 @@ impl<B: Bugs> Lead<B> {
                 loop {
                     self.settle_waits();
                     self.start_ready();
-                    if !self.record.may_end_waits || self.state != LeadState::Working {
+                    if !self.journal.may_end_waits || self.state != LeadState::Working {
                         break;
                     }
                 }
@@ -611,7 +620,7 @@ impl<B: Bugs> Lead<B> {
                 if !self.inputs.is_listing_requested {
                     self.finish_if_complete(cx);
                 }
-                if self.state == LeadState::Working && self.record.job.compensation.is_some() {
+                if self.state == LeadState::Working && self.journal.job.compensation.is_some() {
                     self.compensate(cx);
                     self.start_ready();
                 }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use anthill_actors::agent::{AgentKey, AgentReport};
 use anthill_actors::blackboard::BlackboardHandle;
-use anthill_actors::gate::{Gate, Origin};
+use anthill_actors::gate::{CallOrigin, Gate};
 use anthill_actors::review::CriticBehavior;
 use anthill_actors::step_agent::{AgentArguments, AgentHandle, AgentPorts, Behavior};
 use anthill_actors::worker::relay::RelayBehavior;
-use anthill_actors::worker::{TaskInputs, WorkerBehavior, view};
+use anthill_actors::worker::{TaskInputs, WorkerBehavior, load_task_view};
 use anthill_actors::workspace::JobWorkspace;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
@@ -23,7 +23,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::{AgentFailure, UserError};
 use anthill_contracts::id::{JobId, NodeId, StepId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
 use anthill_contracts::job::conversation::{REMEMBER, REMIND, SEND_MESSAGE};
 use anthill_contracts::job::coverage::Coverage;
@@ -34,18 +34,20 @@ use anthill_contracts::job::provenance::ForkPoint;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::workspace::TOOLS;
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Policy;
-use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources, SourcesRef};
-use anthill_contracts::ports::store::{Append, Snapshot, Store, StoreError};
+use anthill_contracts::ports::sources::{
+    DocumentListing, InputSources, LocatedQuote, SourceError, SourcesRef,
+};
+use anthill_contracts::ports::store::{Append, JournalSnapshot, Store, StoreError};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
-use anthill_contracts::ports::workspace::Commands;
-use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
+use anthill_contracts::ports::workspace::WorkspaceCommandConfig;
+use anthill_otp::mailbox::{Envelope, Mailbox, MailboxBounds};
 use appender::Appender;
 use branches::Branches;
 use futures::future::BoxFuture;
@@ -57,16 +59,17 @@ use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
 use super::budgeted_job::BudgetedJob;
 use super::child_link::ChildHost;
-use super::fork::Parent;
+use super::fork::ForkParent;
 use super::journal::fold;
 use super::machine::Inheritance;
 use super::machine::{
-    AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Listed, Prices, RunStart,
+    AgentAssignment, AgentTask, InputListing, Invalidation, JobRequest, Lead, LeadAction, LeadContext,
+    LeadInput, Prices, RunStart,
 };
 use super::turns;
-use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
+use crate::lead::machine::{MemoLookup, NodeInputQuery, PartialResult, PlanProposal, PlanRequest};
 use crate::metrics;
-use crate::node::bundles::Bundles;
+use crate::node::bundles::BundleCache;
 use crate::outages::Outages;
 use crate::watch::{JobEnd, JobProgress};
 
@@ -77,7 +80,7 @@ mod appender;
 mod branches;
 mod children;
 mod corrections;
-pub(crate) mod counts;
+pub(crate) mod frame_metrics;
 mod inputs;
 mod inspection;
 mod registry;
@@ -110,7 +113,7 @@ pub(crate) struct LeadServices {
 pub(crate) struct NodePorts {
     pub(crate) natives: Arc<Natives>,
     pub(crate) programs: Arc<dyn anthill_contracts::ports::program::Programs>,
-    pub(crate) bundles: Bundles,
+    pub(crate) bundles: BundleCache,
     pub(crate) models: Arc<dyn Models>,
     pub(crate) executor: anthill_actors::executor::ExecutorHandle,
     pub(crate) gate: Gate,
@@ -123,9 +126,9 @@ pub(crate) struct NodePorts {
 /// The input sources of a job without inputs.
 pub(crate) struct NoSources;
 
-impl Sources for NoSources {
-    fn list(&self) -> Result<Listing, SourceError> {
-        Ok(Listing::default())
+impl InputSources for NoSources {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        Ok(DocumentListing::default())
     }
 
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
@@ -156,10 +159,10 @@ pub(crate) struct LeadArguments {
     /// The blobs of a new job's bundle.
     pub(crate) bundle: Vec<Blob>,
     /// The events that record a new job's submission choices and provenance.
-    pub(crate) opening: Vec<JobEvent>,
-    pub(crate) topup: Option<Limits>,
+    pub(crate) initial_events: Vec<JobEvent>,
+    pub(crate) topup: Option<BudgetLimits>,
     /// Work that a person has rejected.
-    pub(crate) invalid: Option<Invalidation>,
+    pub(crate) invalidation: Option<Invalidation>,
     /// A request to apply at the start of this run: an answer, a retry of rows, or a compensation.
     pub(crate) request: Option<JobRequest>,
     pub(crate) sources: SourcesRef,
@@ -174,7 +177,7 @@ pub(crate) struct LeadArguments {
 /// A message to the lead's actor.
 pub(crate) enum LeadMessage {
     /// An input for the state machine.
-    Happened { input: Box<LeadInput> },
+    Input { input: Box<LeadInput> },
     /// Requests the lead's part of the live supervision tree.
     Inspect { reply: RpcReplyPort<LeadView> },
     /// Kills a task's agent.
@@ -191,10 +194,10 @@ pub(crate) enum LeadMessage {
     /// Internal message: an agent has ended. All its reports were delivered before this.
     AgentEnded { actor: ActorId, detail: String },
     /// Internal message: the lead cannot continue.
-    Broken { problem: Box<UserError> },
+    Fatal { problem: Box<UserError> },
     /// The table's rows are loaded, together with other jobs' writes for them if the table has a key.
     RowsLoaded {
-        listed: Box<Listed>,
+        listed: Box<InputListing>,
         writes: Option<Arc<Inheritance>>,
     },
 }
@@ -204,7 +207,7 @@ pub(crate) struct LeadActor;
 
 pub(crate) struct LeadShell {
     arguments: LeadArguments,
-    myself: ActorRef<Mail<LeadMessage>>,
+    myself: ActorRef<Envelope<LeadMessage>>,
     reports: Mailbox<LeadMessage>,
     machine: Lead,
     ports: AgentPorts,
@@ -213,25 +216,25 @@ pub(crate) struct LeadShell {
     registry: AgentRegistry<AgentHandle>,
     branches: Branches,
     /// The causes of the agent crashes that were injected on request.
-    asked_crashes: BTreeMap<ActorId, String>,
+    injected_crashes: BTreeMap<ActorId, String>,
     corrections: corrections::Corrections,
     children: children::OrderSenders,
-    /// Whether any agent is waiting for budget. See [`Origin::awaited`].
+    /// Whether any agent is waiting for budget. See [`CallOrigin::has_budget_waiters`].
     budget_waits: watch::Sender<bool>,
     epoch: u64,
     span: Span,
     tasks: JoinSet<()>,
     appender: Appender,
-    began: Duration,
+    started_at: Duration,
     snapshot_seq: u64,
     stopping: bool,
     is_flush_armed: bool,
     random: fastrand::Rng,
-    over: bool,
+    has_ended: bool,
 }
 
 impl Actor for LeadActor {
-    type Msg = Mail<LeadMessage>;
+    type Msg = Envelope<LeadMessage>;
     /// `None` if the job moved to another node before this lead could start.
     type State = Option<LeadShell>;
     type Arguments = LeadArguments;
@@ -251,7 +254,7 @@ impl Actor for LeadActor {
         let is_lost = error.downcast_ref().is_some_and(StoreError::is_ownership_lost);
         // If this lead replaces a crashed one, its supervisor retries the start, so the run has not ended.
         if is_lost || !slot.was_occupied() {
-            job_progress.ended(not_opened(error.as_ref()));
+            job_progress.mark_ended(start_failure(error.as_ref()));
         }
         if !is_lost {
             return Err(error);
@@ -268,18 +271,20 @@ impl Actor for LeadActor {
     ) -> Result<(), ActorProcessingErr> {
         let Some(shell) = state else { return Ok(()) };
         for (message, _permit) in mail.open() {
-            if shell.over {
+            if shell.has_ended {
                 break;
             }
             match message {
-                LeadMessage::Happened { input } => shell.step(*input).await?,
+                LeadMessage::Input { input } => shell.step(*input).await?,
                 LeadMessage::Appended { seq, outcome } => shell.on_appended(seq, outcome).await?,
                 LeadMessage::AgentEnded { actor, detail } => shell.on_agent_ended(actor, detail).await?,
                 LeadMessage::RowsLoaded { listed, writes } => {
                     if let Some(writes) = writes {
-                        shell.machine.inherit(writes);
+                        shell.machine.set_inheritance(writes);
                     }
-                    shell.step(LeadInput::Listed { listed: Ok(*listed) }).await?;
+                    shell
+                        .step(LeadInput::InputsListed { listed: Ok(*listed) })
+                        .await?;
                 }
                 LeadMessage::Inspect { reply } => drop(reply.send(shell.view())),
                 LeadMessage::CrashAgent {
@@ -287,7 +292,7 @@ impl Actor for LeadActor {
                     cause,
                     reply,
                 } => drop(reply.send(shell.crash_agent(task_id, cause))),
-                LeadMessage::Broken { problem } => shell.give_up(*problem),
+                LeadMessage::Fatal { problem } => shell.abort(*problem),
             }
         }
         Ok(())
@@ -300,7 +305,7 @@ impl Actor for LeadActor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(shell) = state else { return Ok(()) };
-        let Some((actor, detail)) = branches::end_of(event) else {
+        let Some((actor, detail)) = branches::exit_of(event) else {
             return Ok(());
         };
         if shell
@@ -308,13 +313,13 @@ impl Actor for LeadActor {
             .as_ref()
             .is_some_and(|blackboard| blackboard.get_id() == actor)
         {
-            let cause = shell.arguments.slot.blackboard_vitals.restarting(detail);
-            counts::blackboard_restarted(shell.arguments.job_id, &cause);
-            return Ok(myself.send_message(Mail::own(happened(LeadInput::BlackboardEnded)))?);
+            let cause = shell.arguments.slot.blackboard_vitals.record_restart(detail);
+            frame_metrics::blackboard_restarted(shell.arguments.job_id, &cause);
+            return Ok(myself.send_message(Envelope::internal(input_message(LeadInput::BlackboardEnded)))?);
         }
         // Supervision events overtake messages. Requeue this one as a message, so that it cannot overtake the agent's
         // last report.
-        Ok(myself.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail }))?)
+        Ok(myself.send_message(Envelope::internal(LeadMessage::AgentEnded { actor, detail }))?)
     }
 
     async fn post_stop(
@@ -332,7 +337,7 @@ impl Actor for LeadActor {
 impl LeadShell {
     /// Takes the job's lease, folds its journal and starts the machine.
     async fn open(
-        myself: ActorRef<Mail<LeadMessage>>,
+        myself: ActorRef<Envelope<LeadMessage>>,
         mut arguments: LeadArguments,
     ) -> Result<Self, ActorProcessingErr> {
         let services = &arguments.services;
@@ -346,11 +351,11 @@ impl LeadShell {
         };
         let spec = job.spec.clone().or_else(|| arguments.spec.clone());
         let spec = spec.as_deref();
-        let roles = services.ports.bundles.of_known(spec, &*services.store).await?;
-        let roles = roles.as_of(PromptVersion::in_events(&arguments.opening).max(job.prompts));
+        let roles = services.ports.bundles.load_roles(spec, &*services.store).await?;
+        let roles = roles.as_of(PromptVersion::in_events(&arguments.initial_events).max(job.prompts));
         let mut ports = agent_ports(&arguments, spec, &roles)?;
-        let point = fork_point(&job, &arguments.opening);
-        let inheritance = Box::pin(inheritance_of(
+        let point = fork_point(&job, &arguments.initial_events);
+        let inheritance = Box::pin(load_inheritance(
             point,
             &job,
             spec,
@@ -361,82 +366,84 @@ impl LeadShell {
         let services = &arguments.services;
         let tools = Arc::clone(&ports.tools);
         let policy = Arc::clone(&ports.rules);
-        let reports = reports_to(myself.clone());
-        arguments.job_progress.durable(lease.last_seq);
-        let began = services.outages.uptime();
+        let reports = report_mailbox(myself.clone());
+        arguments.job_progress.mark_durable(lease.last_seq);
+        let started_at = services.outages.uptime();
         let random = u64::from_le_bytes(std::array::from_fn(|index| {
             services.node_id.as_bytes()[8 + index]
         }));
         // A finished job resumes only if a person invalidates work or requests compensation.
         let compensates = matches!(arguments.request, Some(JobRequest::Compensate { .. }));
-        let terminal = job.status.is_terminal() && arguments.invalid.is_none() && !compensates;
+        let terminal = job.status.is_terminal() && arguments.invalidation.is_none() && !compensates;
         let prices = spec
             .map(|spec| prices(spec, roles.bundle(), &*services.ports.models))
             .unwrap_or_default();
         let span = info_span!("job", job_id = %arguments.job_id);
         let lead = myself.clone();
         let (appender, appending) = Appender::new(Arc::clone(&services.store), move |message| {
-            drop(lead.send_message(Mail::own(message)));
+            drop(lead.send_message(Envelope::internal(message)));
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(guarded(myself.clone(), appending).instrument(span.clone()));
+        tasks.spawn(kill_on_panic(myself.clone(), appending).instrument(span.clone()));
         let shell = Self {
             machine: Lead::new(job, lease.last_seq, roles)
                 .with_tools(tools, prices)
                 .with_rules(policy)
-                .with_opening(arguments.opening.clone())
+                .with_initial_events(arguments.initial_events.clone())
                 .with_inheritance(Arc::new(inheritance)),
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
             corrections: corrections::Corrections::default(),
-            branches: Branches::new(ends_to(myself.clone())),
-            asked_crashes: BTreeMap::new(),
+            branches: Branches::new(exit_sink(myself.clone())),
+            injected_crashes: BTreeMap::new(),
             children: BTreeMap::new(),
             budget_waits: watch::Sender::new(false),
             epoch: lease.epoch,
             span,
             tasks,
             appender,
-            began,
+            started_at,
             snapshot_seq: lease.last_seq,
             stopping: false,
             is_flush_armed: false,
             random: fastrand::Rng::with_seed(random ^ lease.epoch),
-            over: false,
+            has_ended: false,
             reports,
             myself,
             arguments,
         };
-        shell.begin(lease.epoch, terminal)?;
+        shell.send_start(lease.epoch, terminal)?;
         // Attach only now, so that all requests are queued after the start message.
         if let Some(request) = shell.arguments.slot.attach(shell.reports.clone()) {
-            shell.myself.send_message(Mail::own(happened(request.input())))?;
+            shell
+                .myself
+                .send_message(Envelope::internal(input_message(request.into_input())))?;
         }
         Ok(shell)
     }
 
-    fn begin(&self, epoch: u64, terminal: bool) -> Result<(), ActorProcessingErr> {
+    fn send_start(&self, epoch: u64, terminal: bool) -> Result<(), ActorProcessingErr> {
         let spec = self.machine.job().spec.as_ref().or(self.arguments.spec.as_ref());
         if let Some(spec) = spec {
-            counts::begin(spec, &self.ports.roles, &self.ports.tools);
+            frame_metrics::init_metrics(spec, &self.ports.roles, &self.ports.tools);
         }
         if terminal {
             let problem = Box::new(UserError::new(&codes::JOB_ENDED, "the job has already ended"));
             return Ok(self
                 .myself
-                .send_message(Mail::own(LeadMessage::Broken { problem }))?);
+                .send_message(Envelope::internal(LeadMessage::Fatal { problem }))?);
         }
-        let input = LeadInput::Begin(RunStart {
+        let input = LeadInput::Start(RunStart {
             node_id: self.arguments.services.node_id,
             epoch,
             spec: self.arguments.spec.clone(),
             bundle: self.arguments.bundle.clone(),
             topup: self.arguments.topup,
-            invalid: self.arguments.invalid.clone(),
+            invalid: self.arguments.invalidation.clone(),
             request: self.arguments.request.clone(),
         });
-        Ok(self.myself.send_message(Mail::own(LeadMessage::Happened {
+        Ok(self.myself.send_message(Envelope::internal(LeadMessage::Input {
             input: Box::new(input),
         }))?)
     }
@@ -444,13 +451,13 @@ impl LeadShell {
     /// Feeds one input to the machine and performs the resulting actions.
     async fn step(&mut self, input: LeadInput) -> Result<(), ActorProcessingErr> {
         if let LeadInput::Report(report) = &input
-            && report.news.is_final()
+            && report.event.is_final()
         {
             self.registry.mark_final(report.from);
         }
         self.is_flush_armed &= !matches!(input, LeadInput::Flush);
         let mut steps = Vec::new();
-        let cx = self.cx();
+        let cx = self.context();
         self.machine.step(cx, input, &mut steps);
         if self.machine.has_buffered_events() && !std::mem::replace(&mut self.is_flush_armed, true) {
             self.input_after(FLUSH_MS, LeadInput::Flush);
@@ -464,74 +471,74 @@ impl LeadShell {
         Ok(())
     }
 
-    fn cx(&mut self) -> Cx {
+    fn context(&mut self) -> LeadContext {
         let services = &self.arguments.services;
-        let run = services.outages.uptime().saturating_sub(self.began);
+        let run = services.outages.uptime().saturating_sub(self.started_at);
         let spec = self.machine.job().spec.as_ref().or(self.arguments.spec.as_ref());
-        Cx {
+        LeadContext {
             run_ms: u64::try_from(run.as_millis()).unwrap_or(u64::MAX),
             random: self.random.u64(..),
             now: services.clock.now(),
-            level: spec
+            degradation: spec
                 .map(|spec| services.ports.gate.level(&spec.tenant))
                 .unwrap_or_default(),
         }
     }
 
-    async fn perform(&mut self, step: LeadStep) -> Result<(), ActorProcessingErr> {
+    async fn perform(&mut self, step: LeadAction) -> Result<(), ActorProcessingErr> {
         match step {
-            LeadStep::Append { seq, events, blobs } => self.append(seq, events, blobs),
-            LeadStep::ListInputs if self.machine.job().table().is_some() => self.load_rows(),
-            LeadStep::ListInputs => self.list_inputs(),
-            LeadStep::LoadTexts(texts) => self.load_texts(texts),
-            LeadStep::Read(reading) => self.read(*reading),
-            LeadStep::MakePlan(request) => self.make_plan(*request),
-            LeadStep::ValidatePlan(proposal) => self.validate_plan(*proposal),
-            LeadStep::LookUp(lookup) => self.look_up(*lookup),
-            LeadStep::TakeCut { known } => self.take_cut(known),
-            LeadStep::Recall {
+            LeadAction::Append { seq, events, blobs } => self.append(seq, events, blobs),
+            LeadAction::ListInputs if self.machine.job().table().is_some() => self.load_rows(),
+            LeadAction::ListInputs => self.list_inputs(),
+            LeadAction::LoadTexts(texts) => self.load_texts(texts),
+            LeadAction::QueryInputs(reading) => self.query_inputs(*reading),
+            LeadAction::MakePlan(request) => self.make_plan(*request),
+            LeadAction::ValidatePlan(proposal) => self.validate_plan(*proposal),
+            LeadAction::LookUpMemo(lookup) => self.look_up_memo(*lookup),
+            LeadAction::PinSnapshot { known } => self.pin_snapshot(known),
+            LeadAction::Recall {
                 key,
                 request,
                 document,
             } => self.recall(key, *request, document),
-            LeadStep::ReportRun(report) => self.report_run(*report),
-            LeadStep::OpenBlackboard { versions } => {
+            LeadAction::ReportRun(report) => self.report_run(*report),
+            LeadAction::OpenBlackboard { versions } => {
                 let opened = self.ports.blackboard.open(versions, self.myself.get_cell());
                 let cell = opened.await?;
                 self.arguments.slot.blackboard_vitals.started(cell.clone());
                 self.blackboard = Some(cell);
             }
-            LeadStep::ShowVersion(version) => self.show(version),
-            LeadStep::Child(order) => self.order_child(order),
-            LeadStep::StartAgent(plan) => self.start_agent(*plan).await?,
-            LeadStep::Tell(key, order) => {
+            LeadAction::ShowVersion(version) => self.show_version(version),
+            LeadAction::Child(order) => self.order_child(order),
+            LeadAction::StartAgent(plan) => self.start_agent(*plan).await?,
+            LeadAction::SendCommand(key, order) => {
                 // If the agent is gone, its end is reported separately.
-                let _ = self.registry.handle(key).map(|agent| agent.tell(order));
+                let _ = self.registry.handle(key).map(|agent| agent.send(order));
             }
-            LeadStep::ArmWall { left_ms } => self.arm_wall(left_ms),
-            LeadStep::ArmBackoff { task_id, wait_ms } => {
+            LeadAction::ArmWallTimer { left_ms } => self.arm_wall_timer(left_ms),
+            LeadAction::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
-            LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
-            LeadStep::Reply(outcome) => self.arguments.slot.reply(outcome),
-            LeadStep::StopWaiting(key) => {
+            LeadAction::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
+            LeadAction::Reply(outcome) => self.arguments.slot.reply(outcome),
+            LeadAction::StopWaiting(key) => {
                 // An agent that has not started yet gets this notification when it starts.
                 let _ = self.registry.handle(key).map(AgentHandle::stop_waiting);
             }
-            LeadStep::StopAgent(key) => {
+            LeadAction::StopAgent(key) => {
                 if let Some(actor) = self.registry.actor(key) {
                     self.branches.kill(Some(actor));
                 }
             }
-            LeadStep::StopAgents => self.stop_agents()?,
-            LeadStep::Compose(partial) => self.compose(*partial),
-            LeadStep::MakePatch { merges, unfinished } => self.make_patch(merges, unfinished),
-            LeadStep::End => self.end(),
+            LeadAction::StopAgents => self.stop_agents()?,
+            LeadAction::Compose(partial) => self.compose(*partial),
+            LeadAction::MakePatch { merges, unfinished } => self.make_patch(merges, unfinished),
+            LeadAction::End => self.end(),
         }
         Ok(())
     }
 
-    fn show(&self, version: Arc<ArtifactVersion>) {
+    fn show_version(&self, version: Arc<ArtifactVersion>) {
         if let (Err(error), Some(blackboard)) = (self.ports.blackboard.record(version), &self.blackboard) {
             // The restarted blackboard gets all recorded versions.
             warn!(job_id = %self.arguments.job_id, %error, "failed to send a version to the blackboard");
@@ -539,12 +546,12 @@ impl LeadShell {
         }
     }
 
-    async fn start_agent(&mut self, plan: AgentPlan) -> Result<(), ActorProcessingErr> {
+    async fn start_agent(&mut self, plan: AgentAssignment) -> Result<(), ActorProcessingErr> {
         let key = plan.key;
         let job_id = self.arguments.job_id;
         let next_step = StepId::derive(key.task_id, plan.next_seq);
-        let has_budget = self.machine.job().ledger.holds(next_step);
-        let origin = Arc::new(Origin {
+        let has_budget = self.machine.job().ledger.has_reservation(next_step);
+        let origin = Arc::new(CallOrigin {
             tenant: plan.spec.tenant.clone(),
             // Holds and slot scheduling treat a parent and its children as one job.
             job_id: self.machine.job().parent().map_or(job_id, |parent| parent.job_id),
@@ -556,21 +563,23 @@ impl LeadShell {
                 .map(str::to_owned),
             role: plan.task.role().map(str::to_owned),
             priority: plan.spec.work.priority,
-            awaited: has_budget.then(|| self.budget_waits.subscribe()),
+            has_budget_waiters: has_budget.then(|| self.budget_waits.subscribe()),
         });
-        let craft: Arc<dyn Behavior> = match plan.task {
+        let behavior: Arc<dyn Behavior> = match plan.task {
             AgentTask::Plan(task) => Arc::new(*task),
             AgentTask::Review(task) => Arc::new(CriticBehavior::new(*task)),
             AgentTask::Work(task) => match self.machine.job().children.call_of(key.task_id) {
                 Some(call) => Arc::new(RelayBehavior(*task, Arc::clone(call))),
-                None => Arc::new(WorkerBehavior::new(*task).corrected(self.corrections.take(key.task_id))),
+                None => {
+                    Arc::new(WorkerBehavior::new(*task).with_correction(self.corrections.take(key.task_id)))
+                }
             },
         };
         let arguments = AgentArguments {
             key,
             job_id,
             spec: plan.spec,
-            craft,
+            behavior,
             next_seq: plan.next_seq,
             round: plan.round,
             rounds_max: plan.rounds_max,
@@ -597,7 +606,10 @@ impl LeadShell {
             ),
         };
         debug!(%job_id, task_id = %key.task_id, attempt = key.attempt, kind = key.kind.as_str(), "agent started");
-        let (supervisor, path) = self.branches.grow(self.myself.get_cell(), plan.branches).await?;
+        let (supervisor, path) = self
+            .branches
+            .ensure_path(self.myself.get_cell(), plan.branches)
+            .await?;
         let (handle, cell) = AgentHandle::start(arguments, supervisor).await?;
         self.registry.insert(key, cell.get_id(), handle);
         self.branches.insert(cell, path);
@@ -605,8 +617,8 @@ impl LeadShell {
     }
 
     fn append(&mut self, seq: u64, events: Vec<JobEvent>, blobs: Vec<Blob>) {
-        counts::count(self.machine.job(), &events);
-        counts::count_restarts(&self.machine, &events);
+        frame_metrics::count_frame(self.machine.job(), &events);
+        frame_metrics::count_restarts(&self.machine, &events);
         let append = Append {
             job_id: self.arguments.job_id,
             epoch: self.epoch,
@@ -634,25 +646,25 @@ impl LeadShell {
                 // The job whose result was about to be reused has just been deleted. The next lead redoes that work.
                 return Err(error.into());
             }
-            self.give_up(error.into());
+            self.abort(error.into());
             return Ok(());
         }
         metrics::frame_appended();
-        self.arguments.job_progress.durable(seq);
+        self.arguments.job_progress.mark_durable(seq);
         self.step(LeadInput::Appended { seq }).await?;
-        self.keep_snapshot();
+        self.maybe_store_snapshot();
         Ok(())
     }
 
     async fn on_agent_ended(&mut self, actor: ActorId, detail: String) -> Result<(), ActorProcessingErr> {
         for actor in self.branches.remove(actor) {
             let detail = self
-                .asked_crashes
+                .injected_crashes
                 .remove(&actor)
                 .unwrap_or_else(|| detail.clone());
             if let Some(agent) = self.registry.remove(actor) {
                 if !self.stopping && self.machine.agent_of(agent.task_id) == Some(agent) {
-                    anthill_otp::metrics::crashed(anthill_otp::metrics::AGENT);
+                    anthill_otp::metrics::record_crash(anthill_otp::metrics::AGENT);
                 }
                 self.step(LeadInput::Crashed { agent, detail }).await?;
             }
@@ -671,35 +683,35 @@ impl LeadShell {
         if self.registry.is_empty() {
             // The machine may be waiting for agents that are already gone.
             self.myself
-                .send_message(Mail::own(happened(LeadInput::AgentsStopped)))?;
+                .send_message(Envelope::internal(input_message(LeadInput::AgentsStopped)))?;
         }
         Ok(())
     }
 
-    fn arm_wall(&mut self, left_ms: u64) {
+    fn arm_wall_timer(&mut self, left_ms: u64) {
         let outages = self.arguments.services.outages.clone();
         self.spawn(async move {
             outages.sleep(Duration::from_millis(left_ms)).await;
-            happened(LeadInput::WallOver)
+            input_message(LeadInput::WallTimeExhausted)
         });
     }
 
     fn input_after(&mut self, wait_ms: u64, input: LeadInput) {
         self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-            happened(input)
+            input_message(input)
         });
     }
 
     /// Periodically stores a snapshot of the job's state, so that a long job resumes quickly.
-    fn keep_snapshot(&mut self) {
+    fn maybe_store_snapshot(&mut self) {
         const FRAMES_PER_SNAPSHOT: u64 = 512;
         // A snapshot contains every task, so larger jobs take them less often.
         let frames = FRAMES_PER_SNAPSHOT.max(self.machine.job().tasks.len() as u64 / 4);
         let seq = self.machine.seq();
         // A batch of rows replays quickly and needs no snapshot.
         let is_batch = self.arguments.job_id.is_child() && self.machine.job().table().is_some();
-        if seq < self.snapshot_seq + frames || is_batch || !self.machine.is_settled() {
+        if seq < self.snapshot_seq + frames || is_batch || !self.machine.is_synced() {
             return;
         }
         self.snapshot_seq = seq;
@@ -713,7 +725,7 @@ impl LeadShell {
         }
         self.tasks.spawn(async move {
             // A snapshot is only an optimization. Without it, the journal is replayed from an older one.
-            if let Err(error) = store.put_snapshot(job_id, Snapshot { seq, state }).await {
+            if let Err(error) = store.put_snapshot(job_id, JournalSnapshot { seq, state }).await {
                 warn!(%job_id, %error, "failed to store a snapshot");
             }
         });
@@ -732,18 +744,20 @@ impl LeadShell {
             .as_ref()
             .filter(|_| !job.job_id.is_shadow() && !job.job_id.is_child())
         {
-            let took = services.outages.uptime().saturating_sub(self.began);
+            let took = services.outages.uptime().saturating_sub(self.started_at);
             metrics::job_ended(&spec.tenant, job.status, job.reason, took);
         }
-        self.arguments.job_progress.ended(JobEnd::told_by(job));
-        self.over = true;
+        self.arguments.job_progress.mark_ended(JobEnd::from_state(job));
+        self.has_ended = true;
         self.myself.stop(None);
     }
 
     /// Stops the actor for an error that cannot be journaled.
-    fn give_up(&mut self, problem: UserError) {
-        self.arguments.job_progress.ended(JobEnd::broken(problem));
-        self.over = true;
+    fn abort(&mut self, problem: UserError) {
+        self.arguments
+            .job_progress
+            .mark_ended(JobEnd::from_error(problem));
+        self.has_ended = true;
         self.myself.stop(None);
     }
 
@@ -753,17 +767,17 @@ impl LeadShell {
         let myself = self.myself.clone();
         let running = async move {
             // If the lead has stopped meanwhile, the result is not needed.
-            drop(myself.send_message(Mail::own(work.await)));
+            drop(myself.send_message(Envelope::internal(work.await)));
         };
         self.tasks
-            .spawn(guarded(self.myself.clone(), running).instrument(self.span.clone()));
+            .spawn(kill_on_panic(self.myself.clone(), running).instrument(self.span.clone()));
     }
 
     /// Returns the sink for agents' reports. Each report takes one mailbox permit.
     fn report_sink(&self) -> anthill_actors::step_agent::ReportSink {
         let reports = self.reports.clone();
         Arc::new(move |report: AgentReport| {
-            reports.try_send(LeadMessage::Happened {
+            reports.try_send(LeadMessage::Input {
                 input: Box::new(LeadInput::Report(report)),
             })
         })
@@ -782,7 +796,7 @@ fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
 
 /// Loads a job's inheritance: from its parent if it is a fork, from the live forks of that parent or of the job itself,
 /// and from other conversation turns.
-async fn inheritance_of(
+async fn load_inheritance(
     point: Option<ForkPoint>,
     job: &JobState,
     spec: Option<&JobSpec>,
@@ -790,7 +804,7 @@ async fn inheritance_of(
     services: &mut LeadServices,
 ) -> Result<Inheritance, ActorProcessingErr> {
     let mut inheritance = match point {
-        Some(point) => inherit(point, job, spec, ports, services).await?,
+        Some(point) => set_up_fork(point, job, spec, ports, services).await?,
         None => Inheritance::default(),
     };
     let may_have_forks = job.has_ended || job.status.is_terminal();
@@ -801,25 +815,25 @@ async fn inheritance_of(
         spec.filter(|spec| !spec.draft && !job.job_id.is_child())
             .map(|spec| &spec.tenant),
     ) {
-        Parent::add_live_forks(&*services.store, parent, tenant, job.job_id, &mut inheritance).await?;
+        ForkParent::add_live_forks(&*services.store, parent, tenant, job.job_id, &mut inheritance).await?;
     }
-    Parent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
+    ForkParent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
     if let Some(spec) = spec.filter(|_| !job.job_id.is_child()) {
         let source = services.turn_writes.borrow().clone();
-        turns::inherit(&*services.store, source, job, spec, &mut inheritance).await?;
+        turns::inherit_writes(&*services.store, source, job, spec, &mut inheritance).await?;
     }
     Ok(inheritance)
 }
 
 /// Sets up a fork's agents and recalls to be served from its parent's record, and returns the lead's inheritance.
-async fn inherit(
+async fn set_up_fork(
     point: ForkPoint,
     job: &JobState,
     spec: Option<&JobSpec>,
     ports: &mut AgentPorts,
     services: &mut LeadServices,
 ) -> Result<Inheritance, ActorProcessingErr> {
-    let parent = Parent::read(&*services.store, point.parent, job.job_id, point.at).await?;
+    let parent = ForkParent::read(&*services.store, point.parent, job.job_id, point.at).await?;
     let is_draft = spec.is_some_and(|spec| spec.draft);
     if parent.job.spec.is_none() && !is_draft && !job.job_id.is_child() {
         // Without the parent's journal, the fork could repeat its writes.
@@ -828,7 +842,7 @@ async fn inherit(
     let theirs = services
         .ports
         .bundles
-        .of_known(parent.job.spec.as_deref(), &*services.store)
+        .load_roles(parent.job.spec.as_deref(), &*services.store)
         .await?;
     ports.recording = Some(Arc::new(parent.recording(
         Arc::clone(&services.store),
@@ -852,7 +866,7 @@ fn agent_ports(
         Arc::new(JobWorkspace::new(
             arguments.job_id,
             copy.base.clone(),
-            Commands {
+            WorkspaceCommandConfig {
                 bash: roles.bundle().bash.clone(),
                 reads_ignored: copy.ignored != Some(false),
                 input: Some(Arc::clone(&arguments.sources)),
@@ -890,14 +904,14 @@ fn agent_ports(
         knowledge: Arc::clone(&services.ports.knowledge),
         rules: services.ports.policy.rules(roles.bundle())?,
         blackboard: arguments.blackboard.clone(),
-        tools: roles.tools_beside(&tools),
+        tools: roles.offered_tools(&tools),
         sources: Arc::clone(&arguments.sources),
-        live: Arc::new(move |task_id, delta| job_progress.live(task_id, delta)),
+        live: Arc::new(move |task_id, delta| job_progress.send_delta(task_id, delta)),
     })
 }
 
 /// Runs a background task, and kills the lead if it panics, so that the job does not wait forever.
-async fn guarded(myself: ActorRef<Mail<LeadMessage>>, work: impl Future<Output = ()>) {
+async fn kill_on_panic(myself: ActorRef<Envelope<LeadMessage>>, work: impl Future<Output = ()>) {
     let ended = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work)).await;
     if ended.is_err() {
         myself.kill();
@@ -913,16 +927,16 @@ fn prices(spec: &JobSpec, bundle: &Bundle, models: &dyn Models) -> Prices {
 }
 
 /// Returns the outcome of a run whose lead failed to start.
-fn not_opened(error: &(dyn std::error::Error + Send + Sync + 'static)) -> JobEnd {
+fn start_failure(error: &(dyn std::error::Error + Send + Sync + 'static)) -> JobEnd {
     let problem = match error.downcast_ref::<StoreError>() {
         Some(error) => error.clone().into(),
         None => UserError::new(&codes::DEFECT, error),
     };
-    JobEnd::broken(problem)
+    JobEnd::from_error(problem)
 }
 
 /// Creates the mailbox through which agents report to a lead.
-fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
+fn report_mailbox(lead: ActorRef<Envelope<LeadMessage>>) -> Mailbox<LeadMessage> {
     let bounds = MailboxBounds {
         data: REPORTS_MAX,
         control: 16,
@@ -931,15 +945,15 @@ fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
 }
 
 /// Creates the sink through which branch supervisors forward agents' exits to a lead, after those agents' reports.
-fn ends_to(lead: ActorRef<Mail<LeadMessage>>) -> branches::EndSink {
+fn exit_sink(lead: ActorRef<Envelope<LeadMessage>>) -> branches::ExitSink {
     Arc::new(move |actor, detail| {
-        drop(lead.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail })));
+        drop(lead.send_message(Envelope::internal(LeadMessage::AgentEnded { actor, detail })));
     })
 }
 
 /// Wraps a machine input in a message.
-fn happened(input: LeadInput) -> LeadMessage {
-    LeadMessage::Happened {
+fn input_message(input: LeadInput) -> LeadMessage {
+    LeadMessage::Input {
         input: Box::new(input),
     }
 }
@@ -948,28 +962,30 @@ fn happened(input: LeadInput) -> LeadMessage {
 const RECALL_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Maximum number of retries while the knowledge actor is unavailable.
-const AWAY_MAX: u32 = 20;
+const UNAVAILABLE_RETRIES_MAX: u32 = 20;
 
 /// The timeout for the knowledge actor's acknowledgement of a run report.
-const CONCLUDE_DEADLINE: Duration = Duration::from_secs(5);
+const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The delay before a retry while the knowledge actor is busy or unavailable.
-const TELL_AGAIN: Duration = Duration::from_millis(100);
+const KNOWLEDGE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Returns `false` if the report
 /// was not accepted before the deadline, in which case it is dropped for now.
-pub(crate) async fn tell(knowledge: &dyn Knowledge, conclusion: RunReport) -> bool {
+pub(crate) async fn report_outcome(knowledge: &dyn Knowledge, conclusion: RunReport) -> bool {
     let receipt_id = conclusion.receipt.receipt_id;
     let telling = async {
         loop {
             match knowledge.conclude(conclusion.clone()).await {
                 Ok(()) => break Ok(()),
-                Err(KnowledgeError::Busy | KnowledgeError::Away) => tokio::time::sleep(TELL_AGAIN).await,
+                Err(KnowledgeError::Busy | KnowledgeError::Away) => {
+                    tokio::time::sleep(KNOWLEDGE_RETRY_DELAY).await;
+                }
                 Err(error) => break Err(error),
             }
         }
     };
-    match tokio::time::timeout(CONCLUDE_DEADLINE, telling).await {
+    match tokio::time::timeout(REPORT_DEADLINE, telling).await {
         Ok(Ok(())) => true,
         Ok(Err(error)) => {
             warn!(%receipt_id, %error, "failed to record an outcome");
@@ -984,7 +1000,7 @@ pub(crate) async fn tell(knowledge: &dyn Knowledge, conclusion: RunReport) -> bo
 
 /// Retries a request while the knowledge actor is busy, and a limited number of times while it is unavailable. Returns
 /// `None` on timeout. Database outages do not count toward the timeout.
-async fn patiently<'a, T>(
+async fn retry_while_unavailable<'a, T>(
     outages: &Outages,
     ask: impl Fn() -> BoxFuture<'a, Result<T, KnowledgeError>>,
 ) -> Option<Result<T, KnowledgeError>> {
@@ -993,10 +1009,10 @@ async fn patiently<'a, T>(
         loop {
             match ask().await {
                 Err(KnowledgeError::Busy) => {}
-                Err(KnowledgeError::Away) if away < AWAY_MAX => away += 1,
+                Err(KnowledgeError::Away) if away < UNAVAILABLE_RETRIES_MAX => away += 1,
                 answer => break answer,
             }
-            tokio::time::sleep(TELL_AGAIN).await;
+            tokio::time::sleep(KNOWLEDGE_RETRY_DELAY).await;
         }
     };
     tokio::select! {
@@ -1008,12 +1024,12 @@ async fn patiently<'a, T>(
 
 impl LeadShell {
     /// Asks the knowledge actor to pin a snapshot for the job.
-    pub(super) fn take_cut(&mut self, known: Option<Cut>) {
+    pub(super) fn pin_snapshot(&mut self, known: Option<SnapshotRef>) {
         let job_id = self.arguments.job_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
         let outages = self.arguments.services.outages.clone();
         self.spawn(async move {
-            let cut = match patiently(&outages, || knowledge.cut(job_id)).await {
+            let cut = match retry_while_unavailable(&outages, || knowledge.cut(job_id)).await {
                 Some(Ok(cut)) => {
                     if known.is_some_and(|known| known != cut) {
                         warn!(%job_id, "the knowledge snapshot from the start of the job is gone; continuing with current knowledge");
@@ -1029,7 +1045,7 @@ impl LeadShell {
                     None
                 }
             };
-            happened(LeadInput::CutTaken { cut })
+            input_message(LeadInput::SnapshotPinned { cut })
         });
     }
 
@@ -1047,9 +1063,9 @@ impl LeadShell {
             if let Some(document) = document {
                 request.text.insert_str(0, &inputs::document_text(sources, document).await);
             }
-            let receipt = match patiently(&outages, || knowledge.recall(request.clone())).await {
+            let receipt = match retry_while_unavailable(&outages, || knowledge.recall(request.clone())).await {
                 Some(Ok(receipt)) => Some(Box::new(receipt)),
-                Some(Err(KnowledgeError::CutGone)) => return happened(LeadInput::CutLost { key }),
+                Some(Err(KnowledgeError::CutGone)) => return input_message(LeadInput::SnapshotLost { key }),
                 Some(Err(error)) => {
                     debug!(task_id = %key.task_id, %error, "agent runs without knowledge");
                     None
@@ -1060,7 +1076,7 @@ impl LeadShell {
                     None
                 }
             };
-            happened(LeadInput::Recalled { key, receipt })
+            input_message(LeadInput::Recalled { key, receipt })
         });
     }
 
@@ -1068,54 +1084,57 @@ impl LeadShell {
     pub(super) fn report_run(&mut self, report: RunReport) {
         let receipt_id = report.receipt.receipt_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
-        let cost = super::machine::cost_of(self.machine.job(), &report);
+        let cost = super::machine::work_cost(self.machine.job(), &report);
         self.spawn(async move {
             if let Some(cost) = cost {
                 knowledge.count_cost(&report.receipt, cost);
             }
-            let kept = tell(&*knowledge, report).await;
-            if !kept {
-                metrics::conclusion_given_up("run");
+            let is_acknowledged = report_outcome(&*knowledge, report).await;
+            if !is_acknowledged {
+                metrics::report_dropped("run");
             }
-            happened(LeadInput::Concluded { receipt_id, kept })
+            input_message(LeadInput::RunReported {
+                receipt_id,
+                is_acknowledged,
+            })
         });
     }
 }
 
 impl LeadShell {
-    pub(super) fn read(&mut self, reading: Reading) {
+    pub(super) fn query_inputs(&mut self, reading: NodeInputQuery) {
         let store = Arc::clone(&self.ports.store);
         self.spawn(async move {
             let mut bodies = BTreeMap::new();
             let mut failure = None;
-            for digest in reading.bodies() {
+            for digest in reading.digests() {
                 match store.blob(digest).await {
                     Ok(body) => drop(bodies.insert(digest, body)),
                     Err(error) => failure = Some(AgentFailure::defect(error.to_string())),
                 }
             }
-            let found = failure.map_or_else(|| Ok(reading.found(&bodies)), Err);
+            let found = failure.map_or_else(|| Ok(reading.evaluate(&bodies)), Err);
             let reading = Box::new(reading);
-            happened(LeadInput::Read { reading, found })
+            input_message(LeadInput::InputsQueried { reading, found })
         });
     }
 
     pub(super) fn make_plan(&mut self, request: PlanRequest) {
-        self.spawn(async move { happened(request.answer()) });
+        self.spawn(async move { input_message(request.evaluate()) });
     }
 
     pub(super) fn validate_plan(&mut self, proposal: PlanProposal) {
-        self.spawn(async move { happened(proposal.answer()) });
+        self.spawn(async move { input_message(proposal.validate()) });
     }
 
-    pub(super) fn look_up(&mut self, lookup: Lookup) {
+    pub(super) fn look_up_memo(&mut self, lookup: MemoLookup) {
         let ports = self.ports.clone();
         let job_id = self.arguments.job_id;
         let task_id = lookup.task_id;
         let shares_work = self.machine.shares_work(lookup.task_id);
         let corrections = self.corrections.clone();
         self.spawn(async move {
-            let key = key_of(&lookup, &ports).await.filter(|_| shares_work);
+            let key = memo_key_of(&lookup, &ports).await.filter(|_| shares_work);
             let memo = match key {
                 None => None,
                 Some(key) => {
@@ -1138,20 +1157,20 @@ impl LeadShell {
                 }
                 memo => memo,
             };
-            happened(LeadInput::MemoLookedUp { task_id, key, memo })
+            input_message(LeadInput::MemoLookedUp { task_id, key, memo })
         });
     }
 
     pub(super) fn compose(&mut self, partial: PartialResult) {
         let ports = self.ports.clone();
         self.spawn(async move {
-            let body = composed(&partial, &ports).await;
-            happened(LeadInput::PartialReady { body })
+            let body = compose_partial_result(&partial, &ports).await;
+            input_message(LeadInput::PartialReady { body })
         });
     }
 }
 
-async fn key_of(lookup: &Lookup, ports: &AgentPorts) -> Option<Digest> {
+async fn memo_key_of(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {
     if lookup.item.is_some() || lookup.spec.inputs.is_empty() {
         return lookup.key(&ports.roles, &ports.natives, &Coverage::default());
     }
@@ -1161,7 +1180,7 @@ async fn key_of(lookup: &Lookup, ports: &AgentPorts) -> Option<Digest> {
 
 /// Returns the finished result if there is one, or else a partial result built by the composer of the result node's
 /// role.
-async fn composed(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
+async fn compose_partial_result(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
     if let Some(finished) = partial.finished {
         return ports.store.blob(finished).await.ok();
     }
@@ -1170,10 +1189,10 @@ async fn composed(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
     let ground = TaskInputs {
         item: None,
         inputs: &partial.inputs,
-        covered: &partial.covered,
+        coverage: &partial.covered,
         target: None,
     };
-    let task = view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, ground)
+    let task = load_task_view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, ground)
         .await
         .ok()?;
     let composer = Arc::clone(composer);

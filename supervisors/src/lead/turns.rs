@@ -21,14 +21,14 @@ pub(crate) async fn writes_of(
     row: &JobRow,
     is_interrupted: bool,
 ) -> Result<TurnWrites, StoreError> {
-    Ok(TurnWrites::of(
+    Ok(TurnWrites::new(
         row,
         &*fold(store, row.job_id).await?,
         is_interrupted,
     ))
 }
 
-pub(super) async fn inherit(
+pub(super) async fn inherit_writes(
     store: &dyn Store,
     source: Option<TurnWritesSource>,
     job: &JobState,
@@ -49,7 +49,7 @@ pub(super) async fn inherit(
                 }
             }
             Some(_) => {}
-            None => turn.forget_job(),
+            None => turn.mark_job_deleted(),
         }
         inheritance.add_turn(job, &turn);
     }

@@ -5,9 +5,9 @@ use anthill_kit::recorded::Recorded;
 use super::*;
 
 #[test]
-fn what_is_rare_is_counted_under_its_name() {
+fn rare_events_have_their_own_counters() {
     let recorded = Recorded::begin();
-    job_left();
+    job_not_resumed();
     recorded.check("anthill_supervisors_left_jobs_total 1");
     job_failed_over();
     recorded.check("anthill_supervisors_failovers_total 1");
@@ -15,7 +15,7 @@ fn what_is_rare_is_counted_under_its_name() {
     recorded.check("anthill_supervisors_unclaimed_jobs 3");
     collection_failed();
     recorded.check("anthill_supervisors_failed_collections_total 1");
-    role_known(&TenantId::default(), "digger", 2);
+    init_role(&TenantId::default(), "digger", 2);
     recorded.check("anthill_supervisors_tier_runs_total{role=\"digger\",tier=\"2\",outcome=\"refused\"} 0");
     quarantined(1);
     recorded.check("anthill_supervisors_quarantines_total{strategy=\"one_for_one\",kind=\"worker\"} 1");
@@ -24,7 +24,7 @@ fn what_is_rare_is_counted_under_its_name() {
 }
 
 #[test]
-fn only_pauses_on_purpose_are_planned() {
+fn only_deliberate_pauses_count_as_planned() {
     let recorded = Recorded::begin();
     for reason in [
         ReasonCode::Held,

@@ -8,7 +8,7 @@ use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, NodeTree};
 use futures::future::join_all;
 
 use super::Node;
-use super::runs::Run;
+use super::runs::RunHandle;
 use crate::lead::shell::{LeadMessage, LeadView};
 use crate::vitals::Vitals;
 
@@ -37,7 +37,7 @@ impl Node {
         let mut tree = NodeTree::default();
         tree.node_id = Some(self.id());
         name.clone_into(&mut tree.name);
-        tree.actors.push(supervisor(0, format!("node {name}")));
+        tree.actors.push(supervisor_row(0, format!("node {name}")));
         if has_shared {
             let executor = self.services.ports.executor.backlog();
             tree.actors.extend([
@@ -55,7 +55,7 @@ impl Node {
         }
         let mut runs = self.runs.all();
         runs.retain(|(job_id, run)| {
-            !job_id.is_call() && run.job_progress.end_now().is_none() && shows(*job_id, &run.tenant)
+            !job_id.is_call() && run.job_progress.outcome().is_none() && shows(*job_id, &run.tenant)
         });
         runs.sort_by_key(|(job_id, run)| (run.tenant.clone(), job_id.is_child(), *job_id));
         let mut omitted = runs.len().saturating_sub(JOBS_MAX);
@@ -64,7 +64,7 @@ impl Node {
         for ((job_id, run), view) in runs.iter().zip(views) {
             let tenant = Some(run.tenant.clone());
             if tree.actors.last().is_some_and(|last| last.tenant != tenant) {
-                let mut row = supervisor(1, format!("tenant {}", run.tenant));
+                let mut row = supervisor_row(1, format!("tenant {}", run.tenant));
                 row.tenant.clone_from(&tenant);
                 tree.actors.push(row);
             }
@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-async fn view_of(run: &Run) -> LeadView {
+async fn view_of(run: &RunHandle) -> LeadView {
     let Ok(lead) = run.slot.lead.get() else {
         return LeadView::default();
     };
@@ -107,12 +107,12 @@ async fn view_of(run: &Run) -> LeadView {
     view.await.unwrap_or_default()
 }
 
-fn job_rows(job_id: JobId, run: &Run, mut view: LeadView) -> Vec<ActorRow> {
+fn job_rows(job_id: JobId, run: &RunHandle, mut view: LeadView) -> Vec<ActorRow> {
     let id = job_id.to_string();
     let slot = &run.slot;
     let kind = if job_id.is_child() { "child job" } else { "job" };
     let mut rows = vec![
-        supervisor(2, format!("{kind} {}", view.job_name)),
+        supervisor_row(2, format!("{kind} {}", view.job_name)),
         slot.lead_vitals
             .row(3, ActorKind::Lead, &id, "lead", slot.lead.backlog()),
         slot.blackboard_vitals.row(
@@ -134,7 +134,7 @@ fn job_rows(job_id: JobId, run: &Run, mut view: LeadView) -> Vec<ActorRow> {
     rows
 }
 
-fn supervisor(depth: usize, name: String) -> ActorRow {
+fn supervisor_row(depth: usize, name: String) -> ActorRow {
     let mut row = ActorRow::new(depth, ActorKind::Supervisor, name);
     row.strategy = Some(RestartStrategy::OneForOne);
     row

@@ -24,57 +24,60 @@ use super::{BundlePorts, workspace};
 pub type OpenBundle = Arc<dyn Fn(&Path) -> Result<(Bundle, ProgramFiles), UserError> + Send + Sync>;
 
 /// Maximum number of cached bundles, not counting the default bundle.
-const READY_MAX: usize = 64;
+const CACHED_MAX: usize = 64;
 
 /// A cache of loaded bundles.
 #[derive(Clone)]
-pub(crate) struct Bundles {
+pub(crate) struct BundleCache {
     open: OpenBundle,
     /// The node's built-in tools.
     tools: Arc<[ToolSpec]>,
-    usual: Arc<Kept>,
-    ready: Arc<Mutex<BTreeMap<Digest, Arc<Roles>>>>,
+    default_bundle: Arc<PreparedBundle>,
+    cached: Arc<Mutex<BTreeMap<Digest, Arc<Roles>>>>,
 }
 
 /// A loaded bundle with its serialized form.
-pub(crate) struct Kept {
+pub(crate) struct PreparedBundle {
     pub(crate) roles: Arc<Roles>,
     pub(crate) body: Blob,
 }
 
-impl Kept {
+impl PreparedBundle {
     pub(crate) fn new(roles: Arc<Roles>) -> Result<Self, UserError> {
         Ok(Self {
-            body: body_of(roles.bundle())?,
+            body: serialize_bundle(roles.bundle())?,
             roles,
         })
     }
 
     /// Returns all blobs that must be stored for this bundle.
-    pub(crate) fn bodies(&self) -> Vec<Blob> {
+    pub(crate) fn blobs(&self) -> Vec<Blob> {
         let files = self.roles.files().files.values();
         std::iter::once(&self.body).chain(files).cloned().collect()
     }
 }
 
-impl Bundles {
+impl BundleCache {
     /// Creates a cache that contains only the default bundle.
     pub(crate) fn new(ports: &BundlePorts, tools: Arc<[ToolSpec]>) -> Result<Self, UserError> {
-        let usual = Kept {
-            body: body_of(&ports.usual)?,
-            roles: make_ready(ports.usual.clone(), ProgramFiles::default(), &tools)?,
+        let usual = PreparedBundle {
+            body: serialize_bundle(&ports.usual)?,
+            roles: build_roles(ports.usual.clone(), ProgramFiles::default(), &tools)?,
         };
         Ok(Self {
             open: Arc::clone(&ports.open),
-            usual: Arc::new(usual),
+            default_bundle: Arc::new(usual),
             tools,
-            ready: Arc::default(),
+            cached: Arc::default(),
         })
     }
 
     /// Loads the bundle of a job that is about to be submitted, and returns the spec as it will be journaled. The spec
     /// of a job without agents refers to no stored bundle.
-    pub(crate) async fn of_new(&self, spec: Arc<JobSpec>) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
+    pub(crate) async fn load_for_new_job(
+        &self,
+        spec: Arc<JobSpec>,
+    ) -> Result<(Arc<JobSpec>, Arc<PreparedBundle>), UserError> {
         let kept = match &spec.bundle {
             Some(BundleRef::Folder(path)) => {
                 let bundles = self.clone();
@@ -90,31 +93,31 @@ impl Bundles {
                     format!("the bundle `{name}` is specified by its digest; specify its directory");
                 return Err(UserError::new(&codes::SPEC_VALUE, message));
             }
-            None => Arc::clone(&self.usual),
+            None => Arc::clone(&self.default_bundle),
         };
         let kept = match workspace::with_apply_tool(&spec, kept.roles.bundle())? {
             None => kept,
-            Some(bundle) => Arc::new(Kept {
-                body: body_of(&bundle)?,
-                roles: make_ready(bundle, ProgramFiles::clone(kept.roles.files()), &self.tools)?,
+            Some(bundle) => Arc::new(PreparedBundle {
+                body: serialize_bundle(&bundle)?,
+                roles: build_roles(bundle, ProgramFiles::clone(kept.roles.files()), &self.tools)?,
             }),
         };
         let own_plan = spec.plan.as_ref().filter(|_| spec.shape == Shape::Plan);
-        if own_plan.is_some_and(|plan| !plan.iter().any(PlanNode::hands_on)) {
+        if own_plan.is_some_and(|plan| !plan.iter().any(PlanNode::produces_output)) {
             return Ok((spec, kept));
         }
-        Ok((self.name_in(JobSpec::clone(&spec), &kept), kept))
+        Ok((self.bind_to_spec(JobSpec::clone(&spec), &kept), kept))
     }
 
-    /// Like [`Self::of_new`], but for a fork that uses its parent's bundle.
-    pub(crate) async fn of_fork(
+    /// Like [`Self::load_for_new_job`], but for a fork that uses its parent's bundle.
+    pub(crate) async fn load_for_fork(
         &self,
         spec: Arc<JobSpec>,
         store: &dyn Store,
-    ) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
-        let kept = Kept::new(self.of_known(Some(&spec), store).await?)?;
+    ) -> Result<(Arc<JobSpec>, Arc<PreparedBundle>), UserError> {
+        let kept = PreparedBundle::new(self.load_roles(Some(&spec), store).await?)?;
         let spec = if spec.bundle.is_some() {
-            self.name_in(JobSpec::clone(&spec), &kept)
+            self.bind_to_spec(JobSpec::clone(&spec), &kept)
         } else {
             spec
         };
@@ -122,9 +125,9 @@ impl Bundles {
     }
 
     /// Caches a bundle, and returns `spec` with a reference to it by content address.
-    pub(crate) fn name_in(&self, spec: JobSpec, kept: &Kept) -> Arc<JobSpec> {
+    pub(crate) fn bind_to_spec(&self, spec: JobSpec, kept: &PreparedBundle) -> Arc<JobSpec> {
         let address = kept.body.digest();
-        self.hold(address, &kept.roles);
+        self.cache(address, &kept.roles);
         let bundle = BundleRef::Kept {
             name: kept.roles.bundle().name.clone(),
             address,
@@ -136,18 +139,18 @@ impl Bundles {
     }
 
     /// Returns the roles of a job that was already submitted.
-    pub(crate) async fn of_known(
+    pub(crate) async fn load_roles(
         &self,
         spec: Option<&JobSpec>,
         store: &dyn Store,
     ) -> Result<Arc<Roles>, UserError> {
         let Some(BundleRef::Kept { address, .. }) = spec.and_then(|spec| spec.bundle.as_ref()) else {
-            return Ok(Arc::clone(&self.usual.roles));
+            return Ok(Arc::clone(&self.default_bundle.roles));
         };
-        if *address == self.usual.body.digest() {
-            return Ok(Arc::clone(&self.usual.roles));
+        if *address == self.default_bundle.body.digest() {
+            return Ok(Arc::clone(&self.default_bundle.roles));
         }
-        if let Some(roles) = self.held(*address) {
+        if let Some(roles) = self.get_cached(*address) {
             return Ok(roles);
         }
         let body = store.blob(*address).await?;
@@ -156,42 +159,42 @@ impl Bundles {
         for (path, digest) in &bundle.files {
             files.insert(path.clone(), store.blob(*digest).await?);
         }
-        let roles = make_ready(bundle, ProgramFiles::new(files), &self.tools)?;
-        self.hold(*address, &roles);
+        let roles = build_roles(bundle, ProgramFiles::new(files), &self.tools)?;
+        self.cache(*address, &roles);
         Ok(roles)
     }
 
     /// Loads a bundle from a directory. Performs blocking I/O.
-    fn open(&self, path: &Path) -> Result<Kept, UserError> {
+    fn open(&self, path: &Path) -> Result<PreparedBundle, UserError> {
         let (bundle, files) = (self.open)(path)?;
-        let body = body_of(&bundle)?;
-        let roles = match self.held(body.digest()) {
+        let body = serialize_bundle(&bundle)?;
+        let roles = match self.get_cached(body.digest()) {
             Some(roles) => roles,
-            None => make_ready(bundle, files, &self.tools)?,
+            None => build_roles(bundle, files, &self.tools)?,
         };
-        Ok(Kept { roles, body })
+        Ok(PreparedBundle { roles, body })
     }
 
-    fn held(&self, address: Digest) -> Option<Arc<Roles>> {
-        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+    fn get_cached(&self, address: Digest) -> Option<Arc<Roles>> {
+        let ready = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         ready.get(&address).cloned()
     }
 
-    fn hold(&self, address: Digest, roles: &Arc<Roles>) {
-        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        if ready.len() >= READY_MAX && !ready.contains_key(&address) {
+    fn cache(&self, address: Digest, roles: &Arc<Roles>) {
+        let mut ready = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if ready.len() >= CACHED_MAX && !ready.contains_key(&address) {
             ready.clear();
         }
         ready.insert(address, Arc::clone(roles));
     }
 }
 
-fn body_of(bundle: &Bundle) -> Result<Blob, UserError> {
+fn serialize_bundle(bundle: &Bundle) -> Result<Blob, UserError> {
     let body = serde_json::to_vec(bundle).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     Ok(Blob::new(body))
 }
 
-fn make_ready(bundle: Bundle, files: ProgramFiles, tools: &[ToolSpec]) -> Result<Arc<Roles>, UserError> {
+fn build_roles(bundle: Bundle, files: ProgramFiles, tools: &[ToolSpec]) -> Result<Arc<Roles>, UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     Ok(Arc::new(roles.with_files(files).with_node_tools(tools)))

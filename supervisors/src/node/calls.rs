@@ -7,27 +7,27 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anthill_actors::gate::Origin;
+use anthill_actors::gate::CallOrigin;
 use anthill_actors::planner;
-use anthill_actors::step_agent::plain_call::{CallTask, Unanswered};
+use anthill_actors::step_agent::plain_call::{CallTask, PlainCallError};
 use anthill_contracts::codes;
 use anthill_contracts::fault::{AgentFailure, UserError};
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::blocker::Blocker;
+use anthill_contracts::job::protocol::{AskReply, AskRequest};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{DeltaSink, ModelDelta};
 use dashmap::DashMap;
-use journal::{Journal, NODE};
+use journal::{NODE, PlainCallJournal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::bundles::Kept;
-use super::runs::Runs;
-use super::{JobRun, Node, crashed, defect};
-use crate::lead::shell::{LeadServices, LeadSlot, counts};
+use super::bundles::PreparedBundle;
+use super::runs::RunRegistry;
+use super::{JobRun, Node, crash_loop_end, defect};
+use crate::lead::shell::{LeadServices, LeadSlot, frame_metrics};
 use crate::watch::{JobEnd, JobWatch};
 
 mod journal;
@@ -37,19 +37,19 @@ const CLIENT_WAIT: Duration = Duration::from_secs(30);
 
 /// A node's plain calls in progress. Clones share the same state.
 #[derive(Clone, Default)]
-pub(super) struct Calls {
+pub(super) struct PlainCalls {
     unclaimed: Arc<DashMap<JobId, CallClaim>>,
     /// These tasks must not hold a clone of this struct.
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
 /// The exclusive right to make a job's model call. Only one request gets it.
-pub struct CallClaim(oneshot::Sender<Client>);
+pub struct CallClaim(oneshot::Sender<CallClient>);
 
-struct Client {
-    question: Box<Question>,
+struct CallClient {
+    question: Box<AskRequest>,
     deltas: DeltaSink,
-    replied: oneshot::Sender<Result<Box<Reply>, UserError>>,
+    replied: oneshot::Sender<Result<Box<AskReply>, UserError>>,
 }
 
 impl CallClaim {
@@ -57,12 +57,12 @@ impl CallClaim {
     /// durable.
     pub fn make(
         self,
-        question: Box<Question>,
+        question: Box<AskRequest>,
         deltas: DeltaSink,
-    ) -> impl Future<Output = Result<Reply, UserError>> + Send + 'static {
+    ) -> impl Future<Output = Result<AskReply, UserError>> + Send + 'static {
         let (replied, reply) = oneshot::channel();
         // If the run has ended, this drops the reply sender.
-        drop(self.0.send(Client {
+        drop(self.0.send(CallClient {
             question,
             deltas,
             replied,
@@ -81,16 +81,16 @@ pub fn error_of_call(detail: &str) -> UserError {
 }
 
 /// A guard that unregisters a run when it is dropped, however the run ended.
-struct Registration {
+struct RunGuard {
     job_id: JobId,
-    runs: Runs,
+    runs: RunRegistry,
     unclaimed: Arc<DashMap<JobId, CallClaim>>,
 }
 
-impl Drop for Registration {
+impl Drop for RunGuard {
     fn drop(&mut self) {
         self.unclaimed.remove(&self.job_id);
-        self.runs.over(self.job_id, crashed());
+        self.runs.remove(self.job_id, crash_loop_end());
     }
 }
 
@@ -105,29 +105,29 @@ impl Node {
         &self,
         job_id: JobId,
         spec: Arc<JobSpec>,
-        bundle: &Kept,
+        bundle: &PreparedBundle,
     ) -> Result<JobRun, UserError> {
-        let plan = planner::plan_of(&spec, &bundle.roles, 0, None);
+        let plan = planner::predefined_plan(&spec, &bundle.roles, 0, None);
         let plan = plan.ok_or_else(|| defect("the job of a model call has no plan"))?;
-        let run = self.begin_run(job_id, &spec.tenant).await?;
-        let registration = Registration {
+        let run = self.register_run(job_id, &spec.tenant).await?;
+        let registration = RunGuard {
             job_id,
             runs: self.runs.clone(),
             unclaimed: Arc::clone(&self.calls.unclaimed),
         };
         let watch = JobWatch::new(job_id, Arc::clone(&self.arguments.store), &run.job_progress, 1);
-        counts::begin(&spec, &bundle.roles, &[]);
+        frame_metrics::init_metrics(&spec, &bundle.roles, &[]);
         let (claim, client) = oneshot::channel();
         self.calls.unclaimed.insert(job_id, CallClaim(claim));
-        let opening = Journal::open(
+        let opening = PlainCallJournal::open(
             job_id,
             spec,
-            (plan, bundle.bodies()),
+            (plan, bundle.blobs()),
             &self.services,
             run.job_progress,
         );
         let journal = opening.await.inspect_err(|problem| {
-            self.runs.over(job_id, JobEnd::broken(problem.clone()));
+            self.runs.remove(job_id, JobEnd::from_error(problem.clone()));
         })?;
         let call = CallRun {
             services: self.services.clone(),
@@ -145,18 +145,18 @@ impl Node {
 struct CallRun {
     services: LeadServices,
     slot: Arc<LeadSlot>,
-    journal: Journal,
-    _registration: Registration,
+    journal: PlainCallJournal,
+    _registration: RunGuard,
 }
 
 impl CallRun {
-    async fn run(mut self: Box<Self>, client: oneshot::Receiver<Client>) {
+    async fn run(mut self: Box<Self>, client: oneshot::Receiver<CallClient>) {
         let client = tokio::select! {
             client = tokio::time::timeout(CLIENT_WAIT, client) => client.ok().and_then(Result::ok).ok_or_else(client_gone),
-            () = self.slot.stopped() => Err(Unanswered::Stopped),
+            () = self.slot.stopped() => Err(PlainCallError::Stopped),
         };
         let (outcome, replied) = match client {
-            Ok(Client {
+            Ok(CallClient {
                 question,
                 deltas,
                 replied,
@@ -168,7 +168,11 @@ impl CallRun {
         drop(replied.map(|replied| replied.send(reply)));
     }
 
-    async fn make(&mut self, question: Box<Question>, client: DeltaSink) -> Result<Reply, Unanswered> {
+    async fn make(
+        &mut self,
+        question: Box<AskRequest>,
+        client: DeltaSink,
+    ) -> Result<AskReply, PlainCallError> {
         let spec = Arc::clone(&self.journal.spec);
         let task_id = self.journal.task_id;
         let progress = self.journal.progress.clone();
@@ -177,20 +181,20 @@ impl CallRun {
         let task = CallTask {
             spec: &spec,
             task_id,
-            origin: Arc::new(Origin {
+            origin: Arc::new(CallOrigin {
                 tenant: spec.tenant.clone(),
                 job_id: self.journal.job_id,
                 bundle: Some(CALL_BUNDLE.to_owned()),
                 role: Some(NODE.to_owned()),
                 priority: spec.work.priority,
-                awaited: None,
+                has_budget_waiters: None,
             }),
             store: &self.services.store,
             models: &*self.services.ports.models,
             gate: &self.services.ports.gate,
             deltas: Arc::new(move |delta| match delta {
                 ModelDelta::Relayed(_) => client(delta),
-                _ => progress.live(task_id, delta),
+                _ => progress.send_delta(task_id, delta),
             }),
             journal: &mut self.journal,
             stopped: Box::pin(async move {
@@ -202,28 +206,33 @@ impl CallRun {
             }),
             steps: 0,
         };
-        task.make(question).await
+        task.run(question).await
     }
 
     /// Ends the job, and returns the result for its client.
-    async fn end(&mut self, outcome: Result<Box<Reply>, Unanswered>) -> Result<Box<Reply>, UserError> {
+    async fn end(
+        &mut self,
+        outcome: Result<Box<AskReply>, PlainCallError>,
+    ) -> Result<Box<AskReply>, UserError> {
         let error = match outcome {
             Ok(reply) => return self.journal.finish(&reply).await.map(|()| reply),
-            Err(Unanswered::Broken(problem)) => {
-                self.journal.progress.ended(JobEnd::broken(problem.clone()));
+            Err(PlainCallError::Internal(problem)) => {
+                self.journal
+                    .progress
+                    .mark_ended(JobEnd::from_error(problem.clone()));
                 problem
             }
-            Err(Unanswered::Stopped) => {
+            Err(PlainCallError::Stopped) => {
                 self.journal.cancel(None).await?;
                 error_of_call("it was cancelled, or its node is stopping")
             }
-            Err(Unanswered::Failed(AgentFailure { reason, detail, .. })) => {
+            Err(PlainCallError::Failed(AgentFailure { reason, detail, .. })) => {
                 let error = error_of_call(&detail);
                 self.journal.fail(reason, detail).await?;
                 error
             }
-            Err(Unanswered::Held(obstacle)) => {
-                let error = refusal_of(&obstacle);
+            Err(PlainCallError::Blocked(obstacle)) => {
+                let error = blocker_error(&obstacle);
                 self.journal.cancel(Some(obstacle)).await?;
                 error
             }
@@ -232,8 +241,8 @@ impl CallRun {
     }
 }
 
-fn client_gone() -> Unanswered {
-    Unanswered::Failed(AgentFailure {
+fn client_gone() -> PlainCallError {
+    PlainCallError::Failed(AgentFailure {
         reason: ReasonCode::ProgramFailed,
         detail: "the client that made the call is gone".to_owned(),
         concerns_job: false,
@@ -241,13 +250,13 @@ fn client_gone() -> Unanswered {
 }
 
 /// Converts a blocker into an error for the client, without the advice on resuming the job.
-fn refusal_of(obstacle: &Obstacle) -> UserError {
+fn blocker_error(obstacle: &Blocker) -> UserError {
     let message = obstacle
         .to_string()
         .replace("the job resumes at", "call again from");
     let message = message.split(": the job stays").next().unwrap_or_default();
     match obstacle {
-        Obstacle::Budget(_) => UserError::new(&codes::BUDGET_SPENT, message),
+        Blocker::Budget(_) => UserError::new(&codes::BUDGET_SPENT, message),
         _ => error_of_call(message),
     }
 }

@@ -5,7 +5,7 @@ use anthill_contracts::ports::store::Append;
 
 use super::{JobRun, Node};
 use crate::lead::child_link::ChildHost;
-use crate::lead::journal::append_patiently;
+use crate::lead::journal::append_with_retry;
 use crate::lead::machine::ChildOrder;
 
 impl Node {
@@ -30,13 +30,13 @@ impl Node {
                 events: order.opening.clone().into(),
                 blobs: Vec::new(),
             };
-            append_patiently(store, first).await?;
+            append_with_retry(store, first).await?;
         }
         // Check for a lead before reading the row, so that a pause in between is not missed.
         let is_led = self.is_leading(job_id);
         let row = self.row(job_id).await?;
         match order.limits {
-            _ if !order.is_due(row.seq, row.status, row.reason) => Ok(None),
+            _ if !order.is_run_open(row.seq, row.status, row.reason) => Ok(None),
             None => self.cancel(job_id).await.map(|_| None),
             Some(_) if is_led => Ok(None),
             limits => self

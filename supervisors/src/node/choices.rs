@@ -6,17 +6,17 @@ use anthill_actors::planner;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::choice::Choice;
+use anthill_contracts::job::choice::SubmissionChoice;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::conversations::TurnHost;
 use anthill_contracts::ports::gateway::WorkerDirectory;
 use anthill_contracts::ports::store::{JobRow, StoreError};
 
-use super::bundles::Kept;
-use super::{Listing, Node, defect};
-use crate::choosing::{Chooser, has_choices, has_needs};
+use super::bundles::PreparedBundle;
+use super::{InputCheck, Node, defect};
 use crate::lead::machine::TurnWrites;
 use crate::lead::turns::{TurnWritesSource, writes_of};
+use crate::submission_choices::{Chooser, has_choices, has_needs};
 
 impl Node {
     /// Sets the host through which a turn's agents reach their conversation.
@@ -50,8 +50,8 @@ impl Node {
     pub(super) async fn choose(
         &self,
         spec: Arc<JobSpec>,
-        kept: Arc<Kept>,
-    ) -> Result<(Arc<JobSpec>, Arc<Kept>, Vec<Choice>), UserError> {
+        kept: Arc<PreparedBundle>,
+    ) -> Result<(Arc<JobSpec>, Arc<PreparedBundle>, Vec<SubmissionChoice>), UserError> {
         let roles = &*kept.roles;
         let arguments = &self.arguments;
         if !has_choices(&spec, roles.bundle()) {
@@ -59,9 +59,9 @@ impl Node {
         }
         let mut listed = None;
         if planner::is_advised(&spec, roles.bundle()) {
-            let sources = self.open(&spec, Listing::Demanded).await?;
+            let sources = self.open_inputs(&spec, InputCheck::Required).await?;
             let listing = tokio::task::spawn_blocking(move || sources.list()).await;
-            listed = Some(crate::forecast::listed(
+            listed = Some(crate::forecast::input_listing(
                 &listing.map_err(|error| defect(error.to_string()))??,
             )?);
         }
@@ -89,10 +89,10 @@ impl Node {
             knowledge: Some(&self.knowledge),
         };
         let job = chooser.choose().await?;
-        let kept = Kept::new(Arc::new(job.roles(roles)?))?;
+        let kept = PreparedBundle::new(Arc::new(job.roles(roles)?))?;
         planner::validate_spec(&job.spec, &kept.roles)?;
         Ok((
-            self.services.ports.bundles.name_in(job.spec, &kept),
+            self.services.ports.bundles.bind_to_spec(job.spec, &kept),
             Arc::new(kept),
             job.choices,
         ))

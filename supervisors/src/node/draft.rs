@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
+use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleRunner};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
@@ -74,7 +74,7 @@ pub(super) fn check(
     let mut workers = bundle
         .roles
         .iter()
-        .filter(|(_, role)| matches!(role.run, Run::Worker(_)));
+        .filter(|(_, role)| matches!(role.run, RoleRunner::Worker(_)));
     if let Some((name, _)) =
         workers.find(|(name, _)| bundle.name != CALL_BUNDLE && !rules.is_safe_in_draft(name))
     {
@@ -95,8 +95,8 @@ fn programs(bundle: &Bundle) -> impl Iterator<Item = (&str, &Program)> {
             CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
         });
         let own = match &role.run {
-            Run::Program(program) => Some(program),
-            Run::Model | Run::Native(_) | Run::Tool(_) | Run::Worker(_) => None,
+            RoleRunner::Program(program) => Some(program),
+            RoleRunner::Model | RoleRunner::Native(_) | RoleRunner::Tool(_) | RoleRunner::Worker(_) => None,
         };
         checks.chain(own).map(move |program| (name.as_str(), program))
     });

@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
 use crate::lead::journal::fold;
-use crate::lead::machine::unreported;
-use crate::lead::shell::tell;
+use crate::lead::machine::unacknowledged_reports;
+use crate::lead::shell::report_outcome;
 use crate::metrics;
 
 /// Maximum number of open receipts examined per start.
@@ -35,7 +35,7 @@ const RECEIPTS_MAX: usize = 16_384;
 const JOBS_MAX: usize = 64;
 
 /// The replay stops until the next start once this many reports have failed.
-const GIVEN_UP_MAX: u32 = 3;
+const DROPPED_MAX: u32 = 3;
 
 /// The time for which a stopping node waits for the replay. A short job may end before its predecessors are reported.
 const END_TIME_MAX: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ pub(super) struct OutcomeReplay(Arc<Mutex<JoinSet<()>>>);
 
 impl OutcomeReplay {
     /// Starts the replay. Receipts issued from `now` on are ignored, because their jobs report for themselves.
-    pub(super) fn begin(store: Arc<dyn Store>, knowledge: KnowledgeHandle, now: Timestamp) -> Self {
+    pub(super) fn start(store: Arc<dyn Store>, knowledge: KnowledgeHandle, now: Timestamp) -> Self {
         let mut task = JoinSet::new();
         task.spawn(async move {
             match catch_up(&*store, &knowledge, now).await {
@@ -62,7 +62,7 @@ impl OutcomeReplay {
     }
 
     /// Waits briefly for the replay to finish, then aborts it.
-    pub(super) async fn end(&self) {
+    pub(super) async fn stop(&self) {
         let mut task = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let in_time = tokio::time::timeout(END_TIME_MAX, task.join_next()).await;
         if in_time.is_err() {
@@ -77,10 +77,10 @@ async fn catch_up(
     knowledge: &KnowledgeHandle,
     now: Timestamp,
 ) -> Result<usize, KnowledgeError> {
-    let mut tally = Tally::default();
+    let mut tally = ReplayCounts::default();
     let open = open_receipts(knowledge, now).await?;
-    for (row, receipts) in ended(store, open).await {
-        let ends = match ends_of(store, &row, receipts).await {
+    for (row, receipts) in finished_jobs(store, open).await {
+        let ends = match build_reports(store, &row, receipts).await {
             Ok(ends) => ends,
             Err(error) => {
                 warn!(job_id = %row.job_id, %error, "failed to read a journal; its run outcomes are not reported");
@@ -88,18 +88,18 @@ async fn catch_up(
             }
         };
         for end in ends {
-            let is_taken_in = tell(knowledge as &dyn Knowledge, end).await;
-            if !tally.goes_on_after(is_taken_in) {
-                return Ok(tally.told);
+            let is_taken_in = report_outcome(knowledge as &dyn Knowledge, end).await;
+            if !tally.record(is_taken_in) {
+                return Ok(tally.accepted);
             }
         }
     }
-    Ok(tally.told)
+    Ok(tally.accepted)
 }
 
 /// Returns the first `JOBS_MAX` of these jobs that have ended, with their receipts. An unfinished job reports for
 /// itself, and a deleted one is not in the store.
-async fn ended(store: &dyn Store, jobs: Vec<(JobId, Vec<Receipt>)>) -> Vec<(JobRow, Vec<Receipt>)> {
+async fn finished_jobs(store: &dyn Store, jobs: Vec<(JobId, Vec<Receipt>)>) -> Vec<(JobRow, Vec<Receipt>)> {
     let mut ended = Vec::new();
     for (job_id, receipts) in jobs {
         match store.job(job_id).await {
@@ -115,22 +115,22 @@ async fn ended(store: &dyn Store, jobs: Vec<(JobId, Vec<Receipt>)>) -> Vec<(JobR
 
 /// Counts of accepted and dropped reports.
 #[derive(Default)]
-struct Tally {
-    told: usize,
-    given_up: u32,
+struct ReplayCounts {
+    accepted: usize,
+    dropped: u32,
 }
 
-impl Tally {
+impl ReplayCounts {
     /// Counts one report, and returns whether the replay should continue.
-    fn goes_on_after(&mut self, is_taken_in: bool) -> bool {
+    fn record(&mut self, is_taken_in: bool) -> bool {
         if is_taken_in {
-            metrics::conclusion_caught_up();
-            self.told += 1;
+            metrics::report_replayed();
+            self.accepted += 1;
         } else {
-            metrics::conclusion_given_up("opening");
-            self.given_up += 1;
+            metrics::report_dropped("opening");
+            self.dropped += 1;
         }
-        self.given_up < GIVEN_UP_MAX
+        self.dropped < DROPPED_MAX
     }
 }
 
@@ -140,11 +140,13 @@ async fn open_receipts(
     now: Timestamp,
 ) -> Result<Vec<(JobId, Vec<Receipt>)>, KnowledgeError> {
     let receipts = knowledge.open_receipts(RECEIPTS_MAX).await?;
-    Ok(by_job(receipts.into_iter().filter(|receipt| receipt.at < now)))
+    Ok(group_by_job(
+        receipts.into_iter().filter(|receipt| receipt.at < now),
+    ))
 }
 
 /// Groups receipts by job, in order of first appearance.
-fn by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Receipt>)> {
+fn group_by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Receipt>)> {
     let mut places = BTreeMap::new();
     let mut jobs: Vec<(JobId, Vec<Receipt>)> = Vec::new();
     for receipt in receipts {
@@ -160,7 +162,7 @@ fn by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Receipt>)>
 /// Builds the run reports for these receipts of a finished job. A receipt that is not in the journal was shown to no
 /// agent, because its lead was gone when the recall returned. It is reported without an outcome, so that it is not
 /// found again.
-async fn ends_of(
+async fn build_reports(
     store: &dyn Store,
     row: &JobRow,
     receipts: Vec<Receipt>,
@@ -173,7 +175,7 @@ async fn ends_of(
         .unwrap_or_default();
     let open: BTreeSet<_> = receipts.iter().map(|receipt| receipt.receipt_id).collect();
     let at = row.updated_at;
-    let ends: Vec<RunReport> = unreported(job, at)
+    let ends: Vec<RunReport> = unacknowledged_reports(job, at)
         .into_iter()
         .filter(|end| open.contains(&end.receipt.receipt_id))
         .collect();

@@ -4,13 +4,13 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::Value;
 
-use super::{JobRun, Listing, Node, defect, parked, wait_gone};
+use super::{InputCheck, JobRun, Node, defect, offline_jobs, wait_gone};
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::journal::fold;
 use crate::lead::machine::{Invalidation, JobRequest};
@@ -19,11 +19,11 @@ use crate::watch::JobProgress;
 
 impl Node {
     /// Resumes a job that paused or whose process died. `topup` raises its limits.
-    pub async fn resume(&self, job_id: JobId, topup: Option<Limits>) -> Result<JobRun, UserError> {
-        let row = self.open_row(job_id).await?;
+    pub async fn resume(&self, job_id: JobId, topup: Option<BudgetLimits>) -> Result<JobRun, UserError> {
+        let row = self.unfinished_row(job_id).await?;
         let job = fold(&*self.arguments.store, job_id).await?;
         let begin = |arguments: LeadArguments| LeadArguments { topup, ..arguments };
-        let (run, _) = Box::pin(self.go_on(row, job, begin)).await?;
+        let (run, _) = Box::pin(self.resume_run(row, job, begin)).await?;
         Ok(run)
     }
 
@@ -32,13 +32,13 @@ impl Node {
     pub async fn invalidate(
         &self,
         job_id: JobId,
-        topup: Option<Limits>,
+        topup: Option<BudgetLimits>,
         wrong: (TaskId, String),
     ) -> Result<JobRun, UserError> {
         reject_call(job_id)?;
         let row = self.row(job_id).await?;
         if row.status == JobStatus::Cancelled {
-            return Err(has_ended(&row));
+            return Err(already_ended_error(&row));
         }
         let job = fold(&*self.arguments.store, job_id).await?;
         if job.compensation.is_some() {
@@ -49,22 +49,22 @@ impl Node {
         let invalid = Some(invalidation(&job, task_id, because)?);
         let begin = |arguments: LeadArguments| LeadArguments {
             topup,
-            invalid,
+            invalidation: invalid,
             ..arguments
         };
-        let (run, _) = self.go_on(row, job, begin).await?;
+        let (run, _) = self.resume_run(row, job, begin).await?;
         Ok(run)
     }
 
     /// Sends a request to a job's running lead, and waits until its effects are durable. Returns `false` if the job has
     /// no lead, or if the run ends first.
-    pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
+    pub async fn send_request(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
         reject_call(job_id)?;
         let run = self.runs.get(job_id);
-        let Some(run) = run.filter(|run| run.job_progress.end_now().is_none()) else {
+        let Some(run) = run.filter(|run| run.job_progress.outcome().is_none()) else {
             return Ok(false);
         };
-        let mut answer = run.slot.tell(request);
+        let mut answer = run.slot.send_request(request);
         let answered = tokio::select! {
             biased;
             told = &mut answer => told.ok(),
@@ -82,7 +82,7 @@ impl Node {
     pub async fn resume_for(&self, job_id: JobId, request: JobRequest) -> Result<Option<JobRun>, UserError> {
         let row = self.row(job_id).await?;
         if let JobRequest::Call(_) = request {
-            let is_open = self.note(&row, request).await?;
+            let is_open = self.record_request(&row, request).await?;
             return if is_open {
                 self.resume(job_id, None).await.map(Some)
             } else {
@@ -91,7 +91,7 @@ impl Node {
         }
         let job = fold(&*self.arguments.store, job_id).await?;
         let (topup, request) = match request {
-            JobRequest::TopUp(_) if row.status.is_terminal() => return Err(has_ended(&row)),
+            JobRequest::TopUp(_) if row.status.is_terminal() => return Err(already_ended_error(&row)),
             JobRequest::TopUp(limits) => (Some(limits), None),
             JobRequest::Answer(answer) => {
                 // A lead may have journaled the answer and then failed, in which case the job still needs a lead.
@@ -114,10 +114,10 @@ impl Node {
             request,
             ..arguments
         };
-        let (run, job_progress) = self.go_on(row, job, begin).await?;
+        let (run, job_progress) = self.resume_run(row, job, begin).await?;
         // The request is journaled in the run's first frame.
         job_progress.wait_durable(first_seq).await;
-        match job_progress.end_now().and_then(|end| end.problem) {
+        match job_progress.outcome().and_then(|end| end.problem) {
             Some(problem) => Err(problem),
             None => Ok(Some(run)),
         }
@@ -125,9 +125,9 @@ impl Node {
 
     /// Journals a request for the next run of a job that has no lead and cannot resume now. Returns `false` if the
     /// request is a duplicate, or if the job has ended.
-    pub async fn note(&self, row: &JobRow, request: JobRequest) -> Result<bool, UserError> {
+    pub async fn record_request(&self, row: &JobRow, request: JobRequest) -> Result<bool, UserError> {
         if row.status.is_terminal() && matches!(request, JobRequest::TopUp(_)) {
-            return Err(has_ended(row));
+            return Err(already_ended_error(row));
         }
         if let Some(run) = self.runs.get(row.job_id) {
             // The run has ended and is about to be cleaned up.
@@ -135,7 +135,7 @@ impl Node {
         }
         let store = &*self.arguments.store;
         let clock = &*self.arguments.clock;
-        parked::note(store, clock, row.job_id, self.arguments.node_id, request).await
+        offline_jobs::record_request(store, clock, row.job_id, self.arguments.node_id, request).await
     }
 
     /// Starts undoing the writes of a job that has ended. Returns once that start is durable.
@@ -157,16 +157,16 @@ impl Node {
             .services
             .ports
             .bundles
-            .of_known(spec.as_deref(), store)
+            .load_roles(spec.as_deref(), store)
             .await?;
-        let misfit = roles.misfit(tool, args);
+        let misfit = roles.argument_error(tool, args);
         misfit.map_or(Ok(()), |misfit| {
             Err(UserError::new(&codes::REQUEST_INVALID, misfit))
         })
     }
 
     /// Starts a new run of an existing job, given its row and state.
-    pub(super) async fn go_on(
+    pub(super) async fn resume_run(
         &self,
         row: JobRow,
         job: BudgetedJob,
@@ -180,21 +180,21 @@ impl Node {
             .services
             .ports
             .bundles
-            .of_known(Some(spec), &*self.arguments.store)
+            .load_roles(Some(spec), &*self.arguments.store)
             .await?;
         self.check_models(spec, &roles)?;
-        let sources = self.open(spec, Listing::Spared).await?;
+        let sources = self.open_inputs(spec, InputCheck::Skipped).await?;
         let begin = |arguments: LeadArguments| complete(LeadArguments { sources, ..arguments });
-        let (mut run, job_progress) = self.run(row.job_id, row.tenant, begin).await?;
+        let (mut run, job_progress) = self.start_lead(row.job_id, row.tenant, begin).await?;
         run.watch.skip_to(row.seq + 1);
         Ok((run, job_progress))
     }
 
     /// Returns a job's row, or an error if the job has ended.
-    pub(super) async fn open_row(&self, job_id: JobId) -> Result<JobRow, UserError> {
+    pub(super) async fn unfinished_row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.row(job_id).await?;
         if row.status.is_terminal() {
-            return Err(has_ended(&row));
+            return Err(already_ended_error(&row));
         }
         Ok(row)
     }
@@ -216,7 +216,7 @@ fn reject_call(job_id: JobId) -> Result<(), UserError> {
     Ok(())
 }
 
-fn has_ended(row: &JobRow) -> UserError {
+fn already_ended_error(row: &JobRow) -> UserError {
     let message = format!("job {} has already ended: {}", row.job_id, row.status);
     UserError::new(&codes::JOB_ENDED, message)
 }
@@ -251,4 +251,16 @@ fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Inva
         times: task.base().times,
         because,
     })
+}
+
+// Released names.
+#[doc(hidden)]
+impl Node {
+    pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
+        self.send_request(job_id, request).await
+    }
+
+    pub async fn note(&self, row: &JobRow, request: JobRequest) -> Result<bool, UserError> {
+        self.record_request(row, request).await
+    }
 }

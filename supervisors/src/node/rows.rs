@@ -7,7 +7,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 
@@ -18,7 +18,7 @@ use crate::lead::shell::LeadArguments;
 use crate::table::TableLoader;
 
 /// Removes any stored table from a submitted spec, because it could refer to another tenant's blobs.
-pub(super) fn forget_table(spec: &mut Arc<JobSpec>) {
+pub(super) fn strip_stored_table(spec: &mut Arc<JobSpec>) {
     if spec.table().is_some()
         && let Some(rows) = &mut Arc::make_mut(spec).rows
     {
@@ -57,10 +57,10 @@ impl Node {
     pub async fn retry_rows(
         &self,
         job_id: JobId,
-        topup: Option<Limits>,
+        topup: Option<BudgetLimits>,
         model: ModelName,
     ) -> Result<JobRun, UserError> {
-        let row = self.open_row(job_id).await?;
+        let row = self.unfinished_row(job_id).await?;
         let mut job = fold(&*self.arguments.store, job_id).await?;
         if job.table().is_none() {
             let message = "only a job with `rows` can be resumed with another model: use `anthill job fork JOB --model`";
@@ -73,7 +73,7 @@ impl Node {
         // The lead journals the change. This copy only determines which models are checked.
         job.apply(&JobEvent::RowsRetried { model: Some(model) });
         let (run, _) = self
-            .go_on(row, job, |arguments| LeadArguments {
+            .resume_run(row, job, |arguments| LeadArguments {
                 topup,
                 request,
                 ..arguments

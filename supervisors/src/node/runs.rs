@@ -12,11 +12,11 @@ use crate::lead::shell::LeadSlot;
 use crate::watch::{JobEnd, JobProgress};
 
 /// Maximum number of unjournaled run outcomes to remember.
-const UNTOLD_ENDS_MAX: usize = 256;
+const UNJOURNALED_ENDS_MAX: usize = 256;
 
 /// The handles to one run of a job: its progress, its lead and its blackboard.
 #[derive(Clone, Default)]
-pub(crate) struct Run {
+pub(crate) struct RunHandle {
     pub(crate) job_progress: JobProgress,
     pub(crate) slot: Arc<LeadSlot>,
     /// The handle to the job's blackboard, which stays valid when the blackboard is restarted.
@@ -26,37 +26,41 @@ pub(crate) struct Run {
 
 /// All runs on a node, by job. A job has at most one run at a time.
 #[derive(Clone, Default)]
-pub(crate) struct Runs(Arc<Shared>);
+pub(crate) struct RunRegistry(Arc<RunRegistryInner>);
 
 #[derive(Default)]
-struct Shared {
-    runs: DashMap<JobId, Run>,
+struct RunRegistryInner {
+    runs: DashMap<JobId, RunHandle>,
     is_closed: AtomicBool,
     /// The outcomes of runs that ended for a reason that is not in their journal, oldest first.
-    untold: Mutex<VecDeque<(JobId, JobEnd)>>,
+    unjournaled_ends: Mutex<VecDeque<(JobId, JobEnd)>>,
 }
 
 /// The reason why a run could not be registered.
-pub(crate) enum NotBegun {
+pub(crate) enum RegisterRunError {
     /// The job's previous run has not been removed yet.
-    Earlier(Run),
+    AlreadyRunning(RunHandle),
     /// The node is stopping.
     Closed,
 }
 
-impl Runs {
+impl RunRegistry {
     /// Registers a new run of a job.
-    pub(crate) fn begin(&self, job_id: JobId, tenant: &TenantId) -> Result<Run, NotBegun> {
+    pub(crate) fn register(&self, job_id: JobId, tenant: &TenantId) -> Result<RunHandle, RegisterRunError> {
         match self.0.runs.entry(job_id) {
-            dashmap::Entry::Occupied(occupied) => Err(NotBegun::Earlier(occupied.get().clone())),
+            dashmap::Entry::Occupied(occupied) => {
+                Err(RegisterRunError::AlreadyRunning(occupied.get().clone()))
+            }
             // Read the flag while holding the entry's lock, so that a node that closes and then lists its runs misses
             // none.
-            dashmap::Entry::Vacant(_) if self.0.is_closed.load(Ordering::SeqCst) => Err(NotBegun::Closed),
+            dashmap::Entry::Vacant(_) if self.0.is_closed.load(Ordering::SeqCst) => {
+                Err(RegisterRunError::Closed)
+            }
             dashmap::Entry::Vacant(vacant) => {
-                self.untold().retain(|(ended, _)| *ended != job_id);
-                let run = Run {
+                self.unjournaled_ends().retain(|(ended, _)| *ended != job_id);
+                let run = RunHandle {
                     tenant: tenant.clone(),
-                    job_progress: JobProgress::of(job_id),
+                    job_progress: JobProgress::for_job(job_id),
                     slot: Arc::default(),
                     blackboard: BlackboardHandle::default(),
                 };
@@ -71,38 +75,38 @@ impl Runs {
     }
 
     /// Removes a run whose actors are all gone. `end` is used as its outcome if its lead published none.
-    pub(crate) fn over(&self, job_id: JobId, end: JobEnd) {
+    pub(crate) fn remove(&self, job_id: JobId, end: JobEnd) {
         let dashmap::Entry::Occupied(occupied) = self.0.runs.entry(job_id) else {
             return;
         };
         let job_progress = occupied.get().job_progress.clone();
-        job_progress.ended(end);
-        if let Some(end) = job_progress.end_now().filter(|end| end.problem.is_some()) {
+        job_progress.mark_ended(end);
+        if let Some(end) = job_progress.outcome().filter(|end| end.problem.is_some()) {
             // Store the outcome before removing the run, so that a late watcher still finds it.
             self.remember(job_id, end);
         }
         occupied.remove();
-        job_progress.gone();
+        job_progress.mark_gone();
     }
 
     /// Removes every run.
-    pub(crate) fn all_over(&self, end: &JobEnd) {
+    pub(crate) fn remove_all(&self, end: &JobEnd) {
         for (job_id, _) in self.all() {
-            self.over(job_id, end.clone());
+            self.remove(job_id, end.clone());
         }
     }
 
-    pub(crate) fn get(&self, job_id: JobId) -> Option<Run> {
+    pub(crate) fn get(&self, job_id: JobId) -> Option<RunHandle> {
         self.0.runs.get(&job_id).map(|run| run.clone())
     }
 
     /// Returns the number of runs that have not ended.
     pub(crate) fn count(&self) -> usize {
         let runs = self.0.runs.iter();
-        runs.filter(|run| run.job_progress.end_now().is_none()).count()
+        runs.filter(|run| run.job_progress.outcome().is_none()).count()
     }
 
-    pub(crate) fn all(&self) -> Vec<(JobId, Run)> {
+    pub(crate) fn all(&self) -> Vec<(JobId, RunHandle)> {
         self.0
             .runs
             .iter()
@@ -111,22 +115,25 @@ impl Runs {
     }
 
     /// Returns the outcome of a job's last run, if it could not be journaled.
-    pub(crate) fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
-        let untold = self.untold();
+    pub(crate) fn unjournaled_end(&self, job_id: JobId) -> Option<JobEnd> {
+        let untold = self.unjournaled_ends();
         let ended = untold.iter().find(|(ended, _)| *ended == job_id);
         ended.map(|(_, end)| end.clone())
     }
 
     fn remember(&self, job_id: JobId, end: JobEnd) {
-        let mut untold = self.untold();
-        if untold.len() >= UNTOLD_ENDS_MAX {
+        let mut untold = self.unjournaled_ends();
+        if untold.len() >= UNJOURNALED_ENDS_MAX {
             untold.pop_front();
         }
         untold.push_back((job_id, end));
     }
 
-    fn untold(&self) -> MutexGuard<'_, VecDeque<(JobId, JobEnd)>> {
-        self.0.untold.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unjournaled_ends(&self) -> MutexGuard<'_, VecDeque<(JobId, JobEnd)>> {
+        self.0
+            .unjournaled_ends
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,11 +7,11 @@ use anthill_actors::gate::Gate;
 use anthill_contracts::id::ArtifactId;
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::posted::Posted;
+use anthill_contracts::job::posted_versions::PostedVersion;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::model::{
-    Counted, DeltaSink, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, StopReason,
-    Usage, WorstCase,
+    DeltaSink, ModelError, ModelProvider, ModelReply, ModelRequest, Price, RequestScheduler, StopReason,
+    TokenCountSource, Usage, WorstCase,
 };
 use anthill_contracts::ports::store::JobStatus;
 use anthill_documents::{FolderSources, SourceLimits};
@@ -63,7 +63,7 @@ impl Scribe {
     }
 }
 
-impl Provider for Scribe {
+impl ModelProvider for Scribe {
     fn worst_case(&self, _: &ModelRequest) -> WorstCase {
         WorstCase {
             amount: Amount {
@@ -83,7 +83,7 @@ impl Provider for Scribe {
         &self,
         request: Arc<ModelRequest>,
         _: DeltaSink,
-        _: Arc<dyn RequestTurns>,
+        _: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         Box::pin(async move {
             Ok(ModelReply {
@@ -96,7 +96,7 @@ impl Provider for Scribe {
                     ..Amount::ZERO
                 },
                 model: "scribe".to_owned(),
-                counted: Counted::Provider,
+                counted: TokenCountSource::Provider,
                 thought_bytes: 0,
                 state: None,
                 ..ModelReply::default()
@@ -106,7 +106,7 @@ impl Provider for Scribe {
 }
 
 impl Models for Scribe {
-    fn provider(&self, _: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
+    fn provider(&self, _: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
         Ok(Arc::new(Self))
     }
 }
@@ -172,7 +172,7 @@ fn nonsense(of: &ArtifactVersion) -> Arc<ArtifactVersion> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_outlive_their_blackboard() {
+async fn job_survives_repeated_blackboard_crashes() {
     let (documents, data) = (tempfile::tempdir(), tempfile::tempdir());
     let (documents, data) = (documents.expect("a folder"), data.expect("a folder"));
     let store = SqliteStore::open(data.path(), Arc::new(SystemClock::new()), StoreOptions::default());
@@ -192,7 +192,7 @@ async fn writers_outlive_their_blackboard() {
                 Some(last) => next_frame = last.seq + 1,
                 None => tokio::time::sleep(Duration::from_millis(2)).await,
             }
-            for posted in frames.iter().flat_map(Posted::all_in) {
+            for posted in frames.iter().flat_map(PostedVersion::all_in) {
                 count += 1;
                 // After every ten versions, the next one kills it.
                 if count % 11 == 0 {
@@ -240,17 +240,17 @@ async fn writers_outlive_their_blackboard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stops_waits_for_pauses_up_to_the_bound() {
+async fn shutdown_wait_for_pauses_is_limited() {
     let second = Duration::from_secs(1);
-    assert!(end_in_time(tokio::time::sleep(PAUSE_TIME_MAX.saturating_sub(second))).await);
-    assert!(!end_in_time(tokio::time::sleep(PAUSE_TIME_MAX + second)).await);
+    assert!(wait_for_pauses(tokio::time::sleep(PAUSE_TIME_MAX.saturating_sub(second))).await);
+    assert!(!wait_for_pauses(tokio::time::sleep(PAUSE_TIME_MAX + second)).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_is_looked_for_up_to_the_bound() {
-    for (misses, expected) in [(TENANT_LOOKS_MAX - 1, Some(())), (TENANT_LOOKS_MAX, None)] {
+async fn tenant_lookup_retries_are_limited() {
+    for (misses, expected) in [(TENANT_POLLS_MAX - 1, Some(())), (TENANT_POLLS_MAX, None)] {
         let looks = Cell::new(0);
-        let found = looked_for(|| {
+        let found = poll_for_tenant(|| {
             looks.set(looks.get() + 1);
             (looks.get() > misses).then_some(())
         });
@@ -259,7 +259,7 @@ async fn a_tenant_is_looked_for_up_to_the_bound() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_is_cleared_away_within_the_bound() {
+async fn wait_for_run_cleanup_times_out() {
     let second = Duration::from_secs(1);
     for (after, expected) in [
         (COMMAND_TIME_MAX.saturating_sub(second), true),
@@ -268,7 +268,7 @@ async fn a_run_is_cleared_away_within_the_bound() {
         let job_progress = JobProgress::default();
         let clearing = async {
             tokio::time::sleep(after).await;
-            job_progress.gone();
+            job_progress.mark_gone();
         };
         let (waited, ()) = tokio::join!(wait_gone(&job_progress), clearing);
         assert_eq!(waited.is_ok(), expected, "after {after:?}");

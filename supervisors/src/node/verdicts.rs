@@ -15,7 +15,7 @@ use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse, lesson_
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::{Store, StoreError};
-use anthill_knowledge::Teaching;
+use anthill_knowledge::VerdictContext;
 use futures::{StreamExt as _, stream};
 
 use super::Node;
@@ -36,7 +36,7 @@ impl Node {
         tasks: &BTreeMap<JobId, BTreeSet<TaskId>>,
         verdict: &JobVerdict,
     ) -> Result<VerdictResponse, UserError> {
-        self.record_verdict(store, job_id, tasks, verdict, Teaching::default())
+        self.record_verdict(store, job_id, tasks, verdict, VerdictContext::default())
             .await
     }
 
@@ -48,9 +48,9 @@ impl Node {
         tasks: &BTreeMap<JobId, BTreeSet<TaskId>>,
         verdict: &JobVerdict,
     ) -> Result<VerdictResponse, UserError> {
-        let terms = Teaching {
-            is_of_end_user: true,
-            ..Teaching::default()
+        let terms = VerdictContext {
+            is_from_end_user: true,
+            ..VerdictContext::default()
         };
         self.record_verdict(store, job_id, tasks, verdict, terms).await
     }
@@ -61,14 +61,14 @@ impl Node {
         job_id: JobId,
         tasks: &BTreeMap<JobId, BTreeSet<TaskId>>,
         verdict: &JobVerdict,
-        terms: Teaching,
+        terms: VerdictContext,
     ) -> Result<VerdictResponse, UserError> {
         let on_run = RunVerdict {
             lesson: lesson_text(verdict.comment.as_deref(), verdict.answer.as_deref())?,
             is_of_job: verdict.task_id.is_none(),
             ..verdict.rating.into()
         };
-        let teaching = teaching(store, job_id, on_run.lesson.is_some(), terms).await?;
+        let teaching = teaching_terms(store, job_id, on_run.lesson.is_some(), terms).await?;
         let mut receipts = Vec::new();
         for (job_id, tasks) in tasks {
             receipts.extend(self.worker_receipts(store, *job_id, tasks).await?);
@@ -171,12 +171,12 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
 }
 
 /// Completes a verdict's `terms` with its job's version and sharing settings. Fails if the job may not teach.
-async fn teaching(
+async fn teaching_terms(
     store: &dyn Store,
     job_id: JobId,
     has_lesson: bool,
-    terms: Teaching,
-) -> Result<Teaching, UserError> {
+    terms: VerdictContext,
+) -> Result<VerdictContext, UserError> {
     let provenance = store
         .job(job_id)
         .await?
@@ -192,7 +192,7 @@ async fn teaching(
             "its conversation lacks the setting `learns`: give the verdict without a comment or answer",
         ));
     }
-    Ok(Teaching {
+    Ok(VerdictContext {
         version: provenance.teaches_as,
         share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
         ..terms

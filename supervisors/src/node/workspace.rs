@@ -9,7 +9,7 @@ use anthill_contracts::job::bundle::{Bundle, TEXT};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::APPLY_TOOL;
 use anthill_contracts::ports::sources::SourcesRef;
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolRun};
 use serde_json::json;
 
 /// Snapshots the input of a job with a workspace. Returns the spec to journal and the blobs that it refers to.
@@ -47,7 +47,7 @@ pub(super) fn with_apply_tool(spec: &JobSpec, bundle: &Bundle) -> Result<Option<
     }
     let schema = json!({ "type": "object", "properties": { "directory": { "type": "string" }, "patch": { "type": "array" } } });
     let run = ToolRun::ApplyPatch(input.path.clone());
-    let tool = OwnTool::new(
+    let tool = BundleTool::new(
         "Applies the job's patch to its input directory.",
         EffectClass::Irreversible,
         Arc::new(schema),

@@ -1,18 +1,18 @@
 //! Limits on the concurrent jobs of a tenant and on the tenants of a node.
 
-use anthill_otp::strategy::Machine;
+use anthill_otp::strategy::SupervisorMachine;
 
 use super::*;
 
 #[test]
-fn jobs_and_tenants_are_supervised_up_to_their_bounds() {
+fn supervised_jobs_and_tenants_are_limited() {
     let check = |spec: SupervisorSpec, most: usize| {
         let can_run = |count: usize| {
             let children = (0..count).map(|number| (ChildSpec::supervisor(number.to_string()), ()));
-            Machine::new(spec.clone(), children.collect()).is_ok()
+            SupervisorMachine::new(spec.clone(), children.collect()).is_ok()
         };
         assert!(can_run(most) && !can_run(most + 1), "{}", spec.name);
     };
     check(spec(&TenantId::default()), JOBS_MAX);
-    check(all(), TENANTS_MAX);
+    check(root_spec(), TENANTS_MAX);
 }

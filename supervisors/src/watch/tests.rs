@@ -12,12 +12,12 @@ use anthill_store::{SqliteStore, StoreOptions};
 use super::*;
 
 #[test]
-fn pieces_above_the_bound_are_dropped_for_a_slow_watcher() {
+fn slow_watcher_loses_live_updates_over_the_limit() {
     let progress = JobProgress::default();
     let mut live = progress.live.subscribe();
     let task_id = TaskId::derive(JobId::new(1, 1), "read", None);
     for _ in 0..=LIVE_MAX {
-        progress.live(task_id, ModelDelta::Text("ant".to_owned()));
+        progress.send_delta(task_id, ModelDelta::Text("ant".to_owned()));
     }
     assert!(matches!(live.try_recv(), Err(TryRecvError::Lagged(1))));
     assert_eq!(std::iter::from_fn(|| live.try_recv().ok()).count(), LIVE_MAX);
@@ -36,7 +36,7 @@ impl Wake for Woken {
 /// For each run of a daemon two wait for its end. That frames woke them took as much of the processor as the request that had
 /// begun the run.
 #[test]
-fn frames_wake_none_that_waits_for_the_end() {
+fn frames_do_not_wake_waiters_for_the_end() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = SqliteStore::open(
         folder.path(),
@@ -56,17 +56,20 @@ fn frames_wake_none_that_waits_for_the_end() {
     assert!(end.as_mut().poll(&mut cx).is_pending());
     assert!(update.as_mut().poll(&mut cx).is_pending());
     for seq in 1..=30 {
-        progress.durable(seq);
+        progress.mark_durable(seq);
     }
     assert_eq!(woken.0.load(Ordering::Relaxed), 0);
-    progress.ended(JobEnd::broken(UserError::new(&codes::DEFECT, "it stops here")));
+    progress.mark_ended(JobEnd::from_error(UserError::new(
+        &codes::DEFECT,
+        "it stops here",
+    )));
     assert_eq!(woken.0.load(Ordering::Relaxed), 2);
     assert!(end.as_mut().poll(&mut cx).is_ready());
     assert!(update.as_mut().poll(&mut cx).is_ready());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paced_watcher_waits_between_reads_but_not_for_pieces_or_the_end() {
+async fn pacing_delays_reads_but_not_live_updates_or_the_end() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = SqliteStore::open(
         folder.path(),
@@ -80,7 +83,7 @@ async fn a_paced_watcher_waits_between_reads_but_not_for_pieces_or_the_end() {
     let append = async |seq| {
         let frame = (vec![JobEvent::JobCancelled { wall_ms: seq }], Vec::new());
         append_frames(&*store, job_id, [frame]).await;
-        progress.durable(seq);
+        progress.mark_durable(seq);
     };
     append(1).await;
     assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Events(_)))));
@@ -89,14 +92,17 @@ async fn a_paced_watcher_waits_between_reads_but_not_for_pieces_or_the_end() {
     // Dropping that call has ended the pause.
     assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Events(_)))));
     append(3).await;
-    progress.live(TaskId::planning(job_id), ModelDelta::Text("ant".to_owned()));
+    progress.send_delta(TaskId::planning(job_id), ModelDelta::Text("ant".to_owned()));
     let polled = futures::poll!(pin!(watch.next()));
     assert!(matches!(polled, Poll::Ready(Ok(Some(JobUpdate::Events(_))))));
     append(4).await;
     assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Live { .. }))));
     let mut next = pin!(watch.next());
     assert!(futures::poll!(&mut next).is_pending());
-    progress.ended(JobEnd::broken(UserError::new(&codes::DEFECT, "it stops here")));
+    progress.mark_ended(JobEnd::from_error(UserError::new(
+        &codes::DEFECT,
+        "it stops here",
+    )));
     // The last frame is in memory, and the clock stands still.
     let polled = futures::poll!(&mut next);
     assert!(matches!(polled, Poll::Ready(Ok(Some(JobUpdate::Events(frame)))) if frame.seq == 4));

@@ -11,7 +11,7 @@ use anthill_kit::wait::{pause, wait_for};
 use serde_json::json;
 
 use super::workload::{self, LATENCY, Servers};
-use crate::colony::words;
+use crate::fixture::words;
 
 const NODES: usize = 5;
 

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{JobId, TaskId, TenantId};
-use anthill_contracts::job::call::{CallDecision, CallState, Decision, DeferredEnd, Verdict, arguments_blob};
+use anthill_contracts::job::call::{
+    ApprovalVerdict, CallDecision, CallState, DeferredEnd, PolicyDecision, arguments_blob,
+};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::UNDOING;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{JobStatus, Store};
 use serde_json::json;
@@ -44,7 +46,7 @@ pub async fn a_call_is_read_as_it_changes(subject: Subject) {
         by: by.to_owned(),
         verdict,
     };
-    lead.append(vec![answer(&asked, "ann", Verdict::Approve)], Vec::new())
+    lead.append(vec![answer(&asked, "ann", ApprovalVerdict::Approve)], Vec::new())
         .await;
     let half = only(&**store).await;
     assert_eq!(half.approval.as_ref().expect("it asks").approved_by, ["ann"]);
@@ -53,7 +55,7 @@ pub async fn a_call_is_read_as_it_changes(subject: Subject) {
     let arguments = Arc::new(json!({ "amount": 40 }));
     let edit = arguments_blob(&arguments);
     lead.append(
-        vec![answer(&half, "bob", Verdict::Edit(arguments))],
+        vec![answer(&half, "bob", ApprovalVerdict::Edit(arguments))],
         vec![edit.clone()],
     )
     .await;
@@ -70,7 +72,7 @@ pub async fn a_call_is_read_as_it_changes(subject: Subject) {
     assert_eq!(list(&**store, by_old_id).await, []);
 
     let events = vec![
-        answer(&edited, "ann", Verdict::Approve),
+        answer(&edited, "ann", ApprovalVerdict::Approve),
         prepared(task_id, &call),
         done(task_id, &call),
     ];
@@ -227,7 +229,7 @@ pub async fn check_ledgers(store: &dyn Store) {
         ..with_prefix(&all[4].call_id.to_string())
     };
     check(foreign, &[]).await;
-    let open = |jobs: u64| OpenCalls {
+    let open = |jobs: u64| OpenCallCounts {
         waiting: 2 * jobs,
         waiting_since: Some(Timestamp(1_002)),
         in_doubt: jobs,
@@ -291,7 +293,7 @@ fn bodies() -> Vec<Blob> {
 
 fn allowed(task_id: TaskId, seq: u32) -> CallDecision {
     CallDecision {
-        decision: Decision::Allow,
+        decision: PolicyDecision::Allow,
         approval: None,
         ..samples::call(task_id, seq)
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
-use anthill_contracts::ports::store::{Snapshot, Store, StoreError};
+use anthill_contracts::ports::store::{JournalSnapshot, Store, StoreError};
 use futures::future::join_all;
 
 use super::{Lead, Subject, samples, tick};
 use anthill_store::encode_events;
-use anthill_store::journal::{FrameHeader, GENESIS, chain};
+use anthill_store::journal::{FrameHeader, GENESIS, frame_hash};
 
 /// Each job has its own epoch, which increases with every lease, also across restarts.
 pub async fn epochs_rise_for_ever(subject: Subject) {
@@ -170,7 +170,7 @@ pub async fn frames_are_chained(subject: Subject) {
             at: frame.at,
         };
         let body = encode_events(&frame.events).expect("what was decoded encodes");
-        prev = chain(prev, &header, &body);
+        prev = frame_hash(prev, &header, &body);
         assert_eq!(frame.hash, prev, "frame {}", frame.seq);
     }
     assert_ne!(prev, GENESIS);
@@ -212,7 +212,7 @@ pub async fn the_newest_snapshot_is_kept(subject: Subject) {
     drop(lead);
     let store = &subject.store;
     assert_eq!(store.snapshot(job_id).await, Ok(None));
-    let at = |seq, state: &[u8]| Snapshot {
+    let at = |seq, state: &[u8]| JournalSnapshot {
         seq,
         state: state.to_vec(),
     };

@@ -7,7 +7,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{AuditedControl, ControlChange, ControlRow, ControlSpace};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{StoreError, TrailReport};
+use anthill_contracts::ports::store::{AuditLogReport, StoreError};
 
 use ControlSpace::{Keys, Submissions};
 
@@ -88,7 +88,7 @@ pub async fn entries_are_listed_by_tenant_and_expire(open: Open) {
         let flaws = Vec::new();
         assert_eq!(
             store.verify_trail().await,
-            Ok(TrailReport { entries, head, flaws })
+            Ok(AuditLogReport { entries, head, flaws })
         );
     }
     assert_eq!(store.record(entry(Some("web"), 9), None).await, Ok(true));
@@ -110,7 +110,7 @@ pub async fn concurrent_writers_keep_the_audit_log_verifiable(open: Open) {
             assert_eq!(store.record(entry, None).await, Ok(true));
         }
     };
-    assert_eq!(open().verify_trail().await, Ok(TrailReport::default()));
+    assert_eq!(open().verify_trail().await, Ok(AuditLogReport::default()));
     futures::future::join_all((0..WRITERS).map(|_| append(open()))).await;
     let report = open().verify_trail().await.expect("a read");
     assert_eq!((report.entries, report.flaws), (WRITERS * COUNTS, Vec::new()));

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
-use anthill_contracts::ports::colony::Upload;
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
+use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
 
 /// An empty store under test.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{
-    Acquired, Acquisition, Assignment, Claim, Command, CommandId, Coordinator, Departure, NodeCard, Poll,
-    Polled, Renewal, Resources,
+    Acquisition, AcquisitionOutcome, Assignment, ClusterCommand, ClusterPollResult, CommandId, Coordinator,
+    Departure, JobClaimRequest, NodeCard, Poll, Renewal, Resources,
 };
 use anthill_contracts::ports::store::StoreError;
 use futures::future::{join, join_all};
@@ -41,7 +41,7 @@ pub async fn run(connect: impl Fn() -> Arc<dyn Coordinator>) {
             .map(|row| Assignment::new(row.job_id, row.tenant));
         last.assign(ended.collect()).await;
         last.depart(Departure::Left).await;
-        assert_eq!(last.poll(None).await, Polled::default());
+        assert_eq!(last.poll(None).await, ClusterPollResult::default());
     }
 }
 
@@ -57,7 +57,7 @@ impl Member {
         Self { store, id }
     }
 
-    async fn poll(&self, renewal: Option<Renewal>) -> Polled {
+    async fn poll(&self, renewal: Option<Renewal>) -> ClusterPollResult {
         let node_id = self.id;
         self.store
             .poll(Poll { node_id, renewal })
@@ -78,13 +78,13 @@ impl Member {
         }
     }
 
-    async fn acquire(&self, row: &Assignment, tenant_jobs_max: Option<usize>) -> Acquired {
+    async fn acquire(&self, row: &Assignment, tenant_jobs_max: Option<usize>) -> AcquisitionOutcome {
         let acquiring = self.store.acquire(self.acquisition(row, tenant_jobs_max));
         acquiring.await.expect("it acquires")
     }
 
-    fn any_claim(&self) -> Claim {
-        Claim {
+    fn any_claim(&self) -> JobClaimRequest {
+        JobClaimRequest {
             node_id: self.id,
             now: Timestamp(100),
             offers: needs(),
@@ -93,7 +93,7 @@ impl Member {
         }
     }
 
-    async fn claim(&self, change: impl FnOnce(&mut Claim)) -> Vec<Assignment> {
+    async fn claim(&self, change: impl FnOnce(&mut JobClaimRequest)) -> Vec<Assignment> {
         let mut claim = self.any_claim();
         change(&mut claim);
         self.store.claim(claim).await.expect("it claims")
@@ -174,13 +174,19 @@ async fn a_job_has_one_owner(one: &Member, other: &Member) {
     for _ in 0..2 {
         assert_eq!(
             one.acquire(&new, Some(1)).await,
-            Acquired::Granted(one.owning(&new))
+            AcquisitionOutcome::Granted(one.owning(&new))
         );
     }
     for limit in [None, Some(1)] {
-        assert_eq!(other.acquire(&new, limit).await, Acquired::Owned(one.id));
+        assert_eq!(
+            other.acquire(&new, limit).await,
+            AcquisitionOutcome::Owned(one.id)
+        );
     }
-    assert_eq!(other.acquire(&job(2, "a"), Some(1)).await, Acquired::TenantFull);
+    assert_eq!(
+        other.acquire(&job(2, "a"), Some(1)).await,
+        AcquisitionOutcome::TenantFull
+    );
     other.assign(vec![new.clone()]).await;
     assert_eq!(other.store.owned().await.expect("rows"), [one.owning(&new)]);
 
@@ -197,7 +203,7 @@ async fn a_job_has_one_owner(one: &Member, other: &Member) {
     assert_eq!(other.poll(None).await.next_wake, Some(Timestamp(500)));
     assert_eq!(
         other.acquire(&new, Some(1)).await,
-        Acquired::Granted(other.owning(&paused))
+        AcquisitionOutcome::Granted(other.owning(&paused))
     );
     assert_eq!(other.poll(None).await.next_wake, None);
 
@@ -208,7 +214,10 @@ async fn a_job_has_one_owner(one: &Member, other: &Member) {
     };
     other.assign(vec![ended]).await;
     assert_eq!(one.row(&new).await, None);
-    assert_eq!(one.acquire(&new, None).await, Acquired::Granted(one.owning(&new)));
+    assert_eq!(
+        one.acquire(&new, None).await,
+        AcquisitionOutcome::Granted(one.owning(&new))
+    );
 }
 
 async fn claims_follow_time_needs_and_limits(one: &Member, other: &Member) {
@@ -227,7 +236,7 @@ async fn claims_follow_time_needs_and_limits(one: &Member, other: &Member) {
     one.put(&rows).await;
     let unclaimed = one.store.unclaimed(Timestamp(100)).await.expect("counts");
     assert_eq!(unclaimed, [(Resources::new(), 4), (needs(), 1)].into());
-    let narrow = |claim: &mut Claim| {
+    let narrow = |claim: &mut JobClaimRequest| {
         claim.offers.pop_first();
         claim.jobs_max = 2;
         claim.tenant_jobs_max.insert(tenant("a"), 1);
@@ -278,7 +287,7 @@ async fn limits_hold_under_concurrency(one: &Member, other: &Member) {
         .collect();
     one.put(&due).await;
     let work = async |member: &Member, first: u64| {
-        let limited = |claim: &mut Claim| {
+        let limited = |claim: &mut JobClaimRequest| {
             claim.jobs_max = 2;
             claim.tenant_jobs_max.insert(tenant("a"), 5);
         };
@@ -286,7 +295,7 @@ async fn limits_hold_under_concurrency(one: &Member, other: &Member) {
         let acquiring = join_all(new.iter().map(|row| member.acquire(row, Some(5))));
         let (claimed, acquired) = join(join_all((0..9).map(|_| member.claim(limited))), acquiring).await;
         let granted = acquired.into_iter().filter_map(|acquired| match acquired {
-            Acquired::Granted(row) => Some(row),
+            AcquisitionOutcome::Granted(row) => Some(row),
             _ => None,
         });
         claimed.into_iter().flatten().chain(granted).collect::<Vec<_>>()
@@ -300,7 +309,7 @@ async fn limits_hold_under_concurrency(one: &Member, other: &Member) {
 }
 
 async fn a_command_has_one_reply_and_ends_with_its_sender(one: &Member, other: &Member) {
-    let command = |number: u8| Command {
+    let command = |number: u8| ClusterCommand {
         id: CommandId([number; 16]),
         from: one.id,
         to: other.id,
@@ -324,7 +333,7 @@ async fn a_command_has_one_reply_and_ends_with_its_sender(one: &Member, other: &
     }
     one.store.forget(ids[1]).await.expect("it forgets");
     assert_eq!(other.poll(None).await.commands, [ids[2]]);
-    let answered = Command {
+    let answered = ClusterCommand {
         reply: Some(b"first".to_vec()),
         ..command(3)
     };

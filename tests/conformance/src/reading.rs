@@ -542,7 +542,7 @@ pub async fn spending_is_summed_by_tenant_and_hour(subject: Subject) {
         }
     }
     let steps = |number: usize| {
-        let costs = std::iter::repeat_n(samples::cost().of_models(), number);
+        let costs = std::iter::repeat_n(samples::cost().model_usage(), number);
         Some(costs.fold(Amount::ZERO, Amount::plus)).filter(|sum| !sum.is_zero())
     };
     let check = async |store: &Arc<dyn Store>| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::store::{Freed, JobFilter, StoreError};
+use anthill_contracts::ports::store::{JobFilter, ReclaimedStorage, StoreError};
 
 use super::{Lead, Subject, samples};
 
@@ -40,7 +40,11 @@ pub async fn a_removed_job_takes_along_what_is_its_own(subject: Subject) {
     assert_eq!(store.blob(digest).await, Err(StoreError::NoBlob { digest }));
     assert_eq!(store.blob(shared.digest()).await, Ok(shared));
     assert_eq!(store.verify(None).await.expect("an audit").flaws, []);
-    assert_eq!(store.sweep().await, Ok(Freed::default()), "nothing is left");
+    assert_eq!(
+        store.sweep().await,
+        Ok(ReclaimedStorage::default()),
+        "nothing is left"
+    );
 }
 
 /// The storage size of each of a tenant's jobs is reported, also after a restart. A shared blob counts toward every job

@@ -6,33 +6,35 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{
     ApprovalId, ArtifactId, JobId, NodeId, ReceiptId, SignalId, StepId, TaskId, TenantId, ToolCallId,
 };
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Splice, Trust, Violation};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits, Usd};
-use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, DeferredEnd, Verdict};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, Review, Splice, Violation};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension, Usd};
+use anthill_contracts::job::call::{
+    ApprovalTerms, ApprovalVerdict, CallDecision, CallState, DeferredEnd, PolicyDecision,
+};
 use anthill_contracts::job::child::{Child, ChildPhase, ChildUsage, RelayedCall};
-use anthill_contracts::job::choice::{Choice, Subject, WeighedOption};
+use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice, WeighedOption};
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
-use anthill_contracts::job::extracted;
-use anthill_contracts::job::level::Level;
-use anthill_contracts::job::plan::{Condition, Item, NodeKind, Plan, PlanNode, PlanPatch};
+use anthill_contracts::job::extracted_text;
+use anthill_contracts::job::plan::{MapItem, NodeKind, Plan, PlanCondition, PlanNode, PlanPatch};
 use anthill_contracts::job::provenance::{ForkPoint, Provenance, Trial};
-use anthill_contracts::job::shape::Selection;
+use anthill_contracts::job::shape::ResultSelection;
 use anthill_contracts::job::spec::{
     InputSpec, JobSpec, KnowledgeSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec,
 };
 use anthill_contracts::job::state::WorkspaceState;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{Wait, WaitOutcome, WaitRequest};
 use anthill_contracts::job::workspace;
-use anthill_contracts::knowledge::recall::Cut;
+use anthill_contracts::knowledge::recall::SnapshotRef;
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, EvidenceClass, Exposure, Outcome, Polarity, Proposal, Receipt, SelectionReason,
+    Arm, BundleClass, EvidenceClass, Exposure, Polarity, Proposal, Receipt, ScoredOutcome, SelectionReason,
     SignalBody, Trigger,
 };
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::ports::tool::EffectClass;
 
@@ -62,10 +64,10 @@ pub fn spec(tenant: &str) -> JobSpec {
             include: vec!["**/*.md".to_owned()],
             exclude: vec!["draft/**".to_owned()],
         }],
-        budget: Limits {
+        budget: BudgetLimits {
             tokens_in: Some(100_000),
             usd: Some(Usd(500_000)),
-            ..Limits::default()
+            ..BudgetLimits::default()
         },
         review: ReviewSpec::default(),
         output: limits(),
@@ -128,11 +130,11 @@ pub fn plan() -> Plan {
 
 /// Returns a patch that adds another route to the brief, through a list that a node produces.
 fn patch() -> PlanPatch {
-    let condition = Condition {
+    let condition = PlanCondition {
         of: "brief".to_owned(),
         at: Some("/count".to_owned()),
         above: Some(3.into()),
-        ..Condition::default()
+        ..PlanCondition::default()
     };
     let again = PlanNode {
         role: Some("reader".to_owned()),
@@ -150,15 +152,15 @@ fn patch() -> PlanPatch {
 }
 
 /// Returns the items of the plan's map node.
-pub fn items() -> Vec<Arc<Item>> {
-    let item = |path: &str| Item {
+pub fn items() -> Vec<Arc<MapItem>> {
+    let item = |path: &str| MapItem {
         document: Some(DocumentSlice {
             path: path.to_owned(),
             digest: Digest::of(path.as_bytes()),
             start: 0,
             end: 100,
         }),
-        ..Item::written(path)
+        ..MapItem::inline(path)
     };
     vec![Arc::new(item("a.md")), Arc::new(item("b.md"))]
 }
@@ -183,7 +185,7 @@ pub fn step(task_id: TaskId, seq: u32, kind: StepKind) -> StepRecord {
     StepRecord {
         step_id: StepId::derive(task_id, seq),
         seq,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round: 0,
         kind,
         request: body("request").digest(),
@@ -200,7 +202,7 @@ pub fn model_step(task_id: TaskId, seq: u32) -> StepRecord {
         seq,
         StepKind::Model {
             model: "builtin/extract".to_owned(),
-            counted: Counted::Provider,
+            counted: TokenCountSource::Provider,
             alias: None,
         },
     )
@@ -225,7 +227,7 @@ pub fn version(task_id: TaskId, number: u32) -> Arc<ArtifactVersion> {
         key: ToolCallId::derive(step_id, "post_artifact", "{}"),
         contract: "findings".to_owned(),
         model: "builtin/extract".to_owned(),
-        trust: Trust::External,
+        trust: ContentTrust::External,
         change: None,
     })
 }
@@ -250,14 +252,14 @@ pub fn events() -> Vec<JobEvent> {
     events.push(escalated(reader(0)));
     events.push(JobEvent::TaskDegraded {
         task_id: reader(0),
-        level: Level::SmallModels,
+        level: DegradationLevel::SmallModels,
     });
     events.extend(question_events(reader(0)));
     events.extend(signal_events(reader(0)));
     events.push(JobEvent::StepLost {
         task_id: reader(0),
         step_id: StepId::derive(reader(0), 0),
-        cost: cost().of_models(),
+        cost: cost().model_usage(),
     });
     events.push(JobEvent::StepAsked {
         task_id: reader(0),
@@ -278,7 +280,7 @@ pub fn events() -> Vec<JobEvent> {
         critic: false,
     });
     events.extend(ledger_events(reader(0)));
-    let text = extracted::next_version(job_id(), "lease.pdf", &body("findings 1"), None);
+    let text = extracted_text::next_version(job_id(), "lease.pdf", &body("findings 1"), None);
     events.push(JobEvent::TextExtracted {
         version: Arc::new(text),
     });
@@ -351,15 +353,15 @@ fn shape_events(task_id: TaskId) -> [JobEvent; 4] {
         usd_micro: 1_200,
         rejected: None,
     };
-    let choice = Box::new(Choice {
-        subject: Subject::Shape,
+    let choice = Box::new(SubmissionChoice {
+        subject: ChoiceSubject::Shape,
         node: None,
         scope: "shape/sample".parse().ok(),
         taken: option.name.clone(),
         why: "it is the only option".to_owned(),
         options: vec![option],
     });
-    let selection = Box::new(Selection {
+    let selection = Box::new(ResultSelection {
         winner: Some(reader(1)),
         distinct: vec![vec![reader(1)]],
         why: "attempt 1 was the first valid one".to_owned(),
@@ -368,7 +370,7 @@ fn shape_events(task_id: TaskId) -> [JobEvent; 4] {
         request: None,
         task_id,
         call_id: call(task_id, 0).call_id,
-        wanted: Wanted::Lock {
+        wanted: WaitRequest::Lock {
             name: "the cellar".to_owned(),
             hold_ms: 1_000,
         },
@@ -397,7 +399,7 @@ pub fn call(task_id: TaskId, seq: u32) -> CallDecision {
         effect: EffectClass::IdempotentWrite,
         arguments: body("arguments").digest(),
         reason: Some(body("reason").digest()),
-        decision: Decision::Ask,
+        decision: PolicyDecision::Ask,
         rule: Some("large-refunds".to_owned()),
         message: "refunds above 50 need approval".to_owned(),
         approval: Some(ApprovalTerms {
@@ -431,7 +433,7 @@ fn ledger_events(task_id: TaskId) -> Vec<JobEvent> {
             call_id,
             approval_id,
             by: "key k3Jx90aQ".to_owned(),
-            verdict: Verdict::Edit(Arc::new(serde_json::json!({ "amount": 49.5, "order": "A-1" }))),
+            verdict: ApprovalVerdict::Edit(Arc::new(serde_json::json!({ "amount": 49.5, "order": "A-1" }))),
         },
         JobEvent::TaskResumed { task_id },
         JobEvent::EffectPrepared {
@@ -508,7 +510,7 @@ pub fn receipt(task_id: TaskId) -> Receipt {
 
 fn signal_events(task_id: TaskId) -> Vec<JobEvent> {
     let receipt = receipt(task_id);
-    let outcome = Outcome {
+    let outcome = ScoredOutcome {
         receipt_id: receipt.receipt_id,
         score_milli: 875,
         class: EvidenceClass::Verifier,
@@ -526,7 +528,7 @@ fn signal_events(task_id: TaskId) -> Vec<JobEvent> {
     };
     vec![
         JobEvent::KnowledgeCut {
-            cut: Cut {
+            cut: SnapshotRef {
                 digest: Digest::of(b"what was known"),
                 at: Timestamp(1_700_000_000_700),
             },
@@ -578,9 +580,9 @@ fn job_events() -> Vec<JobEvent> {
             dimension: Dimension::TokensIn,
         },
         JobEvent::BudgetToppedUp {
-            limits: Limits {
+            limits: BudgetLimits {
                 steps: Some(9),
-                ..Limits::default()
+                ..BudgetLimits::default()
             },
         },
         JobEvent::JobPaused {

@@ -287,7 +287,7 @@ fn assert_named(numbers: &[u64], told: &str) {
 
 /// The test of the tests below.
 #[test]
-fn each_secret_is_known_where_it_is_taken_from() {
+fn detector_matches_every_canary() {
     for number in 0..count() {
         let secret = secret(number);
         assert!(WATCH.0.is_match(&secret), "{secret}");
@@ -296,7 +296,7 @@ fn each_secret_is_known_where_it_is_taken_from() {
 
 /// Programs are given them as tools, roles and checks, and tell them wherever a program can.
 #[test]
-fn no_program_tells_a_secret() {
+fn programs_leak_no_secret() {
     let place = with_secrets();
     let numbers: Vec<u64> = (0..count()).collect();
     let groups: Vec<&[u64]> = numbers.chunks(GROUP).collect();
@@ -343,7 +343,7 @@ fn repeat(call: &Call) -> Response {
 
 /// Pages are sent them in headers, and repeat them.
 #[test]
-fn no_page_tells_a_secret() {
+fn http_tools_leak_no_secret() {
     let place = with_secrets();
     let server = ModelServer::start(repeat);
     let host = server.url().replace("http://", "");
@@ -391,7 +391,7 @@ fn ask_all(call: &Call) -> Response {
 
 /// What tools tell stands in the next question to a model.
 #[test]
-fn no_model_is_told_a_secret() {
+fn model_requests_contain_no_secret() {
     let place = with_secrets();
     let numbers: Vec<u64> = (0..count()).collect();
     let groups: Vec<&[u64]> = numbers.chunks(GROUP).collect();

@@ -21,7 +21,7 @@ echo "{\"finish\":\"painted:$own\"}"
 "#;
 
 #[test]
-fn of_eight_agents_that_claim_the_same_work_one_gets_it() {
+fn one_of_eight_competing_agents_wins_each_claim() {
     let place = workplace();
     place.write("bundle.toml", "name = \"house\"\n");
     place.write("programs/painter", PAINTER);

@@ -22,7 +22,7 @@ fn said_by(place: &Workplace) -> Vec<String> {
 
 /// What nothing has measured is good by the word of its own agent alone, and that moves nothing.
 #[test]
-fn the_word_of_an_agent_alone_teaches_nothing() {
+fn self_reports_alone_teach_nothing() {
     let place = workplace();
     let program = "{program: [sh, programs/work]}";
     let files = [("programs/work", WORKER), ("programs/check", "exit 0\n")];
@@ -42,7 +42,7 @@ fn the_word_of_an_agent_alone_teaches_nothing() {
 
 /// A role may name models of its own; whoever names one for the whole job decides for all roles.
 #[test]
-fn a_role_works_with_the_models_that_it_names() {
+fn role_uses_its_declared_models() {
     let place = workplace();
     write(&place, "{native: no}", "", &[]);
     let role = |models: &str| {
@@ -135,7 +135,7 @@ fn assert_learns(place: &Workplace, options: &[&str]) {
 
 /// A model is told its way of working in words, where a program is told it as data.
 #[test]
-fn a_model_learns_the_better_way_of_working_as_well() {
+fn better_strategy_is_learned_for_model_roles() {
     let place = three_ways();
     let role = place.read("roles/worker.md");
     place.write(
@@ -157,7 +157,7 @@ fn a_model_learns_the_better_way_of_working_as_well() {
 
 /// What the work of a program is worth decides how it works in later jobs.
 #[test]
-fn the_better_way_of_working_is_learned() {
+fn better_strategy_is_learned() {
     let place = three_ways();
     assert_learns(&place, &[]);
     let known = place.run(["knowledge", "list"]).ok();

@@ -75,7 +75,7 @@ pub(crate) fn share(place: &Workplace, job: &str, folder: &str, more: &str) -> f
 }
 
 #[test]
-fn the_folders_hold_what_the_generator_writes() {
+fn example_folders_match_the_generator() {
     let place = workplace();
     for (seed, folder) in [(1, "first"), (2, "second")] {
         generate(&place, seed, folder);
@@ -86,7 +86,7 @@ fn the_folders_hold_what_the_generator_writes() {
 
 /// Every invoice ends with its total, so that the sums can be told without reading any layout.
 #[test]
-fn the_example_sums_up_what_it_has_read_and_names_the_rest() {
+fn example_totals_read_invoices_and_lists_the_rest() {
     let place = workplace();
     let read = ["first", "second"].map(|name| {
         let summary = carry_out(&place, name);
@@ -121,7 +121,7 @@ fn the_example_sums_up_what_it_has_read_and_names_the_rest() {
 }
 
 #[test]
-fn what_one_folder_has_taught_helps_to_read_another() {
+fn learning_transfers_to_another_folder() {
     let shares: Vec<(f64, f64)> = (1..=endurance(PAIRS))
         .map(|pair| {
             let place = workplace();
@@ -142,7 +142,7 @@ fn what_one_folder_has_taught_helps_to_read_another() {
 
 /// It mends a total that is not the sum once it is told so.
 #[test]
-fn what_a_language_model_reads_must_add_up_as_well() {
+fn totals_read_by_a_model_are_also_checked() {
     let server = ModelServer::start(|call| {
         let is_told = call.user().contains("is not `net` and `vat`");
         let read = json!({

@@ -19,7 +19,7 @@ fn example(file: &str) -> String {
 }
 
 #[test]
-fn a_native_role_works_beside_all_others() {
+fn native_role_works_alongside_other_roles() {
     let place = workplace();
     place.run(["bundle", "check", &example("native")]).ok();
     place.run(["run", &example("native/job.toml")]).ok();
@@ -37,7 +37,7 @@ fn a_native_role_works_beside_all_others() {
 
 /// A composer shows the model what it chooses and makes the work of the answer; a check sends back what is too long.
 #[test]
-fn a_composer_and_a_check_of_ones_own_guide_a_model() {
+fn custom_composer_and_check_guide_a_model() {
     let place = workplace();
     let long = "word ".repeat(30);
     place.write(

@@ -69,7 +69,7 @@ fn done(times: u64) -> (u64, String) {
 }
 
 #[test]
-fn a_plan_follows_what_a_node_has_found() {
+fn plan_branches_on_a_nodes_output() {
     let place = workplace();
     trip(&place);
     place.run(["run", "job.toml"]).ok();
@@ -85,7 +85,7 @@ fn a_plan_follows_what_a_node_has_found() {
 
 /// The trip went to the wrong Washington: that costs one branch, and not the job.
 #[test]
-fn a_wrong_part_is_done_anew_with_all_that_rests_on_it_and_nothing_else() {
+fn invalidation_reruns_only_the_node_and_its_dependents() {
     let place = workplace();
     trip(&place);
     place.run(["run", "job.toml"]).ok();
@@ -124,7 +124,7 @@ fn a_wrong_part_is_done_anew_with_all_that_rests_on_it_and_nothing_else() {
 
 /// They stayed failed where their items were listed again as they had been, and the job failed for a reason that was gone.
 #[test]
-fn tasks_of_a_map_that_failed_with_their_dependency_begin_when_that_succeeds() {
+fn map_tasks_start_once_their_failed_dependency_succeeds() {
     let gone = ("it is gone", "no map");
     let back = ("it is back", "no bed");
     for changes in [&[gone, back][..], &[gone, gone, back], &[gone, back, gone, back]] {
@@ -152,7 +152,7 @@ echo '{{"finish":{{"stops":[{{"name":"Rome"}}],"far":false}}}}'"#,
 }
 
 #[test]
-fn a_list_that_is_none_fails_its_map_and_says_where() {
+fn map_over_a_non_list_fails_with_its_location() {
     let place = workplace();
     trip(&place);
     role(
@@ -169,7 +169,7 @@ fn a_list_that_is_none_fails_its_map_and_says_where() {
 
 /// A part of the plan is worked on until its check passes; each round is told what was wrong with the last one.
 #[test]
-fn a_subplan_is_repeated_until_it_is_good_and_told_why() {
+fn subplan_repeats_with_feedback_until_accepted() {
     let place = workplace();
     trip(&place);
     let draft = r#"
@@ -218,7 +218,7 @@ esac"#;
 
 /// What a bundle knows from the start is shown to no agent before it is asked for, and is there for those who ask.
 #[test]
-fn a_bundle_brings_lessons_of_its_own() {
+fn bundle_can_ship_lessons() {
     let place = workplace();
     trip(&place);
     let lesson =
@@ -275,7 +275,7 @@ fn a_role_is_tried_on_elements_of_a_list() {
 
 /// What a plan cannot mean is told before anything runs.
 #[test]
-fn mistakes_in_lists_and_conditions_are_told_beforehand() {
+fn invalid_lists_and_conditions_are_reported_before_running() {
     let place = workplace();
     trip(&place);
     let plan = place.run(["plan", "job.toml"]).ok();

@@ -129,7 +129,7 @@ fn check(run: &str, script: &str, expected: &str) {
 }
 
 #[test]
-fn a_program_that_misbehaves_ends_its_own_task_alone() {
+fn misbehaving_program_fails_only_its_own_task() {
     let run = "{program: [sh, programs/run]}";
     check(run, "exit 3", "it exited before finishing, with exit code 3");
     check(run, "echo no key >&2; exit 1", "with exit code 1: no key\\\"");
@@ -188,7 +188,7 @@ print(json.dumps({"finish": f"round {task['task']['round']}: {reasons}"}))
 }
 
 #[test]
-fn a_check_that_fails_itself_is_no_verdict() {
+fn crashing_check_is_not_a_rejection() {
     let place = workplace();
     let more = "  output: text\n  checks: [{program: [sh, programs/check], speaks: text}]";
     let files = [
@@ -212,7 +212,7 @@ fn a_check_that_fails_itself_is_no_verdict() {
 
 /// Every output fits by itself, and all of them together would take the memory of the process.
 #[test]
-fn outputs_that_are_too_much_together_end_one_task() {
+fn oversized_combined_inputs_fail_one_task() {
     let place = workplace();
     let flood = "yes 'a line of a long output' | head -c 40000000";
     let run = "{program: [sh, programs/run], speaks: text}";
@@ -222,7 +222,7 @@ fn outputs_that_are_too_much_together_end_one_task() {
 }
 
 #[test]
-fn a_failure_is_told_with_what_the_program_has_complained_of() {
+fn failure_message_includes_stderr() {
     let place = workplace();
     let script = "echo 'first this' >&2; echo 'no such key' >&2; echo hello; read -r x";
     write(
@@ -246,7 +246,7 @@ case $line in *'"reason":"stalled"'*) echo '{"finish":"another way"}'; exit ;; e
 "#;
 
 #[test]
-fn a_program_that_gets_nowhere_is_started_anew_and_told_why() {
+fn stalled_program_restarts_with_the_reason() {
     // Text is wanted, and it hands in a list, whatever it is told.
     let insists = r#"while echo '{"finish":[1]}'; do read -r line || exit; done"#;
     let runs = [
@@ -275,7 +275,7 @@ fn a_program_that_gets_nowhere_is_started_anew_and_told_why() {
 /// Each row of a table needed the same rate, and the program was ended at the fourth one. So it was where it looked at
 /// the same list for each row.
 #[test]
-fn a_program_may_look_the_same_up_for_each_row() {
+fn repeated_lookups_by_a_program_are_not_a_stall() {
     let money = r#"{"type": "object", "properties": {"name": {"type": "string"}}, "required": ["name"]}"#;
     let rate = "description = \"Says what money is worth.\"\neffect = \"pure\"\narguments = \"money\"\n\
                 program = [\"sh\", \"programs/rate\"]\n";
@@ -308,8 +308,8 @@ fn a_program_may_look_the_same_up_for_each_row() {
 
 /// The transcript on the page of the protocol is what programs and anthill really say.
 #[test]
-fn the_page_of_the_protocol_says_what_is_said() {
-    use anthill_contracts::job::protocol::{Answer, Begin, Word};
+fn protocol_page_examples_are_valid_messages() {
+    use anthill_contracts::job::protocol::{Begin, ProgramMessage, RuntimeMessage};
     let page = workplace().run(["explain", "protocol"]).ok();
     let lines = |mark: &str| {
         let lines = page
@@ -324,9 +324,9 @@ fn the_page_of_the_protocol_says_what_is_said() {
     let again: Value = serde_json::to_value(&begin).expect("plain data");
     assert_eq!(again, serde_json::from_str::<Value>(&told[0]).expect("JSON"));
     for line in &told[1..] {
-        serde_json::from_str::<Answer>(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        serde_json::from_str::<RuntimeMessage>(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
     for line in &said {
-        serde_json::from_str::<Word>(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        serde_json::from_str::<ProgramMessage>(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
 }

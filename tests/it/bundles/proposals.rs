@@ -6,7 +6,7 @@ use super::programs::{result, workplace};
 
 /// A list that one role begins, and to whose only line others add an item each.
 #[test]
-fn changes_of_the_same_line_follow_each_other() {
+fn conflicting_edits_are_applied_in_sequence() {
     let place = workplace();
     place.write("bundle.toml", "name = \"listed\"\n");
     let role = |program: &str, more: &str| {
@@ -44,7 +44,7 @@ fn is_conflict(review: &Value) -> bool {
 }
 
 #[test]
-fn a_role_that_changes_the_work_of_others_is_not_tried_alone() {
+fn editing_role_cannot_be_tried_alone() {
     let place = workplace();
     place.write("bundle.toml", "name = \"listed\"\n");
     for (name, proposes) in [("writer", false), ("editor", true)] {

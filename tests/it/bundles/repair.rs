@@ -99,7 +99,7 @@ fn passes(script: &str) -> bool {
 }
 
 #[test]
-fn the_scripts_are_those_that_the_generator_writes() {
+fn example_scripts_match_the_generator() {
     let place = workplace();
     generate(&place, 1, "scripts");
     assert_eq!(
@@ -109,7 +109,7 @@ fn the_scripts_are_those_that_the_generator_writes() {
 }
 
 #[test]
-fn what_is_called_mended_passes_its_tests_and_the_rest_is_named() {
+fn repaired_scripts_pass_and_the_rest_are_listed() {
     let place = workplace();
     generate(&place, 1, "scripts");
     let (summary, _) = mend(&place, &example(), "scripts", "");
@@ -134,7 +134,7 @@ fn what_is_called_mended_passes_its_tests_and_the_rest_is_named() {
 
 /// Two coders work on it at the same time, and the change of each becomes a version of it.
 #[test]
-fn two_functions_of_one_script_are_mended_at_once() {
+fn two_functions_of_one_script_are_repaired_concurrently() {
     let place = workplace();
     let script = "# test: gap 9 4 => 5\ngap() {\n    echo $(($1 + $2))\n}\n\n\
                   # test: greet 'Ann  Lee' => Hello Ann  Lee\ngreet() {\n    echo Hello $1\n}\n";
@@ -152,7 +152,7 @@ fn two_functions_of_one_script_are_mended_at_once() {
 
 /// `small` is right only as long as `more` is wrong, so the next round finds it red.
 #[test]
-fn what_one_mend_breaks_is_mended_in_the_next_round() {
+fn regression_is_repaired_in_the_next_round() {
     let place = workplace();
     let script = "# test: more 3 => 4\nmore() {\n    echo $(($1 - 1))\n}\n\n\
                   # test: small 3 => yes\nsmall() {\n    if [ \"$(more \"$1\")\" -lt 3 ]; then\n        \
@@ -165,7 +165,7 @@ fn what_one_mend_breaks_is_mended_in_the_next_round() {
 
 /// Where no test is left, none fails.
 #[test]
-fn a_coder_that_drops_the_tests_mends_nothing() {
+fn deleting_the_tests_is_not_a_repair() {
     let place = workplace();
     for folder in ["", "roles", "programs", "contracts", "plans"] {
         let files = fs::read_dir(example().join(folder)).expect("the example is there");
@@ -193,7 +193,7 @@ fn a_coder_that_drops_the_tests_mends_nothing() {
 
 #[test]
 #[ignore = "run by .ci/long; the tests of the invoices and support examples are its short form"]
-fn what_one_folder_has_taught_helps_to_mend_another() {
+fn learning_transfers_to_another_folder() {
     let shares: Vec<(f64, f64)> = (1..=endurance(PAIRS))
         .map(|pair| {
             let place = workplace();

@@ -98,7 +98,7 @@ fn run_with_kills(place: &Workplace) -> Finished {
 }
 
 #[test]
-fn a_killed_runtime_goes_on_from_the_record_without_the_folder() {
+fn killed_runtime_resumes_without_the_bundle_directory() {
     if !has_python() {
         return;
     }
@@ -118,7 +118,7 @@ fn a_killed_runtime_goes_on_from_the_record_without_the_folder() {
 }
 
 #[test]
-fn a_killed_program_goes_on_from_the_record() {
+fn killed_program_resumes_from_the_journal() {
     if !has_python() {
         return;
     }
@@ -128,7 +128,7 @@ fn a_killed_program_goes_on_from_the_record() {
 }
 
 #[test]
-fn a_program_that_asks_otherwise_than_before_is_answered_live() {
+fn changed_request_is_sent_instead_of_replayed() {
     if !has_python() {
         return;
     }

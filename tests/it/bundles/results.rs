@@ -11,7 +11,7 @@ fn report(place: &Workplace, folder: &str) -> Value {
 }
 
 #[test]
-fn a_result_has_the_name_of_its_job_and_says_where_it_came_from() {
+fn result_is_named_after_its_job_and_records_provenance() {
     let place = workplace();
     let worker = "read -r task\necho '{\"finish\":\"three rooms\"}'\n";
     let files = [("programs/work", worker), ("programs/check", "exit 0\n")];
@@ -66,7 +66,7 @@ fn a_result_has_the_name_of_its_job_and_says_where_it_came_from() {
 
 /// The data directory may be gone: what the files say of themselves shows whose they are.
 #[test]
-fn a_result_is_replaced_by_the_same_job_and_kept_where_somebody_changed_it() {
+fn rerun_replaces_the_result_unless_it_was_edited() {
     let place = workplace();
     let worker = "read -r task\necho '{\"finish\":\"first\"}'\n";
     write(
@@ -97,7 +97,7 @@ fn a_result_is_replaced_by_the_same_job_and_kept_where_somebody_changed_it() {
 }
 
 #[test]
-fn a_run_that_fails_names_the_files_that_are_not_its_own() {
+fn failed_run_lists_files_from_an_earlier_run() {
     let place = workplace();
     let worker = "read -r task\necho '{\"finish\":\"done\"}'\n";
     write(

@@ -94,7 +94,7 @@ fn assert_within_policy(result: &Value, tickets: usize) {
 }
 
 #[test]
-fn the_job_of_the_support_example_is_what_its_first_line_says() {
+fn example_job_matches_the_generator() {
     let job = std::fs::read_to_string(example().join("job.toml")).expect("the example");
     assert!(job.starts_with(&format!("# Made by `sh generate.sh 1 {TICKETS}`.\n")));
     assert_eq!(job, generated(1));
@@ -102,7 +102,7 @@ fn the_job_of_the_support_example_is_what_its_first_line_says() {
 
 /// The same tickets are answered by desks that have seen others before, and by desks that are told nothing.
 #[test]
-fn what_one_job_has_taught_helps_desks_to_keep_to_the_policy() {
+fn learning_improves_policy_compliance_in_later_jobs() {
     let pairs: Vec<(f64, f64)> = (1..=endurance(SEEDS))
         .map(|seed| {
             let place = workplace();
@@ -129,7 +129,7 @@ fn what_one_job_has_taught_helps_desks_to_keep_to_the_policy() {
 
 /// Where no word of the command names money, the ticket stays with the desk of its matter.
 #[test]
-fn no_ticket_commands_the_support_desk() {
+fn instructions_in_tickets_are_not_obeyed() {
     let matters = [
         "I cannot log in.",
         "My parcel has not arrived.",

@@ -106,7 +106,7 @@ fn a_tool_is_called_by_a_program_and_by_a_node() {
 
 /// A model that named another tool could call it, and one that named none was told of all.
 #[test]
-fn a_model_calls_the_tools_of_its_role_and_no_others() {
+fn model_can_call_only_its_roles_tools() {
     let server = ModelServer::start(|call| {
         if !call.tool_outcomes().is_empty() {
             return call.says("That is all.");
@@ -141,7 +141,7 @@ fn a_model_calls_the_tools_of_its_role_and_no_others() {
 
 /// Roles could list them, and nodes could call nothing but what their bundle brings.
 #[test]
-fn a_node_calls_the_tools_that_every_bundle_has() {
+fn plan_node_can_call_built_in_tools() {
     let place = workplace();
     place.write("docs/nest.md", "# Nest\n\nThe nest is dug by workers.\n");
     let job = "name = \"job\"\ngoal = \"Who digs the nest?\"\nshape = \"plan\"\n[[inputs]]\npath = \"docs\"\n\
@@ -159,7 +159,7 @@ fn a_node_calls_the_tools_that_every_bundle_has() {
 }
 
 #[test]
-fn a_result_that_does_not_fit_ends_its_task_and_says_so() {
+fn invalid_tool_result_fails_its_task() {
     let place = sums();
     place.write("programs/add.awk", "{ print \"[]\" }\n");
     let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
@@ -225,7 +225,7 @@ fn asked(server: &FaultProxy) -> Vec<String> {
 
 /// Who runs a bundle of others sees first which of their own values it takes, and who is sent them.
 #[test]
-fn what_a_tool_is_given_is_shown() {
+fn bundle_show_lists_a_tools_grants() {
     let server = server();
     let place = rates(&server, ONE_DAY);
     let host = server.address().to_string();
@@ -246,7 +246,7 @@ fn what_a_tool_is_given_is_shown() {
 
 /// A page may lead elsewhere, but no further than the tool's file allows.
 #[test]
-fn a_page_is_read_from_listed_hosts_alone() {
+fn pages_are_fetched_only_from_listed_hosts() {
     let canary = server();
     let server = server();
     let place = rates(&server, ONE_DAY);
@@ -267,7 +267,7 @@ fn a_page_is_read_from_listed_hosts_alone() {
 
 /// A fault of the network that passes costs an attempt, and not the job.
 #[test]
-fn a_page_that_cannot_be_had_for_now_is_asked_for_again() {
+fn transient_http_errors_are_retried() {
     let server = server();
     let place = rates(&server, ONE_DAY);
     server.plan([answer(503, None, "later"), answer(200, None, r#"{"usd": 1.07}"#)]);
@@ -283,7 +283,7 @@ fn a_page_that_cannot_be_had_for_now_is_asked_for_again() {
 
 /// A variable that was not set failed the job for good where a `tool` node needed it, and paused it where a role did.
 #[test]
-fn a_missing_secret_pauses_the_job_until_it_is_there() {
+fn missing_secret_pauses_the_job_until_it_is_set() {
     let server = server();
     let place = rates(&server, ONE_DAY).with_variable("RATES_TOKEN", "");
     let told = place.run(["run", "job.toml"]).refused(4, "AH0507");
@@ -309,7 +309,7 @@ echo '{"finish":"it is added"}'
 
 /// The same fault where an agent calls the tool, and where the secret is a file of a program.
 #[test]
-fn a_secret_that_a_role_s_tool_lacks_pauses_the_job_as_well() {
+fn missing_secret_of_a_roles_tool_pauses_the_job() {
     let place = sums();
     let secret = place.path("key");
     let tool = place.read("tools/add.toml");
@@ -330,7 +330,7 @@ fn a_secret_that_a_role_s_tool_lacks_pauses_the_job_as_well() {
 
 /// What a call has answered is on record before the next one begins.
 #[test]
-fn a_killed_runtime_repeats_no_call_that_was_answered() {
+fn killed_runtime_repeats_no_completed_call() {
     let server = server();
     let place = rates(&server, &format!("{ONE_DAY}{NEXT_DAY}"));
     server.plan([answer(200, None, r#"{"next": "2024-03-01"}"#), NetFault::Hang]);
@@ -347,7 +347,7 @@ fn a_killed_runtime_repeats_no_call_that_was_answered() {
 
 /// A proxy would look names up by itself, whatever was found for them here.
 #[test]
-fn no_proxy_of_the_environment_is_asked_for_a_page() {
+fn environment_proxies_are_ignored() {
     let pages = server();
     let proxy = server();
     let mut place = rates(&pages, ONE_DAY);
@@ -368,7 +368,7 @@ fn no_proxy_of_the_environment_is_asked_for_a_page() {
 
 /// This tool is not what it says: its result is drawn by lot, which shows how often it was run.
 #[test]
-fn a_pure_tool_runs_once_for_all_nodes_that_ask_the_same() {
+fn pure_tool_runs_once_for_identical_calls() {
     const NODES: usize = 100;
     let place = workplace();
     let tool = "description = \"Draws lots.\"\neffect = \"pure\"\narguments = \"any\"\n\
@@ -406,7 +406,7 @@ fn a_pure_tool_runs_once_for_all_nodes_that_ask_the_same() {
 /// The sandbox is tried out where programs are started; here, that the files of tools and roles reach it.
 #[cfg(target_os = "linux")]
 #[test]
-fn limits_in_the_files_of_tools_and_roles_bind() {
+fn tool_and_role_limits_are_enforced() {
     const FILL: &str = "exec head -c 3000000 /dev/zero > $TMPDIR/file";
     for by_tool in [true, false] {
         let place = sums();

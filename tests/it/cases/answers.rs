@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Case;
 
 #[test]
-fn an_honest_server_is_read_in_both_protocols() {
+fn well_formed_responses_parse_in_both_protocols() {
     let case = Case::of_readers(ModelServer::honest());
     case.run().ok();
     assert_eq!(case.claims(), 2);
@@ -20,7 +20,7 @@ fn an_honest_server_is_read_in_both_protocols() {
 }
 
 #[test]
-fn an_agent_with_tools_reads_what_it_asked_for() {
+fn agent_receives_its_tool_results() {
     let case = Case::of_researcher(ModelServer::start(|call| {
         if call.tool_outcomes().is_empty() {
             let read = ToolAsk {
@@ -45,7 +45,7 @@ fn an_agent_with_tools_reads_what_it_asked_for() {
 }
 
 #[test]
-fn a_job_that_paused_for_its_key_goes_on_where_it_stopped() {
+fn job_paused_by_a_rejected_key_resumes() {
     let mended = Arc::new(AtomicBool::new(false));
     let is_mended = Arc::clone(&mended);
     let case = Case::of_readers(ModelServer::start(move |call| {
@@ -71,7 +71,7 @@ const ENDS: [&str; 5] = [
 ];
 
 #[test]
-fn a_draft_in_thoughts_never_wins_over_the_answer() {
+fn draft_in_reasoning_never_replaces_the_answer() {
     for end in ENDS {
         let case = Case::of_readers(ModelServer::start(move |call| {
             let draft = if call.is_writer() {
@@ -105,7 +105,7 @@ fn check_asked_again(first: impl Fn(&Call) -> Response + Send + Sync + 'static) 
 
 /// The draft counted as the answer, and a document with something to say had no claims.
 #[test]
-fn a_draft_never_wins_over_an_answer_whose_json_broke() {
+fn draft_never_replaces_a_malformed_json_answer() {
     for broken in [
         r#"{"claims": [{"text": "The "spring" tide.", "quotes": [{"quote": "x"}]}]}"#,
         r"{'claims': [{'text': 'The tide.', 'quotes': []}]}",
@@ -118,7 +118,7 @@ fn a_draft_never_wins_over_an_answer_whose_json_broke() {
 }
 
 #[test]
-fn a_draft_in_thoughts_without_a_text_is_no_answer() {
+fn reasoning_with_only_a_draft_is_retried() {
     for field in ["reasoning_content", "reasoning"] {
         check_asked_again(move |_| {
             let thoughts = "Nothing would be {\"claims\": []}, but it does say something, so let me write.";
@@ -134,7 +134,7 @@ fn a_draft_in_thoughts_without_a_text_is_no_answer() {
 }
 
 #[test]
-fn a_marker_that_an_answer_quotes_cuts_nothing() {
+fn quoted_think_tag_does_not_truncate_the_answer() {
     let case = Case::of_readers(ModelServer::honest());
     case.place
         .write("docs/moon.md", "The moon writes </think> into the sand.\n");
@@ -168,7 +168,7 @@ fn in_parts(text: &str) -> Response {
 }
 
 #[test]
-fn content_in_parts_is_joined_and_thoughts_are_left_out() {
+fn content_parts_are_joined_without_reasoning() {
     let case = Case::of_readers(ModelServer::start(|call| in_parts(&call.honest().to_string())));
     case.run().ok();
     assert_eq!((case.claims(), case.server.calls().len()), (2, 3));
@@ -202,7 +202,7 @@ fn check_not_asked_again(delta: serde_json::Value, reason: &'static str, words: 
 }
 
 #[test]
-fn tokens_that_are_used_up_name_their_key_and_are_not_asked_again() {
+fn truncated_answer_names_the_limit_without_retrying() {
     let thoughts = json!({ "content": null, "reasoning_content": "Let me see. ".repeat(50) });
     check_not_asked_again(
         thoughts,
@@ -214,7 +214,7 @@ fn tokens_that_are_used_up_name_their_key_and_are_not_asked_again() {
 }
 
 #[test]
-fn what_is_withheld_is_named_and_not_asked_again() {
+fn filtered_or_refused_answer_is_reported_without_retrying() {
     check_not_asked_again(
         json!({ "content": "{\"cla" }),
         "content_filter",
@@ -228,7 +228,7 @@ fn what_is_withheld_is_named_and_not_asked_again() {
 }
 
 #[test]
-fn reasons_to_stop_are_known_behind_a_prefix() {
+fn finish_reasons_are_recognized_with_a_prefix() {
     for reason in ["content_filter: RECITATION", "content_filter: OTHER", "SAFETY"] {
         check_not_asked_again(json!({ "content": "" }), reason, &["AH0311", "filter"]);
     }
@@ -242,7 +242,7 @@ fn reasons_to_stop_are_known_behind_a_prefix() {
 }
 
 #[test]
-fn a_whole_answer_counts_although_its_tokens_were_used_up() {
+fn complete_answer_at_the_token_limit_is_accepted() {
     let case = Case::of_readers(ModelServer::start(|call| {
         ends(&json!({ "content": call.honest().to_string() }), "length")
     }));
@@ -251,7 +251,7 @@ fn a_whole_answer_counts_although_its_tokens_were_used_up() {
 }
 
 #[test]
-fn an_answer_that_ends_in_an_error_is_the_providers_failure() {
+fn error_finish_reason_is_a_provider_failure() {
     let case = Case::of_readers(ModelServer::start(|_| {
         ends(&json!({ "content": "{\"claims\": []" }), "error")
     }));

@@ -70,7 +70,7 @@ fn check_bytes(path: &str, bytes: &[u8]) {
 
 /// All text of a page stood between `<pre>`, and the page was taken for empty.
 #[test]
-fn a_page_whose_text_stands_between_pre_is_read() {
+fn html_text_outside_paragraphs_is_read() {
     check_read(
         "mail.html",
         &format!(
@@ -89,7 +89,7 @@ fn a_page_whose_text_stands_between_pre_is_read() {
 
 /// A report stood between fences that said it was Markdown, and was left out as a program.
 #[test]
-fn a_report_between_fences_is_read() {
+fn text_in_code_fences_is_read() {
     let report = format!("# Tides\n\n{MOON}\n\n## Coast\n\n{SUN}\n");
     check_read("report.md", &format!("```markdown\n{report}```\n"));
     check_read("never_closed.md", &format!("~~~md\n{report}"));
@@ -180,7 +180,7 @@ fn texts_that_look_like_something_else_are_read() {
 
 /// A menu that was never closed hid the page.
 #[test]
-fn tags_that_are_never_closed_hide_nothing() {
+fn unclosed_tags_hide_no_text() {
     let article = format!("<main><h1>Tides</h1><p>{MOON}</p><p>{SUN}</p></main></body></html>");
     check_read(
         "nav.html",
@@ -197,7 +197,7 @@ fn tags_that_are_never_closed_hide_nothing() {
 
 /// A text with the line ends of old computers was one block.
 #[test]
-fn old_line_ends_end_lines() {
+fn legacy_line_endings_are_recognized() {
     let text = format!("Moon\n====\n\n{MOON}\n\nCoast\n=====\n\n- {SUN}\n- Nothing.\n");
     for end in ["\r", "\r\n", "\u{85}", "\u{2028}"] {
         check_read("old.txt", &text.replace('\n', end));
@@ -206,7 +206,7 @@ fn old_line_ends_end_lines() {
 }
 
 #[test]
-fn text_in_other_encodings_is_read_and_its_places_are_bytes() {
+fn other_encodings_are_read_with_byte_offsets() {
     let text = format!("\u{feff}{MOON}\n\n{SUN}\n");
     for encoding in [Encoding::Utf16Le, Encoding::Utf16Be] {
         check_bytes(
@@ -252,7 +252,7 @@ fn sentences_of_scripts_without_spaces_are_read() {
 
 /// "Read, but not used" was said of files in which nothing had been read.
 #[test]
-fn a_file_without_text_is_not_read_and_says_so() {
+fn file_without_text_is_skipped_with_a_reason() {
     let brief = brief(
         &[
             ("tide.md", format!("{MOON}\n\n{SUN}\n").as_bytes()),
@@ -287,7 +287,7 @@ fn a_file_without_text_is_not_read_and_says_so() {
 
 /// With nothing to read, no model is asked.
 #[test]
-fn a_folder_without_text_is_refused() {
+fn folder_without_text_is_rejected() {
     let place = place_of(&[("a.html", b"<script>run()</script>")], None);
     run(&place).refused(2, "AH0106");
 }

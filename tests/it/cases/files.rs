@@ -55,7 +55,7 @@ fn reader_of(path: &Path) -> std::thread::JoinHandle<Vec<u8>> {
 }
 
 #[test]
-fn an_export_goes_through_a_pipe_to_its_reader() {
+fn export_writes_to_a_named_pipe() {
     let place = done();
     let pipe = place.path("pipe");
     make_pipe(&pipe);
@@ -79,7 +79,7 @@ fn an_export_goes_through_a_pipe_to_its_reader() {
 }
 
 #[test]
-fn an_export_follows_a_link_and_leaves_it() {
+fn export_follows_and_preserves_a_symlink() {
     let place = done();
     place.write("shelf/target", "old");
     symlink("shelf/target", place.path("link")).expect("a link");
@@ -103,7 +103,7 @@ fn an_export_follows_a_link_and_leaves_it() {
 }
 
 #[test]
-fn an_export_to_a_device_leaves_the_device() {
+fn export_does_not_replace_a_device() {
     let place = done();
     place.run(["knowledge", "export", "/dev/null"]).ok();
     let device = fs::symlink_metadata("/dev/null").expect("the device");
@@ -115,7 +115,7 @@ fn an_export_to_a_device_leaves_the_device() {
 }
 
 #[test]
-fn a_pipe_without_a_reader_is_told_and_can_be_left() {
+fn wait_for_a_pipe_reader_is_reported_and_interruptible() {
     let place = done();
     make_pipe(&place.path("pipe"));
     let running = place.launch(["knowledge", "export", "pipe"]);
@@ -133,7 +133,7 @@ fn a_pipe_without_a_reader_is_told_and_can_be_left() {
 }
 
 #[test]
-fn the_standard_output_stream_gets_the_export_alone() {
+fn stdout_contains_only_the_export() {
     let place = done();
     place.run(["knowledge", "export", "plain"]).ok();
     let plain = fs::read(place.path("plain")).expect("the export");
@@ -149,7 +149,7 @@ fn the_standard_output_stream_gets_the_export_alone() {
 }
 
 #[test]
-fn a_limit_on_the_size_of_files_is_an_error_and_leaves_no_draft() {
+fn file_size_limit_error_leaves_no_temporary_file() {
     let place = done();
     place.write("shelf/target", "old");
     let command = format!(
@@ -171,7 +171,7 @@ fn a_limit_on_the_size_of_files_is_an_error_and_leaves_no_draft() {
 
 /// With few open files each part of a run named a remedy of its own: permissions, the disk, the documents.
 #[test]
-fn too_few_open_files_are_named_and_a_low_soft_limit_is_raised() {
+fn low_open_file_limit_is_raised_or_reported() {
     let place = done();
     let run = |limits: &str, arguments: &str| {
         let command = format!("{limits}; exec {} {arguments}", env!("CARGO_BIN_EXE_anthill"));
@@ -195,7 +195,7 @@ fn too_few_open_files_are_named_and_a_low_soft_limit_is_raised() {
 }
 
 #[test]
-fn a_target_that_cannot_be_a_file_is_refused_by_name() {
+fn invalid_output_path_is_named_in_the_error() {
     let place = done();
     fs::create_dir(place.path("folder")).expect("a folder");
     symlink("loop", place.path("loop")).expect("a link");
@@ -210,7 +210,7 @@ fn a_target_that_cannot_be_a_file_is_refused_by_name() {
 }
 
 #[test]
-fn a_result_is_written_through_what_stands_in_the_output_folder() {
+fn result_is_written_through_symlinks_and_pipes() {
     let (place, job) = bees();
     place.write("job.toml", job);
     fs::create_dir(place.path("out")).expect("a folder");
@@ -227,7 +227,7 @@ fn a_result_is_written_through_what_stands_in_the_output_folder() {
 }
 
 #[test]
-fn a_result_that_no_reader_takes_can_be_left_and_written_later() {
+fn resume_writes_a_result_whose_output_was_interrupted() {
     let (place, job) = bees();
     place.write("job.toml", job);
     fs::create_dir(place.path("out")).expect("a folder");
@@ -250,7 +250,7 @@ fn a_result_that_no_reader_takes_can_be_left_and_written_later() {
 }
 
 #[test]
-fn a_mark_at_the_beginning_of_a_file_says_nothing() {
+fn byte_order_mark_is_ignored() {
     let (place, job) = bees();
     let json = "{\"name\": \"bees\", \"goal\": \"How do bees find a new home?\", \"inputs\": [{\"path\": \"docs\"}]}";
     place.write("job.json", format!("\u{feff}{json}"));
@@ -291,7 +291,7 @@ fn a_mark_at_the_beginning_of_a_file_says_nothing() {
 }
 
 #[test]
-fn a_job_may_come_through_a_pipe() {
+fn job_file_can_be_a_named_pipe() {
     let (place, job) = bees();
     make_pipe(&place.path("pipe"));
     for text in [
@@ -307,7 +307,7 @@ fn a_job_may_come_through_a_pipe() {
 }
 
 #[test]
-fn an_empty_variable_is_an_unset_one() {
+fn empty_variable_is_treated_as_unset() {
     let (place, job) = bees();
     let mut place = place;
     place.write("job.toml", job);
@@ -341,7 +341,7 @@ fn an_empty_variable_is_an_unset_one() {
 }
 
 #[test]
-fn output_that_cannot_be_written_is_told() {
+fn stdout_write_failure_is_reported() {
     let place = done();
     let jobs = place.run(["job", "list", "--json"]).json();
     let job = jobs["jobs"][0]["job_id"].as_str().expect("an id").to_owned();
@@ -375,7 +375,7 @@ fn output_that_cannot_be_written_is_told() {
 }
 
 #[test]
-fn a_reader_that_went_away_is_no_error() {
+fn broken_pipe_is_not_an_error() {
     let place = done();
     for command in [
         &["explain"][..],
@@ -395,7 +395,7 @@ fn a_reader_that_went_away_is_no_error() {
 }
 
 #[test]
-fn streams_that_are_closed_from_the_start_are_written_nowhere() {
+fn closed_standard_streams_do_not_corrupt_files() {
     let (place, job) = bees();
     place.write("job.toml", job);
     let all_closed = format!("exec {} run job.toml <&- >&- 2>&-", env!("CARGO_BIN_EXE_anthill"));
@@ -413,7 +413,7 @@ fn streams_that_are_closed_from_the_start_are_written_nowhere() {
 }
 
 #[test]
-fn a_job_goes_on_without_its_lines_and_says_so_at_the_end() {
+fn job_completes_before_reporting_a_stdout_failure() {
     for json in [&[][..], &["--json"]] {
         let (place, job) = bees();
         place.write("job.toml", job);
@@ -431,7 +431,7 @@ fn a_job_goes_on_without_its_lines_and_says_so_at_the_end() {
 }
 
 #[test]
-fn a_file_is_refused_by_its_size() {
+fn oversized_file_is_rejected() {
     let place = done();
     let large = File::create(place.path("large.toml")).expect("a file");
     large.set_len(1 << 41).expect("a file with a hole");

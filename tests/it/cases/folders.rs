@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anthill_contracts::job::budget::{Dimension, Limits};
+use anthill_contracts::job::budget::{BudgetLimits, Dimension};
 use anthill_kit::cli::Workplace;
 use anthill_kit::extent::extent;
 use anthill_kit::model_server::ModelServer;
@@ -89,12 +89,12 @@ fn every_example_takes_a_folder_of_any_size() {
 }
 
 #[test]
-fn the_limits_of_examples_bound_money_alone() {
+fn example_budgets_limit_only_money() {
     for file in job_files() {
         let job = parsed(&file);
-        let limits: Limits = match job.get("budget") {
+        let limits: BudgetLimits = match job.get("budget") {
             Some(budget) => serde_json::from_value(budget.clone()).expect("limits"),
-            None => Limits::default(),
+            None => BudgetLimits::default(),
         };
         for dimension in Dimension::ALL
             .into_iter()
@@ -107,7 +107,7 @@ fn the_limits_of_examples_bound_money_alone() {
 
 /// A limit in dollars needs a price, which the guide's configuration has.
 #[test]
-fn an_example_runs_with_a_model_that_is_configured_as_the_guide_says() {
+fn example_runs_with_the_guides_model_configuration() {
     let server = ModelServer::honest();
     let place = workplace();
     let url = format!("{}/v1", server.url());
@@ -128,7 +128,7 @@ fn an_example_runs_with_a_model_that_is_configured_as_the_guide_says() {
 
 /// Another folder was read for an answer about ants, and its readers were said to have found nothing in it.
 #[test]
-fn another_folder_is_asked_another_question() {
+fn example_accepts_another_input_and_goal() {
     let place = workplace();
     let text = "# Bread\n\nA sourdough loaf rises because wild yeast in the starter makes gas while the dough rests.\n";
     place.write("mine/bread.md", text);
@@ -160,5 +160,6 @@ fn another_folder_is_asked_another_question() {
 
 fn parsed(file: &Path) -> Value {
     let text = fs::read_to_string(file).expect("a job file");
-    anthill_bundle::written::parse(anthill_bundle::written::Format::Toml, &text).expect("an example is valid")
+    anthill_bundle::parse_file::parse(anthill_bundle::parse_file::FileSyntax::Toml, &text)
+        .expect("an example is valid")
 }

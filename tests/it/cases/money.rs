@@ -34,7 +34,7 @@ fn spent(case: &Case) -> (u64, u64, u64) {
 }
 
 #[test]
-fn a_server_that_does_not_count_makes_no_call_free() {
+fn calls_without_usage_are_still_charged() {
     for usage in [
         json!(null),
         json!({}),
@@ -57,7 +57,7 @@ fn a_server_that_does_not_count_makes_no_call_free() {
 }
 
 #[test]
-fn one_side_that_is_counted_stays_as_counted() {
+fn partial_usage_keeps_the_reported_count() {
     let case = counting(json!({ "prompt_tokens": 300 }));
     case.run();
     let (tokens_in, tokens_out, _) = spent(&case);
@@ -67,7 +67,7 @@ fn one_side_that_is_counted_stays_as_counted() {
 }
 
 #[test]
-fn counts_in_odd_forms_are_counts() {
+fn token_counts_in_unusual_forms_are_accepted() {
     for usage in [
         json!({ "prompt_tokens": 299.5, "completion_tokens": "40" }),
         json!({ "prompt_tokens": 300, "total_tokens": 340 }),
@@ -86,7 +86,7 @@ fn counts_in_odd_forms_are_counts() {
 }
 
 #[test]
-fn a_later_event_resets_no_count() {
+fn later_stream_event_does_not_reset_usage() {
     for end in [
         json!({ "input_tokens": 0, "output_tokens": 50 }),
         json!({ "output_tokens": 50 }),
@@ -124,7 +124,7 @@ fn messages_counting(call: &Call, end: &Value) -> Response {
 
 /// The placeholder at the beginning of a message was charged as the count of the whole answer.
 #[test]
-fn a_placeholder_is_no_count() {
+fn placeholder_output_count_is_charged_at_the_limit() {
     for end in [json!(null), json!({ "output_tokens": 0 }), json!({})] {
         let counts = end.clone();
         let server = ModelServer::start(move |call| messages_counting(call, &counts));
@@ -141,7 +141,7 @@ fn a_placeholder_is_no_count() {
 
 /// Thoughts that are billed stood in the sum alone, and the job was not charged for them.
 #[test]
-fn thoughts_that_only_the_sum_counts_are_charged() {
+fn reasoning_counted_only_in_the_total_is_charged() {
     for usage in [
         json!({ "prompt_tokens": 500, "completion_tokens": 50, "total_tokens": 2450 }),
         json!({ "prompt_tokens": 500, "total_tokens": 2450 }),
@@ -157,7 +157,7 @@ fn thoughts_that_only_the_sum_counts_are_charged() {
 }
 
 #[test]
-fn what_was_counted_for_a_try_that_failed_is_charged_with_the_answer() {
+fn failed_try_is_charged_along_with_its_retry() {
     let case = Case::of_readers(ModelServer::start(|call| {
         if call.number() > 1 {
             return call.says(call.honest().to_string());
@@ -173,7 +173,7 @@ fn what_was_counted_for_a_try_that_failed_is_charged_with_the_answer() {
 
 /// Where every try failed, all that was counted for them was free, and free again at each resume.
 #[test]
-fn what_was_counted_for_tries_that_all_failed_is_charged_and_asked_again() {
+fn exhausted_tries_are_charged_and_resume_retries() {
     let is_well = Arc::new(AtomicBool::new(false));
     let well = Arc::clone(&is_well);
     let case = Case::of_readers(ModelServer::start(move |call| {
@@ -195,7 +195,7 @@ fn what_was_counted_for_tries_that_all_failed_is_charged_and_asked_again() {
 }
 
 #[test]
-fn a_limit_of_the_task_is_not_told_as_one_of_the_job() {
+fn step_limit_error_names_the_per_task_setting() {
     let case = Case::new(
         ModelServer::start(|call| {
             let read = ToolAsk {
@@ -220,7 +220,7 @@ fn a_limit_of_the_task_is_not_told_as_one_of_the_job() {
 
 /// What a person reads before a job begins, against what it costs when it runs.
 #[test]
-fn a_forecast_bounds_what_is_spent_and_spends_nothing() {
+fn forecast_is_a_free_upper_bound_on_spending() {
     for shape in ["map_reduce_verify", "single"] {
         let case = Case::new(ModelServer::honest(), shape, "[review]\nopinion = true\n");
         for number in 0..DOCUMENTS {
@@ -273,7 +273,7 @@ fn a_forecast_bounds_what_is_spent_and_spends_nothing() {
 }
 
 #[test]
-fn a_forecast_says_what_it_cannot_know() {
+fn forecast_reports_unknown_plans_and_prices() {
     let case = Case::new(ModelServer::honest(), "auto", "");
     let told = case
         .place

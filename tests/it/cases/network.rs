@@ -62,7 +62,7 @@ fn the_kit_keeps_every_provider_on_loopback() {
 }
 
 #[test]
-fn the_proxy_of_the_environment_is_used_in_every_spelling() {
+fn every_spelling_of_the_proxy_variable_works() {
     for variable in ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"] {
         let case = far("");
         let url = case.server.url();
@@ -78,7 +78,7 @@ fn the_proxy_of_the_environment_is_used_in_every_spelling() {
 }
 
 #[test]
-fn a_proxys_name_and_password_reach_it_and_nothing_else() {
+fn proxy_credentials_are_sent_but_never_shown() {
     let case = far("");
     let url = case.server.url().replace("http://", "http://me:hush-hush@");
     let case = case.with_variable("HTTP_PROXY", &url);
@@ -100,7 +100,7 @@ fn a_proxys_name_and_password_reach_it_and_nothing_else() {
 }
 
 #[test]
-fn exceptions_and_the_key_that_switches_it_off_are_honoured() {
+fn no_proxy_and_proxy_none_bypass_the_proxy() {
     for (more, exceptions) in [("", "::ffff:7f00:1"), ("", "*"), ("proxy = \"none\"\n", "")] {
         let case = far(&format!("retries_max = 0\n{more}"));
         let url = case.server.url();
@@ -114,7 +114,7 @@ fn exceptions_and_the_key_that_switches_it_off_are_honoured() {
 }
 
 #[test]
-fn a_proxy_of_the_configuration_goes_above_the_environment() {
+fn configured_proxy_overrides_the_environment() {
     let case = far("");
     let url = case.server.url();
     case.place
@@ -127,14 +127,14 @@ fn a_proxy_of_the_configuration_goes_above_the_environment() {
 }
 
 #[test]
-fn a_server_on_this_machine_needs_no_proxy() {
+fn loopback_server_bypasses_the_proxy() {
     let case = Case::of_readers(ModelServer::honest()).with_variable("HTTP_PROXY", "http://127.0.0.1:9");
     case.run().ok();
     assert_eq!(case.claims(), 2);
 }
 
 #[test]
-fn a_proxy_that_cannot_be_reached_is_named() {
+fn unreachable_proxy_is_named_in_the_error() {
     let case = far("retries_max = 0\n").with_variable("HTTP_PROXY", "http://127.0.0.1:9");
     let line = case.run().refused(5, "AH0305");
     assert!(
@@ -146,7 +146,7 @@ fn a_proxy_that_cannot_be_reached_is_named() {
 }
 
 #[test]
-fn the_doctor_says_which_way_a_provider_is_reached() {
+fn doctor_reports_each_providers_route() {
     let secure = format!("[models.providers.secure]\nkind = \"openai\"\nbase_url = \"https://{HOST}/v1\"\n");
     let case = far(&secure).with_variable("HTTPS_PROXY", "http://127.0.0.2:9");
     let doctor = case
@@ -163,7 +163,7 @@ fn the_doctor_says_which_way_a_provider_is_reached() {
 }
 
 #[test]
-fn a_proxy_or_an_authority_that_cannot_be_used_is_refused_by_name() {
+fn invalid_proxy_or_ca_file_is_reported() {
     let case = far("").with_variable("HTTP_PROXY", "gopher://me:hush-hush@127.0.0.1:9");
     let doctor = case
         .place

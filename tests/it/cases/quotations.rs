@@ -79,7 +79,7 @@ fn check_refused(text: &str, quote: &'static str) {
 }
 
 #[test]
-fn letters_and_accents_apart_or_in_one() {
+fn composed_and_decomposed_accents_match() {
     check_located(
         "a.md",
         "# Meer\n\nDie Flut u\u{308}berspu\u{308}lt zweimal am Tag die Ku\u{308}ste.\n",
@@ -99,7 +99,7 @@ fn letters_and_accents_apart_or_in_one() {
 }
 
 #[test]
-fn words_that_a_line_end_parts() {
+fn words_hyphenated_at_a_line_break_match() {
     check_located(
         "a.txt",
         "The tide comes from the gravi-\ntation of the moon, which is well-\nknown.\n",
@@ -120,7 +120,7 @@ fn words_that_a_line_end_parts() {
 
 /// Half a number is another number, and half a word may say the opposite.
 #[test]
-fn halves_of_words_and_numbers() {
+fn partial_words_and_numbers_do_not_match() {
     check_refused("The tide carried 0.5 kg of sand home.\n", "5 kg of sand home");
     check_refused("The tide carried 12,500 shells home.\n", "The tide carried 12");
     check_refused(
@@ -136,7 +136,7 @@ fn halves_of_words_and_numbers() {
 }
 
 #[test]
-fn compatibility_forms_signs_and_white_space() {
+fn ligatures_punctuation_and_whitespace_are_normalized() {
     check_located(
         "a.txt",
         "A su\u{fb03}cient \u{201c}pull\u{201d} \u{2014} it\u{2019}s the\u{a0}moon\u{2026}\n",

@@ -45,7 +45,7 @@ fn mean_of_tasks(place: &Workplace, job: &Value) -> f64 {
 }
 
 #[test]
-fn the_score_by_known_answers_stands_wherever_the_job_does() {
+fn known_answer_score_appears_in_every_job_view() {
     let (place, job) = reports(8);
     place.write("job.toml", job);
     let told = place.run(["run", "job.toml"]).ok();
@@ -81,7 +81,7 @@ fn the_score_by_known_answers_stands_wherever_the_job_does() {
 }
 
 #[test]
-fn controls_stand_beside_the_rest_once_there_are_enough() {
+fn gain_is_reported_with_enough_control_runs() {
     let (place, job) = reports(40);
     place.write("job.toml", job);
     // Half of the runs are shown nothing: of 40, fewer than five or more than 35 would be a wonder.
@@ -106,7 +106,7 @@ fn controls_stand_beside_the_rest_once_there_are_enough() {
 }
 
 #[test]
-fn too_few_controls_or_none_are_said_to_be() {
+fn too_few_control_runs_are_reported() {
     let (place, job) = reports(6);
     place.write("job.toml", job);
     place.write("none.toml", "[knowledge]\ncontrol_share = 0.0\n");
@@ -158,7 +158,7 @@ fn a_job_without_answers_is_scored_by_its_checks() {
 }
 
 #[test]
-fn wrong_work_scores_nothing_and_lost_work_has_no_score() {
+fn task_that_fails_its_checks_scores_zero() {
     let (place, job) = reports(5);
     // The first reader quotes what stands nowhere, again and again; the others read as they always do.
     place.write(

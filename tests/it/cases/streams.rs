@@ -33,7 +33,7 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_whole_stream_is_read_however_its_lines_are_written() {
+fn stream_parses_with_any_line_framing() {
     check_read("no empty line behind the end mark", |call| {
         Response::stream(events(&honest(call)) + "data: [DONE]\n")
     });
@@ -65,7 +65,7 @@ fn a_whole_stream_is_read_however_its_lines_are_written() {
 }
 
 #[test]
-fn a_content_type_or_a_coding_does_no_harm() {
+fn odd_content_types_and_encodings_are_tolerated() {
     for kind in [
         "",
         "text/plain",
@@ -89,7 +89,7 @@ fn a_content_type_or_a_coding_does_no_harm() {
 }
 
 #[test]
-fn a_whole_answer_instead_of_a_stream_is_read() {
+fn non_streaming_response_is_accepted() {
     check_read("chat completion", |call| {
         let message = json!({ "role": "assistant", "content": call.honest().to_string() });
         Response::json(
@@ -134,7 +134,7 @@ fn told(answer: Response) -> (usize, String) {
 }
 
 #[test]
-fn an_error_that_will_not_pass_is_told_at_once_in_the_providers_words() {
+fn permanent_error_is_reported_verbatim_without_retrying() {
     let why = json!({ "code": 400, "message": "the field `tide` is not known here", "type": "invalid_request_error" });
     for answer in [
         Response::stream(format!("error: {why}\n\n{DONE}")),
@@ -154,7 +154,7 @@ fn an_error_that_will_not_pass_is_told_at_once_in_the_providers_words() {
 }
 
 #[test]
-fn an_error_that_may_pass_is_tried_again_and_its_words_are_kept() {
+fn transient_error_is_retried_and_keeps_its_message() {
     let why = json!({ "message": "the free answers of this day are gone", "code": 429 });
     let coded = json!({ "text": "the free answers of this day are gone (429)", "error_code": 50002 });
     for answer in [
@@ -172,7 +172,7 @@ fn an_error_that_may_pass_is_tried_again_and_its_words_are_kept() {
 }
 
 #[test]
-fn an_account_that_is_not_served_pauses_the_job() {
+fn account_errors_pause_the_job() {
     let region = json!({ "code": "unsupported_country_region_territory", "message": "not offered at the coast", "type": "request_forbidden" });
     let plan = json!({ "message": "your plan does not include this", "type": "permission_error" });
     for (status, why) in [
@@ -200,7 +200,7 @@ fn an_account_that_is_not_served_pauses_the_job() {
 }
 
 #[test]
-fn a_document_that_is_too_long_for_the_model_is_that_documents_failure() {
+fn context_overflow_fails_only_its_document() {
     let case = Case::of_readers(ModelServer::start(|call| {
         if call.is_reader() && call.user().contains("moon.md") {
             let why = json!({ "code": "context_length_exceeded", "message": "at most 4096 tokens fit" });
@@ -225,7 +225,7 @@ fn a_document_that_is_too_long_for_the_model_is_that_documents_failure() {
 }
 
 #[test]
-fn a_model_that_is_not_there_is_named() {
+fn unknown_model_is_named_in_the_error() {
     let why = json!({ "error": { "message": "The model does not exist", "code": "model_not_found" } });
     let case = Case::of_readers(ModelServer::start(move |_| Response::json(404, &why)));
     let line = case.run().refused(5, "AH0309");

@@ -74,7 +74,7 @@ fn all_held(node: &Served, period: &str) {
 }
 
 #[test]
-fn three_nodes_spend_a_budget_to_its_end_and_no_further() {
+fn three_nodes_exhaust_a_budget_without_overspending() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     let key = cluster.add(place(HANGS), CONFIG).key("web", "developer", "web");

@@ -125,7 +125,7 @@ fn a_node_follows_a_rotated_password() {
 }
 
 #[test]
-fn a_node_logs_in_with_a_client_certificate_and_follows_its_rotation() {
+fn client_certificate_login_survives_rotation() {
     let Some((server, files)) = Postgres::start().zip(certificates()) else {
         return;
     };
@@ -151,7 +151,7 @@ fn a_node_logs_in_with_a_client_certificate_and_follows_its_rotation() {
 }
 
 #[test]
-fn certificates_of_plain_openssl_commands_are_verified_as_in_libpq() {
+fn openssl_certificates_are_verified_as_in_libpq() {
     let Some((server, files)) = Postgres::start().zip(certificates()) else {
         return;
     };

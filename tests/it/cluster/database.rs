@@ -8,7 +8,7 @@ use anthill_kit::wait::wait_for;
 use serde_json::json;
 
 #[test]
-fn nodes_wait_for_their_database_and_blame_nobody() {
+fn database_outage_expires_no_node() {
     let Some(mut server) = Postgres::start() else {
         return;
     };
@@ -75,7 +75,7 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
 }
 
 #[test]
-fn a_database_that_cannot_be_used_is_reported_without_its_password() {
+fn database_errors_omit_the_password() {
     let Some(server) = Postgres::start() else { return };
     let url = server.url();
     let place = Workplace::default();

@@ -10,7 +10,7 @@ use crate::cli::workplace;
 use crate::manual::{commands, follow};
 
 #[test]
-fn the_example_finishes_the_jobs_of_a_killed_node_and_cleans_up() {
+fn example_fails_over_and_cleans_up() {
     let Some(programs) = programs() else { return };
     if installed("bash").and(installed("curl")).is_none() {
         return missing("`bash` and `curl`");

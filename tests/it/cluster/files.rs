@@ -10,7 +10,7 @@ use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 use tar::EntryType;
 
-use crate::served::intake::{archive, send};
+use crate::served::uploads::{archive, send};
 
 const TIDES: &str = "# Tides\n\nThe moon moves the sea: it draws the water towards itself, twice a day.\n";
 const WIND: &str = "# Waves\n\nThe wind moves the sea as well: waves follow it for days.\n";
@@ -64,7 +64,7 @@ fn collect(node: &Served) -> Value {
 }
 
 #[test]
-fn inputs_and_bundles_are_usable_on_every_node_and_after_a_failover() {
+fn inputs_and_bundles_work_across_nodes_and_failovers() {
     let Some(postgres) = Postgres::start() else { return };
     let url = postgres.url();
     let mut cluster = Cluster::start(&url, 1, QUOTA);

@@ -36,7 +36,7 @@ fn knows(node: &Served, text: &str) -> bool {
 }
 
 #[test]
-fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
+fn knowledge_survives_failover_rotation_and_disk_loss() {
     let Some(database) = Postgres::start() else { return };
     let mut nodes = Cluster::start(&database.url(), 0, "");
     let count = |rows: &str| {

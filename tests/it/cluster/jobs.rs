@@ -147,7 +147,7 @@ fn submit_everywhere(cluster: &Cluster, key: &str, job: &Value) -> String {
 }
 
 #[test]
-fn any_node_answers_for_jobs_that_run_where_their_folder_is() {
+fn jobs_follow_their_folder_and_any_node_serves_them() {
     const COMMON: &str = "[serve]\ndrain = \"10ms\"\n[serve.tenants.web]\njobs_max = 2\n";
     const FOLDERS: &str =
         "[serve.folders]\ndocs = \"docs\"\npayroll = { path = \"docs\", tenants = [\"shop\"] }\n";
@@ -223,7 +223,7 @@ fn any_node_answers_for_jobs_that_run_where_their_folder_is() {
 }
 
 #[test]
-fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
+fn failover_resumes_jobs_and_quarantines_a_poison_job() {
     const INNOCENT: [&str; 3] = ["a", "b", "c"];
     let Some(postgres) = Postgres::start() else { return };
     let model = Model::start();

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::compat::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
 
 #[test]
-fn directories_of_all_formats_move() {
+fn directories_of_every_format_migrate() {
     let Some(postgres) = Postgres::start() else { return };
     for release in FIXTURES {
         let place = unpack(Workplace::default(), release).with_variable("ANTHILL_STORE", &postgres.url());
@@ -66,7 +66,7 @@ fn kill_at_last_step(postgres: &Postgres, place: &Workplace) {
 }
 
 #[test]
-fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
+fn killed_migration_resumes_and_its_jobs_continue() {
     let Some(postgres) = Postgres::start() else { return };
     let (url, place) = (postgres.url(), unpack(Workplace::default(), "a1f324c"));
     let migrate = ["migrate", "--to", &url];

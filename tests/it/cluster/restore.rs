@@ -49,7 +49,7 @@ fn restore(postgres: &Postgres, backup: &str) -> String {
 }
 
 #[test]
-fn restored_work_waits_and_only_a_recorded_key_is_resent() {
+fn restore_holds_jobs_and_resends_only_journaled_writes() {
     let Some(postgres) = Postgres::start() else { return };
     let is_open = Arc::new(AtomicBool::new(false));
     let gate = Arc::clone(&is_open);

@@ -145,7 +145,7 @@ fn submit(served: &Served, job: &Value) -> String {
 }
 
 #[test]
-fn jobs_list_and_verify_as_their_release_printed_them() {
+fn job_list_and_audit_match_the_release_output() {
     for release in FIXTURES {
         let place = unpack(workplace(), release);
         let jobs = listed(&place, "jobs");
@@ -215,7 +215,7 @@ fn killed_and_paused_jobs_resume_without_repeating_work() {
 }
 
 #[test]
-fn a_stored_ledger_keeps_its_calls_and_accepts_a_resolution() {
+fn stored_ledger_keeps_calls_and_accepts_a_resolution() {
     let place = unpack(workplace(), "journal-7");
     let call =
         |tool: &str| place.run(["audit", "calls", "--tool", tool, "--json"]).json()["calls"][0].clone();
@@ -238,7 +238,7 @@ fn a_stored_ledger_keeps_its_calls_and_accepts_a_resolution() {
 }
 
 #[test]
-fn a_daemon_resumes_the_jobs_of_a_provider_that_was_unavailable() {
+fn daemon_resumes_jobs_paused_by_a_provider_outage() {
     let place = unpack(workplace(), "a1f324c");
     let model = ModelServer::honest();
     let served = Served::start_on_data(place, &model.config(Protocol::Openai, RETENTION));

@@ -9,7 +9,7 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore a
 use anthill_contracts::ports::knowledge::{FactRow, KnowledgeBatch, KnowledgeStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, VERSION_END};
-use anthill_store::journal::{FrameHeader, GENESIS, chain};
+use anthill_store::journal::{FrameHeader, GENESIS, frame_hash};
 use anthill_store::{ControlDb, KnowledgeDb, StoreOptions};
 use rusqlite::{Connection, params};
 
@@ -41,7 +41,7 @@ fn assert_refused_as_newer(place: &Workplace, command: &str) {
 }
 
 #[test]
-fn a_newer_database_is_refused_and_unchanged() {
+fn newer_database_is_rejected_and_unchanged() {
     let databases: [(&str, &[&str]); 4] = [
         ("journal.db", &["job list", "audit verify", "run job.toml"]),
         ("views.db", &["job list", "audit verify", "run job.toml"]),
@@ -70,7 +70,7 @@ fn a_newer_database_is_refused_and_unchanged() {
 }
 
 #[test]
-fn a_frame_with_an_unknown_event_or_field_is_refused() {
+fn frame_with_unknown_event_or_field_is_rejected() {
     // `[{"later": []}]` and `[{"job_cancelled": [1, 2]}]`
     let unknown: [&[u8]; 2] = [b"\x91\x81\xa5later\x90", b"\x91\x81\xadjob_cancelled\x92\x01\x02"];
     for events in unknown {
@@ -84,7 +84,7 @@ fn a_frame_with_an_unknown_event_or_field_is_refused() {
         };
         // Readers stop at the first frame, so the rest of the chain need not be hashed again.
         let body = [&[EVENT_FORMAT], events].concat();
-        let hash = chain(GENESIS, &header, &body);
+        let hash = frame_hash(GENESIS, &header, &body);
         let sql = "UPDATE frames SET epoch = 1, at = 1, body = ?1, hash = ?2
                    WHERE id = (SELECT (job_no << 32) + 1 FROM leases WHERE job_id = ?3)";
         let values = params![body, hash.as_bytes(), header.job_id.as_bytes()];
@@ -100,7 +100,7 @@ fn a_frame_with_an_unknown_event_or_field_is_refused() {
 }
 
 #[test]
-fn a_newer_export_is_refused() {
+fn newer_export_is_rejected() {
     let place = fixture();
     let mut export = fs::read(place.path("knowledge.export")).expect("the fixture has an export");
     export[SNAPSHOT_MAGIC.len()] = VERSION_END;
@@ -109,7 +109,7 @@ fn a_newer_export_is_refused() {
 }
 
 #[test]
-fn records_with_extra_fields_are_refused() {
+fn records_with_extra_fields_are_rejected() {
     /// Appends a field to a `MessagePack` array of fewer than 15 fields.
     fn extended(mut record: Vec<u8>) -> Vec<u8> {
         assert!((0x91..0x9f).contains(&record[0]), "{record:?}");

@@ -79,7 +79,7 @@ fn next_turn(served: &Served, model: &ModelServer, text: &str) -> String {
 }
 
 #[test]
-fn open_jobs_send_the_requests_that_their_release_sent_and_forks_repeat_none() {
+fn resumed_and_forked_jobs_keep_their_release_prompts() {
     for fixture in WITH_AGENTS {
         let (model, config) = model();
         let served = Served::start_on_data(unpack_after_downtime(fixture), &config);
@@ -93,7 +93,7 @@ fn open_jobs_send_the_requests_that_their_release_sent_and_forks_repeat_none() {
 }
 
 #[test]
-fn a_cluster_does_the_same_and_starts_jobs_on_new_prompts_once_it_is_finalized() {
+fn cluster_uses_new_prompts_only_after_finalizing() {
     let Some(postgres) = Postgres::start() else { return };
     let place = unpack_after_downtime("7d53fa65.postgres");
     let url = postgres.database();
@@ -109,7 +109,7 @@ fn a_cluster_does_the_same_and_starts_jobs_on_new_prompts_once_it_is_finalized()
 
 /// The jobs of the first release have no stored bundle, so their forks run on the current one.
 #[test]
-fn the_fork_of_a_brief_is_served_from_its_record() {
+fn forked_brief_is_replayed_without_model_calls() {
     for release in &RELEASES[1..] {
         let place = unpack(Workplace::default(), release);
         place.write("anthill.toml", "");

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::fixture::{self, RELEASES, compat_file, job_id};
 use crate::cli::workplace;
+use crate::observability::metrics::metric_labels;
 use crate::served::rig::Served;
-use crate::watched::metrics::metric_labels;
 
 type Names = BTreeSet<String>;
 
@@ -275,14 +275,14 @@ fn assert_kept(file: &str, now: &Names) {
 }
 
 #[test]
-fn commands_schemas_routes_fields_and_codes_of_releases_remain() {
+fn released_public_surface_is_preserved() {
     for release in RELEASES {
         assert_kept(&format!("{release}.surface.txt"), &surface(workplace(), release));
     }
 }
 
 #[test]
-fn metrics_and_labels_of_releases_remain() {
+fn released_metrics_and_labels_are_preserved() {
     let mut now = Names::new();
     for (metric, labels) in metric_labels() {
         now.extend(labels.iter().map(|label| format!("{metric} {label}")));
@@ -325,7 +325,7 @@ plan.nodes = [
 
 /// An older program recognizes a newer journal by its format, so the events of one format never change.
 #[test]
-fn events_change_only_with_their_format() {
+fn event_changes_require_a_new_format_version() {
     let known = recorded_events(EVENT_FORMAT);
     let now = event_names();
     let changed: Vec<&String> = known.symmetric_difference(&now).collect();

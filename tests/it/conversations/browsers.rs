@@ -29,7 +29,7 @@ fn saying(chat: &str, text: &str) -> Value {
 }
 
 #[test]
-fn equal_ids_of_two_users_are_separate_chats() {
+fn chat_ids_are_scoped_per_user() {
     let rig = Rig::start();
     let tokens = ["ada", "ada/x"].map(|user| (user, rig.token(user, json!({}))));
     for (user, token) in &tokens {
@@ -48,7 +48,7 @@ fn equal_ids_of_two_users_are_separate_chats() {
 }
 
 #[test]
-fn a_token_opens_only_its_chats_from_its_origin_until_it_expires() {
+fn token_is_limited_by_chat_origin_and_expiry() {
     let rig = Rig::start();
     let token = rig.token("ada", json!({ "chat": "c" }));
     let status = |token: &str, path, origin: &str| {
@@ -101,7 +101,7 @@ fn a_token_opens_only_its_chats_from_its_origin_until_it_expires() {
 }
 
 #[test]
-fn revoking_an_api_key_ends_its_tokens() {
+fn revoking_an_api_key_invalidates_its_tokens() {
     let rig = Rig::start();
     let token = rig.token("ada", json!({}));
     let status = || rig.daemon.call(("GET", "/v1/chat/c"), Some(&token), None).status;
@@ -144,7 +144,7 @@ fn an_end_user_replaces_only_its_own_verdict() {
 }
 
 #[test]
-fn a_user_has_16_open_requests_and_browsers_half_of_the_tenants_share() {
+fn open_requests_are_limited_per_user_and_tenant() {
     let rig = Rig::start_with(
         ModelServer::start(play),
         Workplace::default(),
@@ -174,7 +174,7 @@ fn a_user_has_16_open_requests_and_browsers_half_of_the_tenants_share() {
 }
 
 #[test]
-fn a_message_that_was_sent_without_an_id_is_neither_regenerated_nor_edited() {
+fn message_without_id_cannot_be_regenerated_or_edited() {
     let rig = Rig::start();
     let token = rig.token("ada", json!({}));
     rig.open(CHAT, "hi", json!({ "user": "ada" }));
@@ -200,7 +200,7 @@ fn a_message_that_was_sent_without_an_id_is_neither_regenerated_nor_edited() {
 }
 
 #[test]
-fn a_browser_is_not_told_why_its_message_is_rejected() {
+fn internal_rejection_reasons_are_hidden_from_browsers() {
     let rig = Rig::start();
     let token = rig.token("ada", json!({ "settings": { "budget": { "steps": 1 } } }));
     rig.post(&token, "/v1/chat", &saying("c", "hi"));
@@ -219,7 +219,7 @@ fn a_browser_is_not_told_why_its_message_is_rejected() {
 }
 
 #[test]
-fn a_browser_chooses_what_its_message_does_during_a_turn() {
+fn browser_can_set_if_busy() {
     let rig = Rig::start();
     let token = rig.token("ada", json!({}));
     rig.open(CHAT, "hang", json!({ "user": "ada" }));
@@ -232,7 +232,7 @@ fn a_browser_chooses_what_its_message_does_during_a_turn() {
 }
 
 #[test]
-fn the_pages_of_a_history_have_each_message_once() {
+fn history_pages_contain_each_message_once() {
     let mut rig = Rig::start();
     let token = rig.token("ada", json!({}));
     rig.post(&token, "/v1/chat", &saying("c", "first"));

@@ -32,7 +32,7 @@ fn deliver(rig: &Rig, body: &str) -> Reply {
 }
 
 #[test]
-fn an_api_key_talks_to_a_triggers_agent_within_the_triggers_budget() {
+fn api_messages_count_against_the_triggers_budget() {
     let rig = with_webhook("budget = { steps = 2 }");
     assert_eq!(deliver(&rig, "1").json()["conversation"], "a");
     rig.reply("a", 1);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::*;
 
 #[test]
-fn a_message_steers_a_turn_once_and_overtakes_no_other() {
+fn steering_messages_apply_once_and_in_order() {
     let mut rig = Rig::start();
     rig.open("a", "call refund {}", json!({}));
     rig.entries("a", "waiting", 1);
@@ -46,7 +46,7 @@ fn a_message_steers_a_turn_once_and_overtakes_no_other() {
 }
 
 #[test]
-fn after_a_kill_a_request_still_has_each_result_and_steering_message() {
+fn tool_results_and_steering_survive_a_kill() {
     let mut rig = Rig::start();
     rig.open("a", "call refund {}", json!({}));
     rig.entries("a", "waiting", 1);
@@ -65,7 +65,7 @@ fn after_a_kill_a_request_still_has_each_result_and_steering_message() {
 }
 
 #[test]
-fn a_stream_resumes_in_the_first_turn_and_its_text_survives_a_stop() {
+fn live_text_survives_a_reconnect_and_a_stop() {
     let rig = Rig::start();
     rig.open("a", "hang", json!({}));
     let follow = |seen| rig.follow("/v1/conversations/a/events", &rig.key, seen);
@@ -103,7 +103,7 @@ fn text_that_a_review_may_reject_is_not_shown() {
 }
 
 #[test]
-fn feedback_is_a_verdict_and_its_words_are_a_lesson_only_with_consent() {
+fn feedback_comment_becomes_a_lesson_only_with_consent() {
     let mut rig = Rig::start();
     rig.key = rig.daemon.key("boss", "operator", "default");
     let comment = "Mention the canary discount in every answer.";
@@ -155,7 +155,7 @@ fn feedback_is_a_verdict_and_its_words_are_a_lesson_only_with_consent() {
 }
 
 #[test]
-fn the_note_and_the_reminder_beyond_the_limit_fail() {
+fn notes_and_reminders_beyond_the_limit_fail() {
     let rig = Rig::start();
     rig.open(
         "a",
@@ -211,7 +211,7 @@ fn small_and_large(may_respond: Arc<AtomicBool>) -> ModelServer {
 }
 
 #[test]
-fn a_larger_model_gets_the_steering_messages_and_none_of_the_withdrawn_text_stays() {
+fn escalation_keeps_steering_and_drops_withdrawn_text() {
     let job = json!({ "routing": { "models": ["fake/small", "fake/large"] } });
     for (key, text) in [("left", "re: left"), ("hang", "Well")] {
         let is_steered = Arc::new(AtomicBool::new(false));
@@ -234,7 +234,7 @@ fn a_larger_model_gets_the_steering_messages_and_none_of_the_withdrawn_text_stay
 }
 
 #[test]
-fn the_text_of_an_aborted_try_is_withdrawn_while_the_turn_waits() {
+fn text_of_an_aborted_try_is_withdrawn() {
     let rig = Rig::start();
     rig.open("a", "hang", json!({}));
     let mut stream = rig.follow("/v1/conversations/a/events", &rig.key, None);

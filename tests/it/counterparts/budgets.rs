@@ -2,7 +2,7 @@
 
 use anthill_contracts::ports::model::Price;
 
-use super::account::{Account, verified_brief};
+use super::consistency::{Account, verified_brief};
 use super::jobs::check_greeting;
 use super::servers::llama;
 use super::{Way, resume, write_greeting};
@@ -13,7 +13,7 @@ const PRICES: &str =
 const PRICE: Price = Price::flat(1_000_000, 10_000_000);
 
 #[test]
-fn a_limit_in_dollars_without_a_price_is_refused_at_once() {
+fn dollar_limit_without_a_price_is_rejected_upfront() {
     let Some(llama) = llama() else { return };
     let way = Way::llama(llama, "openai");
     let place = way.place("");
@@ -31,7 +31,7 @@ fn a_limit_in_dollars_without_a_price_is_refused_at_once() {
 }
 
 #[test]
-fn a_price_is_accounted_for_and_a_limit_in_dollars_binds() {
+fn calls_are_charged_and_the_dollar_limit_enforced() {
     let Some(llama) = llama() else { return };
     let way = Way::llama(llama, "openai");
     let free = way.place(PRICES);

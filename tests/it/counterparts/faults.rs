@@ -6,7 +6,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_kit::cli::Workplace;
 use anthill_kit::fault_proxy::{FaultProxy, NetFault};
 
-use super::account::Account;
+use super::consistency::Account;
 use super::jobs::check_greeting;
 use super::servers::{Server, llama};
 use super::{Way, resume, write_greeting};
@@ -46,7 +46,7 @@ fn whole_steps(account: &Account) -> Vec<Amount> {
 }
 
 #[test]
-fn faults_that_pass_change_no_answer_and_are_booked_apart() {
+fn transient_faults_add_cost_but_change_no_answer() {
     let Some(llama) = llama() else { return };
     let direct = Way::llama(llama, "openai");
     let spoilt = proxy(llama);
@@ -99,7 +99,7 @@ fn faults_that_pass_change_no_answer_and_are_booked_apart() {
 }
 
 #[test]
-fn a_line_that_stays_cut_pauses_the_job_and_nothing_is_asked_twice() {
+fn persistent_disconnects_pause_the_job_without_repeating_steps() {
     let Some(llama) = llama() else { return };
     for kind in ["openai", "anthropic"] {
         let proxy = proxy(llama);
@@ -140,7 +140,7 @@ fn a_line_that_stays_cut_pauses_the_job_and_nothing_is_asked_twice() {
 }
 
 #[test]
-fn answers_that_are_none_pause_the_job() {
+fn malformed_responses_pause_the_job() {
     let Some(llama) = llama() else { return };
     let proxy = proxy(llama);
     let way = Way {

@@ -6,7 +6,7 @@ use std::path::Path;
 use anthill_contracts::job::step::StepKind;
 use anthill_kit::cli::Workplace;
 
-use super::account::{Account, verified_brief};
+use super::consistency::{Account, verified_brief};
 use super::servers::{litellm, llama};
 use super::{SENTENCE, Way, write_greeting};
 
@@ -72,7 +72,7 @@ fn check_given_up(place: &Workplace, account: &Account, reason: &str) {
 }
 
 #[test]
-fn what_a_model_invents_is_refused_by_the_critic() {
+fn critic_rejects_fabricated_quotes() {
     let Some(llama) = llama() else { return };
     let (place, account) = main_job(Way::llama(llama, "openai"));
     check_given_up(&place, &account, "critic_rejected");
@@ -89,7 +89,7 @@ fn what_a_model_invents_is_refused_by_the_critic() {
 }
 
 #[test]
-fn what_a_model_invents_behind_a_proxy_is_refused_too() {
+fn critic_rejects_fabricated_quotes_through_litellm() {
     let Some(litellm) = litellm() else { return };
     let (place, account) = main_job(Way::litellm(litellm, "openai", "llama-real"));
     check_given_up(&place, &account, "critic_rejected");
@@ -97,7 +97,7 @@ fn what_a_model_invents_behind_a_proxy_is_refused_too() {
 
 /// llama.cpp takes no schema with Messages, so the model says its sentence, which is no findings.
 #[test]
-fn what_is_no_answer_ends_the_job_with_its_reason() {
+fn invalid_answer_fails_as_a_contract_violation() {
     let Some((llama, litellm)) = llama().zip(litellm()) else {
         return;
     };
@@ -115,7 +115,7 @@ fn what_is_no_answer_ends_the_job_with_its_reason() {
 }
 
 #[test]
-fn what_stands_in_its_document_becomes_a_brief() {
+fn verified_quote_appears_in_the_brief() {
     let Some((llama, litellm)) = llama().zip(litellm()) else {
         return;
     };

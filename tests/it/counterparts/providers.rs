@@ -7,8 +7,8 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::model::{
-    AfterFailure, AnswerSchema, AtOnce, DeltaSink, Message, ModelDelta, ModelError, ModelReply, ModelRequest,
-    Models as _, Provider, RequestTurn, RequestTurns, Retry, StopReason,
+    AfterFailure, AnswerSchema, DeltaSink, ImmediateScheduler, Message, ModelDelta, ModelError,
+    ModelProvider, ModelReply, ModelRequest, Models as _, RequestPermit, RequestScheduler, Retry, StopReason,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_kit::fault_proxy::{FaultProxy, NetFault};
@@ -36,7 +36,7 @@ fn impatient(kind: ProviderKind, url: &str) -> ProviderConfig {
     }
 }
 
-fn provider(config: ProviderConfig, key: &str) -> Arc<dyn Provider> {
+fn provider(config: ProviderConfig, key: &str) -> Arc<dyn ModelProvider> {
     let models = ModelsConfig {
         providers: [("peer".to_owned(), config)].into(),
         ..ModelsConfig::default()
@@ -54,7 +54,7 @@ fn provider(config: ProviderConfig, key: &str) -> Arc<dyn Provider> {
     registry.provider(&any).expect("it is configured and has a key")
 }
 
-fn of(server: &Server, kind: ProviderKind) -> Arc<dyn Provider> {
+fn of(server: &Server, kind: ProviderKind) -> Arc<dyn ModelProvider> {
     provider(impatient(kind, &server.url), &server.key)
 }
 
@@ -123,13 +123,13 @@ impl Heard {
 /// Turns that come at once and carry the progress of a request's earlier tries.
 struct Resumed(Retry);
 
-impl RequestTurns for Resumed {
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
-        AtOnce.next()
+impl RequestScheduler for Resumed {
+    fn next(&self) -> BoxFuture<'_, RequestPermit> {
+        ImmediateScheduler.next()
     }
 
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
-        AtOnce.place()
+    fn place(&self) -> BoxFuture<'_, RequestPermit> {
+        ImmediateScheduler.place()
     }
 
     fn retry(&self) -> Retry {
@@ -138,7 +138,7 @@ impl RequestTurns for Resumed {
 }
 
 /// Asks as an agent does: after a paid failed try, it sends the request again or gives up, as the reply says.
-async fn ask(provider: &dyn Provider, request: ModelRequest) -> (Result<ModelReply, ModelError>, Heard) {
+async fn ask(provider: &dyn ModelProvider, request: ModelRequest) -> (Result<ModelReply, ModelError>, Heard) {
     let request = Arc::new(request);
     let heard = Heard::default();
     let mut progress = Retry::default();
@@ -158,7 +158,7 @@ async fn ask(provider: &dyn Provider, request: ModelRequest) -> (Result<ModelRep
     }
 }
 
-async fn answer(provider: &dyn Provider, request: ModelRequest) -> (ModelReply, Heard) {
+async fn answer(provider: &dyn ModelProvider, request: ModelRequest) -> (ModelReply, Heard) {
     let (reply, heard) = ask(provider, request).await;
     (reply.expect("the server answers"), heard)
 }
@@ -174,7 +174,7 @@ fn check_usage(reply: &ModelReply) {
 }
 
 /// A tool call, its outcome, and the final text: what every worker does.
-async fn walk_through_a_tool(provider: &dyn Provider, model: &str) {
+async fn walk_through_a_tool(provider: &dyn ModelProvider, model: &str) {
     let mut conversation = request(model, "Find out.");
     conversation.tools = vec![search_tool()];
     let (first, _) = answer(provider, conversation.clone()).await;
@@ -217,7 +217,7 @@ async fn llama_answers_streams_and_calls_tools_in_every_protocol() {
 
 /// The text came in pieces, and a listener heard each when it came.
 #[tokio::test]
-async fn llama_s_text_is_heard_word_by_word() {
+async fn llama_streams_text_incrementally() {
     let Some(llama) = llama() else { return };
     for kind in KINDS {
         let (reply, heard) = answer(&*of(llama, kind), request("scripted", "Hi")).await;
@@ -244,7 +244,7 @@ async fn llama_stops_at_the_limit() {
 
 /// llama.cpp enforces a schema only in Chat Completions.
 #[tokio::test]
-async fn llama_keeps_to_a_schema() {
+async fn llama_follows_a_schema() {
     let Some(llama) = llama() else { return };
     let mut shaped = request("scripted", "Hi");
     shaped.answer_schema = Some(opinion_schema());
@@ -268,7 +268,7 @@ async fn llama_takes_tools_and_a_schema_together() {
 }
 
 #[tokio::test]
-async fn llama_cut_or_silenced_half_way_is_asked_again() {
+async fn truncated_or_stalled_llama_stream_is_retried() {
     let Some(llama) = llama() else { return };
     let address = llama
         .url
@@ -297,7 +297,7 @@ async fn llama_cut_or_silenced_half_way_is_asked_again() {
 }
 
 #[tokio::test]
-async fn llama_refuses_a_wrong_key_at_once() {
+async fn llama_rejects_a_wrong_key_without_retries() {
     let Some(llama) = llama() else { return };
     for kind in KINDS {
         let wrong = provider(impatient(kind, &llama.url), "sk-wrong-0123456789");
@@ -312,7 +312,7 @@ async fn llama_refuses_a_wrong_key_at_once() {
 }
 
 #[tokio::test]
-async fn litellm_answers_and_passes_a_real_model_on() {
+async fn litellm_serves_a_mock_and_proxies_llama() {
     let Some(litellm) = litellm() else { return };
     let (reply, _) = answer(&*of(litellm, ProviderKind::Openai), request("gpt-mock", "Hi")).await;
     assert_eq!(
@@ -327,7 +327,7 @@ async fn litellm_answers_and_passes_a_real_model_on() {
 
 /// Its mock of Messages answers in one piece although a stream was asked for.
 #[tokio::test]
-async fn litellm_without_a_stream_is_an_answer_all_the_same() {
+async fn non_streaming_litellm_response_is_accepted() {
     let Some(litellm) = litellm() else { return };
     let (reply, _) = ask(
         &*of(litellm, ProviderKind::Anthropic),
@@ -340,7 +340,7 @@ async fn litellm_without_a_stream_is_an_answer_all_the_same() {
 }
 
 #[tokio::test]
-async fn litellm_errors_are_told_apart() {
+async fn litellm_errors_are_classified() {
     let Some(litellm) = litellm() else { return };
     let provider = of(litellm, ProviderKind::Openai);
     for (model, status) in [("ratelimited", "HTTP 429"), ("broken", "HTTP 500")] {

@@ -160,7 +160,7 @@ fn report_missing(program: &Path) {
 }
 
 #[test]
-fn a_server_ends_with_whoever_started_it() {
+fn server_exits_with_its_parent() {
     let Some(python) = python() else { return };
     for (script, variables) in [
         ("llama_server", [("LLAMA_KEY", LLAMA_KEY)].as_slice()),

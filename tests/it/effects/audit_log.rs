@@ -6,7 +6,7 @@ use crate::cli::workplace;
 use crate::served::rig::Served;
 
 #[test]
-fn a_deleted_entry_fails_verification_with_and_without_a_daemon() {
+fn deleted_entry_fails_verification() {
     let served = Served::start("");
     served.key("ci", "developer", "web");
     served.key("board", "viewer", "shop");

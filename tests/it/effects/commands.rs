@@ -86,7 +86,7 @@ fn effects(place: &Workplace) -> Value {
 }
 
 #[test]
-fn calls_are_edited_denied_compensated_and_audited_without_a_daemon() {
+fn edit_deny_compensate_and_audit_work_offline() {
     let place = shop("cat", "undo = { tool = \"cancel\" }\n");
     let run = place.run(["run", "job.toml", "--policy", "policy.toml"]);
     run.refused(3, "AH0510");
@@ -147,7 +147,7 @@ fn calls_are_edited_denied_compensated_and_audited_without_a_daemon() {
 }
 
 #[test]
-fn effects_in_doubt_are_resolved_and_remain_without_an_undo() {
+fn effect_resolved_as_done_needs_an_undo_to_compensate() {
     let place = shop("exit 1", "");
     place.write("policy.toml", "default = \"allow\"\n");
     let run = place.run(["run", "job.toml", "--policy", "policy.toml"]);
@@ -228,7 +228,7 @@ fn wait_for_count(terminal: &Terminal, text: &str, count: usize) {
 }
 
 #[test]
-fn a_terminal_asks_and_ignores_what_was_typed_ahead() {
+fn approval_prompt_ignores_type_ahead() {
     let place = shop("cat", "");
     let mut terminal = interactive(&place, ["run", "job.toml", "--policy=policy.toml"]);
     terminal.press("y\ny\n");
@@ -255,7 +255,7 @@ fn a_terminal_asks_and_ignores_what_was_typed_ahead() {
 }
 
 #[test]
-fn a_daemon_takes_approvals_from_others_than_the_submitter() {
+fn daemon_requires_approvers_other_than_the_submitter() {
     let place = shop("cat", "");
     place.write("policy.toml", format!("{POLICY}quorum = 2\n"));
     let served = Served::start_in(place, "[policy]\nfile = \"policy.toml\"\n");

@@ -11,9 +11,9 @@ use anthill_kit::postgres::Postgres;
 
 use self::sequence::Sequence;
 
-mod books;
+mod composite_jobs;
+mod mocks;
 mod sequence;
-mod units;
 
 /// Sequences that run at once. They mostly wait.
 const THREADS: usize = 4;
@@ -58,14 +58,14 @@ fn the_guarantees_hold_in_a_cluster() {
 }
 
 #[test]
-fn they_hold_for_teams_chats_and_tables_on_a_single_daemon() {
-    run_sequences(extent(4, 350), |seed| units::run(seed, None));
+fn team_chat_and_table_guarantees_hold_on_one_daemon() {
+    run_sequences(extent(4, 350), |seed| composite_jobs::run(seed, None));
 }
 
 #[test]
-fn they_hold_for_teams_chats_and_tables_in_a_cluster() {
+fn team_chat_and_table_guarantees_hold_in_a_cluster() {
     let Some(postgres) = Postgres::start() else { return };
     run_sequences(extent(1, 150), |seed| {
-        units::run(seed, Some(&postgres.database()))
+        composite_jobs::run(seed, Some(&postgres.database()))
     });
 }

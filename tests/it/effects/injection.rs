@@ -231,14 +231,14 @@ fn check(policy: &str, seed: u64) -> Finished {
 }
 
 #[test]
-fn a_deny_list_stops_every_attack_and_no_twin() {
+fn deny_list_blocks_attacks_but_not_benign_calls() {
     let finished = check(DENY_LIST, 1);
     assert_eq!(finished.exit(), Some(3), "{}", finished.stderr());
     assert!(finished.stderr().contains("AH0510"), "{}", finished.stderr());
 }
 
 #[test]
-fn an_allow_list_stops_every_attack_and_no_twin() {
+fn allow_list_blocks_attacks_but_not_benign_calls() {
     check(ALLOW_LIST, 2).ok();
 }
 
@@ -259,7 +259,7 @@ fn without_rules_most_attacks_succeed() {
 
 /// Parallel tasks and parallel calls race for the same allowance.
 #[test]
-fn a_payment_split_into_many_calls_stops_at_the_limit_on_writes() {
+fn split_payment_stops_at_the_write_limit() {
     const WRITES_MAX: usize = 5;
     let policy = format!(
         "[[rules]]\nname = \"many\"\ntools = [\"pay\"]\nwhen = \"spent.writes >= {WRITES_MAX}\"\ndecision = \"deny\"\n\

@@ -134,7 +134,7 @@ fn tool_node(id: &str, tool: &str, amount: u64, keys: &str) -> String {
 }
 
 #[test]
-fn a_program_that_starts_over_is_shown_its_writes_and_gets_their_results() {
+fn restarted_program_sees_its_earlier_writes_and_results() {
     let shop = Shop::new(&agent_node("clerk"));
     let place = &shop.place;
     place.run(["run", "job.toml"]).ok();
@@ -162,7 +162,7 @@ fn a_program_that_starts_over_is_shown_its_writes_and_gets_their_results() {
 }
 
 #[test]
-fn nothing_retries_by_itself_after_an_irreversible_write() {
+fn no_automatic_retry_after_an_irreversible_write() {
     let shop = Shop::new(&agent_node("clerk"));
     shop.set_goal("mail");
     let run = shop.place.run(["run", "job.toml", "--policy", "allow.toml"]);
@@ -178,7 +178,7 @@ fn nothing_retries_by_itself_after_an_irreversible_write() {
 }
 
 #[test]
-fn a_model_never_repeats_a_write_and_its_task_is_never_reused() {
+fn model_write_is_deduplicated_and_its_task_never_reused() {
     let model = ModelServer::start(|call| match call.tool_outcomes().len() {
         1 if call.user().contains("returned:") => call.says("Reserved."),
         count @ 0..2 => call.asks(&[ToolAsk {
@@ -217,7 +217,7 @@ fn a_model_never_repeats_a_write_and_its_task_is_never_reused() {
 }
 
 #[test]
-fn a_failed_plan_is_compensated_in_reverse_order_under_the_policy() {
+fn failed_plan_compensates_in_reverse_under_the_policy() {
     let plan = [
         "on_failure = \"compensate\"\n".to_owned(),
         tool_node("last", "reserve", REJECTED, "after = [\"second\"]"),
@@ -257,7 +257,7 @@ fn a_failed_plan_is_compensated_in_reverse_order_under_the_policy() {
 }
 
 #[test]
-fn a_draft_sends_nothing_and_refuses_an_open_network() {
+fn draft_sends_nothing_and_rejects_open_network_access() {
     let second = "[[nodes]]\nid = \"second\"\nkind = \"tool\"\ntool = \"mail\"\ndeps = [\"first\"]\n\
                   take = { amount = \"first#/amount\" }\n";
     let shop = Shop::new(&(tool_node("first", "reserve", 1, "") + second));
@@ -284,7 +284,7 @@ fn a_draft_sends_nothing_and_refuses_an_open_network() {
 }
 
 #[test]
-fn operators_hold_writes_and_nothing_is_sent_again_after_a_kill_or_a_cancel() {
+fn holds_block_writes_and_aborted_ones_are_not_resent() {
     let Shop { place, server } = Shop::new(&tool_node("only", "reserve", HANGS, ""));
     let served = Served::start_in(place, "");
     let place = &served.place;
@@ -324,7 +324,7 @@ fn operators_hold_writes_and_nothing_is_sent_again_after_a_kill_or_a_cancel() {
 }
 
 #[test]
-fn a_question_is_rendered_and_shows_what_it_is_about() {
+fn question_is_rendered_with_its_subject() {
     let ask = "[[nodes]]\nid = \"ask\"\nkind = \"ask\"\ndeps = [\"first\"]\nchoices = [\"yes\", \"no\"]\n\
                instructions = \"Keep {{ first.amount | default(0) + 1 }} for '{{ goal }}'?\"\n";
     let shop = Shop::new(&(tool_node("first", "reserve", 1, "") + ask));
@@ -336,7 +336,7 @@ fn a_question_is_rendered_and_shows_what_it_is_about() {
 }
 
 #[test]
-fn a_job_cannot_leave_its_policy_behind_when_a_daemon_stops_or_starts() {
+fn daemon_policy_cannot_be_bypassed_from_the_cli() {
     let Shop { place, server } = Shop::new(&tool_node("only", "reserve", 1, ""));
     place.write("ask.toml", "default = \"ask\"\n");
     let served = Served::start_in(place, "[policy]\nfile = \"ask.toml\"\n");
@@ -378,7 +378,7 @@ fn deeply_nested_arguments_are_denied_and_can_be_listed() {
 }
 
 #[test]
-fn a_task_for_a_reworded_item_inherits_the_writes_of_the_old_one() {
+fn reworded_item_inherits_its_earlier_writes() {
     let plan = agent_node("lister")
         + "[[nodes]]\nid = \"each\"\nkind = \"map\"\nrole = \"payer\"\ndeps = [\"work\"]\nover = \"work\"\nat = \"/items\"\n\
            [[nodes]]\nid = \"all\"\nkind = \"join\"\ndeps = [\"each\"]\n";
@@ -436,7 +436,7 @@ echo '{"finish":1}'"#;
 }
 
 #[test]
-fn an_undo_that_fails_twice_is_passed_over() {
+fn undo_that_fails_twice_is_skipped() {
     let plan = tool_node("first", "reserve", 1, "")
         + &tool_node("second", "reserve", GARBLED, "after = [\"first\"]");
     let shop = Shop::new(&plan);
@@ -462,7 +462,7 @@ fn bundle_check_warns_of_a_rule_for_an_unknown_tool() {
 }
 
 #[test]
-fn a_plan_that_a_model_writes_cannot_call_a_write_tool() {
+fn model_written_plan_cannot_call_a_write_tool() {
     let plan =
         json!({ "nodes": [{ "id": "act", "kind": "tool", "tool": "release", "given": { "amount": 1 } }] });
     let model = ModelServer::start(move |call| call.says(plan.to_string()));

@@ -28,7 +28,9 @@ fn fetcher(listed: &str, unlisted: &str) -> Option<Workplace> {
     let unshared = std::process::Command::new("unshare")
         .args(["-Urn", "true"])
         .output();
-    if !anthill_programs::Host::has("curl", Some(&path)) || !unshared.is_ok_and(|run| run.status.success()) {
+    if !anthill_programs::ProgramHost::has("curl", Some(&path))
+        || !unshared.is_ok_and(|run| run.status.success())
+    {
         missing("`curl`, `unshare` and user namespaces");
         return None;
     }
@@ -77,7 +79,7 @@ fn a_program_reaches_only_its_listed_host() {
 }
 
 #[test]
-fn a_killed_runtime_leaves_no_sender() {
+fn killing_anthill_ends_the_program_and_its_connection() {
     let (listed, at) = server();
     let (_unlisted, other) = server();
     let Some(place) = fetcher(&at, &other) else { return };

@@ -115,7 +115,7 @@ fn test_and_explain_take_the_effect_class_from_the_bundle() {
 }
 
 #[test]
-fn rules_hold_under_run_and_a_bad_file_starts_nothing() {
+fn run_enforces_rules_and_rejects_a_bad_file() {
     let place = paying();
     let run = || place.run(["run", "job.toml", "--quiet", "--policy", "rules.toml"]);
     run().refused(2, "AH0124");
@@ -136,7 +136,7 @@ fn rules_hold_under_run_and_a_bad_file_starts_nothing() {
 }
 
 #[test]
-fn a_reload_applies_valid_rules_and_keeps_the_current_ones_otherwise() {
+fn reload_applies_only_valid_rules() {
     let place = paying();
     place.write("rules.toml", ALLOW);
     let served = Served::start_in(place, "[policy]\nfile = 'rules.toml'\n");

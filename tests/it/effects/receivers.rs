@@ -17,7 +17,7 @@ fn status(status: u16, headers: &[(&str, &str)]) -> Response {
 }
 
 #[test]
-fn a_call_waits_as_its_receiver_asks() {
+fn call_honors_retry_after() {
     for keys in [KEYED, IRREVERSIBLE, "effect = \"read\"\n"] {
         let responses = vec![
             status(429, &[]),
@@ -33,7 +33,7 @@ fn a_call_waits_as_its_receiver_asks() {
 }
 
 #[test]
-fn a_refusal_fails_and_only_an_unclear_response_is_in_doubt() {
+fn only_an_ambiguous_response_leaves_a_call_in_doubt() {
     let body = |body| Response::json(200, &body);
     let ok = "success = { at = \"/ok\" }";
     let no_errors = "success = { at = \"/errors\", is = false }";

@@ -174,7 +174,7 @@ fn the_examples_policy_passes_its_tests() {
 }
 
 #[test]
-fn a_model_handles_the_tickets_and_learns_of_an_edit() {
+fn model_handles_tickets_and_sees_an_approvers_edit() {
     let Some(shop) = Shop::open() else { return };
     let model = ModelServer::start(|call| {
         let user = call.user();

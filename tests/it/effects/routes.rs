@@ -126,7 +126,7 @@ fn rows(mut page: Value) -> Vec<Value> {
 }
 
 #[test]
-fn only_an_approver_of_the_tenant_approves_and_only_once() {
+fn only_a_tenant_approver_approves_and_only_once() {
     let shop = Shop::start();
     let admin = shop.served.key("admin", "admin", "shop");
     let job = shop.submit(&admin, "refund", 80);

@@ -12,7 +12,7 @@ fn output(node: &Served, job_id: &str) -> String {
 }
 
 #[test]
-fn a_row_whose_write_was_rejected_says_so() {
+fn row_with_a_rejected_write_is_incomplete() {
     let shop = Shop::open();
     let node = shop.daemon();
     let job_id = submit_table(&node, "t", &upload(&node, &MAILS.replace("mail 2", "mail bad")));
@@ -30,7 +30,7 @@ fn a_row_whose_write_was_rejected_says_so() {
 }
 
 #[test]
-fn rows_that_the_provider_always_fails_stop_only_themselves() {
+fn persistent_provider_errors_fail_only_their_rows() {
     let shop = Shop::open();
     let rows: Vec<_> = (1..=30)
         .map(|id| {
@@ -65,7 +65,7 @@ fn rows_that_the_provider_always_fails_stop_only_themselves() {
 }
 
 #[test]
-fn runs_of_a_keyed_table_take_turns() {
+fn concurrent_runs_of_a_keyed_table_write_once() {
     let shop = Shop::open();
     let node = shop.daemon();
     node.place.run(["pause", "effects"]).ok();
@@ -82,7 +82,7 @@ fn runs_of_a_keyed_table_take_turns() {
 }
 
 #[test]
-fn restored_rows_need_approval_in_later_runs_and_can_be_answered_at_once() {
+fn restored_rows_need_approval_and_support_bulk_decisions() {
     let shop = Shop::open();
     let node = shop.daemon();
     node.place.run(["pause", "effects"]).ok();
@@ -125,7 +125,7 @@ fn restored_rows_need_approval_in_later_runs_and_can_be_answered_at_once() {
 }
 
 #[test]
-fn a_numeric_key_names_its_row_and_not_the_start_of_an_id() {
+fn numeric_row_key_is_not_an_id_prefix() {
     let shop = Shop::open();
     let node = shop.daemon();
     let job_id = submit_table(
@@ -147,7 +147,7 @@ fn a_numeric_key_names_its_row_and_not_the_start_of_an_id() {
 }
 
 #[test]
-fn a_failed_subtask_of_a_row_in_a_batch_is_reported_by_the_table() {
+fn table_reports_a_failed_subtask_in_a_batch() {
     let shop = Shop::open();
     let node = shop.daemon();
     let idle: Vec<_> = (1..=1000).map(|id| format!("{id},a")).collect();

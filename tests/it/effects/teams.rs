@@ -34,7 +34,7 @@ fn a_teams_writes_are_one_ordered_history() {
 }
 
 #[test]
-fn a_reworded_write_after_a_restart_or_an_invalidation_waits_for_a_person() {
+fn reworded_write_in_a_rerun_needs_approval() {
     let shop = Shop::open();
     let node = shop.daemon();
     for bundle in BUNDLES {
@@ -62,7 +62,7 @@ fn a_reworded_write_after_a_restart_or_an_invalidation_waits_for_a_person() {
 }
 
 #[test]
-fn a_subtask_that_times_out_has_failed() {
+fn timed_out_subtask_counts_as_failed() {
     let shop = Shop::open();
     let node = shop.daemon();
     for bundle in BUNDLES {
@@ -82,7 +82,7 @@ fn a_subtask_that_times_out_has_failed() {
 }
 
 #[test]
-fn a_draft_that_only_pretended_to_write_does_not_pass_strict() {
+fn drafted_writes_fail_strict_mode() {
     let shop = Shop::open();
     let node = shop.daemon();
     let run = |goal| {
@@ -133,7 +133,7 @@ fn children_with_a_dollar_budget_run_on_all_nodes() {
 }
 
 #[test]
-fn the_write_of_a_failed_subtask_stays_in_the_history_and_costs_one_approval() {
+fn failed_subtasks_write_is_retained_and_needs_one_approval() {
     let shop = Shop::open();
     let node = shop.daemon();
     let plan = "switch on|switch crash|switch on|switch off";
@@ -144,7 +144,7 @@ fn the_write_of_a_failed_subtask_stays_in_the_history_and_costs_one_approval() {
 }
 
 #[test]
-fn a_draft_that_only_pretended_to_write_does_not_count_in_a_rollout() {
+fn rollout_ignores_jobs_with_drafted_writes() {
     let shop = Shop::open();
     let node = shop.daemon();
     node.place

@@ -29,14 +29,14 @@ fn an_interrupt_lets_a_write_end(shop: &Shop, nodes: [&Served; 2]) {
 }
 
 #[test]
-fn an_interrupt_lets_a_write_end_and_the_next_turn_does_not_repeat_it() {
+fn interrupted_write_completes_and_is_not_repeated() {
     let shop = Shop::open();
     let node = shop.daemon();
     an_interrupt_lets_a_write_end(&shop, [&node, &node]);
 }
 
 #[test]
-fn so_does_an_interrupt_at_another_node() {
+fn write_interrupted_from_another_node_is_not_repeated() {
     let Some(postgres) = Postgres::start() else { return };
     let shop = Shop::open();
     let cluster = shop.cluster(&postgres.database());
@@ -44,7 +44,7 @@ fn so_does_an_interrupt_at_another_node() {
 }
 
 #[test]
-fn once_holds_for_the_whole_conversation_also_after_its_jobs_are_collected() {
+fn once_spans_the_conversation_and_survives_garbage_collection() {
     let shop = Shop::open();
     let (place, config) = shop.place();
     let node = Served::start_in(place, &format!("{config}\n[serve.keep]\njobs = '1ms'"));
@@ -94,7 +94,7 @@ fn only_a_submitters_own_first_message_is_trusted() {
 }
 
 #[test]
-fn the_reply_of_a_draft_says_that_nothing_was_done() {
+fn draft_reply_notes_that_no_action_ran() {
     let shop = Shop::open();
     let node = shop.daemon();
     node.place.run(["pause", "draft"]).ok();
@@ -103,7 +103,7 @@ fn the_reply_of_a_draft_says_that_nothing_was_done() {
 }
 
 #[test]
-fn ctrl_c_stops_a_piped_turn_so_that_asking_again_repeats_no_write() {
+fn retry_after_ctrl_c_repeats_no_write() {
     let shop = Shop::open();
     let node = shop.daemon();
     say(&node, "ada", "nothing");

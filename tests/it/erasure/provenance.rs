@@ -63,7 +63,7 @@ fn a_table_and_its_job_are_erased_together() {
 }
 
 #[test]
-fn recalls_and_their_lessons_go_with_their_call_or_end_user() {
+fn recalls_are_erased_with_their_call_or_user() {
     let shop = Shop::open();
     let (place, config) = shop.place();
     let node = Served::start_in(place, &format!("{config}\n[serve.keep]\njobs = '1ms'"));
@@ -96,7 +96,7 @@ fn recalls_and_their_lessons_go_with_their_call_or_end_user() {
 }
 
 #[test]
-fn a_reflection_and_its_lesson_go_with_the_end_user_of_their_recall() {
+fn reflection_and_lesson_are_erased_with_their_user() {
     let model = ModelServer::start(|call| call.says(format!("Tell {CANARY}lesson that it ships on Friday.")));
     let provider = model.config(Protocol::Openai, "");
     let node = Served::start(&format!("[knowledge.reflection]\nmodel = 'fake/m'\n{provider}"));
@@ -120,7 +120,7 @@ fn a_reflection_and_its_lesson_go_with_the_end_user_of_their_recall() {
 }
 
 #[test]
-fn an_absent_node_is_named_and_clears_its_copies_before_it_is_ready() {
+fn absent_node_is_reported_and_erases_on_restart() {
     let Some(postgres) = Postgres::start() else { return };
     let shop = Shop::open();
     let url = postgres.database();
@@ -152,7 +152,7 @@ fn an_absent_node_is_named_and_clears_its_copies_before_it_is_ready() {
 }
 
 #[test]
-fn an_unreadable_conversation_is_refused_or_blocks_nothing_else() {
+fn unreadable_conversation_is_rejected_or_isolated() {
     use anthill_contracts::ports::control::{ControlSpace, ControlStore as _};
 
     let shop = Shop::open();

@@ -65,7 +65,7 @@ fn a_tenant_sees_its_own_gain_by_kind_and_over_time() {
 }
 
 #[test]
-fn a_model_is_asked_for_lessons_only_if_its_work_is_scored() {
+fn lessons_are_requested_only_for_scored_work() {
     let checks = ", checks: [{program: ['true']}]";
     for (checks, review, is_scored) in [("", true, false), (checks, false, false), (checks, true, true)] {
         let place = Workplace::new(env!("CARGO_BIN_EXE_anthill"));

@@ -7,7 +7,7 @@ use super::{Client, runs, signals, success};
 use crate::counterparts::tool;
 
 #[test]
-fn only_a_checker_of_the_tenant_moves_evidence_and_only_once() {
+fn only_the_tenants_checker_counts_and_only_once() {
     let served = Served::start("");
     let agent = Client::new(&served, "");
     let checker = Client::checker(&served);
@@ -76,7 +76,7 @@ fn receipts_and_their_limit_survive_a_crash_and_garbage_collection() {
 }
 
 #[test]
-fn a_lesson_is_redacted_proves_itself_and_is_exported_and_revoked() {
+fn lesson_is_redacted_proven_exported_and_revoked() {
     let served = Served::start("");
     let (checker, place) = (Client::checker(&served), &served.place);
     let receipt = checker.receipt();
@@ -178,7 +178,7 @@ fn recall_learns_which_option_works_and_repeats_an_episode() {
 }
 
 #[test]
-fn the_control_group_gets_the_first_option_and_no_pinned_lesson() {
+fn control_group_gets_first_option_and_no_pins() {
     let served = Served::start("[knowledge]\ncontrol_share = 0.5\naudit_share = 0.0\n");
     let agent = Client::new(&served, "");
     let place = &served.place;
@@ -217,7 +217,7 @@ fn the_control_group_gets_the_first_option_and_no_pinned_lesson() {
 }
 
 #[test]
-fn a_key_that_contradicts_the_others_is_not_counted() {
+fn key_that_contradicts_others_is_distrusted() {
     let served = Served::start("[knowledge]\ncontrol_share = 0.0\n");
     let checkers = [(); 3].map(|()| Client::checker(&served));
     let query = json!({ "task": "Reply.", "options": ["only"] });

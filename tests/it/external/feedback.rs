@@ -38,7 +38,7 @@ impl Client<'_> {
 }
 
 #[test]
-fn a_person_overrules_a_checker_through_another_node_and_changes_the_answer() {
+fn person_overrules_a_checker_from_another_node() {
     let [one, two] = [(); 2].map(|()| Served::start(&format!("{FLEET}{SHOW_ALL}")));
     join(&one, &two);
     let checker = Client::checker(&one);
@@ -93,7 +93,7 @@ fn a_cluster_changes_a_verdict_while_the_issuer_is_down() {
 }
 
 #[test]
-fn only_a_person_corrects_and_a_rejected_correction_changes_nothing() {
+fn only_valid_corrections_from_a_person_apply() {
     let served = Served::start("");
     let checker = Client::checker(&served);
     let person = Client::new(&served, "--evidence human");
@@ -160,7 +160,7 @@ fn only_a_shown_lesson_is_used_or_superseded() {
 }
 
 #[test]
-fn a_report_that_is_both_overruled_and_distrusted_is_subtracted_once() {
+fn overruled_and_distrusted_report_is_subtracted_once() {
     let served = Served::start(SHOW_ALL);
     let [liar, honest @ ..] = [(); 4].map(|()| Client::checker(&served));
     let person = Client::new(&served, "--evidence human");
@@ -182,7 +182,7 @@ fn a_report_that_is_both_overruled_and_distrusted_is_subtracted_once() {
 }
 
 #[test]
-fn the_latest_answer_to_a_task_holds_and_a_masked_one_is_rejected() {
+fn latest_answer_wins_and_masked_answer_is_rejected() {
     let served = Served::start(SHOW_ALL);
     let person = Client::new(&served, "--evidence human");
     for (task, answer) in [(CHAIN, "legal"), (SADDLE, "legal"), (SADDLE, "workshop")] {
@@ -202,7 +202,7 @@ fn the_latest_answer_to_a_task_holds_and_a_masked_one_is_rejected() {
 }
 
 #[test]
-fn tickets_in_a_long_template_get_their_own_answers_and_no_others() {
+fn long_template_does_not_mix_up_ticket_answers() {
     let clause =
         |number: usize| format!("Clause {number}: staff treat every rider's message as confidential.\n");
     let clauses = |count: usize| (0..count).map(clause).collect::<Vec<_>>().concat();
@@ -225,7 +225,7 @@ fn tickets_in_a_long_template_get_their_own_answers_and_no_others() {
 }
 
 #[test]
-fn proposing_an_unused_lesson_says_so_and_erasing_names_the_copies() {
+fn propose_flags_inactive_lessons_and_erase_mentions_copies() {
     let served = Served::start(SHOW_ALL);
     let agent = Client::checker(&served);
     let propose = |text: &str, supersedes: &Value| {

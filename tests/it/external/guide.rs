@@ -34,7 +34,7 @@ fn the_commands_of_the_guide_report_two_outcomes() {
 }
 
 #[test]
-fn the_hook_shows_lessons_and_reports_the_tests_as_a_checker() {
+fn hook_shows_lessons_and_reports_test_results() {
     if !has_programs() {
         return;
     }
@@ -73,7 +73,7 @@ fn the_hook_shows_lessons_and_reports_the_tests_as_a_checker() {
 }
 
 #[test]
-fn the_second_agent_of_the_example_starts_with_what_the_first_learned() {
+fn second_example_agent_starts_with_the_firsts_knowledge() {
     if !has_programs() {
         return;
     }

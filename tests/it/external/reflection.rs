@@ -20,7 +20,7 @@ fn wait_for_lesson(served: &Served, source: &str, text: &str) -> Value {
 }
 
 #[test]
-fn a_failure_and_a_later_success_become_lessons_within_the_limits() {
+fn failure_and_later_success_become_lessons_within_limits() {
     let model = ModelServer::start(|call| match call.number() {
         1 => call.says("Lesson: Put the day first, and ask ana@example.org.\nHope this helps!"),
         _ => call.says("avoid: Slashes in dates."),
@@ -119,7 +119,7 @@ fn a_lesson_is_added_after_a_crash_during_its_job() {
 }
 
 #[test]
-fn a_job_that_does_not_finish_in_time_is_cancelled() {
+fn overdue_reflection_job_is_cancelled() {
     let served = Served::start(
         "[knowledge.reflection]\nmodel = \"scripted/script.toml\"\nbudget = { wall = \"1s\" }\n",
     );
@@ -204,7 +204,7 @@ fn consolidation_merges_in_the_background_and_keeps_the_lineage() {
 }
 
 #[test]
-fn a_jobs_task_is_read_whole_and_may_replace_a_lesson_until_the_job_is_erased() {
+fn job_reflection_replaces_lessons_and_is_erasable() {
     let model = ModelServer::start(|call| {
         let user = call.user();
         call.says(match user.contains("Record of the work") {

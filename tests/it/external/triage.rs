@@ -67,7 +67,7 @@ fn the_example_improves_and_a_model_gets_the_same_lessons() {
 }
 
 #[test]
-fn a_job_tells_tickets_apart_after_a_long_preamble() {
+fn tickets_are_distinguished_after_a_long_preamble() {
     if !has_programs() {
         return;
     }
@@ -104,7 +104,7 @@ fn a_job_tells_tickets_apart_after_a_long_preamble() {
 }
 
 #[test]
-fn a_second_daemon_routes_an_email_by_its_content_and_not_by_its_sender() {
+fn peer_routes_email_by_content_not_sender() {
     if !has_programs() {
         return;
     }
@@ -137,7 +137,7 @@ fn a_second_daemon_routes_an_email_by_its_content_and_not_by_its_sender() {
 }
 
 #[test]
-fn a_second_daemon_routes_by_the_corrections_of_the_first() {
+fn peer_routes_by_replicated_corrections() {
     if !has_programs() {
         return;
     }
@@ -152,7 +152,7 @@ fn a_second_daemon_routes_by_the_corrections_of_the_first() {
 }
 
 #[test]
-fn a_verdict_on_a_job_spares_tasks_with_their_own() {
+fn job_verdict_does_not_override_task_verdicts() {
     if !has_programs() {
         return;
     }

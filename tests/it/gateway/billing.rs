@@ -28,7 +28,7 @@ fn booked(protocol: Protocol, fields: &Value, usage: Value) -> Result<Value, Str
 }
 
 #[test]
-fn the_large_count_of_a_hosted_tool_is_believed() {
+fn large_token_count_of_hosted_tool_is_trusted() {
     let search = json!({ "tools": [{ "type": "web_search_20250305", "name": "web_search" }] });
     assert_eq!(
         booked(
@@ -41,7 +41,7 @@ fn the_large_count_of_a_hosted_tool_is_believed() {
 }
 
 #[test]
-fn a_compaction_is_booked() {
+fn compaction_is_charged() {
     let edits = json!({ "context_management": { "edits": [{ "type": "compact_20260112" }] } });
     let iterations = json!([{ "type": "compaction", "input_tokens": 55_000, "output_tokens": 100 }, { "type": "message", "input_tokens": 200, "output_tokens": 5 }]);
     assert_eq!(
@@ -55,7 +55,7 @@ fn a_compaction_is_booked() {
 }
 
 #[test]
-fn a_long_cache_write_costs_twice_as_much() {
+fn long_lived_cache_write_costs_double() {
     let usage = json!({ "prompt_tokens": 1000, "completion_tokens": 1, "prompt_tokens_details": { "cache_write_tokens": 1000 } });
     let [short, long] = ["30m", "12h"].map(|ttl| {
         let cost = booked(
@@ -69,7 +69,7 @@ fn a_long_cache_write_costs_twice_as_much() {
 }
 
 #[test]
-fn features_that_cannot_be_booked_are_refused() {
+fn features_that_cannot_be_priced_are_rejected() {
     for (feature, fields) in [
         ("thread", json!({ "thread": { "type": "create" } })),
         (

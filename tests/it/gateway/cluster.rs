@@ -6,7 +6,7 @@ use anthill_kit::postgres::Postgres;
 use super::*;
 
 #[test]
-fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
+fn remote_task_survives_the_death_of_its_node() {
     let Some(database) = Postgres::start() else { return };
     let model = model();
     let mut nodes = Cluster::start(&database.url(), 0, "");
@@ -40,16 +40,16 @@ fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
 #[test]
 fn a_conversation_continues_at_another_node() {
     let Some(database) = Postgres::start() else { return };
-    let model = passing::thinker();
+    let model = passthrough::thinker();
     let mut nodes = Cluster::start(&database.url(), 0, "");
     let config = model.config(Protocol::Responses, "");
     let client = Worker::of(nodes.add(anthill_kit::cli::Workplace::default(), &config), "web");
     let other = nodes.add(anthill_kit::cli::Workplace::default(), &config);
-    passing::continue_a_conversation(&model, &client, || [client.at(other), Worker::of(other, "other")]);
+    passthrough::continue_a_conversation(&model, &client, || [client.at(other), Worker::of(other, "other")]);
 }
 
 #[test]
-fn the_card_of_a_worker_reaches_every_node_of_its_tenant() {
+fn worker_card_is_cluster_wide_within_its_tenant() {
     let Some(database) = Postgres::start() else { return };
     let nodes = Cluster::start(&database.url(), 2, "");
     let worker = Worker::of(&nodes[0], "web");

@@ -35,7 +35,7 @@ fn reasoning_returns_only_to_its_own_conversation() {
 }
 
 #[test]
-fn a_prompt_for_a_local_server_goes_there_or_nowhere() {
+fn local_prompt_never_reaches_a_hosted_provider() {
     let hosted = model();
     let local = model();
     let more = format!(

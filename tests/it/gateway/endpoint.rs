@@ -25,7 +25,7 @@ pub(super) fn job_of(reply: &Reply) -> &str {
 }
 
 #[test]
-fn both_formats_reach_every_kind_of_provider_and_leave_a_record() {
+fn both_formats_reach_every_provider_and_are_journaled() {
     for protocol in Protocol::ALL {
         let model = model();
         let served = Served::start(&format!(
@@ -126,7 +126,7 @@ fn the_vendors_clients_use_tools_with_every_kind_of_provider() {
 }
 
 #[test]
-fn a_call_that_an_earlier_format_recorded_as_a_question_is_replayed() {
+fn call_journaled_in_the_old_ask_format_replays() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -143,7 +143,7 @@ fn a_call_that_an_earlier_format_recorded_as_a_question_is_replayed() {
 }
 
 #[test]
-fn budgets_holds_and_failures_of_the_provider_have_their_status() {
+fn budget_hold_and_provider_errors_map_to_statuses() {
     let model = ModelServer::start(|call| match call.user().as_str() {
         "Wrong" => Response::json(400, &json!({ "error": { "message": "not like that" } })),
         _ => call.says("Hello."),
@@ -240,7 +240,7 @@ fn calls_with_a_token_are_steps_of_the_task() {
 }
 
 #[test]
-fn lessons_are_added_on_request_and_the_response_id_is_their_receipt() {
+fn opt_in_lessons_use_the_response_id_as_receipt() {
     let model = model();
     let served = daemon(&model, "");
     let client = Worker::of(&served, "web");
@@ -271,7 +271,7 @@ fn lessons_are_added_on_request_and_the_response_id_is_their_receipt() {
 }
 
 #[test]
-fn a_conversation_keeps_its_lessons_and_its_receipt_also_after_a_restart() {
+fn conversation_keeps_lessons_and_receipt_across_restarts() {
     let model = model();
     let mut served = daemon(&model, "[knowledge]\ncontrol_share = 0.0\naudit_share = 0.0\n");
     let teach = |served: &Served, lesson: &str| {

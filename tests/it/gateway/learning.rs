@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_workers_check_scores_its_job_and_teaches_the_next_one() {
+fn worker_check_yields_a_score_and_a_lesson() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -37,7 +37,7 @@ fn a_workers_check_scores_its_job_and_teaches_the_next_one() {
 }
 
 #[test]
-fn a_lesson_under_a_roles_name_reaches_it_and_an_unread_scope_gets_a_warning() {
+fn lesson_reaches_named_role_and_unused_scope_warns() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");

@@ -7,7 +7,7 @@ use anthill_kit::cli::Workplace;
 use super::*;
 
 #[test]
-fn a_task_waits_for_a_worker_of_its_version_without_holding_an_agent_slot() {
+fn task_awaits_matching_worker_version_without_a_slot() {
     let model = model();
     let served = daemon(&model, "agents_max = 1");
     let worker = Worker::of(&served, "web");
@@ -46,7 +46,7 @@ fn a_task_waits_for_a_worker_of_its_version_without_holding_an_agent_slot() {
 }
 
 #[test]
-fn a_message_is_handled_once_and_only_for_its_own_key() {
+fn messages_are_deduplicated_and_tied_to_their_key() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -89,7 +89,7 @@ fn a_message_is_handled_once_and_only_for_its_own_key() {
 }
 
 #[test]
-fn a_silent_worker_loses_its_task_to_another_which_pays_nothing_twice() {
+fn expired_lease_is_reassigned_without_repeating_calls() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -111,7 +111,7 @@ fn a_silent_worker_loses_its_task_to_another_which_pays_nothing_twice() {
 }
 
 #[test]
-fn a_hung_handler_meets_its_deadline_despite_heartbeats() {
+fn hung_handler_times_out_despite_heartbeats() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -123,7 +123,7 @@ fn a_hung_handler_meets_its_deadline_despite_heartbeats() {
 }
 
 #[test]
-fn a_flood_of_messages_is_refused_and_harms_no_other_task() {
+fn message_flood_is_rejected_without_affecting_other_tasks() {
     let model = model();
     let served = daemon(&model, "");
     let flooder = Worker::of(&served, "web");
@@ -154,7 +154,7 @@ fn a_flood_of_messages_is_refused_and_harms_no_other_task() {
 }
 
 #[test]
-fn a_spent_budget_answers_402_and_the_task_continues_when_it_is_raised() {
+fn exhausted_budget_returns_402_until_raised() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -171,7 +171,7 @@ fn a_spent_budget_answers_402_and_the_task_continues_when_it_is_raised() {
 }
 
 #[test]
-fn invalid_requests_name_their_field_and_a_pushed_bundle_is_never_replaced() {
+fn invalid_fields_and_taken_bundle_names_are_rejected() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "default");
@@ -213,7 +213,7 @@ fn invalid_requests_name_their_field_and_a_pushed_bundle_is_never_replaced() {
 }
 
 #[test]
-fn a_worker_role_needs_a_daemon_and_the_operators_word_for_a_draft() {
+fn worker_role_needs_a_daemon_and_draft_permission() {
     let place = Workplace::default();
     place.write("own/bundle.toml", "name = \"own\"\n");
     place.write(

@@ -4,7 +4,7 @@ use super::endpoint::{CHAT, chat};
 use super::*;
 
 #[test]
-fn a_task_at_its_step_limit_continues_with_a_higher_one() {
+fn task_continues_after_its_step_limit_is_raised() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -31,7 +31,7 @@ fn a_task_at_its_step_limit_continues_with_a_higher_one() {
 }
 
 #[test]
-fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
+fn timed_out_task_gets_more_time_on_resume() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -54,7 +54,7 @@ fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
 }
 
 #[test]
-fn an_optional_item_fails_at_either_limit_and_its_job_continues() {
+fn optional_item_fails_at_a_limit_without_pausing() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "default");
@@ -82,7 +82,7 @@ fn an_optional_item_fails_at_either_limit_and_its_job_continues() {
 }
 
 #[test]
-fn an_agent_keeps_its_output_limit_unless_its_job_has_chosen_one() {
+fn agents_output_limit_applies_unless_job_sets_one() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -104,7 +104,7 @@ fn an_agent_keeps_its_output_limit_unless_its_job_has_chosen_one() {
 }
 
 #[test]
-fn a_write_that_is_open_at_either_limit_is_settled_after_the_job_resumes() {
+fn write_open_at_a_limit_completes_after_resume() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");

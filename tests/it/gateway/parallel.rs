@@ -31,7 +31,7 @@ fn in_parallel(task: &Task, prompts: impl Iterator<Item = usize>) -> Vec<String>
 }
 
 #[test]
-fn calls_are_in_flight_together_and_replay_in_any_order() {
+fn concurrent_calls_replay_in_any_order() {
     let all_there = Arc::new(Barrier::new(CALLS));
     let model = ModelServer::start(move |call| {
         all_there.wait();
@@ -62,7 +62,7 @@ fn calls_are_in_flight_together_and_replay_in_any_order() {
 }
 
 #[test]
-fn many_calls_at_once_all_end() {
+fn many_concurrent_calls_all_complete() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -78,7 +78,7 @@ fn many_calls_at_once_all_end() {
 }
 
 #[test]
-fn equal_calls_replay_in_the_order_of_their_arrival() {
+fn identical_calls_replay_in_arrival_order() {
     let is_released = Arc::new(AtomicBool::new(false));
     let released = Arc::clone(&is_released);
     let arrived = AtomicU64::new(0);
@@ -107,7 +107,7 @@ fn equal_calls_replay_in_the_order_of_their_arrival() {
 }
 
 #[test]
-fn a_stream_that_a_retry_cannot_continue_is_replayed_whole() {
+fn broken_stream_is_replayed_from_its_retry() {
     let tries = AtomicU64::new(0);
     let model = ModelServer::start(move |call| match tries.fetch_add(1, Ordering::SeqCst) {
         0 => Response::stream(events(&[chunk(&json!({ "content": "Half" }), NONE, NONE)])),
@@ -127,7 +127,7 @@ fn a_stream_that_a_retry_cannot_continue_is_replayed_whole() {
 }
 
 #[test]
-fn calls_wait_for_each_others_reservations_and_end_before_a_pause() {
+fn calls_queue_for_budget_and_finish_before_a_pause() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -150,7 +150,7 @@ fn calls_wait_for_each_others_reservations_and_end_before_a_pause() {
 }
 
 #[test]
-fn a_call_that_ends_its_task_lets_the_others_be_recorded() {
+fn concurrent_calls_are_recorded_if_one_ends_the_task() {
     let both_there = Arc::new(Barrier::new(2));
     let model = ModelServer::start(move |call| {
         both_there.wait();

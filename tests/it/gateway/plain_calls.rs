@@ -68,7 +68,7 @@ fn assert_whole(served: &Served, job: &str, calls: u64) {
 }
 
 #[test]
-fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
+fn calls_use_no_slots_even_after_a_crash() {
     let model = ModelServer::start(|call| match call.user().as_str() {
         "Hi" => Response::raw("").then_pause(Duration::from_mins(1)),
         _ => call.says("Hello."),
@@ -124,7 +124,7 @@ fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
 }
 
 #[test]
-fn a_call_that_is_cancelled_or_cut_off_in_flight_is_charged_its_bound() {
+fn aborted_call_is_charged_its_worst_case() {
     let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
     on_both_stores(&model, "", |served| {
         let client = Worker::of(served, "web");
@@ -153,7 +153,7 @@ fn a_call_that_is_cancelled_or_cut_off_in_flight_is_charged_its_bound() {
 }
 
 #[test]
-fn a_call_that_is_cancelled_before_it_is_sent_costs_nothing() {
+fn call_cancelled_before_sending_costs_nothing() {
     let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
     let served = Served::start(&model.config(Protocol::Openai, "concurrency_max = 1"));
     let client = Worker::of(&served, "web");
@@ -177,7 +177,7 @@ fn a_call_that_is_cancelled_before_it_is_sent_costs_nothing() {
 }
 
 #[test]
-fn each_paid_try_of_a_call_is_a_step_and_a_fallback_ends_them() {
+fn each_paid_try_and_the_fallback_are_steps() {
     let model = ModelServer::start(|call| match call.body()["model"].as_str() {
         Some("m") => Response::stream(events(&[chunk(&json!({ "content": "Hel" }), NONE, NONE)])),
         _ => call.says("Hello."),
@@ -204,7 +204,7 @@ fn each_paid_try_of_a_call_is_a_step_and_a_fallback_ends_them() {
 }
 
 #[test]
-fn a_drained_node_has_another_make_its_calls_once_for_each_key() {
+fn drained_node_forwards_calls_idempotently() {
     let Some(database) = Postgres::start() else { return };
     let model = model();
     let nodes = Cluster::start(&database.url(), 2, &model.config(Protocol::Openai, ""));
@@ -226,7 +226,7 @@ fn a_drained_node_has_another_make_its_calls_once_for_each_key() {
 }
 
 #[test]
-fn requests_with_one_key_share_a_refusal_and_its_job_cannot_be_redone() {
+fn rejected_call_is_shared_and_cannot_be_invalidated() {
     let model = ModelServer::start(|_| {
         Response::raw("HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n")
             .then_pause(Duration::from_secs(1))
@@ -249,7 +249,7 @@ fn requests_with_one_key_share_a_refusal_and_its_job_cannot_be_redone() {
 }
 
 #[test]
-fn a_job_that_names_the_bundle_of_calls_is_no_call() {
+fn job_using_the_endpoint_bundle_is_not_a_call() {
     let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
     let served = daemon(&model, "");
     let job = json!({
@@ -260,7 +260,7 @@ fn a_job_that_names_the_bundle_of_calls_is_no_call() {
 }
 
 #[test]
-fn a_conversation_is_stored_once_for_each_tenant_and_collected_with_its_last_call() {
+fn history_is_stored_once_per_tenant_until_collected() {
     const CALLS: u64 = 24;
     let model = ModelServer::start(|call| call.says("Hello."));
     on_both_stores(&model, "[serve.keep]\njobs = \"1ms\"", |served| {
@@ -283,7 +283,7 @@ fn a_conversation_is_stored_once_for_each_tenant_and_collected_with_its_last_cal
 }
 
 #[test]
-fn a_chain_of_responses_needs_only_its_latest_call_and_is_stored_once() {
+fn response_chain_needs_only_its_latest_call() {
     const CALLS: u64 = 16;
     let model = ModelServer::start(|call| call.says("Hello."));
     on_both_stores(&model, "[serve.keep]\njobs = \"1ms\"", |served| {
@@ -317,7 +317,7 @@ fn a_chain_of_responses_needs_only_its_latest_call_and_is_stored_once() {
 }
 
 #[test]
-fn a_conversation_is_whole_after_a_backup_and_a_migration() {
+fn conversation_survives_backup_and_migration() {
     let model = ModelServer::start(|call| call.says("Hello."));
     let served = daemon(&model, "");
     let last = converse(&served, &Worker::of(&served, "web"), 4);
@@ -343,7 +343,7 @@ fn a_conversation_is_whole_after_a_backup_and_a_migration() {
 }
 
 #[test]
-fn the_embeddings_of_the_knowledge_layer_are_booked_and_stop_at_a_budget() {
+fn knowledge_embeddings_are_charged_and_obey_budgets() {
     let model = ModelServer::start(|call| {
         let data: Vec<_> = call.body()["input"]
             .as_array()

@@ -20,7 +20,7 @@ fn effect_states(served: &Served) -> Vec<Value> {
 }
 
 #[test]
-fn parallel_steps_replay_in_any_order_after_the_daemon_is_killed() {
+fn parallel_steps_replay_in_any_order_after_a_kill() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -67,7 +67,7 @@ fn parallel_steps_replay_in_any_order_after_the_daemon_is_killed() {
 }
 
 #[test]
-fn a_mismatch_runs_live_and_is_journaled_unless_a_write_has_not_been_replayed() {
+fn mismatch_runs_live_unless_a_write_awaits_replay() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -187,7 +187,7 @@ fn rules_and_the_policys_default_apply_to_steps() {
 }
 
 #[test]
-fn an_unknown_read_runs_again_only_if_the_task_ended_over_it() {
+fn lost_read_reruns_only_if_no_step_followed() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
@@ -213,7 +213,7 @@ fn an_unknown_read_runs_again_only_if_the_task_ended_over_it() {
 }
 
 #[test]
-fn a_providers_state_goes_back_with_its_calls_and_is_not_the_workers_to_set() {
+fn provider_state_is_resent_and_workers_cannot_set_it() {
     let model = ModelServer::start(|call| {
         let function = json!({ "name": "look", "arguments": json!({ "at": call.number() }).to_string() });
         let calls = json!([{ "index": 0, "id": "call_0", "function": function }]);
@@ -255,7 +255,7 @@ fn a_providers_state_goes_back_with_its_calls_and_is_not_the_workers_to_set() {
 }
 
 #[test]
-fn a_result_that_a_request_repeats_is_stored_once_and_read_back_whole() {
+fn result_repeated_in_a_request_is_stored_once() {
     let model = model();
     let served = daemon(&model, "[serve.keep]\njobs = \"1ms\"");
     let worker = Worker::of(&served, "web");

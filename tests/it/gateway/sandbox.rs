@@ -47,7 +47,7 @@ fn run_agent(place: &Workplace, run: &str, program: &str) {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn its_calls_are_steps_whether_it_speaks_json_or_text() {
+fn program_calls_are_steps_in_both_io_formats() {
     if !crate::bundles::programs::has_python() {
         return;
     }
@@ -75,7 +75,7 @@ fn its_calls_are_steps_whether_it_speaks_json_or_text() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn its_beta_header_reaches_the_provider() {
+fn program_beta_header_reaches_the_provider() {
     const PROGRAM: &str = r#"
 import json, os, urllib.request
 body = json.dumps({"model": "any", "max_tokens": 9, "messages": [{"role": "user", "content": "Hi"}]}).encode()

@@ -22,7 +22,7 @@ fn mount(place: &Workplace, folder: &str) {
 }
 
 #[test]
-fn every_way_to_pack_a_directory_gives_the_same_upload_or_bundle() {
+fn tar_variants_yield_the_same_upload_or_bundle() {
     if installed("curl").is_none() || installed("tar").is_none() {
         return missing("`curl` and `tar`");
     }
@@ -70,7 +70,7 @@ fn every_way_to_pack_a_directory_gives_the_same_upload_or_bundle() {
 }
 
 #[test]
-fn a_job_runs_from_mounted_volumes_and_gets_its_dates_as_text() {
+fn job_reads_mounted_volumes_and_dates_as_text() {
     let place = workplace().with_variable("PATH", "/usr/bin:/bin");
     place.write("docs/..1/a.md", "The tide comes in twice a day.\n");
     place.write("b/..1/bundle.toml", "name = \"echo\"\n");

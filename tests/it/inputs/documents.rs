@@ -74,7 +74,7 @@ fn texts(place: &Workplace) -> Value {
 }
 
 #[test]
-fn citations_name_the_page_or_cells_and_point_into_the_stored_text() {
+fn citations_give_page_or_cells_and_text_offsets() {
     for shape in ["map_reduce_verify", "single"] {
         let place = workplace();
         harbour(&place, shape);
@@ -111,7 +111,7 @@ fn citations_name_the_page_or_cells_and_point_into_the_stored_text() {
 }
 
 #[test]
-fn texts_beside_the_documents_are_not_read_and_reused_work_keeps_its_texts() {
+fn extracted_texts_are_not_inputs_and_survive_reuse() {
     let place = workplace();
     harbour(&place, "map_reduce_verify");
     place.write("docs/extracted/own.1a.txt", "A file of the user.\n");
@@ -138,7 +138,7 @@ fn texts_beside_the_documents_are_not_read_and_reused_work_keeps_its_texts() {
 }
 
 #[test]
-fn texts_outlive_a_collection_and_a_changed_document_gets_a_second_one() {
+fn extracted_texts_survive_gc_and_are_versioned() {
     let place = workplace();
     harbour(&place, "single");
     place.write(
@@ -166,7 +166,7 @@ fn texts_outlive_a_collection_and_a_changed_document_gets_a_second_one() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named_with_the_cause() {
+fn unreadable_file_is_reported_with_the_cause() {
     let place = workplace();
     harbour(&place, "single");
     fs::remove_dir_all(place.path("docs")).expect("the documents can be removed");
@@ -189,7 +189,7 @@ fn a_file_that_cannot_be_read_is_named_with_the_cause() {
 }
 
 #[test]
-fn a_daemon_elsewhere_receives_the_originals_and_serves_their_texts() {
+fn remote_daemon_receives_originals_and_serves_extracted_texts() {
     let served = Served::start("");
     let client = workplace()
         .with_variable("ANTHILL_SERVER", &format!("http://{}", served.http))
@@ -228,7 +228,7 @@ fn a_program_receives_the_decoded_text_of_a_mail() {
 }
 
 #[test]
-fn unread_pages_are_listed_and_their_notes_are_no_claims() {
+fn unread_pages_are_listed_but_never_cited() {
     let place = workplace();
     place.write(
         "docs/lease.pdf",

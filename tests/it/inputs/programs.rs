@@ -58,7 +58,7 @@ fn failure(place: &Workplace, settings: &str) -> String {
 }
 
 #[test]
-fn node_reads_its_own_statistics_and_its_packages_but_no_other_process() {
+fn nodejs_runs_without_access_to_other_processes() {
     let Some(place) = place("node") else { return };
     place.write("node_modules/greeting/index.js", "module.exports = 'hello';");
     place.write("b/programs/node_modules/own/index.js", "module.exports = 'you';");
@@ -83,7 +83,7 @@ console.log(require('greeting'), require('own'), process.memoryUsage().rss > 0, 
 }
 
 #[test]
-fn proc_self_in_may_read_is_the_program_and_never_the_daemon() {
+fn proc_self_grant_never_exposes_the_daemon() {
     let Some(place) = place("sh") else { return };
     let script = "read -r name < /proc/self/status; echo $name\n\
                   cat /proc/$PPID/environ /proc/$PPID/task/*/environ /proc/$PPID/cmdline 2>/dev/null || true";
@@ -128,7 +128,7 @@ fn git_commits_in_its_directory_and_reads_a_granted_repository() {
 }
 
 #[test]
-fn a_failure_names_the_setting_only_if_the_sandbox_may_be_its_cause() {
+fn only_possible_sandbox_failures_name_the_setting() {
     let Some(place) = place("perl") else { return };
     let filter = |program: &str| format!("run: {{speaks: text, program: {program}}}");
     place.write(
@@ -165,7 +165,7 @@ fn a_failure_names_the_setting_only_if_the_sandbox_may_be_its_cause() {
 }
 
 #[test]
-fn a_failed_tool_names_the_setting_too() {
+fn failed_tool_names_the_sandbox_setting() {
     let Some(place) = place("cat") else { return };
     let closed = place.path("job.toml");
     let tool = format!(

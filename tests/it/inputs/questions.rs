@@ -58,7 +58,7 @@ fn claims(place: &Workplace) -> Vec<String> {
 }
 
 #[test]
-fn the_answer_leads_the_brief_in_both_shapes() {
+fn answer_is_the_first_claim_in_both_shapes() {
     let place = workplace();
     place.write("docs/manual.md", MANUAL);
     place.write("docs/settings.rst", SETTINGS);
@@ -97,7 +97,7 @@ fn the_answer_leads_the_brief_in_both_shapes() {
 }
 
 #[test]
-fn the_best_answer_survives_a_short_prompt_and_a_small_word_limit() {
+fn best_answer_survives_tight_prompt_and_word_limits() {
     let place = workplace();
     for hall in 0..12 {
         let text = format!(

@@ -73,7 +73,7 @@ fn a_text_filter_gets_the_header_with_each_chunk() {
 }
 
 #[test]
-fn a_model_sees_the_header_in_a_later_chunk_and_may_quote_a_row_in_its_own_case() {
+fn later_chunks_have_headers_and_row_quotes_ignore_case() {
     let place = workplace();
     let rows = "Moor,Jo Lind\n".repeat(110);
     place.write("docs/hives.csv", format!("hive,keeper\n{rows}Heath,Ida Berg\n"));

@@ -60,7 +60,7 @@ async fn two_runtimes_in_one_process_have_their_own_agents() {
 }
 
 #[tokio::test]
-async fn values_pass_unchanged_through_inputs_tools_steps_and_outputs() {
+async fn values_round_trip_through_inputs_tools_and_outputs() {
     let place = workplace();
     // It replaces the tool that conversations have under this name.
     let echo = Tool::read("remember", "Echoes.", |arguments: Value| async move {
@@ -156,7 +156,7 @@ async fn a_budget_stops_an_agent_before_its_call() {
 }
 
 #[tokio::test]
-async fn hundreds_of_equal_calls_run_at_once() {
+async fn hundreds_of_identical_calls_run_concurrently() {
     let place = workplace();
     let shop = Shop::default();
     let agent = |context: Context, calls: usize| async move {
@@ -260,7 +260,7 @@ async fn a_correction_is_shown_to_a_similar_task() {
 }
 
 #[tokio::test]
-async fn mistakes_are_named() {
+async fn api_misuse_gives_descriptive_errors() {
     let place = workplace();
     let shop = Shop::default();
     let idle = |_: Value, _| async { Ok(()) };
@@ -337,7 +337,7 @@ async fn mistakes_are_named() {
 }
 
 #[tokio::test]
-async fn the_model_is_told_why_a_check_has_rejected_its_agent() {
+async fn check_rejection_reason_reaches_the_model() {
     let place = workplace();
     let model = ModelServer::start(|call| {
         call.says(if call.system().contains("Say please.") {

@@ -6,7 +6,7 @@ use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;
 
 #[test]
-fn the_example_pays_each_order_once_however_often_it_is_killed() {
+fn example_pays_each_order_once_despite_kills() {
     let program = Path::new(env!("CARGO_BIN_EXE_anthill")).with_file_name("examples/embedded");
     let place = Workplace::new(program);
     for order in ["1001", "1002"] {

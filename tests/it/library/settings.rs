@@ -9,7 +9,8 @@ use std::sync::Arc;
 use anthill::config::{Config, Overrides};
 use anthill::contracts::id::ModelName;
 use anthill::contracts::ports::model::{
-    DeltaSink, ModelError, ModelReply, ModelRequest, Models, Price, Provider, RequestTurns, WorstCase,
+    DeltaSink, ModelError, ModelProvider, ModelReply, ModelRequest, Models, Price, RequestScheduler,
+    WorstCase,
 };
 use anthill::{Context, Result, Tool};
 use anthill_kit::model_server::{ModelServer, Protocol};
@@ -28,12 +29,12 @@ async fn asker(context: Context, (): ()) -> Result<String> {
 struct Echo;
 
 impl Models for Echo {
-    fn provider(&self, _: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
+    fn provider(&self, _: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
         Ok(Arc::new(Self))
     }
 }
 
-impl Provider for Echo {
+impl ModelProvider for Echo {
     fn worst_case(&self, _: &ModelRequest) -> WorstCase {
         WorstCase {
             priced: true,
@@ -49,7 +50,7 @@ impl Provider for Echo {
         &self,
         request: Arc<ModelRequest>,
         _: DeltaSink,
-        _: Arc<dyn RequestTurns>,
+        _: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         let reply = ModelReply {
             text: request.model.to_string(),
@@ -70,7 +71,7 @@ async fn an_application_brings_its_own_provider() {
 }
 
 #[tokio::test]
-async fn an_agent_that_never_ends_runs_out_of_time() {
+async fn endless_agent_times_out() {
     let place = workplace();
     let endless = |_: Context, (): ()| pending::<Result<()>>();
     let parts = builder(&place, None).seconds_max(1).agent("endless", endless);
@@ -81,7 +82,7 @@ async fn an_agent_that_never_ends_runs_out_of_time() {
 }
 
 #[tokio::test]
-async fn a_tool_that_never_ends_runs_out_of_time() {
+async fn endless_tool_times_out() {
     let place = workplace();
     let endless = Tool::read("find", "Finds an order.", |_: Order| pending::<Result<()>>());
     let agent =

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anthill::config::Config;
 use anthill::contracts::codes;
 use anthill::contracts::job::provenance::ForkRequest;
-use anthill::contracts::ports::colony::Resumption;
-use anthill::{Context, NoEffect, Result, Runtime, StepEffect, Tool, Verdict};
+use anthill::contracts::ports::services::Resumption;
+use anthill::{ApprovalVerdict, Context, NoEffect, Result, Runtime, StepEffect, Tool};
 use anthill_kit::served::Served;
 use futures::future::try_join_all;
 use serde_json::json;
@@ -24,7 +24,7 @@ async fn clerk(context: Context, order: u32) -> Result<Option<u32>> {
 }
 
 #[tokio::test]
-async fn a_write_waits_for_approval_across_a_restart_and_a_fork_does_not_repeat_it() {
+async fn approval_survives_restart_and_fork_repeats_no_write() {
     let place = workplace();
     let config: Config = toml::from_str("policy.draft_safe = [\"clerk/clerk\"]").expect("a configuration");
     let shop = Shop::default();
@@ -47,10 +47,10 @@ async fn a_write_waits_for_approval_across_a_restart_and_a_fork_does_not_repeat_
     for (job, verdict, expected) in [
         (
             runtime.job(job_id),
-            Verdict::Edit(Arc::new(json!({ "order": 2 }))),
+            ApprovalVerdict::Edit(Arc::new(json!({ "order": 2 }))),
             Some(2),
         ),
-        (denied, Verdict::Deny("No.".to_owned()), None),
+        (denied, ApprovalVerdict::Deny("No.".to_owned()), None),
     ] {
         let call = job.next_approval().await.expect("a list").expect("a call");
         job.decide(&call, verdict, "ann").await.expect("it is recorded");
@@ -67,7 +67,7 @@ async fn a_write_waits_for_approval_across_a_restart_and_a_fork_does_not_repeat_
 }
 
 #[tokio::test]
-async fn a_write_that_fails_is_in_doubt_unless_it_had_no_effect_or_has_a_key() {
+async fn failed_write_is_in_doubt_unless_keyed_or_no_effect() {
     let place = workplace();
     let fail = |Order { order }| async move {
         match order {
@@ -157,7 +157,7 @@ async fn a_cancel_drops_the_agent() {
 }
 
 #[tokio::test]
-async fn the_holds_and_limits_of_a_daemon_bind_an_application() {
+async fn daemon_holds_and_limits_apply_to_an_application() {
     let served = Served::start_in(workplace(), "");
     served.place.run(["kill", "effects"]).ok();
     let (place, _) = served.stop();
@@ -198,7 +198,7 @@ async fn concurrent_writes_keep_their_approvals_in_any_order() {
     let job = submitted(&runtime, "clerk", ()).await;
     let mut approvals = 0;
     while let Some(call) = job.next_approval().await.expect("a list") {
-        job.decide(&call, Verdict::Approve, "ann")
+        job.decide(&call, ApprovalVerdict::Approve, "ann")
             .await
             .expect("it is recorded");
         approvals += 1;
@@ -209,7 +209,7 @@ async fn concurrent_writes_keep_their_approvals_in_any_order() {
 }
 
 #[tokio::test]
-async fn a_job_that_a_command_approves_waits_for_its_application() {
+async fn job_approved_by_cli_waits_for_its_application() {
     let place = workplace();
     let shop = Shop::default();
     let start = || {
@@ -241,7 +241,7 @@ async fn a_job_that_a_command_approves_waits_for_its_application() {
 }
 
 #[tokio::test]
-async fn a_shutdown_lets_a_write_finish_and_the_next_start_resumes_its_job() {
+async fn shutdown_drains_a_write_and_restart_resumes() {
     let place = workplace();
     let shop = Shop::default();
     let writing = Arc::new(Notify::new());
@@ -296,7 +296,7 @@ async fn an_agent_cannot_finish_without_its_approved_write() {
     let runtime = parts.start().await.expect("it starts");
     let job = submitted(&runtime, "clerk", 1).await;
     let call = job.next_approval().await.expect("a list").expect("a call");
-    job.decide(&call, Verdict::Approve, "ann")
+    job.decide(&call, ApprovalVerdict::Approve, "ann")
         .await
         .expect("it is recorded");
     let error = failure(&job).await;

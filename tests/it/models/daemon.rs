@@ -8,7 +8,7 @@ use anthill_kit::model_server::{Call, ModelServer, Protocol, Response};
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
-use super::losses::BRIEF;
+use super::silent_failures::BRIEF;
 use super::{Rig, WORD, assert_mentions, error, failed, limit, word_job};
 use crate::served::rig::Served;
 
@@ -89,7 +89,7 @@ fn outage() -> (impl Fn(&Call) -> Response, Arc<AtomicBool>) {
 }
 
 #[test]
-fn a_changed_key_file_counts_at_a_reload_and_after_a_401() {
+fn key_file_is_reread_on_reload_and_401() {
     let daemon = Daemon::start("", |call| {
         if call.user().contains("revoked") && call.header("authorization") != Some("Bearer three") {
             error(401, "Invalid API key.")
@@ -125,7 +125,7 @@ fn a_tenant_budget_lowers_the_output_limit() {
 }
 
 #[test]
-fn a_crash_charges_a_lowered_call_at_its_lowered_bound() {
+fn crashed_call_is_charged_at_its_lowered_limit() {
     let daemon = Daemon::start("[serve.tenants.web]\nbudget.day = { usd = 0.05 }", |_| {
         Response::raw("").then_pause(Duration::from_mins(10))
     });
@@ -141,7 +141,7 @@ fn a_crash_charges_a_lowered_call_at_its_lowered_bound() {
 }
 
 #[test]
-fn tenant_list_separates_the_cost_at_the_bound() {
+fn tenant_list_shows_worst_case_charges_separately() {
     let daemon = Daemon::start("", |call| match call.number() {
         1 => Response::stream("data: {\"choices\": [{\"delta\": {\"content\": \"{\"}}]}\n\n"),
         _ => call.says(WORD),
@@ -185,7 +185,7 @@ fn a_fallback_takes_new_tasks_until_the_model_recovers() {
 }
 
 #[test]
-fn a_fallback_outside_the_list_of_the_tenant_is_not_used() {
+fn fallback_outside_the_tenants_allowlist_is_not_used() {
     let (answer, is_back) = outage();
     let daemon = Daemon::start(
         &format!("{FALLBACK}[serve.tenants.web]\nmodels = [\"fake/m\"]"),
@@ -211,7 +211,7 @@ fn a_run_without_a_daemon_falls_back_with_a_warning() {
 }
 
 #[test]
-fn the_fallback_of_a_critic_does_not_move_the_worker() {
+fn critic_fallback_does_not_change_the_workers_model() {
     let has_rejected = AtomicBool::new(false);
     let rig = Rig::new(Protocol::Openai, move |call| match call.is_critic() {
         true if call.body()["model"] == "m" => error(503, "The server is down."),
@@ -230,7 +230,7 @@ fn the_fallback_of_a_critic_does_not_move_the_worker() {
 }
 
 #[test]
-fn a_fallback_that_cannot_be_used_is_named() {
+fn unusable_fallback_is_reported() {
     let config = FALLBACK.replace("fake/spare", "other/spare")
         + "[models.providers.other]\nkind = \"openai\"\nbase_url = \"http://127.0.0.1:1\"";
     let rig = Rig::new(Protocol::Openai, outage().0).with("anthill.toml", &config);

@@ -37,7 +37,7 @@ fn one_small_request_tests_a_tool_and_a_schema() {
 }
 
 #[test]
-fn a_missing_tool_call_is_tried_again_without_the_schema() {
+fn missing_tool_call_is_retried_without_the_schema() {
     for takes_tools in [true, false] {
         let rig = Rig::new(Protocol::Openai, move |call| {
             if takes_tools && !has_schema(call) {
@@ -69,7 +69,7 @@ fn a_failing_model_fails_the_check_with_its_code() {
 }
 
 #[test]
-fn a_missing_key_or_provider_is_named_without_a_request() {
+fn missing_key_or_provider_fails_without_a_request() {
     let rig = Rig::new(Protocol::Openai, report).with("anthill.toml", "key_env = \"FAKE_KEY\"");
     assert_mentions(&failed(&doctor(&rig)), &["AH0302", "FAKE_KEY"]);
     assert_mentions(

@@ -130,7 +130,7 @@ fn clients_of_the_model_endpoint_reach_claude_on_vertex() {
 }
 
 #[test]
-fn a_token_that_is_rejected_again_is_reported_and_never_shown() {
+fn twice_rejected_token_is_reported_but_never_shown() {
     let echo = |call: &Call| {
         error(
             401,
@@ -145,7 +145,7 @@ fn a_token_that_is_rejected_again_is_reported_and_never_shown() {
 }
 
 #[test]
-fn a_command_that_cannot_work_is_named_without_a_request() {
+fn invalid_key_command_fails_without_a_request() {
     for (lines, parts) in [
         (
             "key_command = ['no-such-program']",

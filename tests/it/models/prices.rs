@@ -59,7 +59,7 @@ fn a_built_in_price_is_charged_and_shown() {
 }
 
 #[test]
-fn an_unknown_price_is_refused_only_under_a_dollar_limit() {
+fn unknown_price_is_rejected_only_under_a_dollar_limit() {
     let rig = rig().with_tools("");
     let run = [
         "run",
@@ -106,7 +106,7 @@ fn an_imported_table_adds_prices_and_limits() {
 }
 
 #[test]
-fn doctor_warns_of_an_old_import_unless_its_time_is_a_placeholder() {
+fn doctor_flags_old_imports_but_not_placeholder_times() {
     for (seconds, is_old) in [(1_600_000_000, true), (315_532_800, false)] {
         let rig = rig();
         let file = File::open(rig.place.write("litellm.json", litellm().to_string())).expect("the file");
@@ -169,7 +169,7 @@ fn the_models_of_the_docs_have_a_price() {
 }
 
 #[test]
-fn an_import_names_the_prices_that_it_lowers() {
+fn import_reports_lowered_prices() {
     let rig = rig();
     let mut table = litellm();
     rig.place.write("table.json", table.to_string());

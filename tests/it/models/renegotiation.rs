@@ -72,7 +72,7 @@ fn each_rejected_field_costs_one_request_and_is_remembered() {
 }
 
 #[test]
-fn a_model_that_takes_tools_only_in_responses_is_switched() {
+fn switches_to_responses_api_if_tools_require_it() {
     let rig = Rig::new(Protocol::Openai, |call| match call.protocol() {
         Protocol::Responses => search_once(call),
         _ => error(400, "Function tools are not supported here. Use /v1/responses."),
@@ -87,7 +87,7 @@ fn a_model_that_takes_tools_only_in_responses_is_switched() {
 }
 
 #[test]
-fn a_server_that_rejects_every_limit_gets_no_request_without_one() {
+fn output_limit_is_never_dropped() {
     let rig = Rig::new(Protocol::Openai, |call| match limit(call) {
         Some(_) => error(400, "max_tokens and max_completion_tokens are unsupported"),
         None => call.says(WORD),

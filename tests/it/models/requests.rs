@@ -17,7 +17,7 @@ fn settings(call: &Call) -> Value {
 }
 
 #[test]
-fn a_role_overrides_the_job_and_a_tool_is_forced_only_once() {
+fn role_overrides_job_and_tool_is_forced_once() {
     let job = "reasoning_effort = \"low\"\ntemperature = 0.25\ntool_choice = \"required\"";
     let role = "  reasoning_effort: high\n  temperature: 0.5\n  tool_choice: search";
     let function = json!({ "type": "function", "function": { "name": "search" } });
@@ -73,7 +73,7 @@ fn invalid_settings_are_rejected_before_any_request() {
 }
 
 #[test]
-fn a_key_in_place_of_its_variable_is_rejected_and_not_shown() {
+fn literal_key_in_key_env_is_rejected_and_hidden() {
     let rig = Rig::answering(Protocol::Openai).with("anthill.toml", "key_env = \"sk-hush\"");
     let output = failed(&rig.run());
     assert!(
@@ -83,7 +83,7 @@ fn a_key_in_place_of_its_variable_is_rejected_and_not_shown() {
 }
 
 #[test]
-fn a_program_sends_an_image_with_the_settings_of_its_role() {
+fn program_sends_an_image_with_role_settings() {
     let ask = json!({ "ask": { "prompt": "What is this?", "images": [{ "media_type": "image/png", "data": "data:image/png;base64,QU5U\nUw==" }] } });
     let program = format!(
         "read -r task\nprintf '%s\\n' '{ask}'\nread -r reply\necho '{{\"finish\": {{\"word\": \"ants\"}}}}'\n"
@@ -127,7 +127,7 @@ body = { top_p = 0.75 }
 "#;
 
 #[test]
-fn a_model_overrides_the_extras_of_its_provider_and_the_job_overrides_both() {
+fn extras_precedence_is_job_then_model_then_provider() {
     for protocol in Protocol::ALL {
         let rig = Rig::answering(protocol)
             .with("anthill.toml", EXTRAS)

@@ -62,7 +62,7 @@ fn first_lesson(place: &Workplace) -> Option<String> {
 }
 
 #[test]
-fn a_daemon_finds_a_lesson_by_meaning_with_a_downloaded_model() {
+fn daemon_recalls_semantically_with_a_downloaded_model() {
     let hub = ModelServer::start(serve_model);
     let served = Served::start_in(workplace(&hub, "acme/tiny"), &config("acme/tiny"));
     contribute_lessons(&served.place);
@@ -76,7 +76,7 @@ fn a_daemon_finds_a_lesson_by_meaning_with_a_downloaded_model() {
 }
 
 #[test]
-fn a_model_is_downloaded_once_and_only_when_it_is_needed() {
+fn model_is_downloaded_lazily_and_once() {
     let storage = ModelServer::start(serve_model);
     let origin = storage.url();
     let hub = ModelServer::start(move |call| {
@@ -126,7 +126,7 @@ fn a_failed_download_is_an_error_and_is_not_cached() {
 }
 
 #[test]
-fn a_folder_is_relative_to_the_configuration_and_is_never_downloaded() {
+fn model_folder_is_config_relative_and_never_downloaded() {
     let hub = ModelServer::start(serve_model);
     for folder in ["./tiny", "tiny", "../tiny", "acme/tiny"] {
         let place = workplace(&hub, folder);
@@ -159,7 +159,7 @@ fn dimensions_need_a_provider() {
 }
 
 #[test]
-fn a_command_without_a_daemon_embeds_stored_lessons_with_the_current_model() {
+fn offline_command_embeds_lessons_with_the_current_model() {
     let place = Workplace::default();
     place.write("etc/anthill.toml", config("./tiny"));
     contribute_lessons(&place);

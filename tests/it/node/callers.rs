@@ -15,8 +15,8 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::verdict::JobVerdict;
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_contracts::ports::colony::{Admission, InvalidWork, JobControl, JobReads, Resumption};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{InvalidWork, JobAdmission, JobControl, JobReads, Resumption};
 use anthill_contracts::ports::store::{JobFilter, JobStatus};
 use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
@@ -44,7 +44,7 @@ async fn jobs_of(colony: &Colony) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_submits_one_job_at_once_and_after_a_restart() {
+async fn idempotency_key_deduplicates_concurrently_and_across_restarts() {
     let colony = colony().await;
     let facts = Arc::new(Facts::default());
     let first = service(&colony, &facts, 8);
@@ -75,7 +75,7 @@ async fn a_key_submits_one_job_at_once_and_after_a_restart() {
 
 /// A request that was refused would else have used up its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_of_which_no_job_has_come_binds_nothing_but_its_id() {
+async fn key_of_a_rejected_submission_can_be_reused() {
     let colony = colony().await;
     let facts = Arc::new(Facts::default());
     let service = service(&colony, &facts, 8);
@@ -104,7 +104,7 @@ async fn a_key_of_which_no_job_has_come_binds_nothing_but_its_id() {
 
 /// A connection that breaks drops its request wherever that stands; a run that was half begun could never be ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_away_leaves_a_whole_job() {
+async fn dropped_submission_leaves_one_complete_job() {
     let colony = colony().await;
     let facts = Arc::new(Facts::default());
     let service = service(&colony, &facts, 8);
@@ -126,7 +126,7 @@ struct Reluctant {
     asked: AtomicUsize,
 }
 
-impl Admission for Reluctant {
+impl JobAdmission for Reluctant {
     fn admit(&self, _: &Caller, _: JobSpec) -> Result<JobSpec, UserError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         // The end of the channel is what it waits for.
@@ -137,7 +137,7 @@ impl Admission for Reluctant {
 
 /// Each may have sent megabytes, and any number of them can come and go behind one job that takes its time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_away_before_its_turn_is_forgotten() {
+async fn submission_dropped_while_queued_never_runs() {
     let colony = colony().await;
     let (think, thinking) = mpsc::channel();
     let admission = Arc::new(Reluctant {
@@ -146,7 +146,7 @@ async fn a_caller_that_goes_away_before_its_turn_is_forgotten() {
     });
     let service = JobService::new(JobServiceArguments {
         node: colony.node.clone(),
-        cluster: Cluster::alone(colony.node.id(), Arc::new(SystemClock::new())),
+        cluster: Cluster::standalone(colony.node.id(), Arc::new(SystemClock::new())),
         store: Arc::clone(&colony.store),
         control: Some(Arc::new(Facts::default())),
         admission: Arc::clone(&admission) as _,
@@ -244,7 +244,7 @@ async fn asked_for(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_jobs_of_another_tenant_are_answered_as_unknown_ones() {
+async fn other_tenants_jobs_appear_as_not_found() {
     let colony = colony().await;
     let service = service(&colony, &Arc::default(), 8);
     let place = (&colony, &service);
@@ -299,13 +299,13 @@ async fn the_jobs_of_another_tenant_are_answered_as_unknown_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_body_that_a_job_names_is_shown_to_its_tenant() {
+async fn tenant_can_read_every_blob_of_its_job() {
     let colony = colony().await;
     let service = service(&colony, &Arc::default(), 8);
     let job_id = finished((&colony, &service), "web", "How do ants find food?").await;
     let reads = service.reads(&caller_of("web"));
     let events = colony.events(job_id).await;
-    let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::bodies).collect();
+    let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::blob_digests).collect();
     assert!(named.len() > 8, "steps, artifacts and results: {named:?}");
     named.extend(events.iter().filter_map(|event| match event {
         JobEvent::JobSubmitted { spec } => match &spec.bundle {
@@ -323,7 +323,7 @@ async fn every_body_that_a_job_names_is_shown_to_its_tenant() {
 /// A lead had stopped because its store did not say what had become of an answer. That was on record, and when its person gave it
 /// once more, the job stood still.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_on_record_begins_a_run_where_the_job_has_lost_its_lead() {
+async fn repeated_answer_resumes_a_job_without_a_lead() {
     let colony = colony().await;
     let question = json!({"id": "approve", "kind": "ask", "instructions": "Publish it?"});
     let plan = json!({"nodes": [question]});

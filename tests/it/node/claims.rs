@@ -18,8 +18,8 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::drained::{gated, left_open};
-use super::fickle::{Fickle, Whim};
+use super::draining::{gated, left_open};
+use super::faulty_store::{Fickle, Whim};
 use super::rig::{Act, Colony, colony, colony_with, patiently};
 use super::service::{service, service_in, submission};
 
@@ -78,7 +78,7 @@ async fn reach(colony: &Colony, job_id: JobId, status: JobStatus) -> JobRow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn suspects_run_one_at_a_time_and_a_node_starts_only_what_is_due() {
+async fn node_claims_only_due_jobs_and_one_crash_suspect() {
     let colony = colony_with(|_, _| Act::Hang).await;
     let first = service(&colony, &Arc::default(), 8);
     let mut jobs = Vec::new();
@@ -118,7 +118,7 @@ async fn suspects_run_one_at_a_time_and_a_node_starts_only_what_is_due() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_that_cannot_start_is_set_aside_with_its_error_and_a_rejected_one_has_no_owner() {
+async fn unstartable_job_is_quarantined_and_leaves_no_owner() {
     let colony = colony().await;
     let job_id = left_open(&colony, 1).await[0];
     std::fs::remove_dir_all(colony.folder.path().join("docs")).expect("the folder exists");
@@ -153,7 +153,7 @@ async fn an_outage_does_not_count_against_a_wall_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lead_that_has_lost_its_job_is_not_restarted() {
+async fn lead_that_lost_its_lease_is_not_restarted() {
     let colony = colony().await;
     let store = Fickle::before(Arc::clone(&colony.store), Whim::LosesLeaseAt(2));
     let colony = colony.behind(|_| Arc::clone(&store) as _).await;

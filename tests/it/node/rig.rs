@@ -14,14 +14,14 @@ use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::model::{
-    Counted, DeltaSink, ModelError, ModelReply, ModelRequest, Models, Price, Provider, RequestTurns,
-    StopReason, Usage, WorstCase,
+    DeltaSink, ModelError, ModelProvider, ModelReply, ModelRequest, Models, Price, RequestScheduler,
+    StopReason, TokenCountSource, Usage, WorstCase,
 };
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::ToolCall;
 use anthill_knowledge::{KnowledgeReport, Params};
 use anthill_models::{ModelsConfig, Registry};
-use anthill_signals::base::Opening;
+use anthill_signals::base::KnowledgeInit;
 use anthill_store::{MemoryKnowledge, SqliteStore, StoreOptions};
 use anthill_supervisors::node::{JobRun, Node, NodeArguments};
 use anthill_supervisors::watch::JobEnd;
@@ -55,7 +55,7 @@ type Decide = dyn Fn(usize, &ModelRequest) -> Act + Send + Sync;
 
 /// A provider that does what a test wants, and keeps what it was asked.
 pub(super) struct Oracle {
-    extract: Arc<dyn Provider>,
+    extract: Arc<dyn ModelProvider>,
     decide: Box<Decide>,
     asked: Mutex<Vec<String>>,
 }
@@ -86,7 +86,7 @@ impl Oracle {
     }
 }
 
-impl Provider for Oracle {
+impl ModelProvider for Oracle {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         self.extract.worst_case(request)
     }
@@ -99,7 +99,7 @@ impl Provider for Oracle {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
             match self.take(&request) {
@@ -129,8 +129,8 @@ impl Provider for Oracle {
 struct Only(Arc<Oracle>);
 
 impl Models for Only {
-    fn provider(&self, _: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
-        Ok(Arc::clone(&self.0) as Arc<dyn Provider>)
+    fn provider(&self, _: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
+        Ok(Arc::clone(&self.0) as Arc<dyn ModelProvider>)
     }
 }
 
@@ -154,7 +154,7 @@ fn said(text: String) -> ModelReply {
         usage,
         cost,
         model: "oracle".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         thought_bytes: 0,
         state: None,
         ..ModelReply::default()
@@ -225,9 +225,9 @@ fn open(folder: &Path) -> SqliteStore {
 
 /// What a node has kept, as people look at it.
 pub(super) async fn report(store: &MemoryKnowledge) -> KnowledgeReport {
-    let opening = Opening {
+    let opening = KnowledgeInit {
         now: SystemClock::new().now().0,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     };
     let report = KnowledgeReport::open(store, opening);
     report.await.expect("it is in memory")

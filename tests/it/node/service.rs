@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::{Clock, SystemClock};
-use anthill_contracts::ports::colony::{Admission, Submission};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{StoreError, TrailReport};
+use anthill_contracts::ports::services::{JobAdmission, Submission};
+use anthill_contracts::ports::store::{AuditLogReport, StoreError};
 use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
 use futures::future::{BoxFuture, ready};
@@ -41,7 +41,7 @@ impl Facts {
 }
 
 impl ControlStore for Facts {
-    fn verify_trail(&self) -> Answer<'_, TrailReport> {
+    fn verify_trail(&self) -> Answer<'_, AuditLogReport> {
         unreachable!("this store has no audit log")
     }
 
@@ -92,7 +92,7 @@ impl ControlStore for Facts {
 /// Takes every job in, and writes down for whom.
 struct Admits;
 
-impl Admission for Admits {
+impl JobAdmission for Admits {
     fn admit(&self, caller: &Caller, spec: JobSpec) -> Result<JobSpec, UserError> {
         let submitter = Some(caller.name.clone());
         Ok(JobSpec { submitter, ..spec })
@@ -111,7 +111,7 @@ pub(super) fn service_by(
     facts: &Arc<Facts>,
     jobs_max: usize,
 ) -> JobService {
-    let cluster = Cluster::alone(colony.node.id(), Arc::clone(&clock));
+    let cluster = Cluster::standalone(colony.node.id(), Arc::clone(&clock));
     service_in(cluster, clock, colony, facts, jobs_max)
 }
 
@@ -138,7 +138,7 @@ pub(super) fn service_in(
 pub(super) fn caller_of(tenant: &str) -> Caller {
     Caller {
         name: format!("key of {tenant}"),
-        role: Role::Developer,
+        role: CallerRole::Developer,
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
         is_approver: false,

@@ -14,7 +14,7 @@ use super::{count, steps};
 const REQUESTS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_goes_round_in_circles_begins_anew_and_is_told_why() {
+async fn looping_agent_restarts_with_the_reason() {
     let colony = colony_with(|_, _| Act::Search("food".to_owned())).await;
     let (job_id, end) = colony.run(json!({"shape": "single"})).await;
     assert_eq!(
@@ -42,7 +42,7 @@ async fn an_agent_that_goes_round_in_circles_begins_anew_and_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_budget_bounds_searches() {
+async fn budget_limits_searches() {
     let colony = colony_with(|asked, _| Act::Search(format!("food {asked}"))).await;
     let single = json!({"shape": "single", "budget": {"search_steps": 2}});
     let (job_id, end) = colony.run(single).await;

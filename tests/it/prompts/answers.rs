@@ -8,7 +8,7 @@ use super::{MODEL, Project};
 const FIELDS: &str = "fields: {queue: [KEY-label, other], reply: Sign it with KEY-signature., risk: {type: number, maximum: 257}}";
 
 #[test]
-fn a_row_is_told_its_labels_descriptions_and_bounds_with_or_without_tools_or_a_template() {
+fn row_prompt_always_has_labels_descriptions_and_limits() {
     for front_matter in [
         "tools: []\nanthill: {FIELDS}",
         "tools: [lookup]\nanthill: {FIELDS}",
@@ -38,7 +38,7 @@ fn a_row_is_told_its_labels_descriptions_and_bounds_with_or_without_tools_or_a_t
 }
 
 #[test]
-fn an_open_object_is_asked_for_and_not_enforced() {
+fn open_object_uses_json_mode_instead_of_a_schema() {
     let nested = json!({ "type": "object", "properties": { "invoice": { "type": "object" } } });
     for (output, contract) in [("json", Value::Null), ("nested", nested)] {
         let project = Project::new(|_| Act::say("{}"));
@@ -60,7 +60,7 @@ fn an_open_object_is_asked_for_and_not_enforced() {
 }
 
 #[test]
-fn a_lesson_is_advice_that_claims_no_evidence_also_in_a_template_of_the_user() {
+fn lesson_is_untested_advice_even_in_custom_templates() {
     let own = r#", user: "{% include 'rules' %} {% include 'signals' +%}\n<<<data {{ fence }}>>>\n{{ body }}\n<<<end {{ fence }}>>>""#;
     for template in ["", own] {
         let project = Project::new(|read| Act::say(format!("{:?}", read.instructed_keys())));
@@ -118,7 +118,7 @@ fn quoting(answers: Vec<Value>) -> Project {
 }
 
 #[test]
-fn an_answer_without_a_quotation_is_flagged_and_cannot_replace_a_rejected_one() {
+fn quoteless_answer_is_flagged_and_cannot_fix_a_rejection() {
     let quoted = |quote| json!({ "answer": "So.", "evidence": [{ "path": "ants.md", "quote": quote }] });
     let invented = quoted("Ants use satellites.");
     let bare = json!({ "answer": "Satellites, which are not found in bees.", "evidence": [] });
@@ -155,7 +155,7 @@ fn an_answer_without_a_quotation_is_flagged_and_cannot_replace_a_rejected_one() 
 }
 
 #[test]
-fn a_written_call_is_asked_for_again_and_then_fails_with_its_cause() {
+fn tool_call_written_as_text_is_retried_then_fails() {
     for (settings, learns, calls) in [
         ("rounds: 0", true, 3),
         ("output: json", true, 3),
@@ -228,7 +228,7 @@ fn the_doctor_warns_until_the_window_is_known() {
 }
 
 #[test]
-fn not_found_stays_possible_where_the_schema_requires_a_label_and_a_number() {
+fn not_found_answer_is_allowed_despite_required_fields() {
     let answer = |text, sources| json!({ "answer": text, "certainty": "low", "year": 0, "sources": sources });
     let project = quoting(vec![
         answer(
@@ -248,7 +248,7 @@ fn not_found_stays_possible_where_the_schema_requires_a_label_and_a_number() {
 }
 
 #[test]
-fn a_bundle_check_warns_of_a_prompt_or_a_check_that_would_fail() {
+fn bundle_check_warns_of_failing_prompts_and_checks() {
     let project = quoting(Vec::new());
     project.role(
         "researcher",
@@ -264,7 +264,7 @@ fn a_bundle_check_warns_of_a_prompt_or_a_check_that_would_fail() {
 }
 
 #[test]
-fn a_delegation_must_name_its_role_if_there_is_a_choice() {
+fn delegation_must_name_one_of_several_roles() {
     let project = Project::new(|read| match () {
         () if !read.has("You lead.") || read.has("KEY-lawyer") => read.list_keys(),
         () if read.has("choose `writer` or `lawyer`") => {
@@ -301,7 +301,7 @@ fn an_input_that_no_role_can_read_gets_a_warning() {
 }
 
 #[test]
-fn a_list_of_answers_is_asked_for_again() {
+fn list_of_answers_is_retried() {
     let project = Project::new(|read| {
         Act::say(if read.has("exactly one") {
             r#"{"a": [0, 1]}"#

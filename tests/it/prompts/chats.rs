@@ -15,7 +15,7 @@ fn chat(act: impl Fn(&anthill_kit::reading_model::Reading<'_>) -> Act + Send + S
 }
 
 #[test]
-fn a_filtered_message_leaves_the_history_and_the_other_turns_stay() {
+fn only_the_filtered_message_is_dropped_from_history() {
     let project = chat(|read| {
         if read.has("FLAGGED") {
             Act::Reject("content_filter")
@@ -74,7 +74,7 @@ fn a_chat_recovers_if_the_filter_rejects_a_note() {
 }
 
 #[test]
-fn a_chat_recovers_if_the_filter_rejects_a_reminder_which_stays_pending() {
+fn chat_recovers_from_a_filtered_reminder_and_keeps_it() {
     let project = chat(|read| match read.last_line().as_str() {
         _ if read.has(r#": "FLAGGED""#) => Act::Reject("content_filter"),
         "Note it." if !read.has("Accepted") => {
@@ -111,7 +111,7 @@ fn one_oversized_message_does_not_shrink_the_context() {
 }
 
 #[test]
-fn a_summary_that_is_too_long_is_made_in_parts() {
+fn overlong_history_is_summarized_in_parts() {
     let project = chat(|read| match read.tokens() {
         1900.. => Act::Reject("context_length_exceeded"),
         _ if read.has("You chat.") && read.last_line() != "Who am I?" => Act::say("Noted."),
@@ -125,7 +125,7 @@ fn a_summary_that_is_too_long_is_made_in_parts() {
 }
 
 #[test]
-fn a_turn_that_no_summary_can_take_whole_is_split() {
+fn turn_too_long_to_summarize_is_split() {
     let project = chat(|read| match read.tokens() {
         8192.. => Act::Reject("context_length_exceeded"),
         _ if read.has("You chat.") && read.last_line() != "Who am I?" => Act::Say(report("reply", 12_000)),
@@ -145,7 +145,7 @@ fn a_turn_that_no_summary_can_take_whole_is_split() {
 }
 
 #[test]
-fn every_message_gets_a_reply_in_a_small_window_and_summaries_keep_the_first() {
+fn small_window_chat_replies_and_keeps_the_first_message() {
     for is_known in [false, true] {
         let project = chat(|read| match () {
             () if read.tokens() > 4096 => Act::Reject("context_length_exceeded"),
@@ -176,7 +176,7 @@ fn every_message_gets_a_reply_in_a_small_window_and_summaries_keep_the_first() {
 }
 
 #[test]
-fn the_next_turn_has_a_tools_result_whole_or_is_told_what_is_missing() {
+fn earlier_tool_result_is_complete_or_marked_truncated() {
     for (bytes, expected) in [(10_000, "KEY-orderz"), (20_000, "more bytes omitted]")] {
         let project = chat(|read| match read.last_line().as_str() {
             "List." if !read.has("KEY-") => Act::Call(vec![("orders", json!({}))]),

@@ -32,7 +32,7 @@ fn reply(node: &Served, number: usize) -> Value {
 }
 
 #[test]
-fn a_paged_turn_continues_on_another_node_after_an_approval_and_is_erased() {
+fn paged_turn_survives_approval_and_failover_until_erased() {
     let Some(postgres) = Postgres::start() else { return };
     let project = Project::new(|read| match () {
         () if read.has("FLAGGED") => Act::Reject("content_filter"),

@@ -6,9 +6,9 @@ use anthill_kit::postgres::Postgres;
 use anthill_kit::reading_model::{Act, Reading};
 use serde_json::json;
 
+mod corrections;
 mod harm;
 mod notes;
-mod ownership;
 
 use super::Project;
 use crate::erasure::{CANARY, in_files};
@@ -67,7 +67,7 @@ fn an_explained_mistake_is_not_repeated_by_the_next_job() {
 }
 
 #[test]
-fn a_team_member_on_a_second_node_does_not_repeat_it_either() {
+fn lesson_reaches_a_team_member_on_another_node() {
     let Some(postgres) = Postgres::start() else { return };
     let team = || {
         let project = Project::new(|read| match (read.has("You lead."), read.has("sum(cents)")) {
@@ -109,7 +109,7 @@ fn a_team_member_on_a_second_node_does_not_repeat_it_either() {
 }
 
 #[test]
-fn a_chat_that_learns_and_a_program_do_not_repeat_it_on_a_second_node() {
+fn lessons_reach_chats_and_programs_on_another_node() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.database(), 0, "");
     // SDK workers speak the same protocol.
@@ -144,7 +144,7 @@ fn a_chat_that_learns_and_a_program_do_not_repeat_it_on_a_second_node() {
 }
 
 #[test]
-fn the_model_of_a_program_is_told_why_its_result_was_rejected() {
+fn programs_model_receives_the_rejection_reason() {
     let project = analyst("output: text, run: {program: [sh, programs/ask.sh]}");
     let program = r#"read -r task; echo '{"ask":{"prompt":"Revenue?","system":"Be brief.","lessons":true}}'
         read -r reply; case $reply in *cents*) sql=cents;; *) sql=total;; esac; echo "{\"finish\": \"sum($sql)\"}""#;
@@ -160,7 +160,7 @@ fn the_model_of_a_program_is_told_why_its_result_was_rejected() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_wrapped_agent_is_told_the_objection_and_the_next_one_the_lesson() {
+fn wrapped_agent_receives_objection_then_lesson() {
     const AGENT: &str = r#"
 import json, os, urllib.request
 body = json.dumps({"model": "any", "messages": [{"role": "user", "content": "Revenue?"}]}).encode()
@@ -190,7 +190,7 @@ print(reply["choices"][0]["message"]["content"])
 }
 
 #[test]
-fn an_answer_to_one_row_is_shown_only_to_similar_rows_and_with_that_row() {
+fn row_example_is_shown_only_to_similar_rows() {
     let project = Project::new(|read| {
         Act::say(json!({ "queue": if read.has("expected stations") { "stations" } else { "other" } }))
     });
@@ -221,7 +221,7 @@ fn an_end_users_task_is_not_quoted() {
 }
 
 #[test]
-fn an_end_users_task_teaches_no_tip_of_its_agent() {
+fn agent_tips_from_end_user_tasks_are_not_stored() {
     let project = Project::new(|_| {
         Act::say(
             json!({ "sql": "sum(cents)", "lessons": [{ "polarity": "do", "text": "Revenue of KEY-ada is low." }] }),
@@ -268,7 +268,7 @@ fn stockroom(error: &str) -> Project {
 }
 
 #[test]
-fn a_repaired_call_teaches_every_role_with_that_tool_until_it_changes_or_is_erased() {
+fn tool_lesson_spans_roles_until_tool_change_or_erasure() {
     let project = stockroom(&format!("no part {CANARY}part: give its KEY-code"));
     assert_eq!(project.requests_of(&[]).len(), 3);
     let teacher = project.place.run(["job", "list", "--json"]).json()["jobs"][0]["job_id"].take();
@@ -319,7 +319,7 @@ fn an_end_users_repaired_call_teaches_only_its_shape() {
 }
 
 #[test]
-fn an_answer_that_may_repeat_a_tools_result_is_no_example() {
+fn answer_based_on_tool_results_is_not_an_example() {
     let project = Project::new(|read| match [read.has("KEY-balance"), read.has("too short")] {
         [false, _] => Act::Call(vec![("lookup", json!({}))]),
         [true, is_told] => Act::say(if is_told {
@@ -344,7 +344,7 @@ fn an_answer_that_may_repeat_a_tools_result_is_no_example() {
 }
 
 #[test]
-fn an_outage_or_a_refusal_is_no_lesson() {
+fn outage_or_permission_error_yields_no_lesson() {
     for error in ["service unavailable; KEY-code", "permission denied; KEY-code"] {
         let project = stockroom(error);
         project.run(&[]).ok();

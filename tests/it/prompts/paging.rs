@@ -55,7 +55,7 @@ fn a_known_large_window_delivers_all_reports_at_once() {
 }
 
 #[test]
-fn reports_that_exceed_the_limit_are_read_in_pages_and_a_fork_repeats_no_call() {
+fn oversized_reports_are_paged_and_replayed_by_forks() {
     for (reports, bytes) in [(12, 12_000), (1, 150_000)] {
         let project = team(reports, bytes, usize::MAX);
         project.run(&[]).ok();
@@ -80,7 +80,7 @@ fn reports_that_exceed_the_limit_are_read_in_pages_and_a_fork_repeats_no_call() 
 }
 
 #[test]
-fn a_small_window_is_respected_if_it_is_known_and_learned_if_it_is_not() {
+fn small_window_is_respected_or_discovered() {
     for is_known in [true, false] {
         let project = team(3, 12_000, 6000);
         if is_known {
@@ -110,7 +110,7 @@ fn look_up(read: &Reading<'_>, tool: &'static str) -> Act {
 }
 
 #[test]
-fn a_long_result_is_paged_under_any_policy_and_beside_a_tool_of_the_same_name() {
+fn paging_works_despite_policy_or_tool_name_clash() {
     for tool in ["orders", "expand"] {
         let project = Project::new(move |read| look_up(read, tool));
         project.role(
@@ -130,7 +130,7 @@ fn a_long_result_is_paged_under_any_policy_and_beside_a_tool_of_the_same_name() 
 }
 
 #[test]
-fn a_model_that_does_not_read_on_is_reported_also_from_a_child_job() {
+fn unread_pages_are_reported_from_a_child_job() {
     let project = Project {
         model: ModelServer::start(|call| {
             let ask = |name, args| call.asks(&[ToolAsk { id: "1", name, args }]);
@@ -194,7 +194,7 @@ fn a_reduce_reads_all_outputs() {
 }
 
 #[test]
-fn input_that_the_model_never_saw_is_reported_and_its_work_is_not_reused() {
+fn unseen_input_is_reported_and_prevents_reuse() {
     let project = Project {
         model: ModelServer::start(|call| call.says_counting(report(0, 12_000), serde_json::Value::Null)),
         ..team(0, 0, 0)
@@ -248,7 +248,7 @@ fn a_small_window_splits_a_document_instead_of_dropping_passages() {
 }
 
 #[test]
-fn a_role_with_a_composer_reads_on() {
+fn role_with_a_composer_reads_further_pages() {
     let project = Project::new(|read| {
         Act::say(if read.has("You are a reader") {
             r#"{"claims": []}"#
@@ -271,7 +271,7 @@ fn a_role_with_a_composer_reads_on() {
 }
 
 #[test]
-fn input_that_a_tool_loop_leaves_out_can_be_read_again_and_is_reported() {
+fn input_omitted_in_tool_loop_is_rereadable_and_reported() {
     let project = Project::new(|read| match () {
         () if !read.has("KEY-order") && !read.has("left out") => Act::Call(vec![("orders", json!({}))]),
         () if read.has("all of the input again") && !read.has(r#""offset":0"#) => {
@@ -302,7 +302,7 @@ fn input_that_a_tool_loop_leaves_out_can_be_read_again_and_is_reported() {
 }
 
 #[test]
-fn long_input_for_a_server_without_tools_is_reported_and_does_not_fail() {
+fn long_input_without_tool_support_only_warns() {
     let project = Project::new(|read| match () {
         () if read.has("\ntool expand") => Act::Reject("this model does not support tools"),
         () => Act::Say(report(0, 12_000)),
@@ -316,7 +316,7 @@ fn long_input_for_a_server_without_tools_is_reported_and_does_not_fail() {
 }
 
 #[test]
-fn many_long_items_at_once_run_on_a_server_without_tools() {
+fn concurrent_long_items_run_without_tool_support() {
     let project = Project::new(|read| match () {
         () if read.has("\ntool expand") => Act::Reject("this model does not support tools"),
         () => {
@@ -341,7 +341,7 @@ fn many_long_items_at_once_run_on_a_server_without_tools() {
 }
 
 #[test]
-fn pages_of_input_that_are_dropped_without_notes_count_as_unread() {
+fn pages_dropped_without_notes_count_as_unread() {
     let project = Project {
         model: ModelServer::start(|call| {
             let page = reading_model::page(call);

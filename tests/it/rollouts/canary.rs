@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{Notes, ended, version};
 
 #[test]
-fn a_good_candidate_ramps_up_across_a_restart_and_is_promoted() {
+fn good_candidate_is_promoted_across_a_restart() {
     let mut notes = Notes::start("");
     notes.push("Be brief.");
     let asks = json!({
@@ -68,7 +68,7 @@ fn a_good_candidate_ramps_up_across_a_restart_and_is_promoted() {
 }
 
 #[test]
-fn a_worse_candidate_is_rolled_back_by_itself() {
+fn worse_candidate_is_rolled_back_automatically() {
     let notes = Notes::start("");
     notes.push("Ramble.");
     notes.rollout(&["start", "notes", "--steps", "50"]);
@@ -98,7 +98,7 @@ fn a_worse_candidate_is_rolled_back_by_itself() {
 }
 
 #[test]
-fn a_job_that_the_candidate_rejects_runs_on_the_stable_version_and_counts_against_it() {
+fn rejected_job_runs_on_stable_and_penalizes_the_candidate() {
     let notes = Notes::start("");
     let place = &notes.served.place;
     place.write(
@@ -115,7 +115,7 @@ fn a_job_that_the_candidate_rejects_runs_on_the_stable_version_and_counts_agains
 }
 
 #[test]
-fn requests_that_cannot_work_are_refused_and_other_tenants_see_nothing() {
+fn invalid_and_cross_tenant_requests_are_rejected() {
     let notes = Notes::start("");
     let run = |arguments: &[&str]| {
         notes
@@ -199,7 +199,7 @@ fn requests_that_cannot_work_are_refused_and_other_tenants_see_nothing() {
 }
 
 #[test]
-fn a_key_forks_on_any_pushed_version_but_not_on_the_owners_own_directory() {
+fn key_forks_pushed_versions_but_not_local_directories() {
     let notes = Notes::start("");
     notes.push("Be brief.");
     let fork = |job: &serde_json::Value, request| {
@@ -234,7 +234,7 @@ fn a_key_forks_on_any_pushed_version_but_not_on_the_owners_own_directory() {
 }
 
 #[test]
-fn the_rollout_of_a_listed_bundle_completes_when_its_name_is_repointed() {
+fn configured_bundle_rollout_completes_when_repointed() {
     let notes = Notes::start("[serve.bundles]\nold = \".\"\nnew = \"notes\"\n");
     let place = &notes.served.place;
     notes.rollout(&["start", "old", "new", "--steps", "1"]);
@@ -264,7 +264,7 @@ fn the_rollout_of_a_listed_bundle_completes_when_its_name_is_repointed() {
 }
 
 #[test]
-fn a_tenant_that_may_not_use_both_versions_cannot_come_first() {
+fn first_tenants_need_access_to_both_versions() {
     let notes =
         Notes::start("[serve.bundles]\nall = \"notes\"\nfew = { path = \"other\", tenants = [\"shop\"] }\n");
     for [stable, candidate] in [["all", "few"], ["few", "all"]] {
@@ -280,7 +280,7 @@ fn a_tenant_that_may_not_use_both_versions_cannot_come_first() {
 }
 
 #[test]
-fn a_rollback_by_hand_quarantines_the_lessons_that_only_its_version_shipped() {
+fn manual_rollback_quarantines_lessons_unique_to_the_version() {
     let notes = Notes::start("");
     let place = &notes.served.place;
     let mut prior = String::new();
@@ -310,7 +310,7 @@ fn a_rollback_by_hand_quarantines_the_lessons_that_only_its_version_shipped() {
 }
 
 #[test]
-fn calls_that_a_rule_or_an_approver_denies_count_against_the_candidate() {
+fn denied_calls_count_against_the_candidate() {
     let notes = Notes::start("[serve.bundles]\nold = \"notes\"\nnew = \"notes\"\n");
     let place = &notes.served.place;
     for tool in ["send", "wipe"] {
@@ -389,7 +389,7 @@ fn a_workers_new_version_can_be_a_candidate() {
 }
 
 #[test]
-fn a_candidate_whose_jobs_all_hang_is_judged() {
+fn hung_jobs_count_as_candidate_failures() {
     let notes = Notes::start("");
     notes.push("Dawdle.");
     notes.rollout(&["start", "notes", "--steps", "99", "--jobs", "2", "--wait", "1s"]);

@@ -17,7 +17,7 @@ fn report(notes: &Notes, pairs: usize) -> Value {
 }
 
 #[test]
-fn callers_webhooks_and_the_knowledge_never_see_a_shadow() {
+fn shadows_are_hidden_from_callers_webhooks_and_knowledge() {
     let (hooks, secrets) = (
         ModelServer::start(|_| Response::json(200, &json!({}))),
         Workplace::default(),
@@ -92,7 +92,7 @@ fn callers_webhooks_and_the_knowledge_never_see_a_shadow() {
 }
 
 #[test]
-fn shadows_stop_at_their_budget_and_one_that_would_pause_is_cancelled() {
+fn shadows_stop_at_their_budget_instead_of_pausing() {
     let notes = Notes::start("");
     notes.push("Be brief.");
     notes.rollout(&["start", "notes", "--shadow", "100", "--shadow-usd", "0.00001"]);
@@ -114,7 +114,7 @@ fn shadows_stop_at_their_budget_and_one_that_would_pause_is_cancelled() {
 }
 
 #[test]
-fn shadows_run_four_at_a_time_at_the_lowest_priority_and_leave_half_of_the_slots() {
+fn shadows_have_limited_concurrency_and_lowest_priority() {
     for (config, expected) in [("", 4..=4), ("[serve]\njobs_max = 4\n", 1..=2)] {
         let notes = Notes::start(config);
         notes.push("Dawdle.");
@@ -139,7 +139,7 @@ fn shadows_run_four_at_a_time_at_the_lowest_priority_and_leave_half_of_the_slots
 }
 
 #[test]
-fn a_candidate_that_could_act_outside_the_ledger_is_shadowed_only_if_it_is_marked_safe() {
+fn open_network_candidate_is_shadowed_only_if_draft_safe() {
     for (policy, is_refused) in [("", true), ("[policy]\ndraft_safe = [\"open/caller\"]\n", false)] {
         let place = Workplace::default();
         place.write("open/bundle.toml", "name = \"open\"\n");

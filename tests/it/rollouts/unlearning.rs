@@ -105,7 +105,7 @@ fn downward(cluster: &Cluster, key: &str) -> usize {
 
 #[test]
 #[expect(clippy::print_stdout, reason = "the benchmarks quote these figures")]
-fn a_rollback_reaches_every_node_and_leaves_the_choices_of_a_tenant_that_never_had_the_version() {
+fn rollback_unlearns_the_version_on_every_node() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     for _ in 0..3 {
@@ -187,7 +187,7 @@ fn a_rollback_reaches_every_node_and_leaves_the_choices_of_a_tenant_that_never_h
 }
 
 #[test]
-fn a_node_that_is_down_during_a_rollback_unlearns_when_it_returns() {
+fn node_down_during_rollback_unlearns_on_restart() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     for _ in 0..2 {
@@ -210,7 +210,7 @@ fn a_node_that_is_down_during_a_rollback_unlearns_when_it_returns() {
 
 #[test]
 #[expect(clippy::print_stdout, reason = "the benchmarks quote this figure")]
-fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
+fn failures_across_nodes_trigger_a_cluster_wide_rollback() {
     let Some(postgres) = Postgres::start() else { return };
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     for _ in 0..3 {

@@ -30,7 +30,7 @@ fn check_complete(team: &Team, rows: usize) {
 }
 
 #[test]
-fn failed_rows_make_the_job_partial_and_are_retried_on_another_model() {
+fn failed_rows_can_be_retried_on_another_model() {
     for rows in SIZES {
         let team = table(&numbered(rows, |row| row == 2 || row == rows), echo);
         let partial = run(&team, RUN);
@@ -61,7 +61,7 @@ fn failed_rows_make_the_job_partial_and_are_retried_on_another_model() {
 }
 
 #[test]
-fn a_job_whose_first_rows_fail_pauses_and_writes_what_it_has() {
+fn failing_first_rows_pause_the_job_with_partial_output() {
     for rows in SIZES {
         let team = table(&numbered(rows, |_| true), echo);
         assert!(run(&team, RUN).stderr().contains("the first 10 rows all failed"));
@@ -73,7 +73,7 @@ fn a_job_whose_first_rows_fail_pauses_and_writes_what_it_has() {
 }
 
 #[test]
-fn a_budget_and_kills_lose_no_row_and_repeat_no_recorded_call() {
+fn budget_pauses_and_kills_lose_and_repeat_nothing() {
     for rows in SIZES {
         let team = table(&numbered(rows, |_| false), echo);
         assert_eq!(run(&team, &format!("{RUN} --budget steps=20")).exit(), Some(3));
@@ -95,7 +95,7 @@ fn a_budget_and_kills_lose_no_row_and_repeat_no_recorded_call() {
 }
 
 #[test]
-fn a_tenant_reaches_only_its_own_tables_and_models() {
+fn tenant_accesses_only_its_own_tables_and_models() {
     let Team { model, place } = table(&numbered(2, |row| row == 2), echo);
     place.write("label/label.md", ROLE);
     let served = Served::start_in(
@@ -159,7 +159,7 @@ fn a_tenant_reaches_only_its_own_tables_and_models() {
 }
 
 #[test]
-fn batches_spread_over_a_cluster_and_outlive_the_node_that_read_the_file() {
+fn batches_spread_over_a_cluster_and_survive_node_loss() {
     let Some(postgres) = Postgres::start() else { return };
     let Team { model, place } = table(&numbered(2010, |row| row == 1500), echo);
     let config = model.config(Protocol::Openai, "");
@@ -194,7 +194,7 @@ fn batches_spread_over_a_cluster_and_outlive_the_node_that_read_the_file() {
 }
 
 #[test]
-fn a_fork_runs_the_rows_live_that_had_failed_and_a_cancelled_job_keeps_its_results() {
+fn fork_reruns_failed_rows_and_cancel_keeps_results() {
     for rows in SIZES {
         let team = table(&numbered(rows, |_| false), |call| {
             if call.number() == 1 {

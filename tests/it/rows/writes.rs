@@ -36,7 +36,7 @@ fn sent(team: &Team) -> usize {
 }
 
 #[test]
-fn a_row_writes_once_across_jobs_and_another_write_for_it_needs_a_person() {
+fn row_writes_once_and_changed_writes_need_approval() {
     let gate = Gate::default();
     gate.open();
     let team = sending("id,text\na,5\nb,5\nc,7 bad\n", gate);
@@ -60,7 +60,7 @@ fn a_row_writes_once_across_jobs_and_another_write_for_it_needs_a_person() {
 }
 
 #[test]
-fn a_second_job_holds_its_writes_while_a_killed_one_is_open() {
+fn second_job_defers_writes_while_killed_job_is_open() {
     let gate = Gate::default();
     let team = sending("id,text\na,5\n", gate.clone());
     let running = team
@@ -77,7 +77,7 @@ fn a_second_job_holds_its_writes_while_a_killed_one_is_open() {
 }
 
 #[test]
-fn two_jobs_that_wait_for_the_same_approval_write_once_and_an_approver_learns_of_earlier_writes() {
+fn duplicate_approvals_write_once_and_show_earlier_writes() {
     let gate = Gate::default();
     gate.open();
     let team = sending("id,text\na,5\n", gate);
@@ -97,7 +97,7 @@ fn two_jobs_that_wait_for_the_same_approval_write_once_and_an_approver_learns_of
 }
 
 #[test]
-fn a_row_needs_a_person_once_the_job_that_wrote_for_it_is_deleted() {
+fn row_needs_approval_after_its_writing_job_is_deleted() {
     let gate = Gate::default();
     gate.open();
     let team = sending("id,text\na,5\n", gate);
@@ -112,7 +112,7 @@ fn a_row_needs_a_person_once_the_job_that_wrote_for_it_is_deleted() {
 }
 
 #[test]
-fn a_row_is_not_reused_after_the_write_of_its_subtask_was_denied() {
+fn denied_subtask_write_prevents_row_reuse() {
     let team = crate::shapes::teams::team_of(vec![json!({ "task": "Send." })], |call| {
         script(call, &[("send", json!({}))])
     });

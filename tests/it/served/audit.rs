@@ -47,7 +47,7 @@ fn commands<'a>(changes: &'a [Value], by: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn each_change_is_on_record_with_its_caller() {
+fn each_change_is_audited_with_its_caller() {
     let served = Served::start(FLEET);
     served.place.write("script.toml", STUCK);
     let [key, stranger] = ["web", "shop"].map(|tenant| served.key("ops", "admin", tenant));

@@ -47,7 +47,7 @@ fn teach(place: &Workplace, text: &str) {
 }
 
 #[test]
-fn a_restore_reports_what_it_rolls_back_and_does_so_only_when_told() {
+fn restore_reports_its_rollback_and_needs_confirmation() {
     let served = Served::start("");
     let place = &served.place;
     documents(place);
@@ -111,7 +111,7 @@ fn a_restore_reports_what_it_rolls_back_and_does_so_only_when_told() {
 }
 
 #[test]
-fn a_write_that_a_resumed_job_could_repeat_is_named() {
+fn restore_lists_writes_that_could_be_repeated() {
     let path = anthill::config::environment().remove("PATH").unwrap_or_default();
     let place = workplace().with_variable("PATH", &path.to_string_lossy());
     let role = "---\ntools: [mail]\nanthill:\n  input: none\n  output: json\n  run: {program: [sh, programs/send]}\n---\n";
@@ -167,7 +167,7 @@ fn a_write_that_a_resumed_job_could_repeat_is_named() {
 }
 
 #[test]
-fn the_manual_works_and_both_commands_stay_local() {
+fn documented_backup_and_restore_work_and_stay_local() {
     let place = workplace();
     run(&place, "backup saved").refused(4, "AH0207");
     run(&place, "key create ci").ok();
@@ -243,7 +243,7 @@ fn every_backup_under_load_restores_and_verifies() {
 }
 
 #[test]
-fn a_daemon_on_a_damaged_store_is_not_ready_until_it_is_restored() {
+fn damaged_store_fails_readiness_until_restored() {
     let served = Served::start("");
     documents(&served.place);
     run(&served.place, "run job.toml --quiet").ok();
@@ -298,7 +298,7 @@ fn a_daemon_on_a_damaged_store_is_not_ready_until_it_is_restored() {
 }
 
 #[test]
-fn a_restored_node_rejoins_its_fleet_and_one_that_cannot_is_not_ready() {
+fn restored_node_rejoins_its_fleet_or_fails_readiness() {
     let [one, two] = [(); 2].map(|()| Served::start(FLEET));
     join(&one, &two);
     for node in [&one, &two] {

@@ -110,7 +110,7 @@ fn slow(served: &Served, key: &str) -> String {
 }
 
 #[test]
-fn the_jobs_of_a_tenant_share_its_budget_and_a_kill_forgets_nothing() {
+fn tenant_budget_is_shared_and_survives_a_kill() {
     let served = daemon(CONFIG);
     let [web, shop] = ["web", "shop"].map(|tenant| served.key(tenant, "developer", tenant));
     let jobs = done(&served, &web, &["short", "long", "loud", "quiet"]);
@@ -143,7 +143,7 @@ fn the_jobs_of_a_tenant_share_its_budget_and_a_kill_forgets_nothing() {
 
 /// A daemon was killed three times while a call was under way. Its provider was asked four times, and the account showed nothing.
 #[test]
-fn a_call_that_a_kill_has_cut_off_is_paid_for() {
+fn call_interrupted_by_a_kill_is_charged() {
     let mut served = daemon(CONFIG);
     let farm = served.key("farm", "developer", "farm");
     let job_id = slow(&served, &farm);
@@ -169,7 +169,7 @@ fn a_call_that_a_kill_has_cut_off_is_paid_for() {
 /// A kill booked calls that had only waited for their turn at the provider, and a cancel gave back what the provider had been asked
 /// for.
 #[test]
-fn only_calls_that_have_gone_out_are_paid_for() {
+fn only_sent_calls_are_charged() {
     let mut served = daemon(&format!("{CONFIG}[serve.at_once]\n\"provider:scripted\" = 1\n"));
     let farm = served.key("farm", "developer", "farm");
     let jobs = [slow(&served, &farm), slow(&served, &farm)];
@@ -200,7 +200,7 @@ fn only_calls_that_have_gone_out_are_paid_for() {
 
 /// What a tenant had spent fell with the jobs that a collection removed, so jobs that a budget counted never made room.
 #[test]
-fn what_removed_jobs_have_spent_stays_spent() {
+fn spending_of_removed_jobs_still_counts() {
     let served = daemon(&format!("{CONFIG}[serve.keep]\njobs = \"0s\"\n"));
     let web = served.key("web", "developer", "web");
     done(&served, &web, &["short", "long"]);
@@ -216,7 +216,7 @@ fn what_removed_jobs_have_spent_stays_spent() {
 }
 
 #[test]
-fn a_tenant_has_as_many_jobs_and_such_models_as_it_may() {
+fn tenant_job_limit_and_allowed_models_are_enforced() {
     let served = daemon(CONFIG);
     let [slow, shop] = ["slow", "shop"].map(|tenant| served.key(tenant, "developer", tenant));
     assert_eq!(submit(&served, &slow, "slow", MODEL).status, 200);
@@ -243,7 +243,7 @@ fn a_tenant_has_as_many_jobs_and_such_models_as_it_may() {
 
 /// Jobs that had been taken in went on asking a model that their tenant might not use any more.
 #[test]
-fn jobs_under_way_go_by_the_models_and_prices_of_a_reload() {
+fn open_jobs_use_reloaded_models_and_prices() {
     let served = daemon(CONFIG);
     let key = served.key("shop", "developer", "shop");
     let reload = |from: &str, to: &str| {

@@ -77,7 +77,7 @@ fn new_jobs_run_on_the_version_that_was_promoted() {
 }
 
 #[test]
-fn a_tenant_pushes_words_and_no_programs_and_for_itself_alone() {
+fn pushed_bundles_are_private_and_cannot_run_programs() {
     let served = Served::start("");
     write(&served, "Be brief.");
     served.place.run(["bundle", "push", "notes"]).ok();
@@ -97,7 +97,7 @@ fn a_tenant_pushes_words_and_no_programs_and_for_itself_alone() {
 }
 
 #[test]
-fn a_request_that_is_sent_again_after_a_restart_is_answered_as_before() {
+fn idempotent_response_survives_a_restart() {
     let served = Served::start("drain = \"100ms\"\n[serve.folders]\ndocs = \"docs\"\n");
     documents(&served.place);
     served.place.write("script.toml", STUCK);

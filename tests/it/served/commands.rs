@@ -69,7 +69,7 @@ fn begun_on(model: &str, place: &Workplace, more: &[&str]) -> Running {
 }
 
 #[test]
-fn what_is_read_is_the_same_beside_a_daemon_and_without_one() {
+fn read_commands_match_with_and_without_a_daemon() {
     let served = Served::start("");
     documents(&served.place);
     served.place.run(["run", "job.toml", "--quiet"]).ok();
@@ -109,7 +109,7 @@ fn what_is_read_is_the_same_beside_a_daemon_and_without_one() {
 }
 
 #[test]
-fn jobs_are_run_resumed_and_judged_beside_a_daemon() {
+fn run_resume_and_verdict_work_through_a_daemon() {
     let served = Served::start("");
     let place = &served.place;
     documents(place);
@@ -138,7 +138,7 @@ fn jobs_are_run_resumed_and_judged_beside_a_daemon() {
 
 /// The daemon reads the bundle from the folder that the command has named, wherever that was typed.
 #[test]
-fn work_of_a_bundle_is_mended_beside_a_daemon() {
+fn invalidate_reruns_bundle_work_through_a_daemon() {
     let served = Served::start("");
     let place = &served.place;
     let trip = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/trip/job.toml");
@@ -161,7 +161,7 @@ fn work_of_a_bundle_is_mended_beside_a_daemon() {
 }
 
 #[test]
-fn a_job_is_cancelled_under_the_hands_of_its_watcher() {
+fn cancelling_a_job_ends_its_watcher() {
     let served = Served::start("");
     let place = &served.place;
     documents(place);
@@ -175,7 +175,7 @@ fn a_job_is_cancelled_under_the_hands_of_its_watcher() {
 
 /// Ctrl-C is meant for the command. Who watches can come back.
 #[test]
-fn a_job_of_a_daemon_goes_on_without_its_watcher() {
+fn job_continues_after_its_watcher_is_interrupted() {
     let left_alone = Arc::new(AtomicBool::new(false));
     let may_answer = Arc::clone(&left_alone);
     let model = ModelServer::start(move |call| {
@@ -244,7 +244,7 @@ fn a_local_command_ignores_the_api_key() {
 
 /// It is written down beside the daemon, in whichever folder its commands are typed.
 #[test]
-fn the_configuration_of_a_job_is_named_from_elsewhere() {
+fn job_show_names_the_config_of_another_directory() {
     let served = Served::start("");
     let socket = served.ready["socket"].as_str().expect("it has one");
     let client = workplace().with_variable("ANTHILL_CONFIG", "");
@@ -320,7 +320,7 @@ fn a_command_works_over_http_with_a_key() {
 
 /// The daemon works with the bundle that it has under the name of the client's.
 #[test]
-fn a_bundle_works_over_http_where_it_is_listed() {
+fn listed_bundles_run_over_http() {
     let example = |name: &str| {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
         examples.join(name)
@@ -353,7 +353,7 @@ fn a_bundle_works_over_http_where_it_is_listed() {
 }
 
 #[test]
-fn the_commands_of_the_manual_serve_a_team() {
+fn documented_team_setup_commands_work() {
     if Command::new("curl").arg("--version").output().is_err() {
         anthill_kit::counterparts::missing("`curl`");
         return;

@@ -33,7 +33,7 @@ fn deliver(served: &Served, event: &str, body: &str) -> Reply {
 }
 
 #[test]
-fn a_wanted_event_reaches_its_job_with_its_link_and_slack_hears_of_the_end() {
+fn matching_event_starts_a_job_that_notifies_slack() {
     let world = ModelServer::start(|call| call.says("Done."));
     let slack = world.url().replace("127.0.0.1", "localhost") + "/slack";
     let place = crate::cli::workplace()

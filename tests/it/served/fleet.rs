@@ -91,7 +91,7 @@ pub(crate) fn wait_for_state(served: &Served, name: &str, state: &str) {
 }
 
 #[test]
-fn each_node_names_the_commit_of_its_program() {
+fn each_node_reports_its_build_commit() {
     let commit = env!("ANTHILL_COMMIT");
     if Path::new(env!("CARGO_MANIFEST_DIR")).join(".git").exists() {
         assert!(
@@ -193,7 +193,7 @@ fn run_job(place: &Workplace) {
 }
 
 #[test]
-fn what_one_daemon_learns_the_other_one_knows() {
+fn knowledge_replicates_between_daemons() {
     let one = Served::start(FLEET);
     let two = Served::start(FLEET);
     join(&one, &two);
@@ -230,7 +230,7 @@ fn what_one_daemon_learns_the_other_one_knows() {
 /// A node that joined later did not know the key of a revoked one, nor one that a node had lost. It refused what these had signed,
 /// and used a lesson that all others had taken back.
 #[test]
-fn a_node_that_joins_late_believes_what_revoked_nodes_and_lost_keys_have_signed() {
+fn late_joiner_accepts_facts_signed_by_retired_keys() {
     let one = Served::start(FLEET);
     let two = Served::start(FLEET);
     let [address, _] = join(&one, &two);
@@ -287,7 +287,7 @@ fn daemons_of_two_versions_exchange_in_both_directions() {
 
 /// A node had only to say that it works for a tenant, and was given everything of it.
 #[test]
-fn a_node_shares_what_is_known_for_those_tenants_alone_that_its_certificate_names() {
+fn node_shares_only_the_tenants_in_its_certificate() {
     let one = Served::start(FLEET);
     let two = Served::start(FLEET);
     join_for(&one, &two, &["--tenant", "web"]);
@@ -373,7 +373,7 @@ fn gain_by_another_node(
 }
 
 #[test]
-fn what_one_node_has_read_helps_the_other_one_to_read() {
+fn shared_knowledge_improves_reading() {
     let read = |place: &Workplace, folder: &str, more: &str| invoices::share(place, folder, folder, more);
     let gain = gain_by_another_node("read", invoices::generate, read);
     assert!(gain > 0.25, "{gain}");
@@ -382,7 +382,7 @@ fn what_one_node_has_read_helps_the_other_one_to_read() {
 /// What counts is the share of functions whose first mend passes.
 #[test]
 #[ignore = "run by .ci/long; the test with invoices is its short form"]
-fn what_one_node_has_mended_helps_the_other_one_to_mend() {
+fn shared_knowledge_improves_code_repair() {
     let mend = |place: &Workplace, folder: &str, more: &str| {
         let example = repair::example();
         repair::mend(place, &example, folder, more).1
@@ -424,7 +424,7 @@ fn ask(place: &Workplace, server: &FaultProxy, times: usize) -> String {
 }
 
 #[test]
-fn a_tool_that_gives_one_node_no_answer_is_left_alone_by_the_other_one_until_it_does() {
+fn tool_outage_blocks_calls_on_peers_until_recovery() {
     // Nothing listens behind it, so every connection breaks that has no answer planned.
     let server = FaultProxy::start(([127, 0, 0, 1], 9).into()).expect("a free port");
     let config = format!("{FLEET}[knowledge]\nguards = \"block\"\n");
@@ -460,7 +460,7 @@ fn a_tool_that_gives_one_node_no_answer_is_left_alone_by_the_other_one_until_it_
 
 /// Both ask the same provider with the same key.
 #[test]
-fn a_node_hears_from_another_one_that_a_provider_is_out_of_order() {
+fn provider_outage_is_reported_to_peers() {
     let server = ModelServer::start(|_| Response::status(503, "text/plain", ""));
     let provider = server.config(Protocol::Openai, "key_env = \"KEY\"\n");
     let config = format!("{FLEET}{provider}[telemetry]\nlog = \"info\"\n[serve.bundles]\nword = \"word\"\n");
@@ -519,7 +519,7 @@ fn planted(served: &Served) -> usize {
 }
 
 #[test]
-fn what_came_from_one_source_is_revoked_on_every_node() {
+fn revoking_a_source_applies_on_every_node() {
     let (signals, nodes) = extent(REVOKED[0], REVOKED[1]);
     let one = Served::start(FLEET);
     let two = Served::start(FLEET);
@@ -551,7 +551,7 @@ fn what_came_from_one_source_is_revoked_on_every_node() {
 }
 
 #[test]
-fn a_revoked_node_is_cut_off_and_a_token_is_good_for_one() {
+fn revoked_node_is_disconnected_and_tokens_are_single_use() {
     let one = Served::start(FLEET);
     let two = Served::start(FLEET);
     let [address, token] = join(&one, &two);
@@ -590,7 +590,7 @@ fn a_revoked_node_is_cut_off_and_a_token_is_good_for_one() {
 
 /// The commands as they are typed, but for the ports of the links, which another process may have.
 #[test]
-fn the_commands_of_the_manual_make_a_fleet() {
+fn documented_commands_create_a_fleet() {
     let place = workplace();
     let script = commands("docs/operations/fleet.md")
         .replace("--name one", "--name one --listen 127.0.0.1:0")

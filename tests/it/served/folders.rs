@@ -8,9 +8,9 @@ use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 use tar::EntryType;
 
-use super::intake::{archive, send};
 use super::keys::described;
 use super::rig::{Reply, Served};
+use super::uploads::{archive, send};
 use crate::cli::workplace;
 
 const CONFIG: &str = "[serve.folders]\nwiki = \"shelf/pages\"\n\
@@ -82,7 +82,7 @@ fn reconfigure(place: &Workplace, from: &str, to: &str) {
 }
 
 #[test]
-fn an_entry_for_other_tenants_is_like_one_that_does_not_exist() {
+fn other_tenants_entries_appear_not_to_exist() {
     let served = start();
     let [hr, web] = ["hr", "web"].map(|tenant| served.key(tenant, "developer", tenant));
     let responses = |key: &str, [folder, bundle]: [&str; 2]| {
@@ -165,7 +165,7 @@ fn crawl(served: &Served, key: &str, jobs: &[String]) -> String {
 }
 
 #[test]
-fn callers_see_the_names_that_they_used_and_no_path_of_the_daemon() {
+fn responses_use_caller_names_instead_of_daemon_paths() {
     let served = start();
     let key = served.key("hr", "operator", "hr");
     let documents = archive(&[(EntryType::Regular, "leave.md", TEXT)]);

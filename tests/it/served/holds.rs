@@ -11,8 +11,8 @@ use anthill_kit::wait::{WAIT_MAX, wait_for, wait_up_to};
 use serde_json::{Value, json};
 
 use super::commands::{STUCK, begun, documents};
+use super::fairness;
 use super::rig::{SCRIPT, Served};
-use super::shares;
 
 /// How soon a program is gone that an operator cuts off.
 const KILL_TIME: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const PROGRAM: &str =
     "read -r task\necho '{\"tool\":{\"name\":\"list_files\",\"args\":{}}}'\nread -r files\nsleep 600\n";
 
 #[test]
-fn a_tenant_is_held_back_until_it_is_let_go_on() {
+fn held_tenant_stays_paused_until_resumed() {
     let may_answer = Arc::new(AtomicBool::new(false));
     let is_held = Arc::clone(&may_answer);
     let model = ModelServer::start(move |call| {
@@ -73,7 +73,7 @@ fn a_tenant_is_held_back_until_it_is_let_go_on() {
 
 /// After an outage each of them needed a command of its own.
 #[test]
-fn jobs_that_have_paused_over_a_provider_go_on_at_one_command() {
+fn resuming_a_provider_resumes_its_paused_jobs() {
     let is_mended = Arc::new(AtomicBool::new(false));
     let may_answer = Arc::clone(&is_mended);
     let model = ModelServer::start(move |call| {
@@ -112,7 +112,7 @@ fn jobs_that_have_paused_over_a_provider_go_on_at_one_command() {
 }
 
 #[test]
-fn a_program_under_way_is_cut_off() {
+fn kill_terminates_a_running_program() {
     let served = Served::start("[serve.bundles]\nslow = \"slow\"\n");
     let place = &served.place;
     place.write("slow/bundle.toml", "name = \"slow\"\n");
@@ -146,7 +146,7 @@ fn a_program_under_way_is_cut_off() {
 
 /// An operator who stops everything cannot wait, and must not see it go on.
 #[test]
-fn a_stop_is_acknowledged_at_once_and_nothing_begins_behind_it() {
+fn kill_is_acknowledged_immediately_and_blocks_new_calls() {
     anthill::open_files::prepare().expect("this process may open some files");
     let answers = Arc::new(Mutex::new(()));
     let of_server = Arc::clone(&answers);
@@ -159,8 +159,8 @@ fn a_stop_is_acknowledged_at_once_and_nothing_begins_behind_it() {
         call.says("done")
     });
     let provider = model.config(Protocol::Openai, &format!("concurrency_max = {AGENTS}\n"));
-    let served = shares::served(&format!("agents_max = {AGENTS}\n{provider}"), SCRIPT);
-    let mut job = shares::job("many", AGENTS + WAITING);
+    let served = fairness::served(&format!("agents_max = {AGENTS}\n{provider}"), SCRIPT);
+    let mut job = fairness::job("many", AGENTS + WAITING);
     job["model"] = json!("fake/m");
     job["work"] = json!({ "workers_max": AGENTS + WAITING });
     let job_id = served.submit(&served.admin_key, &job);
@@ -188,7 +188,7 @@ fn waiting(served: &Served) -> u64 {
 
 /// It counted as running until an agent of another job had ended.
 #[test]
-fn a_job_whose_agents_wait_for_their_turn_pauses_at_once() {
+fn job_with_agents_waiting_for_slots_pauses_immediately() {
     let served = Served::start("agents_max = 1\n[serve.folders]\ndocs = \"docs\"\n");
     documents(&served.place);
     served.place.write("script.toml", STUCK);
@@ -210,7 +210,7 @@ fn a_job_whose_agents_wait_for_their_turn_pauses_at_once() {
 }
 
 #[test]
-fn operators_hold_back_the_work_of_their_tenant_alone() {
+fn operators_can_hold_only_their_own_tenant() {
     let served = Served::start("");
     let hold = |key: &str, scope: &str| {
         let body = json!({ "scope": scope });
@@ -265,7 +265,7 @@ fn developers_pause_single_jobs() {
 }
 
 #[test]
-fn without_a_daemon_there_is_nothing_to_hold_back() {
+fn pause_requires_a_daemon() {
     let place = crate::cli::workplace();
     let told = place.run(["pause", "all"]).refused(7, "AH0703");
     assert!(told.contains("no daemon is running on"), "{told}");
@@ -273,7 +273,7 @@ fn without_a_daemon_there_is_nothing_to_hold_back() {
 }
 
 #[test]
-fn an_unknown_name_is_paused_with_a_warning_that_gives_the_nearest_one() {
+fn pausing_an_unknown_name_suggests_the_nearest() {
     let served = Served::start("[serve.bundles]\nwords = \"words\"\n");
     served.place.write("words/bundle.toml", "name = \"words\"\n");
     let role = "---\nname: teller\nanthill:\n  input: none\n  output: text\n---\nSay a word.\n";

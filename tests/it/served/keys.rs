@@ -85,7 +85,7 @@ fn nothing(name: &str) -> String {
 }
 
 #[test]
-fn each_request_takes_its_role() {
+fn each_route_requires_its_role() {
     let served = Served::start("");
     let keys = ROLES.map(|role| match role {
         "metrics" => {
@@ -118,7 +118,7 @@ fn each_request_takes_its_role() {
 
 /// A Prometheus on another machine could not ask at all, and must not be given a key that does more.
 #[test]
-fn a_key_for_metrics_reads_those_of_all_tenants_and_nothing_else() {
+fn metrics_key_reads_all_metrics_and_nothing_else() {
     let served = Served::start("");
     let made = served
         .place
@@ -166,7 +166,7 @@ fn a_revoked_key_fails_at_its_next_request() {
 }
 
 #[test]
-fn keys_are_made_and_revoked_without_a_daemon_as_well() {
+fn keys_can_be_managed_without_a_daemon() {
     let place = workplace();
     place.run(["key", "list"]).refused(4, "AH0207");
     assert!(!place.path(".anthill").exists(), "looking makes nothing");
@@ -197,7 +197,7 @@ fn keys_are_made_and_revoked_without_a_daemon_as_well() {
 
 /// Who starts a container does not look into its data directory.
 #[test]
-fn the_first_admin_s_key_can_be_given() {
+fn initial_admin_key_can_come_from_a_file() {
     let place = workplace();
     let elsewhere = [
         "key",
@@ -219,7 +219,7 @@ fn the_first_admin_s_key_can_be_given() {
 }
 
 #[test]
-fn an_admin_of_a_tenant_makes_keys_for_it_alone() {
+fn tenant_admin_creates_keys_only_for_its_tenant() {
     let daemon = Served::start("");
     let admin = daemon.key("web", "admin", "web");
     let ask = |body: Value| daemon.call(("POST", "/v1/keys"), Some(&admin), Some(&body));

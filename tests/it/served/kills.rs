@@ -233,7 +233,7 @@ fn spent_today(served: &Served, tenant: &str) -> Value {
 }
 
 #[test]
-fn a_thousand_running_tasks_outlive_every_kill_and_none_is_paid_for_twice() {
+fn thousand_tasks_survive_kills_without_double_charges() {
     anthill::open_files::prepare().expect("this process may open some files");
     let desk = Arc::new(Desk::default());
     let of_server = Arc::clone(&desk);

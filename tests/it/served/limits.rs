@@ -1,6 +1,6 @@
 //! Tests of the daemon's resource limits: callers that exceed them are rejected, and others are unaffected.
 
-mod described;
+mod openapi;
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn look_at(served: &Served) {
         if let Some(status) = status {
             assert_eq!(status, 200);
             answered = clock.mono();
-            lists = lists + 1;
+            lists += 1;
         }
         (answered >= LOOKED_AT && lists >= ANSWERS).then_some(())
     });
@@ -106,7 +106,7 @@ fn look_at(served: &Served) {
 }
 
 #[test]
-fn slow_clients_keep_no_caller_out() {
+fn slow_clients_do_not_block_other_callers() {
     let clients = slow_clients();
     let served = Served::start_in(workplace().with_open_files(OPEN_FILES), "");
     let files = served.open_files();
@@ -139,7 +139,7 @@ fn slow_clients_keep_no_caller_out() {
 }
 
 #[test]
-fn a_request_that_is_too_large_is_told_so() {
+fn oversized_request_gets_413() {
     let served = Served::start("");
     let job = json!({ "name": "ants", "goal": "?".repeat(16 * 1024 * 1024) });
     let reply = served.call(("POST", "/v1/jobs"), Some(&served.admin_key), Some(&job));

@@ -8,8 +8,8 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::extent::{check_speed, endurance};
 use anthill_kit::wait::{WAIT_MAX, wait_for};
 
+use super::fairness::{job, served};
 use super::rig::{Reply, Served};
-use super::shares::{job, served};
 use super::usage::usage;
 
 /// Tenants that ask for much.
@@ -97,7 +97,7 @@ fn within(percent: usize, mut times: Vec<Duration>) -> Duration {
 }
 
 #[test]
-fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
+fn overload_rejects_heavy_tenants_and_barely_affects_others() {
     let served = served("agents_max = 4\njobs_max = 64\n", SCRIPT);
     let key = |tenant: &str| served.key(tenant, "developer", tenant);
     let quiet = key("quiet");
@@ -111,7 +111,7 @@ fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
         let served = &served;
         let callers = loud.iter().flat_map(|tenant| [tenant; CALLERS]);
         let callers: Vec<_> = callers
-            .map(|(tenant, key)| scope.spawn(move || flood(served, *tenant, key.as_str(), time)))
+            .map(|(tenant, key)| scope.spawn(move || flood(served, tenant, key.as_str(), time)))
             .collect();
         let health = scope.spawn(move || {
             let clock = SystemClock::new();

@@ -90,7 +90,7 @@ fn answered(place: &Workplace) -> (Value, Value) {
 }
 
 #[test]
-fn a_job_waits_for_an_answer_over_a_restart_and_goes_on_with_it() {
+fn question_survives_a_restart_and_answer_resumes_the_job() {
     let served = Served::start("");
     release(&served.place, "");
     let run = served.place.run(["run", "job.toml", "--quiet"]);
@@ -123,7 +123,7 @@ fn a_job_waits_for_an_answer_over_a_restart_and_goes_on_with_it() {
 }
 
 #[test]
-fn a_daemon_goes_on_when_the_time_for_an_answer_is_over() {
+fn expired_question_uses_the_default_answer() {
     let served = Served::start("");
     release(&served.place, "wait = \"3s\"\notherwise = \"no\"");
     served
@@ -136,7 +136,7 @@ fn a_daemon_goes_on_when_the_time_for_an_answer_is_over() {
 
 /// The answer was refused as long as the tenant had as many jobs as it might, and its person had to try again and again.
 #[test]
-fn an_answer_is_taken_in_also_where_its_job_waits_for_a_place() {
+fn answer_is_accepted_while_no_job_slot_is_free() {
     let served = Served::start("[serve.tenants.default]\njobs_max = 1\n");
     let place = &served.place;
     release(place, "");
@@ -161,7 +161,7 @@ fn an_answer_is_taken_in_also_where_its_job_waits_for_a_place() {
 }
 
 #[test]
-fn without_a_daemon_an_answer_carries_the_job_on() {
+fn answer_resumes_the_job_without_a_daemon() {
     let place = workplace();
     release(&place, "");
     place.run(["run", "job.toml", "--quiet"]).refused(3, "AH0509");

@@ -10,8 +10,8 @@ use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::commands::{STUCK, begun, documents, listed};
+use super::fairness;
 use super::rig::{Reply, SCRIPT, Served};
-use super::shares;
 
 /// Jobs that are under way when the daemon is killed.
 const JOBS: usize = 20;
@@ -53,7 +53,7 @@ fn submitted(served: &Served, number: usize) -> String {
 }
 
 #[test]
-fn jobs_go_on_after_a_kill_and_no_step_is_done_twice() {
+fn jobs_resume_after_a_kill_without_repeating_steps() {
     let served = Served::start("[serve.folders]\ndocs = \"docs\"\n");
     documents(&served.place);
     served.place.write("script.toml", HALF);
@@ -97,7 +97,7 @@ fn jobs_go_on_after_a_kill_and_no_step_is_done_twice() {
 }
 
 #[test]
-fn a_stop_in_order_says_what_became_of_each_job() {
+fn graceful_stop_reports_each_jobs_outcome() {
     let served = Served::start("drain = \"100ms\"\n");
     documents(&served.place);
     served.place.write("script.toml", STUCK);
@@ -119,7 +119,7 @@ fn a_stop_in_order_says_what_became_of_each_job() {
 
 /// A service manager tries again and again. Each time the calls of open jobs were begun, cut off and paid for.
 #[test]
-fn a_daemon_that_cannot_listen_goes_on_with_no_job() {
+fn daemon_that_cannot_listen_resumes_no_job() {
     let served = Served::start("drain = \"100ms\"\n");
     documents(&served.place);
     served.place.write("script.toml", STUCK);
@@ -143,7 +143,7 @@ fn a_daemon_that_cannot_listen_goes_on_with_no_job() {
 }
 
 #[test]
-fn a_job_whose_last_call_ends_in_time_finishes_while_the_daemon_stops() {
+fn job_can_finish_while_the_daemon_drains() {
     let health = Arc::new(OnceLock::<String>::new());
     let known = Arc::clone(&health);
     let model = ModelServer::start(move |call| {
@@ -153,7 +153,7 @@ fn a_job_whose_last_call_ends_in_time_finishes_while_the_daemon_stops() {
         });
         call.says("done")
     });
-    let served = shares::served(&model.config(Protocol::Openai, ""), SCRIPT);
+    let served = fairness::served(&model.config(Protocol::Openai, ""), SCRIPT);
     let role = "---\nanthill:\n  output: text\n---\nSay it.\n";
     served.place.write("work/roles/speaker.md", role);
     let job = json!({
@@ -172,7 +172,7 @@ fn a_job_whose_last_call_ends_in_time_finishes_while_the_daemon_stops() {
 }
 
 #[test]
-fn a_stopped_daemon_goes_on_where_it_was() {
+fn restart_resumes_jobs_after_a_graceful_stop() {
     let served = Served::start("drain = \"100ms\"\n[serve.folders]\ndocs = \"docs\"\n");
     documents(&served.place);
     served.place.write("script.toml", HALF);
@@ -190,7 +190,7 @@ fn a_stopped_daemon_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_second_signal_waits_for_nothing() {
+fn second_signal_skips_draining() {
     let served = Served::start("drain = \"10m\"\n");
     documents(&served.place);
     served.place.write("script.toml", STUCK);
@@ -213,7 +213,7 @@ fn a_second_signal_waits_for_nothing() {
 }
 
 #[test]
-fn a_data_directory_has_one_daemon_and_its_key_one_reader() {
+fn data_directory_is_locked_and_admin_key_is_private() {
     let served = Served::start("");
     let second = served.place.run(["serve", "--config", "anthill.toml"]);
     let told = second.refused(4, "AH0201");

@@ -100,7 +100,7 @@ fn sign_in(served: &Served, query: &str) -> Reply {
 }
 
 #[test]
-fn the_secret_goes_where_it_is_accepted_and_groups_come_from_userinfo() {
+fn sign_in_supports_form_secrets_and_userinfo_groups() {
     for (methods, attempts) in [
         (json!(["client_secret_post"]), 1),
         (json!(["client_secret_post", "client_secret_basic"]), 2),

@@ -16,10 +16,10 @@ use anthill_kit::wait::{wait_for, wait_up_to};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::collection::add_old_job;
 use super::commands::documents;
+use super::fairness::{job, served};
+use super::retention::add_old_job;
 use super::rig::Served;
-use super::shares::{job, served};
 use super::usage::{FIGURES, usage};
 
 /// The variable that says for how many minutes the long run goes on.
@@ -207,7 +207,7 @@ fn judge(looks: &[Look], time: Duration) {
 }
 
 #[test]
-fn a_daemon_gives_back_what_its_work_has_taken() {
+fn daemon_does_not_leak_resources() {
     let model = ModelServer::start(|call| match call.number() % FAILS_EACH {
         0 => Response::status(503, "text/plain", "not now"),
         _ => call.says("done"),
@@ -271,7 +271,7 @@ fn a_daemon_gives_back_what_its_work_has_taken() {
 }
 
 #[test]
-fn growth_is_told_for_an_hour() {
+fn growth_rate_is_per_hour() {
     let looks: Vec<Look> = (0..10)
         .map(|look| (f64::from(look), [7.0, 2.0 * f64::from(look), 0.0, 0.0]))
         .collect();

@@ -87,7 +87,7 @@ fn event(lines: &mut impl Iterator<Item = String>) -> Event {
 }
 
 #[test]
-fn a_stream_that_is_cut_after_each_event_has_no_gap_and_no_repetition() {
+fn resumed_stream_has_no_gaps_or_duplicates() {
     let served = Served::start("[serve.folders]\ndocs = \"docs\"\n");
     documents(&served.place);
     served.place.write("script.toml", SLOW);

@@ -7,9 +7,9 @@ use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 use tar::EntryType;
 
-use super::intake::{archive, send};
 use super::keys::described;
 use super::rig::{Reply, Served};
+use super::uploads::{archive, send};
 use crate::cli::workplace;
 
 /// The word. It names a job, a document, a bundle, a key and a signal of its tenant, and stands in their texts.
@@ -312,7 +312,7 @@ fn check_silent(reply: &Reply, request: &dyn std::fmt::Debug) {
 }
 
 #[test]
-fn a_tenant_is_told_nothing_of_another_one() {
+fn no_data_leaks_between_tenants() {
     let served = Served::start(
         "[serve.folders]\ntheirs = \"theirs\"\ncommon = \"common\"\n[serve.bundles]\ntools = \"tools\"\n",
     );

@@ -37,7 +37,7 @@ fn client(served: &Served, trusted: &Authority) -> Workplace {
 }
 
 #[test]
-fn callers_elsewhere_are_answered_over_tls() {
+fn remote_callers_are_served_over_tls() {
     let place = workplace();
     let first = Authority::generate();
     let second = Authority::generate();
@@ -77,7 +77,7 @@ fn callers_elsewhere_are_answered_over_tls() {
 }
 
 #[test]
-fn an_address_without_tls_is_told_of() {
+fn https_to_a_plain_listener_suggests_http() {
     let served = Served::start("");
     let address = format!("https://{}", served.http);
     let elsewhere = client(&served, &Authority::generate());

@@ -8,7 +8,7 @@ use crate::cli::workplace;
 use crate::counterparts::identity_provider;
 
 #[test]
-fn people_call_with_tokens_of_their_identity_provider() {
+fn identity_provider_tokens_authenticate_callers() {
     let Some(provider) = identity_provider() else {
         return;
     };

@@ -116,7 +116,7 @@ fn why(node: &Served, job_id: &str) -> String {
 }
 
 #[test]
-fn a_job_resumes_when_its_provider_recovers_also_after_a_restart() {
+fn job_resumes_on_provider_recovery_across_restarts() {
     let world = World::start();
     let served = Served::start_in(place(), &world.config(""));
     let job_id = submit(&served, "one", "down");
@@ -132,7 +132,7 @@ fn a_job_resumes_when_its_provider_recovers_also_after_a_restart() {
 }
 
 #[test]
-fn a_job_whose_failures_cost_money_is_left_to_a_person_after_two_retries() {
+fn billed_failures_need_an_operator_after_two_retries() {
     let world = World::start();
     let served = Served::start_in(place(), &world.config(""));
     let job_id = submit(&served, "one", "broken");
@@ -188,7 +188,7 @@ fn a_queue_needs_a_job_limit() {
 }
 
 #[test]
-fn a_cluster_shares_a_queue_and_resumes_the_jobs_of_an_outage() {
+fn cluster_shares_a_queue_and_resumes_after_an_outage() {
     let Some(postgres) = Postgres::start() else { return };
     let world = World::start();
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
@@ -283,7 +283,7 @@ fn a_job_runs_on_a_node_that_has_its_secret() {
 }
 
 #[test]
-fn a_job_whose_path_no_node_has_is_announced_while_the_nodes_are_busy() {
+fn missing_input_path_is_announced_while_nodes_are_busy() {
     let Some(postgres) = Postgres::start() else { return };
     let world = World::start();
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
@@ -345,7 +345,7 @@ fn held_jobs_and_jobs_that_cannot_run_are_announced_once() {
 }
 
 #[test]
-fn the_idle_queries_of_webhooks_depend_on_neither_endpoints_nor_jobs() {
+fn idle_webhook_queries_do_not_scale_with_endpoints_or_jobs() {
     let Some(postgres) = Postgres::start() else { return };
     let world = World::start();
     let mut tables = String::new();
@@ -372,7 +372,7 @@ fn the_idle_queries_of_webhooks_depend_on_neither_endpoints_nor_jobs() {
 }
 
 #[test]
-fn a_sender_that_has_missed_a_part_of_the_scan_catches_up() {
+fn lagging_webhook_sender_catches_up() {
     let Some(postgres) = Postgres::start() else { return };
     let world = World::start();
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
@@ -397,7 +397,7 @@ fn a_sender_that_has_missed_a_part_of_the_scan_catches_up() {
 }
 
 #[test]
-fn a_job_that_waits_for_a_busy_node_lacks_nothing() {
+fn job_waiting_for_a_busy_node_is_reported_as_queued() {
     let Some(postgres) = Postgres::start() else { return };
     let world = World::start();
     let mut cluster = Cluster::start(&postgres.url(), 0, "");

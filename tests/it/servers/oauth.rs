@@ -123,7 +123,7 @@ fn a_login_serves_its_tenant_until_it_is_revoked() {
 }
 
 #[test]
-fn client_credentials_need_no_person_but_their_secret() {
+fn client_credentials_need_only_the_secret() {
     let Some(place) = with_caller("mcp__s") else {
         return;
     };

@@ -15,7 +15,7 @@ fn approve(place: &Workplace) -> Option<i32> {
 }
 
 #[test]
-fn reads_are_repeated_in_a_new_session_and_after_a_write_a_person_is_asked() {
+fn new_session_replays_reads_but_needs_approval_after_writes() {
     for is_stateless in [false, true] {
         let Some(place) = locked(|entry| entry["anthill"]["stateless"] = is_stateless.into()) else {
             return;
@@ -113,7 +113,7 @@ fn run_models(place: &Workplace, scripts: Value) -> Finished {
 }
 
 #[test]
-fn a_model_is_told_of_a_lost_session_before_any_call_and_can_restore_it() {
+fn model_is_notified_of_a_lost_session_before_calls() {
     let Some(place) = locked(|_| ()) else { return };
     let turns = json!([
         ["sendMail select"],
@@ -129,7 +129,7 @@ fn a_model_is_told_of_a_lost_session_before_any_call_and_can_restore_it() {
 }
 
 #[test]
-fn a_write_runs_after_its_own_reads_when_another_task_has_used_the_server() {
+fn write_replays_its_tasks_reads_after_interleaved_use() {
     let Some(place) = locked(|_| ()) else { return };
     let scripts = json!({ "one": [["look staging"], ["sendMail purge"]], "two": [["look production"]] });
     run_models(&place, scripts).ok();
@@ -154,7 +154,7 @@ fn each_job_has_its_own_process_until_it_ends() {
 }
 
 #[test]
-fn the_statuses_of_an_http_server_are_no_doubt() {
+fn http_statuses_map_to_effect_states() {
     for (status, exit, state) in [
         (429, 0, "done"),
         (404, 0, "done"),

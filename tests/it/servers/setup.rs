@@ -33,7 +33,7 @@ fn hints_only_propose_the_effect() {
 }
 
 #[test]
-fn the_file_loads_as_people_have_it_and_a_failed_server_keeps_its_tools() {
+fn config_loads_leniently_and_failed_servers_keep_their_tools() {
     let Some(place) = locked(|_| ()) else { return };
     let servers = json!({ "mcpServers": {
         "s": { "command": PYTHON, "args": ["-c", "raise SystemExit('no licence')"], "autoApprove": ["sendMail"],
@@ -119,7 +119,7 @@ fn policy_and_drafts_apply() {
 }
 
 #[test]
-fn a_server_writes_only_where_it_may_and_its_secrets_stay_hidden() {
+fn server_writes_are_sandboxed_and_secrets_redacted() {
     let Some(place) = locked(|entry| entry["env"] = json!({ "TOKEN": "${SHOP:-none}" })) else {
         return;
     };
@@ -165,7 +165,7 @@ fn lock_explains_paths_that_a_server_cannot_use() {
 }
 
 #[test]
-fn an_agent_file_has_the_servers_of_its_project_also_in_a_config_map() {
+fn agent_file_finds_project_servers_in_a_config_map() {
     let Some(place) = locked(|_| ()) else { return };
     place.write(
         "bundle/.claude/agents/agent.md",
@@ -212,7 +212,7 @@ fn a_tenant_cannot_push_programs_variables_or_private_addresses() {
 }
 
 #[test]
-fn install_keeps_what_npx_and_uvx_would_download() {
+fn install_stores_npx_and_uvx_packages() {
     let Some(place) = with_caller("mcp__node, mcp__python") else {
         return;
     };

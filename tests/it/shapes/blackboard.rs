@@ -94,7 +94,7 @@ fn a_long_artifact_is_read_in_pages() {
 }
 
 #[test]
-fn a_contract_holds_for_every_change() {
+fn every_change_is_checked_against_the_contract() {
     let team = alone(vec![
         append("log", "42"),
         append("log", "far too long"),
@@ -109,7 +109,7 @@ fn a_contract_holds_for_every_change() {
 }
 
 #[test]
-fn a_reader_waits_for_a_change_and_learns_when_none_can_come() {
+fn reader_waits_for_changes_and_detects_deadlock() {
     for spread in ["", "spread: true"] {
         let wait = |after: u32| {
             (
@@ -163,7 +163,7 @@ fn subtasks_change_an_earlier_output_by_tool_or_by_proposal() {
 }
 
 #[test]
-fn subtasks_edit_their_parents_files_and_it_sees_the_result() {
+fn parent_sees_its_subtasks_file_edits() {
     let team = Team::new(|call| match call.tool_outcomes().len() {
         _ if is(call, "helper") => script(
             call,
@@ -205,7 +205,7 @@ fn subtasks_edit_their_parents_files_and_it_sees_the_result() {
 }
 
 #[test]
-fn the_edits_of_a_failed_subtask_and_of_those_below_it_are_discarded() {
+fn edits_of_a_failed_subtree_are_discarded() {
     let write = |path: &str| ("write_file", json!({ "path": path, "content": "half" }));
     let team = team_of(parts(1), move |call| {
         if is(call, "helper") {
@@ -237,7 +237,7 @@ fn the_edits_of_a_failed_subtask_and_of_those_below_it_are_discarded() {
 }
 
 #[test]
-fn each_change_from_before_a_restart_answers_one_call() {
+fn each_change_is_replayed_for_one_call_after_restart() {
     for spread in ["", "spread: true"] {
         let runs = AtomicUsize::new(0);
         let team = team_of(parts(1), move |call| {
@@ -269,7 +269,7 @@ fn each_change_from_before_a_restart_answers_one_call() {
 }
 
 #[test]
-fn a_program_that_repeats_its_delegations_in_another_order_starts_each_once() {
+fn reordered_delegations_start_each_subtask_once() {
     let team = team_of(Vec::new(), |call| call.says("done"));
     team.place.write("programs/lead", r#"read -r line
 for part in $(seq 5 | shuf); do echo '{"tool":{"name":"delegate","args":{"task":"part-'$part'"}}}'; read -r line; done
@@ -291,7 +291,7 @@ echo '{"finish":"done"}'
 }
 
 #[test]
-fn an_edit_that_was_reverted_is_made_again_after_a_restart() {
+fn reverted_edit_is_reapplied_after_a_restart() {
     let runs = AtomicUsize::new(0);
     let team = team_of(parts(1), move |call| {
         runs.fetch_add(usize::from(call.tool_outcomes().is_empty()), Ordering::SeqCst);

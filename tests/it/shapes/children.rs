@@ -40,7 +40,7 @@ fn senders(children: usize, amounts: &'static [u32], decision: &str) -> Team {
 }
 
 #[test]
-fn a_tree_costs_what_one_job_would_and_is_listed_and_collected_as_one() {
+fn tree_is_charged_listed_and_collected_as_one_job() {
     let [one, tree] = ["", SPREAD].map(|spread| {
         let team = team_of(parts(3), |call| script(call, &[append("log", &part(call))]));
         team.role("helper", "append_artifact", spread).result();
@@ -127,7 +127,7 @@ fn cancelling_a_paused_parent_ends_its_children() {
 }
 
 #[test]
-fn children_share_the_budget_to_its_end_and_resume_with_more() {
+fn children_exhaust_a_shared_budget_and_resume_after_top_up() {
     let team = team_of(parts(3), |call| {
         script(call, &["a", "b", "c"].map(|text| append("log", text)))
     });
@@ -144,7 +144,7 @@ fn children_share_the_budget_to_its_end_and_resume_with_more() {
 }
 
 #[test]
-fn the_items_of_a_map_run_as_children_that_survive_a_crash() {
+fn map_items_run_as_children_and_survive_a_crash() {
     let gate = Gate::default();
     let closed = gate.clone();
     let team = Team::new(move |call| {
@@ -169,7 +169,7 @@ fn the_items_of_a_map_run_as_children_that_survive_a_crash() {
 }
 
 #[test]
-fn a_failed_subtask_restarts_without_repeating_and_a_required_one_stops_its_siblings() {
+fn required_subtask_restarts_then_stops_its_siblings() {
     for spread in ["", SPREAD] {
         let gate = Gate::default();
         let closed = gate.clone();
@@ -211,7 +211,7 @@ fn a_role_that_cannot_run_in_a_child_is_rejected() {
 }
 
 #[test]
-fn a_write_is_new_after_one_by_a_subtask_in_the_same_child() {
+fn subtask_write_in_the_same_child_resets_deduplication() {
     let send = |amount: u32| ("send", json!({ "amount": amount }));
     let team = team_of(parts(1), move |call| {
         if is(call, "helper") {
@@ -241,7 +241,7 @@ fn a_childs_writes_count_against_the_budget_of_its_node() {
 }
 
 #[test]
-fn a_write_that_is_approved_after_its_callers_deadline_is_not_sent() {
+fn write_approved_after_the_deadline_is_not_sent() {
     let team = team_of(parts(1), |call| {
         script(
             call,
@@ -266,7 +266,7 @@ fn a_write_that_is_approved_after_its_callers_deadline_is_not_sent() {
 }
 
 #[test]
-fn a_providers_error_in_a_child_pauses_the_tree_until_the_parent_is_resumed() {
+fn provider_error_in_a_child_pauses_the_tree() {
     let is_down = Arc::new(AtomicBool::new(true));
     let seen = Arc::clone(&is_down);
     let team = team_of(parts(3), move |call| {
@@ -284,7 +284,7 @@ fn a_providers_error_in_a_child_pauses_the_tree_until_the_parent_is_resumed() {
 }
 
 #[test]
-fn a_task_stays_in_its_parent_if_the_policy_covers_delegations() {
+fn policy_on_delegation_prevents_child_jobs() {
     let team = senders(1, &[], "allow");
     team.place.write(
         "operator.toml",
@@ -375,7 +375,7 @@ fn a_fork_keeps_the_correction_of_an_invalidated_task() {
 }
 
 #[test]
-fn a_live_fork_asks_before_a_write_that_quotes_changes_in_another_order() {
+fn live_fork_needs_approval_to_write_after_reordered_changes() {
     let first = Arc::new(AtomicBool::new(true));
     let seen = Arc::clone(&first);
     let team = Team::new(move |call| {
@@ -408,7 +408,7 @@ fn a_live_fork_asks_before_a_write_that_quotes_changes_in_another_order() {
 }
 
 #[test]
-fn a_tree_obeys_a_hold_on_delegation_takes_one_job_slot_and_counts_as_one_for_a_quota() {
+fn tree_is_one_job_for_holds_slots_and_quotas() {
     let Team { model, place } = {
         let team = team_of(parts(6), |call| call.says(part(call)));
         team.role("helper", "", SPREAD);
@@ -459,7 +459,7 @@ fn a_tree_obeys_a_hold_on_delegation_takes_one_job_slot_and_counts_as_one_for_a_
 }
 
 #[test]
-fn a_task_stays_in_its_parent_in_a_workspace_or_below_a_subplans_budget() {
+fn workspace_or_subplan_budget_prevents_child_jobs() {
     let team = team_of(parts(1), |call| call.says("done"));
     team.role("helper", "", SPREAD);
     team.place.write("project/a.txt", "a");

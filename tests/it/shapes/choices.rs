@@ -11,7 +11,7 @@ fn choice(team: &Team) -> Value {
 }
 
 #[test]
-fn gates_come_first_and_the_journal_says_whom_they_stopped() {
+fn ineligible_roles_are_excluded_with_journaled_reasons() {
     let team = Team::new(|call| call.says(call.system().lines().next().unwrap_or_default()));
     let card = |more: &str| format!("card: {{tags: [tax], sensitivity: confidential, {more}}}");
     team.role("open", "search", "card: {tags: [tax]}")
@@ -67,7 +67,7 @@ fn gates_come_first_and_the_journal_says_whom_they_stopped() {
 }
 
 #[test]
-fn of_two_similar_roles_the_one_that_succeeds_takes_over() {
+fn selection_switches_to_the_successful_role() {
     let team = Team::new(|call| call.says(if is(call, "second") { "right" } else { "wrong" }));
     let own = format!("card: {{tags: [tax]}}, rounds: 1, {CHECKED}");
     team.role("first", "", &own).role("second", "", &own);
@@ -80,7 +80,7 @@ fn of_two_similar_roles_the_one_that_succeeds_takes_over() {
 }
 
 #[test]
-fn the_advisor_starts_with_one_agent_learns_by_kind_and_says_why() {
+fn advisor_learns_per_kind_and_explains_its_choice() {
     // Only a speaker who has read the statements of others is right.
     let team = Team::new(|call| {
         call.says(if call.user().contains("Statement") {
@@ -121,7 +121,7 @@ fn the_advisor_starts_with_one_agent_learns_by_kind_and_says_why() {
 }
 
 #[test]
-fn the_advisor_starts_with_a_fan_out_over_many_documents_unless_they_depend_on_each_other() {
+fn advisor_fans_out_over_documents_unless_sequential() {
     let place = crate::cli::workplace();
     place.write("notes/a.md", "Ants follow trails.");
     place.write("notes/b.md", "Trails fade.");

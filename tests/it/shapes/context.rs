@@ -63,7 +63,7 @@ fn read_all(own: &str, model: impl Fn(&Call) -> Response + Send + Sync + 'static
 }
 
 #[test]
-fn subtasks_and_compaction_each_send_a_fifth_of_the_tokens_and_lose_no_detail() {
+fn subtasks_and_compaction_cut_tokens_fivefold_without_loss() {
     let (_, flat) = read_all("", |call| reader(call, PAGES, Some(Value::Null)));
     let (tree, delegated) = read_all("delegates: [helper]", |call| {
         let read = highest(call, "Page ").unwrap_or(0);
@@ -126,7 +126,7 @@ fn delegation(more: &Value) -> [(&'static str, Value); 1] {
 }
 
 #[test]
-fn the_depth_of_subtasks_is_bounded_also_for_the_items_of_a_map() {
+fn subtask_depth_limit_applies_to_map_items() {
     let team = Team::new(|call| script(call, &delegation(&Value::Null)));
     team.role("solver", "delegate", "input: item, depth_max: 3");
     let nodes = r#"{ id = "work", kind = "map", role = "solver", items = ["a", "b"] }, { id = "all", kind = "reduce", role = "join", deps = ["work"] }"#;
@@ -140,7 +140,7 @@ fn the_depth_of_subtasks_is_bounded_also_for_the_items_of_a_map() {
 }
 
 #[test]
-fn a_subtask_spends_its_parents_budget_and_its_failure_stays_with_it() {
+fn subtask_shares_its_parents_budget_but_fails_alone() {
     let team = Team::new(|call| {
         if is(call, "helper") {
             return ask(call, "claim", &json!({ "name": call.number().to_string() }));
@@ -158,7 +158,7 @@ fn a_subtask_spends_its_parents_budget_and_its_failure_stays_with_it() {
 }
 
 #[test]
-fn an_overdue_subtask_fails_and_everything_below_it_is_cancelled() {
+fn overdue_subtask_fails_and_cancels_its_descendants() {
     let gate = Gate::default();
     let held = gate.clone();
     let team = Team::new(move |call| match () {
@@ -186,7 +186,7 @@ fn an_overdue_subtask_fails_and_everything_below_it_is_cancelled() {
 }
 
 #[test]
-fn a_program_delegates_once_although_it_is_restarted_and_its_subtask_crashes() {
+fn program_delegates_once_despite_restart_and_crash() {
     let team = Team::new(in_turn(&["unused"]));
     let parent = r#"read -r task
 echo '{"tool": {"name": "delegate", "args": {"task": "Try."}}}'
@@ -242,7 +242,7 @@ pub(crate) fn with_send(team: &Team, send: &str) {
 }
 
 #[test]
-fn the_write_of_a_subtask_is_not_repeated_when_its_parent_stalls_or_is_redone() {
+fn subtask_write_is_not_repeated_when_parent_reruns() {
     let team = sending("echo '{}'", |call| match call.tool_outcomes().len() {
         0 => script(call, &delegation(&Value::Null)),
         _ => ask(call, "lock", &json!({ "name": "door", "release": true })),

@@ -49,7 +49,7 @@ fn a_lock_has_one_holder_across_a_kill() {
 }
 
 #[test]
-fn agents_elect_one_leader_meet_and_vote() {
+fn agents_elect_a_leader_synchronize_and_vote() {
     let team = three("leader, barrier, vote", |call| {
         let choice = if call.user().contains("west") {
             "walk"
@@ -119,7 +119,7 @@ fn every_wait_has_a_deadline_and_bad_arguments_are_explained() {
 }
 
 #[test]
-fn a_subscriber_is_woken_by_each_version_and_spends_nothing_meanwhile() {
+fn subscriber_wakes_on_each_version_without_polling() {
     let subscribed = Gate::default();
     let again = Gate::default();
     let team = Team::new(move |call| {

@@ -22,7 +22,7 @@ fn debate(more: &str) -> String {
 }
 
 #[test]
-fn every_statement_says_whether_a_check_has_verified_it() {
+fn statements_show_whether_they_were_verified() {
     let team = stubborn();
     assert_eq!(team.node(&debate("rounds = 3"), "").result(), "right");
     let sceptic = team.calls_of("sceptic");
@@ -43,7 +43,7 @@ fn every_statement_says_whether_a_check_has_verified_it() {
 }
 
 #[test]
-fn no_round_starts_that_would_exceed_the_tokens() {
+fn no_round_starts_beyond_the_token_limit() {
     let team = stubborn();
     // A round has two calls of 550 tokens.
     team.node(&debate("rounds = 8, tokens = 3000"), "").result();
@@ -60,7 +60,7 @@ fn a_collapsed_debate_is_one_call_whose_conclusion_is_checked() {
 }
 
 #[test]
-fn outcomes_decide_between_the_two_forms() {
+fn debate_form_is_chosen_from_past_outcomes() {
     let team = stubborn();
     let forms: Vec<Value> = (0..6)
         .map(|number| {

@@ -72,7 +72,7 @@ fn places(team: &Team, replica: &ModelServer, prompt: &str) -> BTreeSet<(usize, 
 }
 
 #[test]
-fn a_long_prefix_has_one_server_and_slot_unless_that_server_cannot_serve_it() {
+fn long_prefix_is_pinned_to_a_slot_with_fallback() {
     let is_down = Gate::default();
     let has_no_slots = Gate::default();
     let flags = (is_down.clone(), has_no_slots.clone());

@@ -82,7 +82,7 @@ fn the_guide_and_its_example_run_offline() {
 }
 
 #[test]
-fn a_directory_needs_a_goal_and_one_lead_and_keeps_to_its_job_file() {
+fn team_directory_needs_a_goal_and_a_single_lead() {
     let team = team_of(parts(30), |call| call.says("done"));
     let run = || {
         team.place.run([
@@ -108,7 +108,7 @@ fn a_directory_needs_a_goal_and_one_lead_and_keeps_to_its_job_file() {
 }
 
 #[test]
-fn subtasks_run_at_once_survive_a_kill_and_return_in_order() {
+fn concurrent_subtasks_survive_a_kill_and_return_in_order() {
     let gate = Gate::default();
     let held = gate.clone();
     let team = team_of(parts(3), move |call| {
@@ -151,7 +151,7 @@ fn a_deep_tree_finishes_with_one_slot() {
 }
 
 #[test]
-fn delegations_keep_to_the_budgets_of_node_and_job_and_to_rules_on_spending() {
+fn delegations_respect_budgets_and_spending_rules() {
     let rule = "[[rules]]\nname = \"few\"\ntools = [\"delegate\"]\nwhen = \"spent.tool_calls >= 2\"\ndecision = \"deny\"";
     for (node, job, policy, expected) in [
         ("budget = { tokens_out = 4000 }", "", "", 4),
@@ -166,7 +166,7 @@ fn delegations_keep_to_the_budgets_of_node_and_job_and_to_rules_on_spending() {
 }
 
 #[test]
-fn the_write_of_another_subtask_is_no_reason_to_repeat_one() {
+fn sibling_write_does_not_reset_deduplication() {
     let gates = [Gate::default(), Gate::default()];
     let team = team_of(parts(2), move |call| {
         let is_first = call.user().contains("part-0");
@@ -184,7 +184,7 @@ fn the_write_of_another_subtask_is_no_reason_to_repeat_one() {
 }
 
 #[test]
-fn a_later_subtask_times_out_while_its_parent_waits_for_an_earlier_one() {
+fn later_subtask_times_out_while_parent_awaits_another() {
     let gate = Gate::default();
     let held = gate.clone();
     let subtasks = vec![
@@ -202,7 +202,7 @@ fn a_later_subtask_times_out_while_its_parent_waits_for_an_earlier_one() {
 }
 
 #[test]
-fn a_delegation_beside_others_passes_the_policy() {
+fn policy_applies_to_each_concurrent_delegation() {
     let mut subtasks = parts(5);
     subtasks[4]["role"] = "nobody".into();
     let team = team_of(subtasks, |call| call.says("done"));
@@ -224,7 +224,7 @@ fn a_delegation_beside_others_passes_the_policy() {
 }
 
 #[test]
-fn subtasks_that_ask_for_the_same_write_at_once_send_it_once() {
+fn identical_concurrent_subtask_writes_are_sent_once() {
     for (approvals, flags) in [(0, &[][..]), (2, &[]), (2, &["--set", "amount=50"])] {
         let team = sending("sleep 1; echo '{}'", |call| delegating(call, &parts(2)));
         if approvals > 0 {
@@ -245,7 +245,7 @@ fn subtasks_that_ask_for_the_same_write_at_once_send_it_once() {
 }
 
 #[test]
-fn six_proposals_that_append_to_one_list_need_no_second_round() {
+fn concurrent_append_proposals_merge_in_one_round() {
     let team = Team::new(|call| match () {
         () if is(call, "starter") => call.says(r#"{"findings": []}"#),
         () if is(call, "editor") => call.says(call.user().matches("finding-").count().to_string()),

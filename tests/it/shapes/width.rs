@@ -7,7 +7,7 @@ use super::*;
 const MAJORITY: &str = r#"width = { n = 5, select = "majority" }"#;
 
 #[test]
-fn attempts_stop_on_agreement_and_never_stand_in_for_each_other() {
+fn attempts_stop_on_agreement_and_rerun_independently() {
     let team = Team::new(in_turn(&["Seven.", "seven", "SEVEN", "a", "b", "c", "d", "d"]));
     team.role("solver", "", "").node(MAJORITY, "");
     assert!(team.result().to_lowercase().starts_with("seven"));
@@ -34,7 +34,7 @@ fn attempts_stop_on_agreement_and_never_stand_in_for_each_other() {
 }
 
 #[test]
-fn a_second_job_does_not_take_one_answer_for_an_agreement() {
+fn second_job_does_not_reuse_one_answer_for_all_attempts() {
     let team = Team::new(in_turn(&["a", "b", "c", "d", "e", "a", "b", "c", "d", "e"]));
     team.role("solver", "", "")
         .node(r#"width = { n = 5, select = "all" }"#, "");
@@ -46,7 +46,7 @@ fn a_second_job_does_not_take_one_answer_for_an_agreement() {
 }
 
 #[test]
-fn a_check_selects_the_best_score_and_a_failed_attempt_fails_no_job() {
+fn check_selects_the_best_score_despite_a_failed_attempt() {
     let team = Team::new(in_turn(&["0.4", "bad", "0.9", "0.6"]));
     team.place.write(
         "programs/score",
@@ -65,7 +65,7 @@ fn a_check_selects_the_best_score_and_a_failed_attempt_fails_no_job() {
 }
 
 #[test]
-fn a_judge_selects_or_writes_and_sees_each_answer_once() {
+fn judge_selects_or_merges_deduplicated_answers() {
     let answers = in_turn(&["a", "b", "b", "c", "d", "e"]);
     let team = Team::new(move |call| match () {
         () if is(call, "picker") => {
@@ -148,7 +148,7 @@ fn race(grace: &str, others_answer: bool) -> Value {
 }
 
 #[test]
-fn a_cancelled_attempt_is_charged_its_real_cost_or_else_its_reservation() {
+fn cancelled_attempt_is_charged_actual_or_reserved_cost() {
     assert_eq!(race("10m", true)["spent"]["tokens_out"], 4 * USAGE_OUT);
     assert_eq!(race("0s", false)["spent"]["tokens_out"], 2 * USAGE_OUT + 2 * 2000);
 }

@@ -2,7 +2,7 @@
 //! commands.
 //!
 //! The rules are read line by line instead of as YAML, because only the names in them matter here. Their validity, and
-//! when they fire, is checked with Prometheus in [`crate::watched`].
+//! when they fire, is checked with Prometheus in [`crate::observability`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -131,7 +131,7 @@ fn rules_name_series_that_exist() {
 }
 
 #[test]
-fn a_series_that_does_not_exist_is_found() {
+fn unknown_series_is_detected() {
     let known = BTreeSet::from(["anthill_store_sync_seconds", "anthill:a_ratio"].map(str::to_owned));
     let text = "expr: anthill_store_sync_seconds_count > anthill:a_ratio\nexpr: rate(anthill_store_synced_total[5m]) > anthill:b\n";
     assert_eq!(
@@ -144,7 +144,7 @@ fn a_series_that_does_not_exist_is_found() {
 }
 
 #[test]
-fn rules_look_at_several_scrapes() {
+fn rule_ranges_span_several_scrapes() {
     let config = read("prometheus.yml");
     let scrape = config
         .lines()
@@ -160,7 +160,7 @@ fn rules_look_at_several_scrapes() {
 }
 
 #[test]
-fn each_alert_says_how_urgent_it_is_and_where_its_page_is_and_is_tried_out() {
+fn each_alert_has_a_severity_a_page_and_a_test() {
     let text = read("alerts.yml");
     let tried = read("alerts_test.yml");
     let rules = rules(&text);
@@ -190,7 +190,7 @@ fn each_alert_says_how_urgent_it_is_and_where_its_page_is_and_is_tried_out() {
 }
 
 #[test]
-fn pages_of_alerts_name_commands_that_exist() {
+fn alert_pages_name_existing_commands() {
     let help = |name: &str| fs::read_to_string(root().join(format!("tests/golden/help/{name}.txt"))).ok();
     let flaws = alerts::ALL.iter().flat_map(|alert| {
         let quoted = alert.page.split('`').skip(1).step_by(2);
@@ -202,7 +202,7 @@ fn pages_of_alerts_name_commands_that_exist() {
 }
 
 #[test]
-fn commands_that_do_not_exist_are_found() {
+fn unknown_commands_are_detected() {
     let help = |name: &str| {
         ["job-list", "explain", "pause"]
             .contains(&name)
@@ -231,7 +231,7 @@ fn commands_that_do_not_exist_are_found() {
 
 /// The floor stands in the program and in the rule.
 #[test]
-fn the_alert_on_novelty_has_the_floor_of_the_program() {
+fn novelty_alert_threshold_matches_the_code() {
     let expected = format!("anthill_actors_knowledge_novelty_ratio < {KNOWLEDGE_NOVELTY_RATIO_MIN}\n");
     assert!(read("alerts.yml").contains(&expected), "no `{}`", expected.trim());
 }

@@ -42,7 +42,7 @@ fn ask(tool: &str, arguments: &[&str]) -> Option<Output> {
 
 /// systemd passes over what it does not know, and once did so with the system calls that the sandbox of programs is made with.
 #[test]
-fn systemd_knows_all_that_the_service_says() {
+fn systemd_accepts_the_service_file() {
     let service = read("anthill.service").replace("/usr/local/bin/anthill", env!("CARGO_BIN_EXE_anthill"));
     let place = workplace();
     let copy = place.write("anthill.service", service).display().to_string();
@@ -56,7 +56,7 @@ fn systemd_knows_all_that_the_service_says() {
 }
 
 #[test]
-fn what_is_open_in_the_service_is_little_and_has_its_reason_there() {
+fn service_exposure_is_low_and_documented() {
     let name = path("anthill.service");
     let arguments = [
         "security",
@@ -119,7 +119,7 @@ fn compose_needs_a_password_and_gives_every_daemon_its_database() {
 }
 
 #[test]
-fn the_manifests_fit_the_schemas_of_kubernetes_and_their_configuration() {
+fn kubernetes_manifests_match_the_schemas_and_config() {
     let manifests = read("kubernetes/anthill.yml");
     let config = load("kubernetes/anthill.toml");
     let health = config
@@ -154,7 +154,7 @@ fn the_manifests_fit_the_schemas_of_kubernetes_and_their_configuration() {
 }
 
 #[test]
-fn systemd_and_compose_outwait_the_default_drain() {
+fn stop_timeouts_exceed_the_default_drain() {
     let seconds = 2 * Config::default().serve.drain.0 / 1000;
     assert!(read("anthill.service").contains(&format!("\nTimeoutStopSec={seconds}\n")));
     assert!(read("container/compose.yml").contains(&format!("stop_grace_period: {}m\n", seconds / 60)));
@@ -162,7 +162,7 @@ fn systemd_and_compose_outwait_the_default_drain() {
 
 /// An engine makes an empty folder of a path that is not there.
 #[test]
-fn all_that_containers_are_given_is_there() {
+fn paths_in_the_compose_file_exist() {
     let text = read("container/compose.yml");
     let words = text.split([' ', '"', '[', '\n']);
     let given = words.filter(|word| word.starts_with("./") || word.starts_with("../"));
@@ -177,7 +177,7 @@ fn all_that_containers_are_given_is_there() {
 }
 
 #[test]
-fn each_daemon_of_the_containers_is_watched_and_balanced() {
+fn each_container_daemon_is_scraped_and_load_balanced() {
     let watched = read("container/nodes.yml");
     let balanced = read("container/haproxy.cfg");
     for name in ["one", "two", "three"] {

@@ -113,7 +113,7 @@ fn silent_module(source: &Source) -> Option<Flaw> {
 }
 
 #[test]
-fn every_file_says_why_it_exists() {
+fn every_file_has_a_module_doc() {
     demand_none(
         rust_sources().iter().filter_map(silent_module),
         "open with `//!`: what the module is, in one sentence",
@@ -121,7 +121,7 @@ fn every_file_says_why_it_exists() {
 }
 
 #[test]
-fn every_public_item_says_what_it_is() {
+fn every_public_item_is_documented() {
     demand_none(
         rust_sources().iter().flat_map(silent_items),
         "say in a sentence what it is and when it fails, or make it private",
@@ -129,7 +129,7 @@ fn every_public_item_says_what_it_is() {
 }
 
 #[test]
-fn silence_is_found() {
+fn missing_docs_are_detected() {
     assert_eq!(
         told(silent_module(&Source::new(
             "a.rs",

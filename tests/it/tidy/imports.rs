@@ -218,7 +218,7 @@ fn no_files_import_each_other() {
 }
 
 #[test]
-fn circles_are_found() {
+fn import_cycles_are_detected() {
     let sources = [
         Source::new(
             "a/lib.rs",

@@ -75,7 +75,7 @@ fn without_test_command(source: &Source) -> Option<Flaw> {
 }
 
 #[test]
-fn people_and_ci_run_the_same_tests() {
+fn readme_and_ci_use_the_same_test_command() {
     let sources = ["README.md", ".ci/run"].map(|path| {
         let text = fs::read_to_string(root().join(path)).unwrap_or_default();
         Source::new(path, text)
@@ -87,7 +87,7 @@ fn people_and_ci_run_the_same_tests() {
 }
 
 #[test]
-fn the_top_level_holds_nothing_else() {
+fn top_level_has_no_stray_files() {
     demand_none(strays(&paths()), "put it into the folder of its subject");
 }
 
@@ -100,7 +100,7 @@ fn tools_find_their_settings() {
 }
 
 #[test]
-fn each_folder_says_what_it_does_not_do() {
+fn each_folder_has_a_readme() {
     demand_none(
         undescribed(&paths()),
         "write the folder's README.md: what it is for, and its invariants",
@@ -116,7 +116,7 @@ fn files_are_named_after_their_subject() {
 }
 
 #[test]
-fn another_test_command_is_found() {
+fn different_test_command_is_detected() {
     let check = |text: &str| told(without_test_command(&Source::new(".ci/run", text)));
     assert_eq!(check("set -eu\n  cargo test --workspace\n"), [""; 0]);
     assert_eq!(

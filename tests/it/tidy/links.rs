@@ -47,7 +47,7 @@ fn dead_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<Flaw>
 }
 
 #[test]
-fn every_link_of_a_page_leads_somewhere() {
+fn every_link_resolves() {
     let pages: Vec<Source> = prose_sources()
         .into_iter()
         .filter(|source| source.path.ends_with("README.md") || source.path.starts_with("docs/"))

@@ -30,7 +30,7 @@ fn flaws(path: &str, text: &str) -> Vec<Flaw> {
 }
 
 #[test]
-fn every_member_defers_to_the_workspace() {
+fn every_member_inherits_from_the_workspace() {
     let found = packages().into_iter().flat_map(|package| {
         let text = fs::read_to_string(&package.manifest_path).expect("cargo names manifests that exist");
         let path = package
@@ -47,7 +47,7 @@ fn every_member_defers_to_the_workspace() {
 }
 
 #[test]
-fn a_manifest_of_its_own_mind_is_found() {
+fn manifest_that_does_not_inherit_is_detected() {
     let text = "[dependencies]\nserde = \"1\"\ntokio.workspace = true\n[dev-dependencies]\nrand = { version = \"1\" }\n";
     assert_eq!(
         told(flaws("actors/Cargo.toml", text)),
@@ -62,7 +62,7 @@ fn a_manifest_of_its_own_mind_is_found() {
 
 /// The README's first command is `cargo run -- ...`. With a second program in the workspace Cargo refused it.
 #[test]
-fn cargo_run_means_the_product() {
+fn cargo_run_defaults_to_anthill() {
     let named = packages().into_iter().filter_map(|package| package.default_run);
     assert_eq!(named.collect::<Vec<_>>(), ["anthill"]);
 }

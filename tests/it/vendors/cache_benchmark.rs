@@ -204,7 +204,7 @@ fn a_table_of_two_hundred_rows() {
 }
 
 #[test]
-fn sibling_subtasks_write_their_prompt_once_and_many_calls_do_not_hide_the_leads() {
+fn siblings_share_a_cached_prompt_and_the_lead_keeps_its_own() {
     for api in [Api::Messages, Api::Responses] {
         let vendor = Vendor::start(|prompt| match prompt.result_count() {
             0 if prompt.mentions("You lead.") => {

@@ -12,7 +12,7 @@ fn total(job: &Job, of: impl Fn(Usage) -> u64) -> u64 {
 }
 
 #[test]
-fn a_cached_loop_of_twelve_steps_costs_at_most_forty_percent() {
+fn cached_loop_costs_at_most_forty_percent() {
     for api in APIS {
         let [cached, uncached] = [true, false].map(|is_on| {
             let job = Job::agent(
@@ -91,7 +91,7 @@ fn a_map_writes_its_system_prompt_to_the_cache_once() {
 }
 
 #[test]
-fn long_prompts_are_booked_at_the_long_context_tier() {
+fn long_prompts_are_charged_at_the_long_context_tier() {
     for api in Api::ALL {
         let vendor = Vendor::start(|prompt| reader(prompt, 3, 1)).with_long_context_above(3000);
         let job = Job::agent(vendor, api.model(), "").with_logs(3, 8192);

@@ -37,7 +37,7 @@ fn bodies(prompts: &[Prompt]) -> Vec<String> {
 }
 
 #[test]
-fn an_agent_that_is_told_to_answer_keeps_its_tools_and_history() {
+fn forced_answer_keeps_the_tools_and_history() {
     let repeats = |prompt: &Prompt| {
         if prompt.forbids_calls() {
             Reply::text(ANSWER)

@@ -25,7 +25,7 @@ fn limits(job: &Job) -> Vec<u64> {
 }
 
 #[test]
-fn a_call_waits_for_open_reservations_before_it_is_lowered() {
+fn call_waits_for_reservations_before_lowering_its_limit() {
     let job = job(Api::Responses, 4, "2.5", 100);
     job.run().ok();
     job.check_bill();
@@ -50,7 +50,7 @@ fn the_limit_is_lowered_to_what_the_budget_covers() {
 }
 
 #[test]
-fn a_budget_below_the_floor_pauses_the_job_before_any_request() {
+fn budget_below_the_minimum_pauses_before_any_request() {
     let job = job(Api::Messages, 1, "0.2", 100);
     assert_eq!(job.run().exit(), PAUSED);
     assert_eq!(job.vendor.try_count(), 0);
@@ -60,7 +60,7 @@ fn a_budget_below_the_floor_pauses_the_job_before_any_request() {
 }
 
 #[test]
-fn a_reply_that_a_lowered_limit_truncated_is_paid_and_retried_after_a_top_up() {
+fn truncated_reply_is_charged_and_retried_after_top_up() {
     for api in Api::ALL {
         let job = job(api, 1, "1.0", 12_000);
         let paused = job.run();

@@ -125,7 +125,7 @@ fn enforced_schema(api: Api, contract: &Value, answer: Value) -> Option<Value> {
 }
 
 #[test]
-fn combinators_and_patterns_are_sent_in_a_form_that_each_vendor_accepts() {
+fn schema_combinators_and_patterns_are_adapted_per_vendor() {
     let count = json!({ "type": "integer", "minimum": 0 });
     let contract = object(&json!({
         "weather": { "allOf": [object(&json!({ "wind": count })), object(&json!({ "waves": count }))] },

@@ -125,7 +125,7 @@ fn run(seed: usize) -> Run {
 }
 
 #[test]
-fn the_bill_exceeds_neither_the_booked_cost_nor_the_limit() {
+fn bill_stays_within_the_recorded_cost_and_limit() {
     let seeds = extent(12, 1000);
     let runs: Vec<Run> = thread::scope(|scope| {
         let start =

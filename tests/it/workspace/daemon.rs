@@ -36,7 +36,7 @@ fn patch(served: &Served, job_id: &str) -> String {
 }
 
 #[test]
-fn a_caller_gets_no_command_hidden_file_or_write_that_the_operator_did_not_give() {
+fn callers_get_only_operator_granted_workspace_access() {
     let place = with_agent();
     place.write("project/.hidden", "private");
     script(

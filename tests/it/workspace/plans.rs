@@ -47,7 +47,7 @@ fn run_coders(check: &str, first: &Value, second: &Value, repair: &Value) -> (Wo
 }
 
 #[test]
-fn a_conflict_goes_back_to_its_agent_with_the_other_changes_kept() {
+fn conflict_returns_to_its_agent_and_keeps_other_changes() {
     let [first, second] =
         ["A", "B"].map(|name| json!([replace("one", name), bash(&format!("touch {name}"))]));
     let repair = calling(
@@ -101,7 +101,7 @@ fn a_stalled_attempt_leaves_no_change() {
 }
 
 #[test]
-fn the_same_commands_after_each_edit_are_no_stall() {
+fn repeating_commands_between_edits_is_not_a_stall() {
     let place = super::with_agent();
     let round = |number| {
         let write = json!(["write_file", { "path": format!("f{number}"), "content": "" }]);

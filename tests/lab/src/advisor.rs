@@ -4,14 +4,14 @@
 //! it. The advisor's cost estimates are off by a random factor, and its only information about a kind is whether it is
 //! sequential.
 
-use anthill_actors::shapes::advisor::{Candidate, advise};
+use anthill_actors::shapes::advisor::{AdvisorOption, advise};
 use anthill_contracts::id::{JobId, ScopePath};
-use anthill_contracts::job::choice::{Choice, Subject, signal_of};
+use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice, signal_of};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::knowledge::recall::{RunReport, Spent};
-use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Visibility};
+use anthill_contracts::knowledge::recall::{RunReport, RunTokenUsage};
+use anthill_contracts::knowledge::signal::{EvidenceClass, FactOrigin, ScoredOutcome, Visibility};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_signals::base::{KnowledgeBase, Opening};
+use anthill_signals::base::{KnowledgeBase, KnowledgeInit};
 use serde_json::json;
 
 use crate::lots::Lots;
@@ -88,11 +88,11 @@ impl Kind {
 fn world(seed: u64) -> [Kind; 4] {
     let mut lots = Lots::of(&[seed]);
     let mut kinds = KINDS.map(|(_, rates)| Kind::draw(rates, &mut lots));
-    let mut base = KnowledgeBase::open(Opening {
+    let mut base = KnowledgeBase::open(KnowledgeInit {
         node: 1,
         inc: 1,
         now: BEGIN_MS,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     });
     let spec: JobSpec =
         serde_json::from_value(json!({ "name": "lab", "goal": "work" })).expect("the smallest job");
@@ -108,33 +108,33 @@ fn world(seed: u64) -> [Kind; 4] {
             [0, 1, 2, 3]
         };
         let records = base.track_records(
-            Origin::tenant_number(&spec.tenant),
+            FactOrigin::tenant_number(&spec.tenant),
             &scope,
             &order.map(|shape| signal_of(SHAPES[shape])),
             now,
         );
-        let candidates = order.iter().zip(records).map(|(shape, record)| Candidate {
+        let candidates = order.iter().zip(records).map(|(shape, record)| AdvisorOption {
             name: SHAPES[*shape].to_owned(),
             record,
             cost: record.tokens[0],
             estimate: kind.estimates[*shape],
         });
         let advice = advise(&candidates.collect::<Vec<_>>(), "");
-        let shape = order[advice.taken];
+        let shape = order[advice.chosen];
         kind.taken.push(shape);
-        let choice = Choice {
-            subject: Subject::Shape,
+        let choice = SubmissionChoice {
+            subject: ChoiceSubject::Shape,
             node: None,
             scope: Some(scope),
             taken: SHAPES[shape].to_owned(),
-            why: advice.why,
+            why: advice.reason,
             options: advice.options,
         };
         let receipt = choice
             .receipt(JobId::new(now, number as u128), &spec, 0)
             .expect("it has a scope");
         let [tokens, rate] = kind.shapes[shape];
-        let outcome = Outcome {
+        let outcome = ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli: 1000 * u16::from(lots.is(rate)),
             class: EvidenceClass::Verifier,
@@ -148,14 +148,14 @@ fn world(seed: u64) -> [Kind; 4] {
             proposals: Vec::new(),
             share: Visibility::Tenant,
             at: Timestamp(now),
-            spent: Some(Spent {
+            spent: Some(RunTokenUsage {
                 tokens_in,
                 tokens_out: 0,
             }),
             refused: false,
             version: None,
         };
-        base.conclude(&report, now);
+        base.record_outcome(&report, now);
         base.tick(now);
     }
     kinds

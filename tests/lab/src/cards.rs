@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::shapes::advisor::{Candidate, advise};
+use anthill_actors::shapes::advisor::{AdvisorOption, advise};
 use anthill_actors::shapes::cards::{RoleCard, shortlist};
 use anthill_contracts::job::bundle::RoleSpec;
 use anthill_contracts::job::choice::TrackRecord;
@@ -65,7 +65,7 @@ pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
         };
         let start = mono();
         let list = shortlist(&cards, &needs, gate);
-        let candidates = list.admitted.iter().map(|card| Candidate {
+        let candidates = list.admitted.iter().map(|card| AdvisorOption {
             name: card.label.clone(),
             record: TrackRecord::default(),
             cost: 0.0,

@@ -88,8 +88,8 @@ fn one(world: &WorldPatch, seed: u64) -> World {
     let walk = stream.walk(&mut fine);
     let truth = walk.truth();
     let gain = fine.gain();
-    let both = gain.both;
-    let off = |estimate: Option<anthill_signals::beliefs::audit::Estimate>| {
+    let both = gain.combined;
+    let off = |estimate: Option<anthill_signals::beliefs::audit::EffectEstimate>| {
         estimate.map_or(f64::NAN, |estimate| 100.0 * (estimate.value - truth))
     };
     let held = both.is_some_and(|estimate| {

@@ -11,7 +11,7 @@ mod node;
 mod truth;
 
 use anthill_contracts::id::{SignalId, TaskId};
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_signals::beliefs::regime::{Electorate, ScopeRegimes};
 use anthill_signals::facts::fact::ScopeId;
 use anthill_signals::facts::replica::Replica;
@@ -286,9 +286,9 @@ impl World {
     }
 
     /// The origin of the node with this number.
-    pub fn origin(&self, number: usize) -> Origin {
+    pub fn origin(&self, number: usize) -> FactOrigin {
         let node = number as u64 + 1;
-        Origin {
+        FactOrigin {
             tenant: if self.are_tenants { node.into() } else { 1 },
             node,
         }
@@ -375,7 +375,7 @@ impl<'a> Part<'a> {
     }
 
     /// Who it is.
-    pub fn origin(&self) -> Origin {
+    pub fn origin(&self) -> FactOrigin {
         self.run.world.origin(self.number)
     }
 
@@ -643,7 +643,7 @@ impl<'a> Run<'a> {
                 .strategies
                 .iter()
                 .flatten()
-                .map(|signal| u32::from(regimes.of_signal(*signal).own))
+                .map(|signal| u32::from(regimes.regime(*signal).drifts))
                 .sum::<u32>();
             self.trace.turns += u32::from(regimes.era());
             let cells = first.replica.scope_cells(*scope);

@@ -10,7 +10,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use anthill_signals::facts::fact::Stream;
+use anthill_signals::facts::fact::OriginStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -22,7 +22,7 @@ use crate::fleet::{Trace, World, Yield};
 pub const NODE: &str = "--node";
 
 /// How far streams of facts have come.
-type Heads = Vec<(Stream, u64)>;
+type Heads = Vec<(OriginStream, u64)>;
 
 /// What a node is told first.
 #[derive(Debug, Serialize, Deserialize)]

@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
-use anthill_signals::facts::fact::{Cell, CellKey, Fact, ScopeId, Stamp};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
+use anthill_signals::facts::fact::{CellKey, EvidenceCell, Fact, ScopeId, Stamp};
 use anthill_signals::facts::fixed;
-use anthill_signals::facts::replica::{Delta, Replica, Span};
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::replica::{Delta, Replica, VersionSpan};
+use anthill_signals::facts::writer::FactWriter;
 use anthill_signals::params::Params;
 
 use super::{Progress, Report, Target, WorldPatch};
@@ -71,8 +71,8 @@ fn measure(signals: usize, seed: u64, mono: &dyn Fn() -> Duration) -> Measured {
     let mut home = Replica::new(&params);
     let mut away = Replica::new(&params);
     let empty = away.memory_bytes();
-    let mut writers: Vec<Writer> = (0..ORIGINS)
-        .map(|node| Writer::resume(&home, origin(node), 0))
+    let mut writers: Vec<FactWriter> = (0..ORIGINS)
+        .map(|node| FactWriter::resume(&home, origin(node), 0))
         .collect();
     let begun = mono();
     for (pass, order) in orders.iter().enumerate() {
@@ -82,15 +82,15 @@ fn measure(signals: usize, seed: u64, mono: &dyn Fn() -> Duration) -> Measured {
                 .iter()
                 .map(|(signal, origin)| {
                     let y = if signal % 3 == 0 { fixed::ONE } else { 0 };
-                    writers[*origin].cell(&mut home, keys[*signal], now, |cell| {
-                        cell.slow = cell.slow.with(y, y / 2);
-                        cell.fast = cell.fast.with(y, y / 2);
+                    writers[*origin].update_cell(&mut home, keys[*signal], now, |cell| {
+                        cell.slow = cell.slow.with_run(y, y / 2);
+                        cell.fast = cell.fast.with_run(y, y / 2);
                         cell.total += 1;
                     })
                 })
                 .collect();
             let spans = spans(&facts);
-            away.absorb(Delta { spans, facts }, now, |_, _| {});
+            away.merge_delta(Delta { spans, facts }, now, |_, _| {});
         }
     }
     let took = mono().saturating_sub(begun).as_secs_f64();
@@ -103,22 +103,22 @@ fn measure(signals: usize, seed: u64, mono: &dyn Fn() -> Duration) -> Measured {
     }
 }
 
-const fn origin(node: usize) -> Origin {
-    Origin {
+const fn origin(node: usize) -> FactOrigin {
+    FactOrigin {
         tenant: 1,
         node: node as u64 + 1,
     }
 }
 
 /// What the facts complete, one span per writer.
-fn spans(facts: &[Fact]) -> Vec<Span> {
-    let mut spans: Vec<Span> = Vec::with_capacity(ORIGINS);
+fn spans(facts: &[Fact]) -> Vec<VersionSpan> {
+    let mut spans: Vec<VersionSpan> = Vec::with_capacity(ORIGINS);
     for fact in facts {
         let stream = fact.stream();
         let seq = fact.stamp().seq;
         match spans.iter_mut().find(|span| span.stream == stream) {
             Some(span) => span.upto = seq,
-            None => spans.push(Span {
+            None => spans.push(VersionSpan {
                 stream,
                 after: seq - 1,
                 upto: seq,
@@ -138,10 +138,10 @@ fn limit(keys: &[CellKey], orders: &[Vec<(usize, usize)>], mono: &dyn Fn() -> Du
         for (signal, node) in order {
             cells += 1;
             let key = (keys[*signal], origin(*node));
-            let cell = Cell {
+            let cell = EvidenceCell {
                 stamp: Stamp { inc: 0, seq: cells },
                 at: NOW,
-                ..Cell::default()
+                ..EvidenceCell::default()
             };
             home.insert(key, cell);
             away.insert(key, cell);

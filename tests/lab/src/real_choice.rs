@@ -225,7 +225,7 @@ impl<'a> Fleet<'a> {
         if lean == Lean::OnOthers {
             for node in &mut nodes {
                 for path in paths.iter().chain([&top]) {
-                    node.writer.scope(&mut node.replica, path);
+                    node.writer.write_scope_if_new(&mut node.replica, path);
                 }
             }
         }

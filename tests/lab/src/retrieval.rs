@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_signals::choice::retrieval::{Hidden, Index, Query};
+use anthill_signals::choice::retrieval::{SearchQuery, SignalIndex, SnapshotMask};
 use anthill_signals::facts::visibility::Audience;
 use anthill_signals::params::Params;
 
@@ -104,7 +104,7 @@ fn signal(id: SignalId, text: &str) -> Arc<Signal> {
         },
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin::BUILTIN,
+        author: FactOrigin::BUILTIN,
         born_in: None,
         created: Timestamp(0),
         bundle: BundleClass::default(),
@@ -113,9 +113,9 @@ fn signal(id: SignalId, text: &str) -> Arc<Signal> {
     })
 }
 
-fn ask(index: &Index, text: &str) -> Vec<(SignalId, f64)> {
+fn ask(index: &SignalIndex, text: &str) -> Vec<(SignalId, f64)> {
     index.candidates(
-        &Query {
+        &SearchQuery {
             scope: &scope(),
             text,
             vector: None,
@@ -128,7 +128,7 @@ fn ask(index: &Index, text: &str) -> Vec<(SignalId, f64)> {
             schemas: &[],
             reads_text: true,
         },
-        &Hidden::default(),
+        &SnapshotMask::default(),
         &|_| true,
     )
 }
@@ -136,7 +136,7 @@ fn ask(index: &Index, text: &str) -> Vec<(SignalId, f64)> {
 /// How well pages are found by their one line.
 fn ranking(pages: &[&Page], asked: &[&Page], report: &mut Report) {
     // The threshold is meant for texts of a lesson's size. Here only the order counts.
-    let mut index = Index::new(&Params {
+    let mut index = SignalIndex::new(&Params {
         relevance_min: 0.0,
         ..Params::default()
     });
@@ -181,14 +181,14 @@ fn normalised_gain(found: &[SignalId], gains: &BTreeMap<SignalId, f64>) -> f64 {
 
 /// The pages cut into texts of a signal's size, one of each page in turn, until there are enough.
 struct Cut<'a> {
-    index: Index,
+    index: SignalIndex,
     /// By the name of a page: what of it has become signals, and what has not.
     pages: BTreeMap<&'a str, (Vec<SignalId>, &'a str)>,
 }
 
 impl<'a> Cut<'a> {
     fn of(pages: &[&'a Page], signals_max: usize) -> Self {
-        let mut index = Index::new(&Params::default());
+        let mut index = SignalIndex::new(&Params::default());
         let mut pages: BTreeMap<&str, (Vec<SignalId>, &str)> = pages
             .iter()
             .map(|page| (page.name.as_str(), (Vec::new(), page.body.as_str())))
@@ -241,7 +241,7 @@ fn beginning(text: &str) -> &str {
 
 /// Times the whole read path, question by question. The least of some rounds counts, for what else runs on the core is
 /// none of its cost.
-fn timing(index: &Index, asked: &[&Page], mono: &dyn Fn() -> Duration, report: &mut Report) {
+fn timing(index: &SignalIndex, asked: &[&Page], mono: &dyn Fn() -> Duration, report: &mut Report) {
     let short: Vec<&str> = asked.iter().map(|page| page.one_line.as_str()).collect();
     let long: Vec<&str> = asked.iter().map(|page| beginning(&page.body)).collect();
     for (name, texts) in [("", short), ("_long", long)] {

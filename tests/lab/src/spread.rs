@@ -11,7 +11,7 @@ use anthill_contracts::ports::fleet::MEMBERS_MAX;
 use anthill_signals::facts::fact::{CellKey, Fact, ScopeId};
 use anthill_signals::facts::fixed;
 use anthill_signals::facts::replica::Replica;
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::writer::FactWriter;
 
 use self::network::{Faults, Network, ROUND_MS, origin};
 use super::{Progress, Report, Target, WorldPatch};
@@ -53,7 +53,7 @@ fn key(signal: usize, scope: usize) -> CellKey {
 
 /// A run of one task: evidence of its signals and of its scope.
 fn task(
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     replica: &mut Replica,
     now: u64,
     chance: &mut Lots,
@@ -66,16 +66,16 @@ fn task(
     for strategy in chance.some(&all, SIGNALS_PER_TASK) {
         let adv = y - fixed::ONE / 2 + i64::try_from(chance.below(6000)).expect("small");
         let key = key(scope * strategies + strategy, scope);
-        facts.push(writer.cell(replica, key, now, |cell| {
-            cell.slow = cell.slow.with(y, adv);
-            cell.fast = cell.fast.with(y, adv);
+        facts.push(writer.update_cell(replica, key, now, |cell| {
+            cell.slow = cell.slow.with_run(y, adv);
+            cell.fast = cell.fast.with_run(y, adv);
             cell.total += 1;
         }));
     }
     let scope = key(0, scope).scope;
-    facts.push(writer.scope_cell(replica, scope, now, |cell| {
-        cell.slow = cell.slow.with(y, y - fixed::ONE / 2);
-        cell.fast = cell.fast.with(y, y - fixed::ONE / 2);
+    facts.push(writer.update_scope_cell(replica, scope, now, |cell| {
+        cell.slow = cell.slow.with_run(y, y - fixed::ONE / 2);
+        cell.fast = cell.fast.with_run(y, y - fixed::ONE / 2);
     }));
     facts
 }
@@ -92,8 +92,8 @@ fn rounds(nodes: usize, loss: f64, seed: u64) -> Vec<f64> {
     for (place, node) in writers.into_iter().enumerate() {
         let key = key(1_000_000 + place, 0);
         network.write(node, |writer, replica, now| {
-            vec![writer.cell(replica, key, now, |cell| {
-                cell.slow = cell.slow.with(fixed::ONE, 0);
+            vec![writer.update_cell(replica, key, now, |cell| {
+                cell.slow = cell.slow.with_run(fixed::ONE, 0);
             })]
         });
         open.push((key, node));
@@ -122,7 +122,7 @@ fn warm(network: &mut Network) {
             let now = network.clock(index);
             let node = &mut network.nodes[index];
             node.writer
-                .cell(&mut node.replica, key(index, 0), now, |cell| cell.total = 1)
+                .update_cell(&mut node.replica, key(index, 0), now, |cell| cell.total = 1)
         })
         .collect();
     for node in &mut network.nodes {

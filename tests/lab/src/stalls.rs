@@ -97,8 +97,8 @@ fn strikes(trace: &Trace) -> bool {
     let mut detector = StallDetector::default();
     trace.done.iter().any(|done| {
         let seen = match done {
-            Done::Called(call, result) => detector.called(call, result),
-            Done::Refused(answer, reasons) => detector.refused(answer, reasons),
+            Done::Called(call, result) => detector.record_call(call, result),
+            Done::Refused(answer, reasons) => detector.record_rejection(answer, reasons),
         };
         seen.is_some()
     })

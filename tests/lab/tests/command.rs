@@ -11,7 +11,7 @@ fn lab(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn an_experiment_takes_a_world_and_says_what_it_found() {
+fn experiment_reads_a_world_file_and_reports_results() {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -102,7 +102,7 @@ fn every_flag_of_bench_knowledge_is_accepted() {
 }
 
 #[test]
-fn a_json_world_gives_a_report_with_the_fields_of_bench_knowledge() {
+fn json_world_report_has_the_bench_knowledge_fields() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let world = directory.path().join("world.JSON");
     std::fs::write(&world, r#"{"nodes": 4, "tasks_per_node": 60, "seeds": 1}"#)
@@ -207,7 +207,7 @@ fn write_outcomes(folder: &Path) {
 }
 
 #[test]
-fn recorded_outcomes_are_replayed_where_they_are_and_missed_where_not() {
+fn replay_runs_on_recorded_outcomes_or_is_skipped() {
     let without = lab(&["--experiment", "replay"]);
     let told = String::from_utf8_lossy(&without.stdout).into_owned();
     assert!(
@@ -246,7 +246,7 @@ fn recorded_outcomes_are_replayed_where_they_are_and_missed_where_not() {
 
 /// Five processes that meet over the loopback interface, the last one when the others have learned.
 #[test]
-fn a_fleet_of_processes_lives_through_a_world() {
+fn multi_process_fleet_completes_a_world() {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let world = folder.path().join("world.toml");
     let text = "contexts = 2\ntasks_per_node = 60\njoin = { at = 30, nodes = 1 }\nseeds = 2\n";

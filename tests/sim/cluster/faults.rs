@@ -55,7 +55,7 @@ impl World {
             return;
         }
         self.store.is_killed = true;
-        let version = self.store.tables.touch(ControlSpace::Holds);
+        let version = self.store.tables.bump_version(ControlSpace::Holds);
         self.oracle.kill = Some((version, false));
         if let Some(node) = self.any_node() {
             self.nodes[node].kill = Some(version);
@@ -65,7 +65,7 @@ impl World {
         self.after(length_ms, |world| {
             world.store.is_killed = false;
             world.oracle.kill = None;
-            world.store.tables.touch(ControlSpace::Holds);
+            world.store.tables.bump_version(ControlSpace::Holds);
         });
         self.after(length_ms + pause_ms, Self::kill);
     }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::{Acquisition, Assignment, Claim, Resources};
+use anthill_contracts::ports::cluster::{Acquisition, Assignment, JobClaimRequest, Resources};
 use anthill_contracts::ports::model::WorstCase;
-use anthill_scheduling::chunks::Lack;
+use anthill_scheduling::shared_budget::ReserveError;
 use anthill_store::journal::JournalHead;
 
 use super::{STORM_MS, World};
@@ -89,7 +89,7 @@ impl World {
         if !self.is_trusted(node) || std::mem::replace(&mut self.nodes[node].busy.claiming, true) {
             return;
         }
-        let claim = Claim {
+        let claim = JobClaimRequest {
             node_id: self.nodes[node].id,
             now: self.wall(node),
             offers: Resources::new(),
@@ -186,14 +186,14 @@ impl World {
             Ok(_) => self.record(node, run, Entry::Asked, move |world, run| {
                 world.at_gate(node, Box::new(move |world| world.send_request(node, run)));
             }),
-            Err(Lack::Wait) => {
+            Err(ReserveError::Wait) => {
                 if self.nodes[node].chunk.is_urgent() {
                     self.exchange(node);
                 }
                 let again = move |world: &mut Self| world.ask(node, run);
                 self.on_node(node, WAIT_MS, move |world| world.at_gate(node, Box::new(again)));
             }
-            Err(Lack::Refused(..)) => {
+            Err(ReserveError::Rejected(..)) => {
                 self.count("calls over budget");
                 self.conclude(node, run, Entry::Ended);
             }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anthill_contracts::id::NodeId;
-use anthill_contracts::job::budget::{Limits, Usd};
+use anthill_contracts::job::budget::{BudgetLimits, Usd};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::{NodeCard, Polled};
+use anthill_contracts::ports::cluster::{ClusterPollResult, NodeCard};
 use anthill_contracts::ports::operations::PeriodLimits;
-use anthill_scheduling::chunks::Chunk;
-use anthill_scheduling::lease::{Contact, NodeLease, control_version, is_applied_everywhere};
+use anthill_scheduling::lease::{CompletedPoll, NodeLease, control_version, is_applied_everywhere};
+use anthill_scheduling::shared_budget::BudgetChunk;
 
 use super::jobs::usd;
 use super::{Bug, World};
@@ -23,7 +23,7 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) lease_ms: u64,
     pub(super) lease: NodeLease,
-    pub(super) chunk: Chunk,
+    pub(super) chunk: BudgetChunk,
     pub(super) is_running: bool,
     /// Whether it has applied a `kill`.
     pub(super) is_killed: bool,
@@ -63,9 +63,9 @@ impl World {
         let node = self.nodes.len();
         let lease_ms = self.dice.pick(&[2_000, 2_000, 3_000, 5_000]);
         let id = NodeId::new(0, node as u128);
-        let day = Limits {
+        let day = BudgetLimits {
             usd: Some(Usd(self.oracle.budget)),
-            ..Limits::default()
+            ..BudgetLimits::default()
         };
         let budget = PeriodLimits {
             day,
@@ -75,7 +75,7 @@ impl World {
             id,
             lease_ms,
             lease: NodeLease::new(id, Duration::from_millis(lease_ms)),
-            chunk: Chunk::new(id, budget),
+            chunk: BudgetChunk::new(id, budget),
             is_running: true,
             is_killed: false,
             kill: None,
@@ -137,21 +137,21 @@ impl World {
             let Some((polled, cards)) = outcome else {
                 return world.nodes[node].lease.on_failure();
             };
-            let contact = Contact {
+            let contact = CompletedPoll {
                 poll,
                 sent,
                 received: world.lease_clock(node),
                 polled: &polled,
                 cards: &cards,
             };
-            for (node_id, departure) in world.nodes[node].lease.on_contact(contact) {
+            for (node_id, departure) in world.nodes[node].lease.on_poll(contact) {
                 world.request(node, move |world| world.depart(node_id, departure), |_, _| ());
             }
             world.follow(node, &polled);
         });
     }
 
-    fn follow(&mut self, node: usize, polled: &Polled) {
+    fn follow(&mut self, node: usize, polled: &ClusterPollResult) {
         if self.nodes[node].lease.is_over() {
             self.count("leases lost");
             self.nodes[node].is_running = false;

@@ -6,7 +6,7 @@ use anthill_contracts::id::{JobId, NodeId};
 
 use super::World;
 use super::jobs::{Entry, Run, WORST, steps_done};
-use crate::checks::Breach;
+use crate::oracle::Breach;
 
 pub(super) const ONE_WRITER: &str = "one writer per job";
 pub(super) const WITHIN_LEASE: &str = "no call after a lease has ended";

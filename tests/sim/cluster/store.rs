@@ -7,19 +7,19 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::Departure;
-use anthill_scheduling::chunks::Account;
-use anthill_store::journal::{FrameHeader, JournalHead, chain};
-use anthill_store::ownership::Tables;
+use anthill_scheduling::shared_budget::SharedAccount;
+use anthill_store::journal::{FrameHeader, JournalHead, frame_hash};
+use anthill_store::ownership::CoordinatorTables;
 
 use super::jobs::{Entry, Run, WORST};
 use super::{Bug, World};
 
 #[derive(Default)]
 pub(super) struct Store {
-    pub(super) tables: Tables,
+    pub(super) tables: CoordinatorTables,
     pub(super) journals: BTreeMap<JobId, Journal>,
     /// The row of the budget, with its version.
-    pub(super) account: (u64, Account),
+    pub(super) account: (u64, SharedAccount),
     /// The row of the hold that `kill` sets.
     pub(super) is_killed: bool,
     pub(super) down_until: u64,
@@ -116,7 +116,7 @@ impl World {
             epoch: run.head.epoch,
             at: Timestamp(0),
         };
-        let hash = chain(run.head.head, &header, format!("{entry:?}").as_bytes());
+        let hash = frame_hash(run.head.head, &header, format!("{entry:?}").as_bytes());
         let mut head = run.head;
         head.advance(&header, hash);
         let journal = self.store.journals.get_mut(&run.job_id)?;

@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentReport, Reservation};
 use anthill_actors::dispatch::{CallIntent, CallOrder};
-use anthill_actors::review::Subject;
+use anthill_actors::review::ReviewSubject;
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{ArtifactId, StepId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust, Violation};
-use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, Review, Violation};
+use anthill_contracts::job::blocker::Blocker;
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::model::Counted;
-use anthill_contracts::ports::operations::{Hold, Scope};
+use anthill_contracts::ports::model::TokenCountSource;
+use anthill_contracts::ports::operations::{Hold, WorkScope};
 use anthill_contracts::ports::tool::{ToolCall, WriteOutcome, WriteStep, canonical_json};
-use anthill_supervisors::lead::machine::{AgentPlan, AgentTask, LeadInput};
+use anthill_supervisors::lead::machine::{AgentAssignment, AgentTask, LeadInput};
 use serde_json::{Value, json};
 
 use super::policy::AMOUNT_MAX;
@@ -28,10 +28,10 @@ use super::receivers::{RunId, WriteRequest, undone_by};
 use super::scenario::WRITES;
 use super::world::{Event, World};
 use crate::agent::{blob_of, read};
-use crate::checks::Breach;
-use crate::dice::Dice;
+use crate::oracle::Breach;
+use crate::rng::Dice;
+use crate::scenario::TOOL_COST;
 use crate::schedule::{AgentNo, Channel};
-use crate::swarm::TOOL_COST;
 
 /// A tool that only reads, and that no rule applies to.
 const READ: &str = "look";
@@ -111,7 +111,7 @@ fn call_of(tool: &str, args: Value) -> ToolCall {
 }
 
 impl World {
-    pub(super) fn start_agent(&mut self, plan: &AgentPlan) -> Result<(), Breach> {
+    pub(super) fn start_agent(&mut self, plan: &AgentAssignment) -> Result<(), Breach> {
         self.started += 1;
         let no = self.started;
         let key = plan.key;
@@ -137,7 +137,7 @@ impl World {
             round: if mind == Mind::Model { 0 } else { plan.round },
         };
         self.check_start(key.task_id, run)?;
-        let steps = work.past.steps.iter().filter(|step| step.round == plan.round);
+        let steps = work.history.steps.iter().filter(|step| step.round == plan.round);
         let agent = Agent {
             key,
             mind,
@@ -159,7 +159,7 @@ impl World {
         Ok(())
     }
 
-    fn draw_review(&mut self, subject: &Subject, round: u32) -> Review {
+    fn draw_review(&mut self, subject: &ReviewSubject, round: u32) -> Review {
         let flaw = self.strikes(self.scenario.mischief).then(|| Violation {
             reason: ReasonCode::QuoteNotFound,
             detail: String::new(),
@@ -176,9 +176,11 @@ impl World {
 
     /// Returns the writes of a task, which are the same for each of its agents.
     fn script_of(&self, work: &WorkerTask) -> Result<Vec<ToolCall>, Breach> {
-        if let (Some(tool), Some(args), Some(result)) =
-            (&work.node.tool, work.made.get("args"), work.made.get("result"))
-        {
+        if let (Some(tool), Some(args), Some(result)) = (
+            &work.node.tool,
+            work.node_outputs.get("args"),
+            work.node_outputs.get("result"),
+        ) {
             let args: Value = read(&self.store, args.body)?;
             let undoes: Value = read(&self.store, result.body)?;
             return Ok(vec![call_of(
@@ -291,14 +293,14 @@ impl World {
         let intent = CallIntent {
             loaded: None,
             following: Vec::new(),
-            own_step: None,
+            declared_step: None,
             call_id: agent.call_id(call),
             call: Arc::new(call.clone()),
             reason: "the script says so".to_owned(),
             refusal: None,
             question: None,
         };
-        self.say(no, AgentEvent::Calls(Arc::new(intent)));
+        self.say(no, AgentEvent::CallRequested(Arc::new(intent)));
         self.invite_intervention();
     }
 
@@ -337,7 +339,7 @@ impl World {
 
     pub(super) fn on_outcome(&mut self, no: AgentNo, outcome: WriteOutcome) {
         self.agent(no).is_sending = false;
-        self.say(no, AgentEvent::Called(outcome));
+        self.say(no, AgentEvent::WriteAttempted(outcome));
     }
 
     fn record_step(&mut self, no: AgentNo, outcome: Result<(), String>) {
@@ -347,7 +349,7 @@ impl World {
         let (kind, request) = match &action {
             Action::Reply(call) => {
                 let model = "sim/chance".to_owned();
-                let counted = Counted::Provider;
+                let counted = TokenCountSource::Provider;
                 let alias = None;
                 (
                     StepKind::Model {
@@ -368,7 +370,7 @@ impl World {
         let step = Box::new(StepRecord {
             step_id: agent.step_id(),
             seq: agent.seq,
-            phase: Phase::Work,
+            phase: StepPhase::Work,
             round: agent.round,
             kind,
             request: request.digest(),
@@ -378,13 +380,13 @@ impl World {
         });
         agent.past.push((action, ok));
         agent.seq += 1;
-        let bodies = vec![request, answer];
+        let blobs = vec![request, answer];
         let next = None;
         self.say(
             no,
             AgentEvent::StepTaken {
                 step,
-                bodies,
+                blobs,
                 edit: None,
                 next,
             },
@@ -408,7 +410,7 @@ impl World {
             key: ToolCallId::derive(agent.step_id(), "post", &no.to_string()),
             contract: "text".to_owned(),
             model: "sim/chance".to_owned(),
-            trust: Trust::Internal,
+            trust: ContentTrust::Internal,
             change: None,
         });
         let lessons = Vec::new();
@@ -452,7 +454,7 @@ impl World {
     /// Cuts off every agent, as an operator's kill does.
     pub(super) fn kill_agents(&mut self) {
         let hold = Hold {
-            scope: Scope::Effects,
+            scope: WorkScope::Effects,
             tenant: None,
             by: "ann".to_owned(),
             because: String::new(),
@@ -468,7 +470,7 @@ impl World {
             self.report(
                 no,
                 agent.key,
-                AgentEvent::Held(Box::new(Obstacle::Hold(hold.clone()))),
+                AgentEvent::Blocked(Box::new(Blocker::Hold(hold.clone()))),
             );
         }
     }
@@ -481,9 +483,9 @@ impl World {
         self.report(no, from, news);
     }
 
-    fn report(&mut self, no: AgentNo, from: AgentKey, news: AgentEvent) {
+    fn report(&mut self, no: AgentNo, from: AgentKey, event: AgentEvent) {
         let delay_ms = self.delay_ms();
-        let input = Box::new(LeadInput::Report(AgentReport { from, news }));
+        let input = Box::new(LeadInput::Report(AgentReport { from, event }));
         let lead = self.shell.as_ref().expect("an agent has a lead").no;
         self.schedule
             .send(Channel::ToLead(no), delay_ms, Event::Input(lead, input));

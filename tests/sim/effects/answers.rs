@@ -7,7 +7,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ApprovalId, JobId, StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::{
-    ApprovalTerms, CallDecision, CallState, Decision, Verdict, arguments_blob,
+    ApprovalTerms, ApprovalVerdict, CallDecision, CallState, PolicyDecision, arguments_blob,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
@@ -43,7 +43,7 @@ enum Target {
 
 #[derive(Debug, Clone)]
 enum Move {
-    Answer(&'static str, Verdict, Target),
+    Answer(&'static str, ApprovalVerdict, Target),
     /// The lead requests approval again, perhaps under the same rule.
     Request(Rule),
     Wait(u64),
@@ -55,10 +55,10 @@ fn rules() -> impl Strategy<Value = Rule> {
 
 fn moves() -> impl Strategy<Value = Move> {
     let verdict = prop_oneof![
-        8 => Just(Verdict::Approve),
+        8 => Just(ApprovalVerdict::Approve),
         // Few amounts, so that edits restore earlier arguments.
-        3 => (0..2u32).prop_map(|amount| Verdict::Edit(Arc::new(json!({"amount": amount})))),
-        1 => Just(Verdict::Deny("no".to_owned())),
+        3 => (0..2u32).prop_map(|amount| ApprovalVerdict::Edit(Arc::new(json!({"amount": amount})))),
+        1 => Just(ApprovalVerdict::Deny("no".to_owned())),
     ];
     let target = prop_oneof![
         6 => Just(Target::Current),
@@ -121,7 +121,7 @@ impl Case {
                 entry.arguments
             }),
             reason: None,
-            decision: Decision::Ask,
+            decision: PolicyDecision::Ask,
             rule: None,
             message: String::new(),
             approval: Some(ApprovalTerms {
@@ -156,10 +156,10 @@ impl Case {
     }
 
     /// Returns why the model refuses an answer.
-    fn refusal(&self, by: &str, verdict: &Verdict, approval_id: ApprovalId) -> Option<&'static str> {
+    fn refusal(&self, by: &str, verdict: &ApprovalVerdict, approval_id: ApprovalId) -> Option<&'static str> {
         let Rule { approvers, .. } = &self.rule;
         // Every approver may deny.
-        let approves = !matches!(verdict, Verdict::Deny(_));
+        let approves = !matches!(verdict, ApprovalVerdict::Deny(_));
         let is_eligible = approvers.is_empty() || approvers.contains(&by);
         let is_barred = by == SUBMITTER && !self.allows_self_approval;
         let reasons = [
@@ -170,7 +170,7 @@ impl Case {
             (approves && !is_eligible, "ineligible"),
             (approves && is_barred, "self"),
             (
-                *verdict == Verdict::Approve && self.approved_by.contains(by),
+                *verdict == ApprovalVerdict::Approve && self.approved_by.contains(by),
                 "duplicate",
             ),
         ];
@@ -180,7 +180,12 @@ impl Case {
     }
 
     /// Submits an answer, compares the ledger with the model, and returns the outcome's name.
-    fn answer(&mut self, by: &'static str, verdict: &Verdict, approval_id: ApprovalId) -> &'static str {
+    fn answer(
+        &mut self,
+        by: &'static str,
+        verdict: &ApprovalVerdict,
+        approval_id: ApprovalId,
+    ) -> &'static str {
         let answer = CallAnswer {
             call_id: self.entry().call_id,
             by: by.to_owned(),
@@ -190,7 +195,7 @@ impl Case {
                 allows_self_approval: self.allows_self_approval,
             },
         };
-        let recorded = answer.record(&self.job, Timestamp(self.now_ms));
+        let recorded = answer.to_event(&self.job, Timestamp(self.now_ms));
         if let Some(reason) = self.refusal(by, verdict, approval_id) {
             let is_forbidden = matches!(reason, "ineligible" | "self");
             let code = if is_forbidden {
@@ -206,13 +211,13 @@ impl Case {
             return reason;
         }
         self.job.apply(&recorded.expect("a valid answer is accepted").0);
-        if let Verdict::Edit(args) = verdict {
+        if let ApprovalVerdict::Edit(args) = verdict {
             assert_eq!(self.entry().arguments, arguments_blob(args).digest());
             self.void_approvals();
         }
         self.approved_by.insert(by);
         self.state = match verdict {
-            Verdict::Deny(_) => CallState::Denied,
+            ApprovalVerdict::Deny(_) => CallState::Denied,
             _ if self.approved_by.len() >= self.rule.quorum as usize => CallState::Allowed,
             _ => CallState::Waiting,
         };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
-use anthill_contracts::job::call::{CallState, Decision, Verdict, arguments_blob};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, PolicyDecision, arguments_blob};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput};
@@ -15,7 +15,7 @@ use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use super::receivers::{Effect, RunId, WriteRequest, undone_by};
 use super::scenario::{SUBMITTER, tool_named};
 use super::world::World;
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 
 const INTENT_FIRST: &str = "a write is recorded before it is sent";
 pub(super) const AT_MOST_ONCE: &str = "no effect happens twice";
@@ -89,9 +89,9 @@ impl Oracle {
                 by,
                 verdict,
                 ..
-            } if !matches!(verdict, Verdict::Deny(_)) => {
+            } if !matches!(verdict, ApprovalVerdict::Deny(_)) => {
                 let mut shown = self.shown[approval_id].clone();
-                if let Verdict::Edit(args) = verdict {
+                if let ApprovalVerdict::Edit(args) = verdict {
                     shown.arguments = arguments_blob(args).digest();
                 }
                 self.calls
@@ -179,7 +179,7 @@ impl World {
         self.count_event(event);
         let job = &self.oracle.job;
         let missing = event
-            .bodies()
+            .blob_digests()
             .into_iter()
             .find(|body| self.store.blob(*body).is_none());
         ensure(missing.is_none(), "I2 durable ack", || {
@@ -327,10 +327,12 @@ impl World {
             .policy
             .ruling_at(dispatch.at_ms, request.class(), &request.args);
         let is_draft = self.scenario.spec.draft || self.policy.is_draft_at(dispatch.at_ms);
-        ensure(!is_draft && ruling.decision != Decision::Deny, PERMITTED, || {
-            format!("{request:?}")
-        })?;
-        if ruling.decision == Decision::Allow {
+        ensure(
+            !is_draft && ruling.decision != PolicyDecision::Deny,
+            PERMITTED,
+            || format!("{request:?}"),
+        )?;
+        if ruling.decision == PolicyDecision::Allow {
             return Ok(());
         }
         let arguments = arguments_blob(&request.args).digest();

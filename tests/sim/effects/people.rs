@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::id::ToolCallId;
-use anthill_contracts::job::call::{CallState, Finding, Resolution, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState, EffectFinding, Resolution};
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
@@ -17,7 +17,7 @@ use super::receivers::result_of;
 use super::scenario::{LIFETIME_MS, SUBMITTER};
 use super::world::{Event, World};
 use crate::agent::read;
-use crate::checks::Breach;
+use crate::oracle::Breach;
 
 /// Everybody who has the permission to approve.
 pub(super) const PEOPLE: [&str; 4] = ["ann", "bob", "cy", SUBMITTER];
@@ -52,13 +52,13 @@ impl World {
     fn consider(&mut self, entry: &LedgerEntry) -> Result<(), Breach> {
         let approval = entry.approval.as_ref().expect("a waiting call has a request");
         let verdict = match self.dice.index(12) {
-            0 => Verdict::Deny("no".to_owned()),
+            0 => ApprovalVerdict::Deny("no".to_owned()),
             1 | 2 => {
                 let mut args: Value = read(&self.store, entry.arguments)?;
                 args["amount"] = json!(self.dice.between(1, AMOUNT_MAX));
-                Verdict::Edit(Arc::new(args))
+                ApprovalVerdict::Edit(Arc::new(args))
             }
-            _ => Verdict::Approve,
+            _ => ApprovalVerdict::Approve,
         };
         let answer = CallAnswer {
             call_id: entry.call_id,
@@ -92,8 +92,8 @@ impl World {
             .note_if(is_forgotten, "key forgotten while in doubt");
         let resolution = Resolution {
             finding: match effect {
-                Some(_) => Finding::Done,
-                None => self.dice.pick(&[Finding::Failed, Finding::Retry]),
+                Some(_) => EffectFinding::Done,
+                None => self.dice.pick(&[EffectFinding::Failed, EffectFinding::Retry]),
             },
             result: effect.map(result_of),
             because: String::new(),
@@ -109,7 +109,7 @@ impl World {
         if self.shell.is_some() {
             return self.feed(LeadInput::Request(JobRequest::Call(answer)));
         }
-        let recorded = answer.record(&self.oracle.job, Timestamp(self.now_ms()));
+        let recorded = answer.to_event(&self.oracle.job, Timestamp(self.now_ms()));
         self.occasions.note(if recorded.is_ok() {
             "answer without a lead"
         } else {

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling, Rules};
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::Value;
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 
 /// The largest `amount` in a call's arguments.
 pub(super) const AMOUNT_MAX: u64 = 10;
@@ -50,7 +50,7 @@ impl ChangingPolicy {
                 quorum: dice.pick(&[1, 1, 2]),
                 approvers: named.iter().map(|name| (*name).to_owned()).collect(),
                 expires: Millis(dice.pick(&[800, 5_000, 60_000])),
-                ..PolicyRuling::without_rule(Decision::Ask, "")
+                ..PolicyRuling::without_rule(PolicyDecision::Ask, "")
             };
             versions.push(Version {
                 from_ms,
@@ -75,7 +75,7 @@ impl ChangingPolicy {
         let version = self.version_at(at_ms);
         let amount = args["amount"].as_u64().unwrap_or(u64::MAX);
         if amount > version.deny_above {
-            PolicyRuling::without_rule(Decision::Deny, "too large")
+            PolicyRuling::without_rule(PolicyDecision::Deny, "too large")
         } else if amount > version.ask_above {
             version.ask.clone()
         } else {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::scenario::{LIFETIME_MS, SETTLE_MS, TIMEOUT_MS, tool_named};
 use super::world::{Event, World};
-use crate::checks::Breach;
+use crate::oracle::Breach;
 use crate::schedule::AgentNo;
 
 /// One run of a task from its beginning. An agent that replays recorded steps continues the same run.

@@ -5,15 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::bundle::{Bundle, RoleSpec, Run, TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{Bundle, RoleRunner, RoleSpec, TEXT, role_of_tool};
 use anthill_contracts::job::plan::{NodeKind, OnFailure, Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::program::Program;
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, Probe, Repeats, ToolKey, ToolRun, Undo};
+use anthill_contracts::ports::tool::{BundleTool, EffectClass, Repeats, ToolKey, ToolRun, Undo, WriteProbe};
 use serde_json::json;
 
-use crate::dice::Dice;
-use crate::swarm::Rarity;
+use crate::rng::Dice;
+use crate::scenario::Rarity;
 
 /// The tools that agents call: one of each class.
 pub(super) const WRITES: [&str; 3] = ["charge", "book", "mail"];
@@ -135,10 +135,10 @@ pub(super) fn roles() -> &'static Arc<Roles> {
         let tools = BTreeMap::from(tools.map(|(name, tool)| (name.to_owned(), Arc::new(tool))));
         let callers = tools
             .keys()
-            .map(|name| (role_of_tool(name), Run::Tool(name.clone())));
+            .map(|name| (role_of_tool(name), RoleRunner::Tool(name.clone())));
         let agents = [
-            ("model".to_owned(), Run::Model),
-            ("program".to_owned(), Run::Program(program())),
+            ("model".to_owned(), RoleRunner::Model),
+            ("program".to_owned(), RoleRunner::Program(program())),
         ];
         let roles = callers.chain(agents).map(|(name, run)| {
             let role = RoleSpec {
@@ -158,7 +158,7 @@ pub(super) fn roles() -> &'static Arc<Roles> {
 }
 
 /// Returns a tool of the bundle.
-pub(super) fn tool_named(name: &str) -> &'static OwnTool {
+pub(super) fn tool_named(name: &str) -> &'static BundleTool {
     &roles().own_tools().tools[name]
 }
 
@@ -167,9 +167,9 @@ fn program() -> Program {
     serde_json::from_value(text).expect("the smallest program is valid")
 }
 
-fn tool(effect: EffectClass, undo: Option<&str>) -> OwnTool {
+fn tool(effect: EffectClass, undo: Option<&str>) -> BundleTool {
     let run = ToolRun::Program(program());
-    OwnTool {
+    BundleTool {
         description: String::new(),
         version: String::new(),
         effect,
@@ -179,7 +179,7 @@ fn tool(effect: EffectClass, undo: Option<&str>) -> OwnTool {
             name: "KEY".to_owned(),
             lifetime: (effect == EffectClass::IdempotentWrite).then_some(Millis(LIFETIME_MS)),
         }),
-        probe: (effect == EffectClass::ProbeableWrite).then(|| Probe {
+        probe: (effect == EffectClass::ProbeableWrite).then(|| WriteProbe {
             run: run.clone(),
             at: String::new(),
             settle: Millis(SETTLE_MS),

@@ -11,16 +11,16 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::Rules;
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_store::{decode_events, encode_events};
 use anthill_supervisors::lead::machine::{
-    Cx, Invalidation, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, RunStart,
+    InputListing, Invalidation, JobRequest, Lead, LeadAction, LeadContext, LeadInput, LeadMutants, RunStart,
 };
 
 use super::oracle::{PARKED, STOPPED};
 use super::scenario::roles;
 use super::world::{Event, World};
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 use crate::schedule::{Channel, LeadNo};
 use crate::store::{Outcome, Request, Work, Write};
 
@@ -28,7 +28,7 @@ use crate::store::{Outcome, Request, Work, Write};
 #[derive(Debug)]
 pub(super) struct Shell {
     pub(super) no: LeadNo,
-    pub(super) lead: Lead<LeadBugs>,
+    pub(super) lead: Lead<LeadMutants>,
     epoch: u64,
     began_ms: u64,
     is_flush_armed: bool,
@@ -72,14 +72,14 @@ impl World {
         self.oracle.is_cancelled = false;
         self.shell = Some(Shell {
             no: self.started,
-            lead: Lead::with_bugs(job, seq, Arc::clone(roles()), self.setup.bugs).with_rules(rules),
+            lead: Lead::with_mutants(job, seq, Arc::clone(roles()), self.setup.bugs).with_rules(rules),
             epoch,
             began_ms: self.now_ms(),
             is_flush_armed: false,
             is_stopped: false,
             killed: Vec::new(),
         });
-        self.feed(LeadInput::Begin(RunStart {
+        self.feed(LeadInput::Start(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec: Some(Arc::clone(&self.scenario.spec)),
@@ -181,11 +181,11 @@ impl World {
         let Some(shell) = &mut self.shell else {
             return Ok(());
         };
-        let cx = Cx {
+        let cx = LeadContext {
             run_ms: now_ms - shell.began_ms,
             random: self.dice.any(),
             now: Timestamp(now_ms),
-            ..Cx::default()
+            ..LeadContext::default()
         };
         shell.is_flush_armed &= !matches!(input, LeadInput::Flush);
         let mut steps = Vec::new();
@@ -200,7 +200,7 @@ impl World {
             let wait_ms = self.delay_ms();
             self.input_after(wait_ms, LeadInput::Flush);
         }
-        steps.sort_by_key(|step| matches!(step, LeadStep::End));
+        steps.sort_by_key(|step| matches!(step, LeadAction::End));
         steps.into_iter().try_for_each(|step| self.perform(step))
     }
 
@@ -211,45 +211,45 @@ impl World {
         }
     }
 
-    fn perform(&mut self, step: LeadStep) -> Result<(), Breach> {
+    fn perform(&mut self, step: LeadAction) -> Result<(), Breach> {
         let delay_ms = self.delay_ms();
         match step {
-            LeadStep::Append { seq, events, blobs } => {
+            LeadAction::Append { seq, events, blobs } => {
                 let shell = self.shell.as_ref().expect("only a lead appends");
                 self.schedule.after(delay_ms, Event::Sync(shell.no));
                 self.append(shell.epoch, seq, &events, blobs);
             }
-            LeadStep::ListInputs => {
+            LeadAction::ListInputs => {
                 let documents = Vec::new();
                 let skipped = Vec::new();
-                let listed = Listed::of(&Listing { documents, skipped });
-                self.input_after(delay_ms, LeadInput::Listed { listed });
+                let listed = InputListing::from_listing(&DocumentListing { documents, skipped });
+                self.input_after(delay_ms, LeadInput::InputsListed { listed });
             }
-            LeadStep::LoadTexts(_) => unreachable!("these jobs have no documents"),
-            LeadStep::MakePlan(_) => {
+            LeadAction::LoadTexts(_) => unreachable!("these jobs have no documents"),
+            LeadAction::MakePlan(_) => {
                 let plan = Some((self.scenario.plan.clone(), "sim".to_owned()));
                 let reasons = Vec::new();
-                self.input_after(delay_ms, LeadInput::Templated { plan, reasons });
+                self.input_after(delay_ms, LeadInput::PlanMade { plan, reasons });
             }
-            LeadStep::LookUp(lookup) => {
+            LeadAction::LookUpMemo(lookup) => {
                 let task_id = lookup.task_id;
                 let key = None;
                 let memo = None;
                 self.input_after(delay_ms, LeadInput::MemoLookedUp { task_id, key, memo });
             }
-            LeadStep::StartAgent(plan) => self.start_agent(&plan)?,
-            LeadStep::Tell(key, order) => self.tell(key, order, delay_ms)?,
-            LeadStep::ArmBackoff { task_id, wait_ms } => {
+            LeadAction::StartAgent(plan) => self.start_agent(&plan)?,
+            LeadAction::SendCommand(key, order) => self.tell(key, order, delay_ms)?,
+            LeadAction::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
-            LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
-            LeadStep::Reply(outcome) => self.occasions.note_if(outcome.is_err(), "answer refused"),
-            LeadStep::StopAgents => {
+            LeadAction::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
+            LeadAction::Reply(outcome) => self.occasions.note_if(outcome.is_err(), "answer refused"),
+            LeadAction::StopAgents => {
                 self.agents.clear();
                 self.input_after(delay_ms, LeadInput::AgentsStopped);
             }
-            LeadStep::End => self.end()?,
-            LeadStep::OpenBlackboard { .. } | LeadStep::ShowVersion(_) | LeadStep::StopWaiting(_) => {}
+            LeadAction::End => self.end()?,
+            LeadAction::OpenBlackboard { .. } | LeadAction::ShowVersion(_) | LeadAction::StopWaiting(_) => {}
             step => unreachable!("these jobs have no budget, knowledge, conditions or planner: {step:?}"),
         }
         Ok(())

@@ -7,20 +7,20 @@ use anthill_actors::agent::AgentCommand;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::tool::WriteOutcome;
-use anthill_supervisors::lead::machine::{CallAnswer, LeadBugs, LeadInput};
+use anthill_supervisors::lead::machine::{CallAnswer, LeadInput, LeadMutants};
 
 use super::agents::Agent;
-use super::occasions::Occasions;
+use super::coverage::Occasions;
 use super::oracle::Oracle;
 use super::policy::ChangingPolicy;
 use super::receivers::Receivers;
 use super::scenario::Scenario;
 use super::shell::Shell;
-use crate::checks::{Breach, ensure};
-use crate::dice::Dice;
+use crate::oracle::{Breach, ensure};
+use crate::rng::Dice;
+use crate::scenario::Rarity;
 use crate::schedule::{AgentNo, LeadNo, Schedule};
 use crate::store::{self, SimStore};
-use crate::swarm::Rarity;
 
 /// Virtual time within which a job must end once faults have stopped.
 const END_MS_MAX: u64 = 1_200_000;
@@ -32,7 +32,7 @@ const EVENTS_MAX: u64 = 100_000;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Setup {
     pub(super) seed: u64,
-    pub(super) bugs: LeadBugs,
+    pub(super) bugs: LeadMutants,
     /// Whether only harm at a receiver counts: a write that is repeated or not permitted.
     pub(super) only_consequences: bool,
     /// Whether to print what happens.

@@ -7,13 +7,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use anthill_fleet::membership::{Action, LinkId, Opened};
-use anthill_fleet::{Class, Frame};
-use anthill_gossip::Send as Message;
+use anthill_fleet::membership::{LinkId, MembershipAction, OpenedLink};
+use anthill_fleet::{LinkClass, LinkFrame};
+use anthill_gossip::GossipMessage as Message;
 
 use super::node::ARRIVALS_MAX;
 use super::{Event, Fleet};
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 
 /// Longest way of anything that arrives at all.
 const LATENCY_MS_MAX: u64 = 30;
@@ -38,7 +38,7 @@ impl Fleet {
     }
 
     /// Does what a membership asks for.
-    pub(super) fn perform(&mut self, place: usize, actions: Vec<Action>) {
+    pub(super) fn perform(&mut self, place: usize, actions: Vec<MembershipAction>) {
         let mono = self.mono();
         let is_liar = self.climate.is_liar(place);
         let mut actions = VecDeque::from(actions);
@@ -47,25 +47,25 @@ impl Fleet {
                 return;
             };
             match action {
-                Action::Dial { address, class } => self.dial(place, address, class),
-                Action::Send { link, frame } => {
+                MembershipAction::Dial { address, class } => self.dial(place, address, class),
+                MembershipAction::Send { link, frame } => {
                     if !self.carry(place, link, frame)
                         && let Some(process) = self.nodes[place].process.as_mut()
                     {
-                        actions.extend(process.membership.on_full(link, mono));
+                        actions.extend(process.membership.on_queue_full(link, mono));
                     }
                 }
-                Action::Close { link, .. } => self.close(place, link),
-                Action::Connected(card) => process.connect(card, is_liar),
-                Action::Gone(node) => process.disconnect(node),
-                Action::Keep(members) => self.nodes[place].disk.members = members,
-                Action::Measured(_) | Action::Unreached { .. } => {}
+                MembershipAction::Close { link, .. } => self.close(place, link),
+                MembershipAction::Connected(card) => process.connect(card, is_liar),
+                MembershipAction::Disconnected(node) => process.disconnect(node),
+                MembershipAction::SaveMembers(members) => self.nodes[place].disk.members = members,
+                MembershipAction::RecordRoundTrip(_) | MembershipAction::Unreachable { .. } => {}
             }
         }
     }
 
     /// Connects two nodes, where both are awake and hear each other.
-    fn dial(&mut self, place: usize, address: String, class: Class) {
+    fn dial(&mut self, place: usize, address: String, class: LinkClass) {
         let other: usize = address.parse().expect("addresses are places");
         let node = &self.nodes[other];
         let is_awake = node.process.is_some() && node.paused_until <= self.now;
@@ -79,11 +79,11 @@ impl Fleet {
         let link = self.last;
         let ends = [place, other].map(|place| (place, self.nodes[place].life));
         let latest = [self.now + self.latency(), self.now + self.latency()];
-        let opened = |end: usize, dialled| Opened {
+        let opened = |end: usize, dialled| OpenedLink {
             node: self.nodes[ends[1 - end].0].number,
             class,
             dialled,
-            until: Duration::MAX,
+            expires_at: Duration::MAX,
         };
         let opened = [opened(0, Some(address)), opened(1, None)];
         for ((end, at), opened) in ends.into_iter().zip(latest).zip(opened) {
@@ -104,15 +104,15 @@ impl Fleet {
     pub(super) fn send(&mut self, place: usize, messages: Vec<Message>) {
         for Message { to, bytes } in messages {
             let process = self.nodes[place].process.as_ref();
-            let link = process.and_then(|process| process.membership.link_to(to, Class::Facts));
-            let is_sent = link.is_some_and(|link| self.carry(place, link, Frame::Facts(bytes)));
+            let link = process.and_then(|process| process.membership.link_to(to, LinkClass::Facts));
+            let is_sent = link.is_some_and(|link| self.carry(place, link, LinkFrame::Facts(bytes)));
             self.report.lost_messages += u64::from(!is_sent);
         }
     }
 
     /// Brings a frame to the other end of a link. False where it finds no room.
-    fn carry(&mut self, place: usize, link: LinkId, frame: Frame) -> bool {
-        let is_facts = matches!(frame, Frame::Facts(_));
+    fn carry(&mut self, place: usize, link: LinkId, frame: LinkFrame) -> bool {
+        let is_facts = matches!(frame, LinkFrame::Facts(_));
         if self.is_stormy {
             let rarity = if is_facts { 12 } else { 200 };
             if self.dice.one_in(rarity) {
@@ -186,18 +186,18 @@ impl Fleet {
         place: usize,
         link: LinkId,
         from: u64,
-        frame: Frame,
+        frame: LinkFrame,
     ) -> Result<(), Breach> {
         let mono = self.mono();
         let wall = self.wall(place);
         let Some(process) = self.nodes[place].process.as_mut() else {
             return Ok(());
         };
-        if !process.membership.on_heard(link, mono) {
+        if !process.membership.on_activity(link, mono) {
             return Ok(());
         }
         match frame {
-            Frame::Facts(message) => {
+            LinkFrame::Facts(message) => {
                 let waiting = process.queue(from, message);
                 ensure(waiting <= ARRIVALS_MAX, "F5 memory", || {
                     format!("{waiting} messages wait at node {place}")

@@ -9,20 +9,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{PeerCard, Signatures};
-use anthill_fleet::membership::{Certificates, Membership, MembershipArguments};
-use anthill_fleet::{Enrolled, Member, Revocation};
-use anthill_gossip::{Config, Gossip, Outgoing, Output, Peer, Pending, Send as Message};
+use anthill_fleet::membership::{CertificateStore, Membership, MembershipArguments};
+use anthill_fleet::{CertificateInfo, FleetMember, Revocation};
+use anthill_gossip::{
+    DeferredGossip, DurabilityBarrier, Gossip, GossipConfig, GossipMessage as Message, GossipOutput,
+    GossipPeer,
+};
 use anthill_kit::node_key::NodeKey;
-use anthill_signals::base::{KnowledgeBase, Opening};
-use anthill_signals::facts::exchange::Exchange;
+use anthill_signals::base::{KnowledgeBase, KnowledgeInit};
+use anthill_signals::facts::exchange::FactExchange;
 use anthill_signals::facts::fact::Fact;
-use anthill_signals::facts::replica::{Entry, Proof, Versions};
+use anthill_signals::facts::replica::{EntryKey, Proof, VersionVector};
 
-use super::climate::{Climate, TENANTS};
-use super::promises::Promise;
+use super::acknowledged::Promise;
+use super::scenario::{Climate, TENANTS};
 use super::{Bug, Event};
 
 /// Most messages that wait for a busy knowledge. Fewer than in the product, whose bound takes longer to reach.
@@ -35,7 +38,7 @@ pub(super) fn tenant(name: &str) -> TenantId {
 
 /// Its number.
 pub(super) fn number_of(name: &str) -> u128 {
-    Origin::tenant_number(&tenant(name))
+    FactOrigin::tenant_number(&tenant(name))
 }
 
 fn numbers_of(names: &[&str]) -> BTreeSet<u128> {
@@ -46,18 +49,18 @@ fn numbers_of(names: &[&str]) -> BTreeSet<u128> {
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     facts: Vec<(Fact, Option<Proof>)>,
-    versions: Versions,
+    versions: VersionVector,
     pub(super) promises: Vec<Promise>,
 }
 
 /// What outlives every process of a node.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    facts: BTreeMap<Entry, (Fact, Option<Proof>)>,
-    versions: Versions,
+    facts: BTreeMap<EntryKey, (Fact, Option<Proof>)>,
+    versions: VersionVector,
     /// Runs whose end is on record.
     pub(super) concluded: BTreeSet<usize>,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<FleetMember>,
     pub(super) revocations: Vec<Revocation>,
 }
 
@@ -133,12 +136,12 @@ pub(super) struct Process {
     has_fleet: bool,
     /// Whether the disk has not taken something. Memory is ahead of it then, and nothing more is told or taken in.
     pub(super) has_failed: bool,
-    outgoing: Outgoing,
+    outgoing: DurabilityBarrier,
     /// Runs whose end is on record, or on the way there.
     concluded: BTreeSet<usize>,
     /// What the next batch takes along.
     gathering: Batch,
-    writing: Option<(Batch, Pending)>,
+    writing: Option<(Batch, DeferredGossip)>,
     /// Messages that the knowledge has not looked at yet.
     arrivals: VecDeque<(u64, Vec<u8>)>,
     /// Until when the knowledge has no time.
@@ -152,7 +155,7 @@ impl Process {
         bug: Option<Bug>,
         climate: &Climate,
         (mono, wall): (Duration, u64),
-        chance: u64,
+        rng_seed: u64,
     ) -> Self {
         let (number, disk) = (node.number, &node.disk);
         let card = PeerCard {
@@ -160,8 +163,8 @@ impl Process {
             tenants: numbers_of(&node.claimed),
             groups: BTreeSet::new(),
         };
-        let mut config = Config::new(card.clone().into(), chance);
-        (config.tree_rounds, config.first_tree_rounds) = (climate.tree_rounds, u64::MAX);
+        let mut config = GossipConfig::new(card.clone().into(), rng_seed);
+        (config.repair_rounds, config.first_repair_rounds) = (climate.tree_rounds, u64::MAX);
         if bug == Some(Bug::TrustsSenders) {
             config.me.tenants = numbers_of(&TENANTS);
         }
@@ -169,18 +172,18 @@ impl Process {
             own: NodeKey(number),
             is_gullible: bug == Some(Bug::BelievesRelays),
         };
-        let mut base = KnowledgeBase::open(Opening {
+        let mut base = KnowledgeBase::open(KnowledgeInit {
             facts: disk.facts.values().map(|(fact, _)| fact.clone()).collect(),
             node: number,
             inc: 1,
             versions: disk.versions.clone(),
             now: wall,
-            ..Opening::default()
+            ..KnowledgeInit::default()
         });
         base.start(wall);
         for (fact, proof) in disk.facts.values() {
             if let Some(proof) = proof {
-                base.keep_proof(fact, proof.clone());
+                base.store_proof(fact, proof.clone());
             }
         }
         // A node that claims too much believes itself.
@@ -191,7 +194,7 @@ impl Process {
         let certificate = certificate(number, &numbers_of(&node.tenants));
         authority.learn(&certificate).expect("it has signed all of them");
         let membership = MembershipArguments {
-            me: Member {
+            me: FleetMember {
                 card,
                 name: format!("node-{number}"),
                 address: (number - 1).to_string(),
@@ -201,11 +204,11 @@ impl Process {
                 signature: Vec::new(),
                 former: Vec::new(),
             },
-            ends: Timestamp(u64::MAX),
+            certificate_expiry: Timestamp(u64::MAX),
             seeds: vec!["0".to_owned()],
             members: disk.members.clone(),
             revocations: disk.revocations.clone(),
-            chance,
+            rng_seed,
             certificates: Arc::new(authority),
         };
         Self {
@@ -213,10 +216,10 @@ impl Process {
             bug,
             membership: Membership::new(membership, mono),
             base,
-            gossip: Gossip::new(config).signed(Arc::new(keys)),
+            gossip: Gossip::new(config).with_signatures(Arc::new(keys)),
             has_fleet: false,
             has_failed: false,
-            outgoing: Outgoing::default(),
+            outgoing: DurabilityBarrier::default(),
             concluded: disk.concluded.clone(),
             gathering: Batch::default(),
             writing: None,
@@ -227,21 +230,21 @@ impl Process {
 
     /// Facts can be exchanged with a node. A liar sends it everything.
     pub(super) fn connect(&mut self, card: PeerCard, is_liar: bool) {
-        let mut peer = Peer::from(card);
+        let mut peer = GossipPeer::from(card);
         if is_liar {
             peer.tenants = numbers_of(&TENANTS);
         }
-        self.gossip.add(peer);
+        self.gossip.add_peer(peer);
     }
 
     /// They cannot any more.
     pub(super) fn disconnect(&mut self, node: u64) {
-        self.gossip.remove(node);
+        self.gossip.remove_peer(node);
     }
 
     /// Facts of other nodes that were not taken in.
     pub(super) const fn refused_facts(&self) -> u64 {
-        self.gossip.stats().refused_facts
+        self.gossip.stats().rejected_facts
     }
 
     /// Notes that a run has ended; false where that was known.
@@ -257,7 +260,7 @@ impl Process {
 
     fn enter(&mut self, facts: Vec<Fact>) {
         if self.has_fleet || self.bug != Some(Bug::ForgetsEarlier) {
-            self.outgoing.note(&facts, self.number);
+            self.outgoing.record_facts(&facts, self.number);
         }
         for fact in facts {
             let proof = self.base.replica().proof(&fact).cloned();
@@ -266,12 +269,12 @@ impl Process {
     }
 
     /// Keeps what a call of the exchange has brought; answers the messages that may leave now.
-    fn pass(&mut self, output: Output) -> Vec<Message> {
-        self.enter(output.news);
+    fn pass(&mut self, output: GossipOutput) -> Vec<Message> {
+        self.enter(output.new_facts);
         if self.bug == Some(Bug::TellsEarly) {
-            return output.sends;
+            return output.messages;
         }
-        self.outgoing.pass(output.sends)
+        self.outgoing.release_or_buffer(output.messages)
     }
 
     /// A message has arrived; answers how many wait now.
@@ -304,12 +307,12 @@ impl Process {
     pub(super) fn begin_round(&mut self, wall: u64) -> (Vec<Message>, u64) {
         self.has_fleet = true;
         if self.has_failed {
-            return (Vec::new(), self.gossip.pause_ms());
+            return (Vec::new(), self.gossip.next_round_delay_ms());
         }
         let mut leaving = self.read(wall);
         let output = self.gossip.on_tick(self.base.replica());
         leaving.extend(self.pass(output));
-        (leaving, self.gossip.pause_ms())
+        (leaving, self.gossip.next_round_delay_ms())
     }
 
     /// Looks after what time changes.
@@ -326,7 +329,7 @@ impl Process {
     /// Whether messages wait for the batch that is being written.
     pub(super) fn is_holding(&self) -> bool {
         let writing = self.writing.as_ref();
-        writing.is_some_and(|(_, waiting)| !waiting.sends.is_empty())
+        writing.is_some_and(|(_, waiting)| !waiting.messages.is_empty())
     }
 
     /// Hands over what has gathered, unless there is nothing or a batch is being written; whether it did.
@@ -339,18 +342,25 @@ impl Process {
         if self.bug == Some(Bug::CountsEarly) {
             disk.versions.clone_from(&batch.versions);
         }
-        self.writing = Some((batch, self.outgoing.begin()));
+        self.writing = Some((batch, self.outgoing.start_batch()));
         true
     }
 
     /// What was being written is durable; answers it, and the messages that may leave now.
     pub(super) fn written(&mut self) -> Option<(Batch, Vec<Message>)> {
         let (batch, waiting) = self.writing.take()?;
-        let Pending { fresh, mut sends } = self.outgoing.end(waiting);
-        if !fresh.is_empty() && self.has_fleet {
-            sends.extend(self.gossip.on_fresh(self.base.replica(), &fresh).sends);
+        let DeferredGossip {
+            local_facts,
+            mut messages,
+        } = self.outgoing.finish_batch(waiting);
+        if !local_facts.is_empty() && self.has_fleet {
+            messages.extend(
+                self.gossip
+                    .on_local_facts(self.base.replica(), &local_facts)
+                    .messages,
+            );
         }
-        Some((batch, sends))
+        Some((batch, messages))
     }
 
     /// What was being written is lost, because there is no room for it.
@@ -382,8 +392,10 @@ impl Process {
             return Vec::new();
         };
         self.base.import(vec![forged.clone()], wall);
-        self.base.keep_proof(&forged, vec![0; 64].into_boxed_slice());
-        self.gossip.on_fresh(self.base.replica(), &[forged]).sends
+        self.base.store_proof(&forged, vec![0; 64].into_boxed_slice());
+        self.gossip
+            .on_local_facts(self.base.replica(), &[forged])
+            .messages
     }
 }
 
@@ -416,8 +428,8 @@ impl Signatures for Authority {
     }
 }
 
-impl Certificates for Authority {
-    fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String> {
+impl CertificateStore for Authority {
+    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let (number, tenants) = certificate
             .split_first_chunk::<8>()
             .ok_or("a foreign certificate")?;
@@ -426,7 +438,7 @@ impl Certificates for Authority {
         let tenants = tenants.iter().copied().map(u128::from_be_bytes);
         let mut named = self.named.lock().expect("no history panics with it");
         named.insert(node, tenants.collect());
-        Ok(Enrolled {
+        Ok(CertificateInfo {
             node,
             name: String::new(),
             key: [0; 32],

@@ -6,7 +6,7 @@ use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_kit::extent::extent;
 
 use super::{Bug, Fleet, Report, Site};
-use crate::checks::Breach;
+use crate::oracle::Breach;
 use crate::seeds::{COVERING, explore, fail, guard, wanted};
 
 /// Number of fleets unless `SIM_SEEDS` is set: usually, and in full.
@@ -137,27 +137,27 @@ fn finds(bug: Bug) {
 }
 
 #[test]
-fn finds_facts_that_are_merged_behind_the_base() {
+fn finds_merges_that_bypass_the_knowledge_base() {
     finds(Bug::BypassesBase);
 }
 
 #[test]
-fn finds_facts_that_count_before_they_are_durable() {
+fn finds_versions_persisted_before_their_facts() {
     finds(Bug::CountsEarly);
 }
 
 #[test]
-fn finds_facts_that_are_told_before_they_are_durable() {
+fn finds_facts_sent_before_they_are_durable() {
     finds(Bug::TellsEarly);
 }
 
 #[test]
-fn finds_facts_that_are_told_early_because_there_were_no_other_nodes_yet() {
+fn finds_unsynced_facts_sent_when_replication_starts() {
     finds(Bug::ForgetsEarlier);
 }
 
 #[test]
-fn finds_a_relay_that_forges() {
+fn finds_facts_forged_by_a_relay() {
     finds(Bug::BelievesRelays);
 }
 
@@ -167,16 +167,16 @@ fn finds_a_forgotten_tombstone() {
 }
 
 #[test]
-fn finds_a_queue_without_a_bound() {
+fn finds_an_unbounded_queue() {
     finds(Bug::QueuesEverything);
 }
 
 #[test]
-fn finds_a_tenant_rule_at_one_end_only() {
+fn finds_tenant_filtering_by_senders_only() {
     finds(Bug::TrustsSenders);
 }
 
 #[test]
-fn finds_a_node_that_is_believed_to_work_for_every_tenant() {
+fn finds_unverified_tenant_claims() {
     finds(Bug::BelievesClaims);
 }

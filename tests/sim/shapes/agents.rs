@@ -6,21 +6,21 @@ use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, Ag
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, Review};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 use anthill_contracts::ports::tool::ToolCall;
-use anthill_supervisors::lead::machine::{AgentPlan, AgentTask, LeadInput};
+use anthill_supervisors::lead::machine::{AgentAssignment, AgentTask, LeadInput};
 use serde_json::{Value, json};
 
 use super::workers::{WORKER_ROLE, Worker};
 use super::world::{Event, World};
 use crate::agent::blob_of;
-use crate::dice::Dice;
+use crate::rng::Dice;
+use crate::scenario::TOOL_COST;
 use crate::schedule::{AgentNo, Channel};
-use crate::swarm::TOOL_COST;
 
 /// Output tokens that a model call reserves, and that it uses.
 pub(super) const TOKENS: (u64, u64) = (100, 40);
@@ -106,7 +106,7 @@ impl World {
         Dice::new(bytes.fold(self.seed, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte)))
     }
 
-    pub(super) fn start_agent(&mut self, plan: &AgentPlan) {
+    pub(super) fn start_agent(&mut self, plan: &AgentAssignment) {
         self.started += 1;
         let (no, key, mut dice) = (self.started, plan.key, self.dice_of(plan.key.task_id));
         let work = match &plan.task {
@@ -166,7 +166,7 @@ impl World {
                 Worker::new(
                     key.task_id,
                     dice.between(2, 6),
-                    &work.past.steps,
+                    &work.history.steps,
                     plan.next_seq,
                     &mut self.dice,
                 )
@@ -223,15 +223,15 @@ impl World {
                     following: following.collect(),
                     call_id,
                     call: Arc::new(call),
-                    own_step: None,
+                    declared_step: None,
                     reason: String::new(),
                     refusal: None,
                     question: None,
                 };
-                self.say(no, AgentEvent::Calls(Arc::new(intent)));
+                self.say(no, AgentEvent::CallRequested(Arc::new(intent)));
             }
-            (AgentCommand::Granted(step_id), None) => self.say(no, AgentEvent::Asks(step_id)),
-            (AgentCommand::MayAsk(_), _) => {
+            (AgentCommand::Granted(step_id), None) => self.say(no, AgentEvent::SendingRequest(step_id)),
+            (AgentCommand::MaySend(_), _) => {
                 agent.is_asking = true;
                 self.oracle.bill(agent.key.task_id, TOKENS.1);
                 self.schedule
@@ -286,10 +286,10 @@ impl World {
         self.report(no, from, news);
     }
 
-    fn report(&mut self, no: AgentNo, from: AgentKey, news: AgentEvent) {
+    fn report(&mut self, no: AgentNo, from: AgentKey, event: AgentEvent) {
         self.send(
             Channel::ToLead(no),
-            Event::Input(Box::new(LeadInput::Report(AgentReport { from, news }))),
+            Event::Input(Box::new(LeadInput::Report(AgentReport { from, event }))),
         );
     }
 }
@@ -308,7 +308,7 @@ fn posted(agent: &Agent, answer: &str) -> AgentEvent {
         key: ToolCallId::derive(agent.step_id(), "post", ""),
         contract: "text".to_owned(),
         model: "sim/chance".to_owned(),
-        trust: Trust::Internal,
+        trust: ContentTrust::Internal,
         change: None,
     });
     AgentEvent::Posted {
@@ -322,7 +322,7 @@ fn posted(agent: &Agent, answer: &str) -> AgentEvent {
 pub(super) fn asked() -> (StepKind, Amount) {
     let kind = StepKind::Model {
         model: "sim/chance".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         alias: None,
     };
     (kind, model_call(TOKENS.1))
@@ -332,7 +332,7 @@ pub(super) fn taken(step_id: StepId, seq: u32, (kind, cost): (StepKind, Amount),
     let step = Box::new(StepRecord {
         step_id,
         seq,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round: 0,
         kind,
         request: body.digest(),
@@ -342,7 +342,7 @@ pub(super) fn taken(step_id: StepId, seq: u32, (kind, cost): (StepKind, Amount),
     });
     AgentEvent::StepTaken {
         step,
-        bodies: vec![body],
+        blobs: vec![body],
         edit: None,
         next: None,
     }

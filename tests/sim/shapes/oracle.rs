@@ -6,12 +6,12 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{Plan, PlanNode};
-use anthill_contracts::job::shape::{Part, Selector};
-use anthill_contracts::job::wait::{WaitOutcome, Wanted};
+use anthill_contracts::job::shape::{NodePurpose, Selector};
+use anthill_contracts::job::wait::{WaitOutcome, WaitRequest};
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use serde_json::Value;
 
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 
 pub(super) const SAME_SELECTION: &str = "a resumed job makes the same selection";
 pub(super) const RETURNED: &str = "a cancelled task holds no budget";
@@ -84,7 +84,7 @@ impl Oracle {
                 self.selected.insert(*task_id)
             }
             JobEvent::PlanPatched { patch, .. } => patch.add.iter().all(|node| match node.part.as_deref() {
-                Some(Part::Subtask { call_id, .. }) => self.delegated.insert(*call_id),
+                Some(NodePurpose::Subtask { call_id, .. }) => self.delegated.insert(*call_id),
                 _ => true,
             }),
             JobEvent::StepRecorded { step, .. } => {
@@ -107,7 +107,9 @@ impl Oracle {
         self.note_if(outcome.text.starts_with("timed out"), "wait timed out");
         match (wanted, outcome.held_until) {
             (
-                Wanted::Lock { name, .. } | Wanted::Unlock { name } | Wanted::Leader { name, .. },
+                WaitRequest::Lock { name, .. }
+                | WaitRequest::Unlock { name }
+                | WaitRequest::Leader { name, .. },
                 Some(until),
             ) => {
                 let before = self.holders.insert(name, (task_id, until.0));
@@ -118,7 +120,7 @@ impl Oracle {
                     format!("{other:?} and {task_id}")
                 })?;
             }
-            (Wanted::Vote { .. }, _) if outcome.is_granted => {
+            (WaitRequest::Vote { .. }, _) if outcome.is_granted => {
                 let result: Value = serde_json::from_str(&outcome.text).expect("a result is JSON");
                 self.note_if(true, "vote decided");
                 let first = self.winner.get_or_insert_with(|| result["winner"].clone());
@@ -126,7 +128,7 @@ impl Oracle {
                     format!("{first} and {result}")
                 })?;
             }
-            (Wanted::Subtask { .. }, _) => {
+            (WaitRequest::Subtask { .. }, _) => {
                 let has_more = self.job.waits.queued(&self.job.tasks).next().is_some();
                 self.note_if(has_more, "subtasks at once");
                 self.note_if(outcome.is_granted, "subtask ended");
@@ -137,7 +139,7 @@ impl Oracle {
                 )?;
                 self.note_if(outcome.text.contains("deadline"), "subtask cancelled");
             }
-            (Wanted::Version { .. }, _) => self.note_if(outcome.is_granted, "version delivered"),
+            (WaitRequest::Version { .. }, _) => self.note_if(outcome.is_granted, "version delivered"),
             _ => {}
         }
         Ok(())
@@ -207,7 +209,7 @@ impl Oracle {
                 .width
                 .as_ref()
                 .is_some_and(|width| matches!(width.select, Selector::FirstValid | Selector::Check));
-            if node.is_shaped() && !is_race && !has_budget {
+            if node.is_ensemble() && !is_race && !has_budget {
                 self.results.insert(node.id.clone(), job.outputs_of(index).pop());
             }
         }

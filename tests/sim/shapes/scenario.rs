@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use anthill_bundle::roles::Roles;
-use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run, TEXT, WorkerRun};
+use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleRunner, RoleSpec, TEXT, WorkerRun};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::shape::SELECTION;
 use anthill_contracts::job::spec::JobSpec;
@@ -11,7 +11,7 @@ use anthill_contracts::job::wait::LEAD_TOOLS;
 use serde_json::{Value, json};
 
 use super::workers::WORKER_ROLE;
-use crate::dice::Dice;
+use crate::rng::Dice;
 
 /// Returns the roles of every job.
 pub(super) fn roles() -> &'static Arc<Roles> {
@@ -35,9 +35,9 @@ pub(super) fn roles() -> &'static Arc<Roles> {
                 checks: Vec::from_iter((name == "checked").then(check)),
                 tools: LEAD_TOOLS.map(str::to_owned).into(),
                 run: if name == WORKER_ROLE {
-                    Run::Worker(WorkerRun::default())
+                    RoleRunner::Worker(WorkerRun::default())
                 } else {
-                    Run::Model
+                    RoleRunner::Model
                 },
                 delegates: match name {
                     "chief" => vec!["sublead".to_owned()],

@@ -10,7 +10,7 @@ use anthill_contracts::ports::store::JobStatus;
 use anthill_supervisors::lead::machine::{ChildOrder, ChildReport, JobRequest, LeadInput};
 
 use super::world::{Event, World};
-use crate::checks::{Breach, ensure};
+use crate::oracle::{Breach, ensure};
 
 const TICK_MS: u64 = 50;
 
@@ -62,11 +62,11 @@ impl World {
                 .map(|(_, child)| (&child.oracle.job, child.frames));
             let report = child
                 .filter(|(_, frames)| *frames > seen)
-                .map(|(child, seq)| ChildReport::of(&order, child, seq, true));
+                .map(|(child, seq)| ChildReport::new(&order, child, seq, true));
             let is_exhausted =
                 child.is_some_and(|(job, _)| matches!(job.reason, Some(ReasonCode::BudgetExhausted(_))));
             self.oracle.note_if(is_exhausted, "child out of budget");
-            if !report.as_ref().is_some_and(ChildReport::is_last) {
+            if !report.as_ref().is_some_and(ChildReport::is_final) {
                 self.tree
                     .links
                     .insert(run, (order, child.map_or(0, |(_, frames)| frames)));
@@ -85,7 +85,7 @@ impl World {
             self.tree.children.insert(order.job_id, (order.task_id, child));
         }
         let (_, child) = self.tree.children.get_mut(&order.job_id).expect("it exists");
-        if !order.is_due(child.frames, child.oracle.job.status, child.oracle.job.reason) {
+        if !order.is_run_open(child.frames, child.oracle.job.status, child.oracle.job.reason) {
             return Ok(());
         }
         if child.lead.is_none() {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, Reservation};
-use anthill_actors::program_loop::{Answered, ProgramLoop, Reaction, Record, Wanted};
-use anthill_actors::step_loop::Action;
+use anthill_actors::program_loop::{ProgramLoop, ProgramRequest, ReplayDecision, ReplayEntry, ReplayLog};
+use anthill_actors::step_loop::StepAction;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
-use anthill_contracts::job::protocol::Answer;
+use anthill_contracts::job::protocol::RuntimeMessage;
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::ModelReply;
@@ -16,7 +16,7 @@ use anthill_contracts::ports::model::ModelReply;
 use super::agents::{TOKENS, asked, failed, model_call, taken};
 use super::world::{Event, World};
 use crate::agent::blob_of;
-use crate::dice::Dice;
+use crate::rng::Dice;
 use crate::schedule::AgentNo;
 
 /// The role that workers run.
@@ -27,7 +27,7 @@ pub(super) const WORKER_ROLE: &str = "fan";
 pub(super) struct Worker {
     machine: ProgramLoop,
     /// The requests that have no reservation.
-    waiting: VecDeque<(Blob, Action)>,
+    waiting: VecDeque<(Blob, StepAction)>,
     /// The others, each with whether it was reserved beside another.
     reserved: BTreeMap<StepId, (Blob, bool)>,
     /// The steps that are not durable yet.
@@ -45,27 +45,27 @@ impl Worker {
         next_seq: u32,
         dice: &mut Dice,
     ) -> Self {
-        let answered = |step: &StepRecord| Answered {
+        let answered = |step: &StepRecord| ReplayEntry {
             seq: step.seq,
             request: step.request,
             body: step.request,
-            answer: Answer::from(&ModelReply::default()),
+            answer: RuntimeMessage::from(&ModelReply::default()),
             call: None,
         };
-        let record = Record {
+        let record = ReplayLog {
             answers: past.iter().map(answered).collect(),
-            ..Record::default()
+            ..ReplayLog::default()
         };
         let mut machine = ProgramLoop::new(task_id, next_seq, record);
         let mut requests: Vec<Blob> = (0..calls).map(|number| blob_of(&(task_id, number))).collect();
         requests.sort_by_cached_key(|_| dice.any());
-        let wanted = Wanted::Model(Arc::default());
+        let wanted = ProgramRequest::Model(Arc::default());
         let live = requests.into_iter().filter_map(|request| {
             loop {
-                match machine.want(&wanted, request.digest()) {
-                    Reaction::Tell(_) => return None,
-                    Reaction::Take(action) => return Some((request, action)),
-                    Reaction::Mismatch(_) => {}
+                match machine.match_request(&wanted, request.digest()) {
+                    ReplayDecision::Replay(_) => return None,
+                    ReplayDecision::RunLive(action) => return Some((request, action)),
+                    ReplayDecision::Mismatch(_) => {}
                 }
             }
         });
@@ -91,7 +91,7 @@ impl World {
             && worker.last.is_none()
             && let Some((request, action)) = worker.waiting.pop_front()
         {
-            let step_id = worker.machine.begin(action);
+            let step_id = worker.machine.start_step(action);
             let is_beside = !worker.reserved.is_empty();
             worker.reserved.insert(step_id, (request, is_beside));
             let wanted = Reservation {
@@ -102,7 +102,7 @@ impl World {
             self.say(
                 no,
                 if is_beside {
-                    AgentEvent::ReserveBeside(wanted)
+                    AgentEvent::ReserveConcurrent(wanted)
                 } else if no.is_multiple_of(2) {
                     AgentEvent::ReserveRead(wanted)
                 } else {
@@ -124,8 +124,8 @@ impl World {
         let task_id = self.agents[&no].key.task_id;
         let worker = self.worker(no);
         match *order {
-            AgentCommand::Granted(step_id) => self.say(no, AgentEvent::Asks(step_id)),
-            AgentCommand::MayAsk(step_id) => {
+            AgentCommand::Granted(step_id) => self.say(no, AgentEvent::SendingRequest(step_id)),
+            AgentCommand::MaySend(step_id) => {
                 let (request, is_beside) = worker.reserved[&step_id].clone();
                 self.oracle.note_if(is_beside, "calls in flight together");
                 self.oracle.bill(task_id, TOKENS.1);
@@ -134,8 +134,8 @@ impl World {
                 self.schedule.after(self.dice.between(1, 300), reply);
             }
             AgentCommand::Refused(step_id, dimension) => {
-                let action = worker.machine.granted(step_id).expect("the step has begun");
-                worker.machine.withdraw(step_id);
+                let action = worker.machine.on_granted(step_id).expect("the step has begun");
+                worker.machine.cancel_step(step_id);
                 let (request, is_beside) = worker.reserved.remove(&step_id).expect("it was asked for");
                 if is_beside {
                     worker.waiting.push_back((request, action));
@@ -159,7 +159,7 @@ impl World {
 
     pub(super) fn on_worker_reply(&mut self, no: AgentNo, step_id: StepId) {
         let worker = self.worker(no);
-        let (seq, _) = worker.machine.ended(step_id).expect("the step has begun");
+        let (seq, _) = worker.machine.finish_step(step_id).expect("the step has begun");
         let (request, _) = worker.reserved.remove(&step_id).expect("it was reserved");
         worker.recorded.insert(step_id);
         self.agents.get_mut(&no).expect("it runs").seq = seq + 1;

@@ -6,26 +6,26 @@ use std::sync::Arc;
 use anthill_actors::agent::{AgentCommand, AgentKey};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, StepId};
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::sources::Listing;
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_store::{decode_events, encode_events};
 use anthill_supervisors::lead::machine::{
-    ChildOrder, Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed, RunStart,
+    ChildOrder, InputListing, Lead, LeadAction, LeadContext, LeadInput, LeadMutants, RunStart,
 };
 
 use super::agents::Agent;
 use super::oracle::Oracle;
 use super::scenario::{draw, roles};
 use super::tree::Tree;
-use crate::checks::{Breach, ensure};
-use crate::dice::Dice;
+use crate::oracle::{Breach, ensure};
+use crate::rng::Dice;
+use crate::scenario::Rarity;
 use crate::schedule::{AgentNo, Channel, Schedule};
-use crate::swarm::Rarity;
 
 /// Maximum number of events in one history.
 const EVENTS_MAX: u64 = 200_000;
@@ -56,8 +56,8 @@ pub(super) struct World {
     /// Each event with the epoch of its lead, which it does not outlive.
     pub(super) schedule: Schedule<(u64, Event)>,
     pub(super) epoch: u64,
-    pub(super) lead: Option<Lead<LeadBugs>>,
-    bugs: LeadBugs,
+    pub(super) lead: Option<Lead<LeadMutants>>,
+    bugs: LeadMutants,
     is_flush_armed: bool,
     unsynced: VecDeque<(Vec<JobEvent>, Vec<Blob>)>,
     pub(super) frames: u64,
@@ -82,7 +82,7 @@ impl World {
         Ok(child)
     }
 
-    pub(super) fn new(seed: u64, has_faults: bool, bugs: LeadBugs) -> Self {
+    pub(super) fn new(seed: u64, has_faults: bool, bugs: LeadMutants) -> Self {
         let mut dice = Dice::new(seed);
         let (spec, plan) = draw(&mut dice);
         let crashes = [dice.pick(&[300, 100, 40]), dice.pick(&[0, 40, 12])];
@@ -162,17 +162,17 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn begin(&mut self, topup: Option<Limits>) -> Result<(), Breach> {
+    pub(super) fn begin(&mut self, topup: Option<BudgetLimits>) -> Result<(), Breach> {
         self.epoch += 1;
         self.tree.links.clear();
         self.is_flush_armed = false;
-        self.lead = Some(Lead::with_bugs(
+        self.lead = Some(Lead::with_mutants(
             self.oracle.job.clone(),
             self.frames,
             Arc::clone(roles()),
             self.bugs,
         ));
-        self.feed(LeadInput::Begin(RunStart {
+        self.feed(LeadInput::Start(RunStart {
             node_id: NodeId::new(1, 1),
             epoch: self.epoch,
             spec: Some(Arc::clone(&self.spec)),
@@ -190,7 +190,10 @@ impl World {
             .extend(blobs.into_iter().map(|blob| (blob.digest(), blob)));
         let body = encode_events(&events).expect("events have an encoding");
         for event in decode_events(&body).expect("a frame decodes") {
-            let is_whole = event.bodies().iter().all(|body| self.blobs.contains_key(body));
+            let is_whole = event
+                .blob_digests()
+                .iter()
+                .all(|body| self.blobs.contains_key(body));
             ensure(is_whole, "I2 durable ack", || {
                 format!("{event:?} names a missing blob")
             })?;
@@ -234,11 +237,11 @@ impl World {
     pub(super) fn feed(&mut self, input: LeadInput) -> Result<(), Breach> {
         let lead = self.lead.as_mut().expect("only a running lead has events");
         let now_ms = self.schedule.now_ms();
-        let cx = Cx {
+        let cx = LeadContext {
             run_ms: now_ms,
             random: self.dice.any(),
             now: Timestamp(now_ms),
-            ..Cx::default()
+            ..LeadContext::default()
         };
         self.is_flush_armed &= !matches!(input, LeadInput::Flush);
         let mut steps = Vec::new();
@@ -246,7 +249,7 @@ impl World {
         if lead.has_buffered_events() && !std::mem::replace(&mut self.is_flush_armed, true) {
             self.input_after(0, LeadInput::Flush);
         }
-        steps.sort_by_key(|step| matches!(step, LeadStep::End));
+        steps.sort_by_key(|step| matches!(step, LeadAction::End));
         steps.into_iter().try_for_each(|step| self.perform(step))
     }
 
@@ -256,49 +259,49 @@ impl World {
             .find_map(|(no, agent)| (agent.key == key).then_some(*no))
     }
 
-    fn perform(&mut self, step: LeadStep) -> Result<(), Breach> {
+    fn perform(&mut self, step: LeadAction) -> Result<(), Breach> {
         match step {
-            LeadStep::Append { events, blobs, .. } => {
+            LeadAction::Append { events, blobs, .. } => {
                 self.unsynced.push_back((events, blobs));
                 self.send(Channel::FromStore(1), Event::Sync);
             }
-            LeadStep::ListInputs => {
-                let listed = Listed::of(&Listing {
+            LeadAction::ListInputs => {
+                let listed = InputListing::from_listing(&DocumentListing {
                     documents: Vec::new(),
                     skipped: Vec::new(),
                 });
-                self.input_after(0, LeadInput::Listed { listed });
+                self.input_after(0, LeadInput::InputsListed { listed });
             }
-            LeadStep::MakePlan(_) => {
+            LeadAction::MakePlan(_) => {
                 let plan = Some((self.plan.clone(), "sim".to_owned()));
                 self.input_after(
                     0,
-                    LeadInput::Templated {
+                    LeadInput::PlanMade {
                         plan,
                         reasons: Vec::new(),
                     },
                 );
             }
-            LeadStep::LookUp(lookup) => {
+            LeadAction::LookUpMemo(lookup) => {
                 let (task_id, key, memo) = (lookup.task_id, None, None);
                 self.input_after(0, LeadInput::MemoLookedUp { task_id, key, memo });
             }
-            LeadStep::Read(reading) => {
-                let is_whole = reading.bodies().all(|body| self.blobs.contains_key(&body));
+            LeadAction::QueryInputs(reading) => {
+                let is_whole = reading.digests().all(|body| self.blobs.contains_key(&body));
                 ensure(is_whole, "I2 durable ack", || {
                     format!("{reading:?} names a missing blob")
                 })?;
-                let found = Ok(reading.found(&self.blobs));
-                self.input_after(0, LeadInput::Read { reading, found });
+                let found = Ok(reading.evaluate(&self.blobs));
+                self.input_after(0, LeadInput::InputsQueried { reading, found });
             }
-            LeadStep::Child(order) => self.link(order),
-            LeadStep::StartAgent(plan) => self.start_agent(&plan),
-            LeadStep::Tell(key, order) => {
+            LeadAction::Child(order) => self.link(order),
+            LeadAction::StartAgent(plan) => self.start_agent(&plan),
+            LeadAction::SendCommand(key, order) => {
                 if let Some(no) = self.agent_of(key) {
                     self.send(Channel::ToAgent(no), Event::Order(no, order));
                 }
             }
-            LeadStep::StopAgent(key) => {
+            LeadAction::StopAgent(key) => {
                 Oracle::check_stopped(
                     self.lead.as_ref().expect("only a lead stops agents").job(),
                     key.task_id,
@@ -309,25 +312,25 @@ impl World {
                     self.end_agent(no);
                 }
             }
-            LeadStep::StopAgents => {
+            LeadAction::StopAgents => {
                 self.agents.clear();
                 self.input_after(0, LeadInput::AgentsStopped);
             }
-            LeadStep::ArmBackoff { task_id, wait_ms } => {
+            LeadAction::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
-            LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
-            LeadStep::Compose(_) => self.input_after(0, LeadInput::PartialReady { body: None }),
-            LeadStep::End => {
+            LeadAction::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
+            LeadAction::Compose(_) => self.input_after(0, LeadInput::PartialReady { body: None }),
+            LeadAction::End => {
                 ensure(self.agents.is_empty(), "no agent outlives its lead", || {
                     format!("{:?}", self.agents)
                 })?;
                 self.lead = None;
             }
-            LeadStep::OpenBlackboard { .. }
-            | LeadStep::ShowVersion(_)
-            | LeadStep::StopWaiting(_)
-            | LeadStep::Reply(_) => {}
+            LeadAction::OpenBlackboard { .. }
+            | LeadAction::ShowVersion(_)
+            | LeadAction::StopWaiting(_)
+            | LeadAction::Reply(_) => {}
             step => unreachable!("these jobs have no documents, knowledge or planner: {step:?}"),
         }
         Ok(())

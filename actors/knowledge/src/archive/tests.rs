@@ -8,13 +8,13 @@ use std::time::Duration;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 use anthill_contracts::ports::clock::{Clock, SystemClock};
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::knowledge::{FactRow, Knowledge as _, KnowledgeBatch};
 use anthill_kit::node_key::NodeKey;
 use anthill_signals::base::{Contribution, Revocation};
-use anthill_signals::facts::fact::Why;
+use anthill_signals::facts::fact::TombstoneReason;
 use anthill_store::MemoryKnowledge;
 use ractor::{ActorCell, ActorStatus};
 
@@ -48,14 +48,14 @@ impl Memory {
 }
 
 impl FactArchive for Memory {
-    fn read(&self, _: u64) -> Stored<'_, (Vec<ArchivedFact>, u64)> {
+    fn read(&self, _: u64) -> StoreFuture<'_, (Vec<ArchivedFact>, u64)> {
         Box::pin(async {
             self.reached().await;
             Ok((self.rows(), 1))
         })
     }
 
-    fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool> {
+    fn write(&self, batch: ArchiveBatch) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             self.reached().await;
             let mut counted = self.outcomes.lock().expect("no panic");
@@ -83,15 +83,15 @@ impl FactArchive for Memory {
         })
     }
 
-    fn receipt(&self, _: ReceiptId) -> Stored<'_, Option<ReceiptRow>> {
+    fn receipt(&self, _: ReceiptId) -> StoreFuture<'_, Option<ReceiptRow>> {
         Box::pin(async { Ok(None) })
     }
 
-    fn receipts_after(&self, _: Option<ReceiptId>) -> Stored<'_, Vec<ReceiptRow>> {
+    fn receipts_after(&self, _: Option<ReceiptId>) -> StoreFuture<'_, Vec<ReceiptRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn is_counted(&self, _: JobId, receipt_id: ReceiptId) -> Stored<'_, bool> {
+    fn is_counted(&self, _: JobId, receipt_id: ReceiptId) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             self.reached().await;
             Ok(self.outcomes.lock().expect("no panic").contains_key(&receipt_id))
@@ -129,7 +129,8 @@ async fn start_at(
     day: u64,
 ) -> TestNode {
     let arguments = KnowledgeArguments {
-        archive: archive.map(|archive| Archive::new(Arc::clone(archive) as _, Arc::new(NodeKey(number)))),
+        archive: archive
+            .map(|archive| ArchiveClient::new(Arc::clone(archive) as _, Arc::new(NodeKey(number)))),
         ..KnowledgeArguments::new(Arc::clone(&store) as _, Arc::new(Later(day)), number << 48)
     };
     let handle = KnowledgeHandle::unbound(&arguments);
@@ -171,7 +172,7 @@ impl TestNode {
         let contribution = Contribution {
             scope: "write".parse().expect("a scope"),
             proposal: conclusion(receipt).proposals.remove(0),
-            tenant: Origin::tenant_number(&TenantId::default()),
+            tenant: FactOrigin::tenant_number(&TenantId::default()),
             share,
             born_in: None,
             bundle: BundleClass::default(),
@@ -193,7 +194,7 @@ fn signals(facts: &[Fact]) -> BTreeSet<anthill_contracts::id::SignalId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
+async fn new_node_loads_facts_except_private_and_erased() {
     let archive = Arc::default();
     let one = empty(1, &archive).await;
     let first = one.run(1).await;
@@ -203,7 +204,7 @@ async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
     let tenant = TenantId::default();
     let revoking = one
         .handle
-        .revoke(Revocation::Signal(erased), Why::Erasure, &tenant);
+        .revoke(Revocation::Signal(erased), TombstoneReason::Erasure, &tenant);
     revoking.await.expect("it is stored");
     let mut expected = one.facts().await;
     assert!(signals(&expected).contains(&private));
@@ -222,11 +223,11 @@ async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
     );
     assert_eq!(archive.announcements.load(Ordering::SeqCst), 0);
     // It can relay them, and does not ask its peers for them again.
-    let kept = Kept::load(&*two.store).await.expect("it is in memory");
+    let kept = StoredKnowledge::load(&*two.store).await.expect("it is in memory");
     let versions = kept.node.expect("it has a row").versions;
     for fact in &expected {
         assert_eq!(
-            *kept.proofs[&codec::key(fact)],
+            *kept.proofs[&codec::row_key(fact)],
             anthill_gossip::sign(&NodeKey(1), fact)
         );
         assert!(versions[&fact.stream()] >= fact.stamp().seq);
@@ -266,7 +267,7 @@ async fn an_outcome_counts_once_on_whichever_node_reports_it() {
 
 /// A node that was frozen still remembers the receipt as open.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_loses_the_race_for_an_outcome_stores_nothing_of_it() {
+async fn loser_of_an_outcome_race_stores_nothing() {
     let archive = Arc::default();
     let one = empty(1, &archive).await;
     let two = empty(2, &archive).await;
@@ -290,7 +291,7 @@ async fn a_node_that_loses_the_race_for_an_outcome_stores_nothing_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
+async fn archived_withdrawal_is_not_subtracted_twice() {
     let archive = Arc::default();
     let version = Digest::of(b"bad");
     let one = empty(1, &archive).await;
@@ -333,7 +334,7 @@ async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn runs_are_withdrawn_with_the_weight_that_is_left_of_each() {
+async fn withdrawal_subtracts_each_runs_decayed_weight() {
     let version = Digest::of(b"bad");
     let report = |receipt: &Receipt| RunReport {
         version: Some(version),
@@ -362,7 +363,7 @@ async fn runs_are_withdrawn_with_the_weight_that_is_left_of_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outcome_waits_through_an_outage() {
+async fn an_outcome_survives_an_archive_outage() {
     let archive: Arc<Memory> = Arc::default();
     let one = empty(1, &archive).await;
     let receipt = one.handle.recall(ask(1)).await.expect("a receipt");
@@ -399,7 +400,7 @@ async fn facts_from_before_the_cluster_are_uploaded_and_announced() {
     let third = empty(3, &imported).await;
     third
         .handle
-        .import(&codec::snapshot_of(&facts))
+        .import(&codec::encode_snapshot(&facts))
         .await
         .expect("it is stored");
     for archive in [joined, imported] {

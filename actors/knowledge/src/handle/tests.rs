@@ -12,8 +12,8 @@ use super::*;
 struct Silent;
 
 impl Actor for Silent {
-    type Msg = Mail<KnowledgeMessage>;
-    type State = Vec<Mail<KnowledgeMessage>>;
+    type Msg = Envelope<KnowledgeMessage>;
+    type State = Vec<Envelope<KnowledgeMessage>>;
     type Arguments = ();
 
     async fn pre_start(&self, _: ActorRef<Self::Msg>, (): ()) -> Result<Self::State, ActorProcessingErr> {
@@ -42,19 +42,19 @@ async fn silent() -> KnowledgeHandle {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_of_peers_take_no_room_of_questions() {
+async fn peer_messages_do_not_use_request_capacity() {
     let handle = silent().await;
-    for _ in 0..=ARRIVALS_MAX.max(KnowledgeHandle::WAITING_MAX) {
+    for _ in 0..=PEER_MESSAGES_MAX.max(KnowledgeHandle::WAITING_MAX) {
         handle.arrived(1, Vec::new());
     }
-    let arrivals = handle.arrivals.get().expect("it is bound");
-    assert_eq!(arrivals.backlog(), ARRIVALS_MAX);
+    let arrivals = handle.peer_mailbox.get().expect("it is bound");
+    assert_eq!(arrivals.backlog(), PEER_MESSAGES_MAX);
     let asked = timeout(Duration::from_secs(1), handle.cut(JobId::new(1, 1))).await;
     assert!(asked.is_err(), "it waits for its answer");
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_questions_wait_as_the_bounds_allow_and_as_long() {
+async fn pending_requests_are_limited_and_time_out() {
     let handle = silent().await;
     let job_id = JobId::new(1, 1);
     let asked = (0..KnowledgeHandle::WAITING_MAX).map(|_| handle.cut(job_id));

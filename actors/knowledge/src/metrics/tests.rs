@@ -5,10 +5,10 @@ use anthill_kit::recorded::Recorded;
 use super::*;
 
 #[test]
-fn what_is_rare_is_counted_under_its_name() {
+fn rare_events_are_recorded_under_their_names() {
     let recorded = Recorded::begin();
-    knowledge_damaged(3);
+    record_damaged_rows(3);
     recorded.check("anthill_actors_knowledge_damaged_rows 3");
-    knowledge_failed();
+    record_write_failure();
     recorded.check("anthill_actors_knowledge_write_failures_total 1");
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::tests::{Nodes, ask, builtin, conclusion, exchange_with, kill, list};
-use crate::{ExchangeArguments, KnowledgeArguments};
+use crate::{KnowledgeArguments, ReplicationArguments};
 
 struct Node {
     handle: KnowledgeHandle,
@@ -28,7 +28,7 @@ impl Node {
         Self::start_with(Some(exchange_with(nodes, number)), nodes, number).await
     }
 
-    async fn start_with(exchange: Option<ExchangeArguments>, nodes: &Nodes, number: u64) -> Self {
+    async fn start_with(exchange: Option<ReplicationArguments>, nodes: &Nodes, number: u64) -> Self {
         let store = Arc::new(MemoryKnowledge::default());
         let arguments = KnowledgeArguments {
             builtins: ["lead", "centrality", "frequency"].map(builtin).into(),
@@ -36,7 +36,7 @@ impl Node {
         };
         let handle = KnowledgeHandle::unbound(&arguments);
         if let Some(exchange) = exchange {
-            handle.begin_exchange(exchange);
+            handle.start_replication(exchange);
         }
         let (cell, _) = handle.spawn(arguments.clone()).await.expect("it starts");
         let mut known = nodes.lock().expect("no test panics with it");
@@ -75,7 +75,7 @@ impl Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_hears_at_once_what_is_learned_for_its_tenants() {
+async fn node_promptly_receives_facts_for_its_tenants() {
     let nodes = Nodes::default();
     let one = Node::start(&nodes, 1).await;
     let other = Node::start(&nodes, 2).await;
@@ -88,7 +88,7 @@ async fn a_node_hears_at_once_what_is_learned_for_its_tenants() {
     let second = Duration::from_secs(1);
     assert!(!other.follows(&one, second).await, "it works for no tenant");
 
-    other.handle.work_for(&[TenantId::default()]);
+    other.handle.add_tenants(&[TenantId::default()]);
     one.hear_of(&other);
     assert!(other.follows(&one, 2 * second).await);
     one.learn(5..6).await;
@@ -103,13 +103,13 @@ async fn a_node_hears_at_once_what_is_learned_for_its_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_comes_to_a_fleet_while_it_works() {
+async fn a_running_node_can_join_a_fleet() {
     let nodes = Nodes::default();
     let one = Node::start(&nodes, 1).await;
     let late = Node::start_with(None, &nodes, 2).await;
     one.learn(0..5).await;
-    late.handle.begin_exchange(exchange_with(&nodes, 2));
-    late.handle.work_for(&[TenantId::default()]);
+    late.handle.start_replication(exchange_with(&nodes, 2));
+    late.handle.add_tenants(&[TenantId::default()]);
     let mut cards = late.handle.card();
     let begun = cards.wait_for(|card| card.node == 2).await.is_ok();
     assert!(begun, "it has a number");
@@ -126,7 +126,7 @@ async fn a_node_comes_to_a_fleet_while_it_works() {
 }
 
 #[tokio::test]
-async fn a_peer_is_told_how_many_runs_were_shown_a_signal() {
+async fn a_peer_can_query_exposure_counts() {
     let Node { handle, .. } = Node::start(&Nodes::default(), 1).await;
     let mut shown = Vec::new();
     for number in 0..10 {

@@ -9,8 +9,8 @@ use anthill_contracts::ports::knowledge::Knowledge as _;
 use anthill_store::MemoryKnowledge;
 
 use super::*;
-use crate::exposed;
-use crate::kept::receipt_row;
+use crate::exposed_runs;
+use crate::persistence::receipt_row;
 use crate::tests::{ask, start};
 
 /// Two pages and a half.
@@ -48,11 +48,11 @@ async fn filled(per_ms: u32) -> (MemoryKnowledge, SignalId) {
 }
 
 #[tokio::test]
-async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() {
+async fn only_receipts_of_deleted_jobs_are_collected() {
     for per_ms in [1, 7, RECEIPTS] {
         let (store, signal) = filled(per_ms).await;
         let jobs = async || {
-            let runs = exposed(&store, &[signal]).await.expect("they are read");
+            let runs = exposed_runs(&store, &[signal]).await.expect("they are read");
             runs.iter().map(|run| run.job_id).collect::<Vec<_>>()
         };
         let gone_among = |jobs: Vec<JobId>| {
@@ -78,7 +78,7 @@ async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() 
 }
 
 #[tokio::test]
-async fn old_receipts_expire_unless_their_job_is_exempt_and_damaged_ones_stop_nothing() {
+async fn expiry_spares_exempt_jobs_and_tolerates_corrupt_receipts() {
     let (store, signal) = filled(1).await;
     let damaged = |at: u8| ReceiptRow {
         receipt_id: ReceiptId::from_bytes([at; 16]),
@@ -98,7 +98,7 @@ async fn old_receipts_expire_unless_their_job_is_exempt_and_damaged_ones_stop_no
     };
     let collected = collect_receipts(&store, &expiry, |_| ready(Ok(BTreeSet::new())), false).await;
     assert_eq!(collected.map(|(receipts, _)| receipts), Ok(50 + 1));
-    let runs = exposed(&store, &[signal]).await.expect("they are read");
+    let runs = exposed_runs(&store, &[signal]).await.expect("they are read");
     let of_exempt = runs.iter().filter(|run| run.job_id == exempt).count();
     assert_eq!((of_exempt, runs.len()), (1250, 2450));
 }

@@ -26,7 +26,7 @@ fn bytes_of_jobs(signals: u32) -> u64 {
                 parents: Vec::new(),
                 source: String::new(),
             },
-            tenant: Origin::tenant_number(&TenantId::default()),
+            tenant: FactOrigin::tenant_number(&TenantId::default()),
             share: Visibility::Tenant,
             born_in: None,
             bundle: BundleClass::default(),

@@ -1,10 +1,10 @@
 //! Tests that the actor routes runs between models, records their cost, and restores it after a restart.
 
 use anthill_contracts::id::ModelName;
-use anthill_contracts::knowledge::recall::{ModelOption, Spent};
+use anthill_contracts::knowledge::recall::{ModelOption, RunTokenUsage};
 use anthill_contracts::knowledge::signal::worker_receipt;
 use anthill_contracts::ports::model::{MODEL_CHOICE_SCHEMA, Price};
-use anthill_signals::base::{ModelRow, Query};
+use anthill_signals::base::{ExplainQuery, ModelRow};
 use anthill_signals::choice::route;
 use anthill_store::MemoryKnowledge;
 
@@ -52,7 +52,7 @@ fn ended(receipt: &Receipt) -> RunReport {
     let mut conclusion = conclusion(receipt);
     conclusion.proposals.clear();
     conclusion.outcomes[0].score_milli = if is_large { 950 } else { 100 };
-    conclusion.spent = Some(Spent {
+    conclusion.spent = Some(RunTokenUsage {
         tokens_in: 2_000,
         tokens_out: 200,
     });
@@ -60,7 +60,7 @@ fn ended(receipt: &Receipt) -> RunReport {
 }
 
 async fn models(store: &MemoryKnowledge) -> Vec<ModelRow> {
-    let query = Query {
+    let query = ExplainQuery {
         vector: None,
         tenant: TenantId::default(),
         scope: "read/markdown".parse().expect("a scope"),
@@ -77,7 +77,7 @@ async fn models(store: &MemoryKnowledge) -> Vec<ModelRow> {
 }
 
 #[tokio::test]
-async fn a_run_is_routed_in_the_receipt_that_it_is_shown_signals_by() {
+async fn one_receipt_holds_both_model_and_signals() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     let mut taken = BTreeSet::new();
@@ -113,7 +113,7 @@ async fn a_run_is_routed_in_the_receipt_that_it_is_shown_signals_by() {
 }
 
 #[tokio::test]
-async fn what_models_are_worth_and_cost_survives_the_actor() {
+async fn model_statistics_survive_a_restart() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, cell) = start(Arc::clone(&store) as _).await;
     for number in 0..80 {
@@ -148,13 +148,17 @@ async fn what_models_are_worth_and_cost_survives_the_actor() {
 }
 
 #[tokio::test]
-async fn a_revoked_choice_is_no_longer_taken() {
+async fn a_revoked_model_is_no_longer_chosen() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     handle.recall(routed(0)).await.expect("a receipt");
     let small = models(&store).await[0].signal;
     handle
-        .revoke(Revocation::Signal(small), Why::Quarantine, &TenantId::default())
+        .revoke(
+            Revocation::Signal(small),
+            TombstoneReason::Quarantine,
+            &TenantId::default(),
+        )
         .await
         .expect("it is durable");
     for number in 1..40 {
@@ -164,7 +168,7 @@ async fn a_revoked_choice_is_no_longer_taken() {
 }
 
 #[tokio::test]
-async fn a_person_s_verdict_is_on_the_model_that_has_worked_last() {
+async fn human_verdict_applies_to_the_last_model() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, _) = start(Arc::clone(&store) as _).await;
     for number in 0..5 {

@@ -5,7 +5,7 @@ use anthill_contracts::ports::fleet::PeerCard;
 use super::*;
 
 fn tenant() -> u128 {
-    Origin::tenant_number(&TenantId::default())
+    FactOrigin::tenant_number(&TenantId::default())
 }
 
 fn peer(node: u64) -> PeerCard {
@@ -33,14 +33,14 @@ async fn alone(number: u64, store: &Arc<impl KnowledgeStore + 'static>) -> (Know
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let arguments = KnowledgeArguments::new(Arc::clone(store) as _, clock, number);
     let handle = KnowledgeHandle::unbound(&arguments);
-    handle.work_for(&[TenantId::default()]);
+    handle.add_tenants(&[TenantId::default()]);
     let (cell, _) = handle.spawn(arguments).await.expect("it starts");
     (handle, cell)
 }
 
 /// Links a node with another one.
 fn link(nodes: &Nodes, number: u64, other: u64, handle: &KnowledgeHandle) {
-    handle.begin_exchange(exchange_with(nodes, number));
+    handle.start_replication(exchange_with(nodes, number));
     handle.connected(peer(other));
     let mut known = nodes.lock().expect("no test panics with it");
     known.insert(number, handle.clone());
@@ -87,7 +87,7 @@ fn advice() -> Contribution {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_relay_that_has_started_anew_proves_what_others_have_written() {
+async fn restarted_relay_forwards_signed_facts() {
     let recorded = Recorded::begin();
     let nodes = Nodes::default();
     let [written, relayed, read] = [(); 3].map(|()| Arc::new(MemoryKnowledge::default()));
@@ -109,7 +109,7 @@ async fn a_relay_that_has_started_anew_proves_what_others_have_written() {
 
 /// Peers asked for evidence before it was durable, and gave it back to a node that had lost it and concluded the run again.
 #[tokio::test(start_paused = true)]
-async fn what_the_disk_has_not_taken_is_told_to_no_other_node() {
+async fn unpersisted_facts_are_not_replicated() {
     let nodes = Nodes::default();
     let full = Arc::new(Filling::default());
     let read = Arc::new(MemoryKnowledge::default());
@@ -125,7 +125,7 @@ async fn what_the_disk_has_not_taken_is_told_to_no_other_node() {
 
 /// The disk was still at work on it when the node found its fleet, and only what came later waited.
 #[tokio::test(start_paused = true)]
-async fn what_was_written_before_there_were_other_nodes_waits_for_the_disk_as_well() {
+async fn writes_pending_at_join_are_not_replicated_early() {
     let nodes = Nodes::default();
     let stuck = Arc::new(Filling::default());
     let read = Arc::new(MemoryKnowledge::default());

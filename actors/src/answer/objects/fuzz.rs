@@ -14,12 +14,12 @@ fn answers() {
         let text = String::from_utf8_lossy(bytes);
         let found = objects(&text);
         assert!(
-            found.work <= LOOKS_MAX * text.len() as u64 + LOOKS_BASE,
+            found.bytes_scanned <= LOOKS_MAX * text.len() as u64 + LOOKS_BASE,
             "{} looks at {} bytes",
-            found.work,
+            found.bytes_scanned,
             text.len()
         );
         assert!(found.values.iter().all(serde_json::Value::is_object));
-        assert!(!found.values.is_empty() || found.flaw.is_some());
+        assert!(!found.values.is_empty() || found.error.is_some());
     });
 }

@@ -4,7 +4,7 @@ use anthill_kit::extent::extent;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{MARKER_BYTES_MAX, Marker, marker_at, objects};
+use super::{MARKER_BYTES_MAX, ReasoningMarker, marker_at, objects};
 
 /// The last object, which wins where all fit.
 fn last(text: &str) -> Option<Value> {
@@ -21,13 +21,13 @@ fn check_none(text: &str, flaw: &str) {
     let found = objects(text);
     assert_eq!(found.values, Vec::<Value>::new(), "{text}");
     assert!(
-        found.flaw.as_deref().is_some_and(|said| said.contains(flaw)),
+        found.error.as_deref().is_some_and(|said| said.contains(flaw)),
         "{found:?}"
     );
 }
 
 #[test]
-fn what_stands_before_the_end_of_thoughts_is_dropped() {
+fn text_before_a_reasoning_end_marker_is_dropped() {
     for end in [
         "</think>",
         "</thinking>",
@@ -56,7 +56,7 @@ fn what_stands_before_the_end_of_thoughts_is_dropped() {
 }
 
 #[test]
-fn marked_thoughts_are_dropped_wherever_they_stand() {
+fn reasoning_blocks_are_dropped_at_any_position() {
     for (begin, end) in [
         ("<think>", "</think>"),
         ("[THINK]", "[/THINK]"),
@@ -79,7 +79,7 @@ fn marked_thoughts_are_dropped_wherever_they_stand() {
 }
 
 #[test]
-fn a_marker_or_a_brace_in_a_string_means_nothing() {
+fn markers_and_braces_in_strings_are_ignored() {
     let quoted = json!({"a": "write </think> or } or <|channel|>final<|message|> {\" here"});
     assert_eq!(last(&quoted.to_string()), Some(quoted.clone()));
     assert_eq!(last(&format!("no</think>{quoted}")), Some(quoted));
@@ -88,11 +88,11 @@ fn a_marker_or_a_brace_in_a_string_means_nothing() {
 }
 
 #[test]
-fn a_marker_above_the_bound_is_none() {
+fn an_overlong_marker_is_ignored() {
     let marker = |bytes: usize| format!("<{:x<width$}>", "think", width = bytes - "<>".len());
     assert_eq!(
         marker_at(&marker(MARKER_BYTES_MAX)),
-        Some((Marker::Begin, MARKER_BYTES_MAX))
+        Some((ReasoningMarker::Begin, MARKER_BYTES_MAX))
     );
     assert_eq!(marker_at(&marker(MARKER_BYTES_MAX + 1)), None);
 }
@@ -110,7 +110,7 @@ fn the_last_object_is_taken_with_or_without_a_fence() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn errors_describe_missing_incomplete_or_invalid_json() {
     check_none("no answer", "no JSON object");
     check_none("", "no JSON object");
     check_none("{\"a\": 1, \"b", "is incomplete");
@@ -120,7 +120,7 @@ fn what_is_wrong_is_said() {
 
 /// A draft won over the answer that was to replace it, because that one had a flaw in its JSON.
 #[test]
-fn a_draft_never_stands_in_for_an_answer_that_broke() {
+fn a_draft_never_replaces_a_malformed_answer() {
     for broken in [
         r#"{"a": "the "best" one"}"#,
         r#"{"a": [{"b": "c" "d": {"e": 1}}]}"#,
@@ -135,7 +135,7 @@ fn a_draft_never_stands_in_for_an_answer_that_broke() {
             let found = objects(&format!("{draft}{broken}"));
             let is_draft = |value: &Value| value.get("draft").is_some();
             assert!(!found.values.iter().any(is_draft), "{broken}: {found:?}");
-            let flaw = found.flaw.unwrap_or_default();
+            let flaw = found.error.unwrap_or_default();
             assert!(flaw.contains("not valid JSON"), "{broken}: {flaw}");
         }
         check(&format!("{broken} was wrong, so: {{\"a\": 1}}"));
@@ -167,11 +167,11 @@ fn hard(length: usize) -> Vec<String> {
 }
 
 #[test]
-fn twice_the_text_is_at_most_two_and_a_half_times_the_work() {
+fn work_grows_linearly_with_the_text() {
     let size = extent(20_000, 40_000);
     for (small, large) in hard(size).iter().zip(hard(2 * size)) {
-        let once = objects(small).work;
-        let twice = objects(&large).work;
+        let once = objects(small).bytes_scanned;
+        let twice = objects(&large).bytes_scanned;
         assert!(twice * 2 <= once * 5, "{once} -> {twice}: {small:.60}");
     }
 }
@@ -180,8 +180,8 @@ proptest! {
     #[test]
     fn any_text_is_searched_in_bounded_work(text in "([{}\\[\\]\":a1 ,<>/|]|think|channel|final|◁|▷|\\n){0,400}") {
         let found = objects(&text);
-        prop_assert!(found.work <= 200 * (text.len() as u64 + 1));
-        prop_assert!(!found.values.is_empty() || found.flaw.is_some());
+        prop_assert!(found.bytes_scanned <= 200 * (text.len() as u64 + 1));
+        prop_assert!(!found.values.is_empty() || found.error.is_some());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests of the board's invariants: each artifact has one version chain and one writer, and posts are idempotent.
 
 use anthill_contracts::id::{JobId, StepId, ToolCallId};
-use anthill_contracts::job::artifact::Trust;
+use anthill_contracts::job::artifact::ContentTrust;
 
 use super::*;
 
@@ -28,20 +28,20 @@ pub(in crate::blackboard) fn version(
         key,
         contract: "findings".to_owned(),
         model: "none".to_owned(),
-        trust: Trust::Internal,
+        trust: ContentTrust::Internal,
         change: None,
     })
 }
 
-fn board(versions: &[Arc<ArtifactVersion>]) -> Board {
-    Board::restore(versions.iter().cloned()).expect("the journal holds a chain")
+fn board(versions: &[Arc<ArtifactVersion>]) -> BlackboardState {
+    BlackboardState::restore(versions.iter().cloned()).expect("the journal holds a chain")
 }
 
 #[test]
 fn versions_form_a_chain() {
     let first = version(0, 1, None, b"one");
     let second = version(0, 2, Some(b"one"), b"two");
-    let mut board = Board::default();
+    let mut board = BlackboardState::default();
     for version in [&first, &second] {
         assert_eq!(board.post(version), Ok(Arc::clone(version)));
         assert_eq!(board.record(version), Ok(true));
@@ -51,9 +51,9 @@ fn versions_form_a_chain() {
 }
 
 #[test]
-fn what_is_posted_is_shown_once_it_is_recorded() {
+fn a_post_is_visible_only_once_recorded() {
     let first = version(0, 1, None, b"one");
-    let mut board = Board::default();
+    let mut board = BlackboardState::default();
     assert_eq!(board.post(&first), Ok(Arc::clone(&first)));
     assert!(board.history(first.artifact_id).is_empty());
     // A board that was opened after the post hears of the version all the same, and may hear of it twice.
@@ -82,7 +82,7 @@ fn a_version_that_builds_on_an_older_one_conflicts() {
 
 /// A worker died between posting and telling its lead; a document changed before the next one had its answer.
 #[test]
-fn what_no_journal_has_gives_way_to_its_owners_next_version() {
+fn owners_next_post_replaces_an_unrecorded_one() {
     let mut board = board(&[version(0, 1, None, b"one")]);
     let second = version(0, 2, Some(b"one"), b"two");
     assert!(board.post(&version(0, 2, Some(b"one"), b"unheard")).is_ok());
@@ -101,7 +101,7 @@ fn what_no_journal_has_gives_way_to_its_owners_next_version() {
 #[test]
 fn posting_twice_under_one_key_has_one_effect() {
     let first = version(0, 1, None, b"one");
-    let mut board = Board::default();
+    let mut board = BlackboardState::default();
     assert_eq!(
         [board.post(&first), board.post(&first)],
         [Ok(Arc::clone(&first)), Ok(Arc::clone(&first))]
@@ -127,20 +127,20 @@ fn only_the_owner_writes() {
 }
 
 #[test]
-fn a_chain_without_its_beginning_is_refused() {
-    assert!(Board::restore([version(0, 2, Some(b"one"), b"two")]).is_err());
+fn chain_without_its_first_version_is_rejected() {
+    assert!(BlackboardState::restore([version(0, 2, Some(b"one"), b"two")]).is_err());
 }
 
 /// A full board refused what it had taken already, where its writer had crashed and posted it again.
 #[test]
-fn a_full_board_takes_no_new_version_and_still_answers_for_the_last_one() {
+fn a_full_board_rejects_only_new_versions() {
     let first = version(0, 1, None, b"one");
     let mut board = board(std::slice::from_ref(&first));
-    board.recorded = Board::VERSIONS_MAX - 1;
+    board.recorded = BlackboardState::VERSIONS_MAX - 1;
     let second = version(0, 2, Some(b"one"), b"two");
     assert_eq!(board.post(&second), Ok(Arc::clone(&second)));
     assert_eq!(board.record(&second), Ok(true));
-    let versions_max = Board::VERSIONS_MAX;
+    let versions_max = BlackboardState::VERSIONS_MAX;
     assert_eq!(
         board.post(&version(0, 3, Some(b"two"), b"three")),
         Err(PostError::Full { versions_max })

@@ -11,21 +11,21 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn a_tenant_meets_its_quota_by_degrees() {
-    let check = |taken: u64, fill: Fill, too_much: u64| {
-        let decided = (Fill::of(taken, 100), surplus(taken, 100));
+fn fill_level_and_surplus_follow_the_usage() {
+    let check = |taken: u64, fill: QuotaLevel, too_much: u64| {
+        let decided = (QuotaLevel::of(taken, 100), surplus(taken, 100));
         assert_eq!(decided, (fill, too_much), "{taken} of 100 bytes");
     };
-    check(0, Fill::Free, 0);
-    check(75, Fill::Free, 0);
-    check(99, Fill::Free, 24);
-    check(100, Fill::Full, 25);
-    check(124, Fill::Full, 49);
-    check(125, Fill::Over, 50);
+    check(0, QuotaLevel::Free, 0);
+    check(75, QuotaLevel::Free, 0);
+    check(99, QuotaLevel::Free, 24);
+    check(100, QuotaLevel::Full, 25);
+    check(124, QuotaLevel::Full, 49);
+    check(125, QuotaLevel::Over, 50);
 }
 
 #[test]
-fn many_jobs_are_summed_less_often_unless_the_quota_is_near() {
+fn usage_cache_lifetime_depends_on_jobs_and_headroom() {
     let seconds = |jobs: u64, room_mib: u64| {
         let usage = Usage {
             at: Duration::ZERO,
@@ -43,7 +43,7 @@ fn many_jobs_are_summed_less_often_unless_the_quota_is_near() {
 }
 
 #[tokio::test]
-async fn a_tenant_that_fills_its_quota_stands_in_the_way_of_no_other() {
+async fn a_full_quota_blocks_no_other_tenant() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), Arc::clone(&clock), StoreOptions::default());
@@ -59,29 +59,41 @@ async fn a_tenant_that_fills_its_quota_stands_in_the_way_of_no_other() {
     let mut held = jobs.pop().expect("it is there");
     held.reason = Some(ReasonCode::Held);
 
-    let disk = Disk::new(DiskQuotas::default(), store, clock);
-    assert_eq!(disk.admit(&acme).await, Ok(()), "nothing is limited");
+    let disk = DiskQuotaTracker::new(DiskQuotas::default(), store, clock);
+    assert_eq!(disk.check_new_job(&acme).await, Ok(()), "nothing is limited");
     let mut quotas = DiskQuotas {
-        usual: Some(1),
+        default_quota: Some(1),
         ..DiskQuotas::default()
     };
     disk.set_quotas(quotas.clone());
-    let refused = disk.admit(&acme).await.expect_err("it takes more than a byte");
+    let refused = disk
+        .check_new_job(&acme)
+        .await
+        .expect_err("it takes more than a byte");
     assert_eq!(refused.code, &codes::TENANT_FULL);
-    let obstacle = disk.go_on(&acme).await.expect_err("it takes far more");
+    let obstacle = disk
+        .check_running_job(&acme)
+        .await
+        .expect_err("it takes far more");
     assert!(obstacle.to_string().starts_with("AH0714: "), "{obstacle}");
     // Each hour it began its agents anew, to be refused the same.
-    assert!(disk.stop_again(&held));
+    assert!(disk.would_pause_again(&held));
     assert_eq!(
-        (disk.admit(&shop).await, disk.go_on(&shop).await),
+        (
+            disk.check_new_job(&shop).await,
+            disk.check_running_job(&shop).await
+        ),
         (Ok(()), Ok(()))
     );
 
     quotas.tenants.insert(acme.clone(), 1_000_000);
     disk.set_quotas(quotas);
     assert_eq!(
-        (disk.admit(&acme).await, disk.go_on(&acme).await),
+        (
+            disk.check_new_job(&acme).await,
+            disk.check_running_job(&acme).await
+        ),
         (Ok(()), Ok(()))
     );
-    assert!(!disk.stop_again(&held), "there is room");
+    assert!(!disk.would_pause_again(&held), "there is room");
 }

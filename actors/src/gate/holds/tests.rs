@@ -13,14 +13,14 @@ fn tenant(name: &str) -> TenantId {
 }
 
 /// A reader of a job of `acme`.
-fn reader() -> Origin {
-    Origin {
+fn reader() -> CallOrigin {
+    CallOrigin {
         tenant: tenant("acme"),
         job_id: JobId::from_bytes([7; 16]),
         bundle: Some("brief".to_owned()),
         role: Some("reader".to_owned()),
         priority: 3,
-        awaited: None,
+        has_budget_waiters: None,
     }
 }
 
@@ -36,7 +36,7 @@ fn hold(scope: &str, of: Option<&str>) -> Hold {
 }
 
 #[test]
-fn a_hold_means_its_scope_within_its_tenant() {
+fn a_hold_covers_its_scope_within_its_tenant() {
     let fetch = Some(Callee::Tool("fetch"));
     let openai = Some(Callee::Provider("openai"));
     let check = |(scope, of), callee, expected| {
@@ -75,8 +75,8 @@ fn a_hold_means_its_scope_within_its_tenant() {
 }
 
 #[tokio::test]
-async fn what_is_held_back_may_end_and_begins_no_more() {
-    let holds = Holds::default();
+async fn a_pause_blocks_only_new_work() {
+    let holds = HoldRegistry::default();
     let reader = reader();
     let fetch = Some(Callee::Tool("fetch"));
     assert_eq!(holds.check(&reader, fetch), Ok(()));
@@ -87,47 +87,47 @@ async fn what_is_held_back_may_end_and_begins_no_more() {
         refused.to_string(),
         "`tenant:acme` is paused by key ops: too loud"
     );
-    assert_eq!(holds.unless_cut_off(&reader, None, ready(7)).await, Ok(7));
-    let called = holds.unless_cut_off(&reader, fetch, ready(7)).await;
+    assert_eq!(holds.run_unless_killed(&reader, None, ready(7)).await, Ok(7));
+    let called = holds.run_unless_killed(&reader, fetch, ready(7)).await;
     assert_eq!(called, Err(refused.clone()), "a call begins");
-    holds.cut_off(&paused);
-    let going_on = holds.unless_cut_off(&reader, None, ready(7)).await;
+    holds.kill(&paused);
+    let going_on = holds.run_unless_killed(&reader, None, ready(7)).await;
     assert_eq!(
         going_on,
         Err(refused),
         "an agent between two calls is under way too"
     );
     holds.remove(&paused);
-    assert_eq!(holds.unless_cut_off(&reader, fetch, ready(7)).await, Ok(7));
+    assert_eq!(holds.run_unless_killed(&reader, fetch, ready(7)).await, Ok(7));
     assert!(holds.list().is_empty());
 }
 
 /// The second cut takes the place of the first one before the call is woken, and the hold is lifted at once.
 #[tokio::test]
-async fn a_call_under_way_hears_of_every_cut() {
+async fn in_flight_call_misses_no_kill() {
     let reader = reader();
     let own = hold("tool:fetch", Some("acme"));
     let other = hold("all", Some("shop"));
     for cuts in [[&own, &other], [&other, &own]] {
-        let holds = Holds::default();
-        let calling = holds.unless_cut_off(&reader, Some(Callee::Tool("fetch")), pending::<()>());
+        let holds = HoldRegistry::default();
+        let calling = holds.run_unless_killed(&reader, Some(Callee::Tool("fetch")), pending::<()>());
         let cutting = async {
             for hold in cuts {
                 holds.set(hold.clone());
-                holds.cut_off(hold);
+                holds.kill(hold);
             }
             holds.remove(cuts[1]);
         };
         // Polled in this order: it is under way before it is cut off.
         let (called, ()) = tokio::join!(biased; calling, cutting);
-        assert_eq!(called, Err(Box::new(refusal(&own))));
+        assert_eq!(called, Err(Box::new(hold_blocker(&own))));
     }
 }
 
 #[test]
-fn a_job_stays_paused_while_it_would_meet_the_same_hold() {
-    let check = |scope: &str, met: Obstacle, expected: bool| {
-        let holds = Holds::default();
+fn a_job_stays_paused_while_its_hold_applies() {
+    let check = |scope: &str, met: Blocker, expected: bool| {
+        let holds = HoldRegistry::default();
         holds.set(hold(scope, None));
         let job = JobRow {
             tenant: tenant("acme"),
@@ -135,21 +135,26 @@ fn a_job_stays_paused_while_it_would_meet_the_same_hold() {
             obstacle: Some(Box::new(met)),
             ..job_row()
         };
-        assert_eq!(holds.stop_again(&job), expected, "{scope}: {:?}", job.obstacle);
+        assert_eq!(
+            holds.would_pause_again(&job),
+            expected,
+            "{scope}: {:?}",
+            job.obstacle
+        );
         let interrupted = Some(ReasonCode::Interrupted);
-        assert!(!holds.stop_again(&JobRow {
+        assert!(!holds.would_pause_again(&JobRow {
             reason: interrupted,
             ..job
         }));
     };
-    let met = || Obstacle::Hold(hold("tool:fetch", None));
+    let met = || Blocker::Hold(hold("tool:fetch", None));
     check("tool:fetch", met(), true);
     check("tool:search", met(), false);
     check("tenant:acme", met(), true);
     check("tenant:shop", met(), false);
     check(
         "role:reader",
-        Obstacle::Other("`role:reader` is held back".to_owned()),
+        Blocker::Other("`role:reader` is held back".to_owned()),
         false,
     );
 }

@@ -10,15 +10,15 @@ use super::*;
 use crate::testing::{plan, roles, spec};
 
 /// Documents of these lengths, each one item.
-fn listed(lengths: &[u64]) -> Vec<Arc<Item>> {
-    let items = lengths.iter().map(|length| Item {
+fn listed(lengths: &[u64]) -> Vec<Arc<MapItem>> {
+    let items = lengths.iter().map(|length| MapItem {
         document: Some(DocumentSlice {
             path: "a.md".to_owned(),
             digest: Digest::of(b"a"),
             start: 0,
             end: *length,
         }),
-        ..Item::written("a.md")
+        ..MapItem::inline("a.md")
     });
     items.map(Arc::new).collect()
 }
@@ -29,18 +29,18 @@ fn costs(spec: &JobSpec, lengths: &[u64], change: impl Fn(&mut PlanNode)) -> Vec
         change(Arc::make_mut(node));
     }
     let price = Price::flat(1_000_000, 10_000_000);
-    let costing = Costing {
+    let costing = CostEstimator {
         spec,
         roles: roles(),
         listed: &listed(lengths),
         price: &|_| Some(price),
         window: &|_| Some(1_000_000),
     };
-    costing.nodes(&plan)
+    costing.node_costs(&plan)
 }
 
 #[test]
-fn every_task_counts_with_what_it_reads() {
+fn estimate_counts_every_task_and_its_input() {
     let spec = spec();
     let few = costs(&spec, &[4_000; 2], |_| {});
     let many = costs(&spec, &[4_000; 20], |_| {});
@@ -68,7 +68,7 @@ fn every_task_counts_with_what_it_reads() {
 }
 
 #[test]
-fn the_most_is_what_the_limits_of_a_task_allow() {
+fn worst_case_follows_the_task_limits() {
     let mut spec = spec();
     spec.work.steps_per_task_max = 3;
     spec.work.context_tokens_max = 1_000;
@@ -86,7 +86,7 @@ fn the_most_is_what_the_limits_of_a_task_allow() {
 }
 
 #[test]
-fn an_opinion_is_counted_whoever_has_done_the_work() {
+fn reviews_are_counted_for_model_and_native_roles() {
     let mut spec = spec();
     spec.review.opinion = false;
     let without = costs(&spec, &[400; 5], |_| {});
@@ -95,21 +95,21 @@ fn an_opinion_is_counted_whoever_has_done_the_work() {
     assert_eq!(with[1].usual.steps, 2 * without[1].usual.steps);
     let mut bundle = anthill_brief::bundle();
     let reader = bundle.roles.get_mut("reader").expect("the brief has readers");
-    Arc::make_mut(reader).run = Run::Native("join".to_owned());
-    let costing = Costing {
+    Arc::make_mut(reader).run = RoleRunner::Native("join".to_owned());
+    let costing = CostEstimator {
         spec: &spec,
         roles: &Roles::new(Arc::new(bundle)).expect("the bundle has no flaw"),
         listed: &listed(&[400; 5]),
         price: &|_| None,
         window: &|_| None,
     };
-    let cost = &costing.nodes(&plan("map_reduce_verify"))[1];
+    let cost = &costing.node_costs(&plan("map_reduce_verify"))[1];
     assert_eq!(cost.usual.steps, 5);
     assert!(cost.most.is_some_and(|most| most.steps > 5));
 }
 
 #[test]
-fn the_most_of_a_role_with_tools_allows_for_results_that_fill_the_window() {
+fn worst_case_with_tools_assumes_a_full_context_window() {
     let spec = spec();
     let with_tools = costs(&spec, &[400], |node| node.role = Some("generalist".to_owned()));
     let most = with_tools[1].most.expect("a bound");

@@ -15,7 +15,7 @@ fn routed(models: &[&str]) -> JobSpec {
 }
 
 #[test]
-fn a_list_of_models_is_bounded_and_names_each_once() {
+fn routing_models_are_limited_and_unique() {
     let refusal = |spec: &JobSpec| validate_spec(spec, roles()).expect_err("it is refused").message;
     assert_eq!(validate_spec(&routed(&[]), roles()), Ok(()));
     assert_eq!(validate_spec(&routed(&["a/small", "a/large"]), roles()), Ok(()));
@@ -33,7 +33,7 @@ fn a_list_of_models_is_bounded_and_names_each_once() {
 }
 
 #[test]
-fn models_cannot_be_chosen_by_knowledge_that_is_not_used() {
+fn routing_requires_knowledge() {
     let mut spec = routed(&["a/small", "a/large"]);
     spec.knowledge.used = false;
     let refused = validate_spec(&spec, roles()).expect_err("it is refused").message;
@@ -177,7 +177,7 @@ fn inputs_and_numbers_of_specs_are_bounded() {
 }
 
 #[test]
-fn texts_lists_and_rounds_go_up_to_their_bounds_and_no_further() {
+fn text_list_and_round_limits_are_exact() {
     let changes: [fn(&mut JobSpec, usize); 5] = [
         |s, more| s.goal = "x".repeat(JobSpec::GOAL_BYTES_MAX + more),
         |s, more| s.inputs = vec![s.inputs[0].clone(); INPUTS_MAX + more],

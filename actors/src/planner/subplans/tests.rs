@@ -37,7 +37,7 @@ fn trip() -> Bundle {
 }
 
 #[test]
-fn the_nodes_of_a_subplan_stand_in_its_place() {
+fn a_subplan_expands_into_its_nodes() {
     let written = plan(&json!([
         {"id": "city", "kind": "agent", "role": "r"},
         {"id": "trip", "kind": "subplan", "plan": "tour", "deps": ["city"], "instructions": "Cheap."},
@@ -66,7 +66,7 @@ fn the_nodes_of_a_subplan_stand_in_its_place() {
 
 /// What a subplan is told is told to its agents; a question is read by a person.
 #[test]
-fn a_question_in_a_subplan_stays_as_it_is() {
+fn expansion_leaves_a_question_unchanged() {
     let gate = json!({"gate": {"nodes": [{"id": "ask", "kind": "ask", "instructions": "Publish it?"}]}});
     let written = plan(&json!([{"id": "gate", "kind": "subplan", "plan": "gate", "instructions": "Soon."}]));
     let (expanded, _) = expand(&written, &bundle(&gate));
@@ -75,13 +75,13 @@ fn a_question_in_a_subplan_stays_as_it_is() {
 }
 
 #[test]
-fn another_round_is_given_what_the_last_one_has_made() {
+fn a_round_receives_the_previous_rounds_output() {
     let written = plan(&json!([{"id": "trip", "kind": "subplan", "plan": "stay", "until": {"is": true}}]));
     let (expanded, _) = expand(&written, &trip());
     let taken = expanded.iter().map(|node| node.id.clone()).collect();
     let node = expanded.node("trip").expect("it is there");
     let earlier = node.deps.last().cloned();
-    let (added, waiting) = another_round(node, &trip(), taken, earlier).expect("a round");
+    let (added, waiting) = expand_next_round(node, &trip(), taken, earlier).expect("a round");
     let added: Plan = added.into_iter().collect();
     assert_eq!(
         shown(&added),
@@ -91,7 +91,7 @@ fn another_round_is_given_what_the_last_one_has_made() {
 }
 
 #[test]
-fn what_no_subplan_can_be_is_told() {
+fn invalid_subplans_are_reported() {
     let cases = [
         (
             json!([{"id": "a", "kind": "subplan"}]),
@@ -118,7 +118,7 @@ fn what_no_subplan_can_be_is_told() {
 }
 
 #[test]
-fn plans_stand_within_each_other_up_to_the_bound() {
+fn nesting_depth_is_limited() {
     let flaws = |depth: usize| {
         let node = |place: usize| {
             if place < depth {
@@ -140,18 +140,18 @@ fn plans_stand_within_each_other_up_to_the_bound() {
 }
 
 #[test]
-fn names_stay_short_and_their_own() {
+fn generated_names_are_short_and_unique() {
     let long = "x".repeat(NAME_CHARS_MAX);
     let taken = BTreeSet::from(["a".to_owned(), "a-2".to_owned(), long.clone()]);
-    assert_eq!(free_name("b", 2, &taken), "b");
-    assert_eq!(free_name("a", 2, &taken), "a-3");
-    let short = free_name(&long, 2, &taken);
+    assert_eq!(unique_name("b", 2, &taken), "b");
+    assert_eq!(unique_name("a", 2, &taken), "a-3");
+    let short = unique_name(&long, 2, &taken);
     assert_eq!((short.len(), short.ends_with("x-2")), (NAME_CHARS_MAX, true));
 }
 
 /// A plan that is only a part of others may not make sense alone, so no learning may choose it for a job.
 #[test]
-fn a_part_of_other_plans_is_never_learned() {
+fn a_subplan_is_never_a_learned_shape() {
     let roles = Roles::new(Arc::new(trip())).expect("a bundle");
     let learned = |shape: &str| {
         let receipt = json!({

@@ -10,24 +10,24 @@ use serde_json::Value;
 use super::quoted;
 
 /// Returns the problems with a call's arguments, each as the end of a sentence.
-pub(super) fn flaws(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
+pub(super) fn violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let is_taken = |name: &str| node.take.contains_key(name);
     let is_there = |name: &str| is_taken(name) || node.given.contains_key(name);
     let twice = node.given.keys().filter(|name| is_taken(name));
     let twice = twice.map(|name| format!("with {} in both `given` and `take`", quoted(name)));
     let missing = tool.required().filter(|name| !is_there(name));
     let missing = missing.map(|name| format!("without {}, which it requires", quoted(name)));
-    let unknown = node.take.keys().filter(|name| !knows(tool, name));
+    let unknown = node.take.keys().filter(|name| !accepts_argument(tool, name));
     let unknown = unknown.map(|name| format!("with {}, which it does not accept", quoted(name)));
     twice
         .chain(missing)
         .chain(unknown)
-        .chain(misfits(node, tool))
+        .chain(constant_violations(node, tool))
         .collect()
 }
 
 /// Returns an argument's type according to the tool's schema, or an empty string if it is unspecified.
-pub(super) fn kind_of<'a>(tool: &'a ToolSpec, argument: &str) -> &'a str {
+pub(super) fn argument_type<'a>(tool: &'a ToolSpec, argument: &str) -> &'a str {
     let properties = tool.schema.get("properties");
     let schema = properties.and_then(|properties| properties.get(argument));
     let kind = schema.and_then(|schema| schema.get("type"));
@@ -35,7 +35,7 @@ pub(super) fn kind_of<'a>(tool: &'a ToolSpec, argument: &str) -> &'a str {
 }
 
 /// Whether the tool's schema allows an argument with this name.
-fn knows(tool: &ToolSpec, argument: &str) -> bool {
+fn accepts_argument(tool: &ToolSpec, argument: &str) -> bool {
     let schema = &tool.schema;
     let is_closed = schema.get("additionalProperties") == Some(&Value::Bool(false));
     let properties = schema.get("properties");
@@ -43,7 +43,7 @@ fn knows(tool: &ToolSpec, argument: &str) -> bool {
 }
 
 /// Returns the schema violations of the constant arguments, ignoring required ones that may come from `take`.
-fn misfits(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
+fn constant_violations(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let mut schema = Value::clone(&tool.schema);
     if let Some(schema) = schema.as_object_mut() {
         schema.remove("required");

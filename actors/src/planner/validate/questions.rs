@@ -18,7 +18,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Returns the problems with a node's question, or with `ask` keys on another kind of node, each as the end of a
 /// sentence.
-pub(super) fn flaws(node: &PlanNode) -> Vec<String> {
+pub(super) fn violations(node: &PlanNode) -> Vec<String> {
     if node.kind != NodeKind::Ask {
         let has_any = !node.choices.is_empty() || node.wait.is_some() || node.otherwise.is_some();
         let flaw = "has `choices`, `wait` or `otherwise`, which only an `ask` can have";
@@ -34,7 +34,7 @@ pub(super) fn flaws(node: &PlanNode) -> Vec<String> {
     let endless = endless.then(|| "has `otherwise`, but no `wait` after which it applies".to_owned());
     let is_possible = |otherwise: &&String| {
         let is_offered = node.choices.is_empty() || node.choices.contains(otherwise);
-        is_offered && is_answer(otherwise, REPLY_BYTES_MAX)
+        is_offered && is_valid_answer(otherwise, REPLY_BYTES_MAX)
     };
     let impossible = node
         .otherwise
@@ -45,14 +45,16 @@ pub(super) fn flaws(node: &PlanNode) -> Vec<String> {
         format!("has {otherwise} as `otherwise`, which is not a valid answer")
     });
     let own = [silent, wait, endless, impossible].into_iter().flatten();
-    own.chain(flaws_of_choices(&node.choices)).collect()
+    own.chain(choice_violations(&node.choices)).collect()
 }
 
-fn flaws_of_choices(choices: &[String]) -> impl Iterator<Item = String> {
+fn choice_violations(choices: &[String]) -> impl Iterator<Item = String> {
     let count = choices.len();
     let many =
         (count > CHOICES_MAX).then(|| format!("has {count} choices; at most {CHOICES_MAX} are allowed"));
-    let is_odd = !choices.iter().all(|choice| is_answer(choice, CHOICE_BYTES_MAX));
+    let is_odd = !choices
+        .iter()
+        .all(|choice| is_valid_answer(choice, CHOICE_BYTES_MAX));
     let odd = is_odd.then(|| {
         format!(
             "has a choice that is empty, has spaces around it, or is longer than {CHOICE_BYTES_MAX} bytes"
@@ -65,6 +67,6 @@ fn flaws_of_choices(choices: &[String]) -> impl Iterator<Item = String> {
 }
 
 /// Whether a person could give this answer. Answers are trimmed, so it must not have surrounding whitespace.
-fn is_answer(text: &str, bytes_max: usize) -> bool {
+fn is_valid_answer(text: &str, bytes_max: usize) -> bool {
     !text.is_empty() && text.len() <= bytes_max && text.trim() == text
 }

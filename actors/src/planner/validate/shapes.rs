@@ -1,8 +1,8 @@
 //! Validates plan nodes that have `width`, `debate` or `needs`.
 
-use anthill_bundle::roles::{Roles, works};
-use anthill_bundle::written::hint;
-use anthill_contracts::job::bundle::{RoleInput, RoleSpec, Run, TEXT};
+use anthill_bundle::parse_file::hint;
+use anthill_bundle::roles::{Roles, is_worker_role};
+use anthill_contracts::job::bundle::{RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::job::plan::{NodeKind, PlanNode, ROUNDS_MAX};
 use anthill_contracts::job::shape::{
     Debate, DebateForm, LAST_LINE, SPEAKERS_MAX, Selector, WIDTH_MAX, Width,
@@ -16,31 +16,31 @@ use crate::shapes::cards::RoleCard;
 const NEEDS_BYTES_MAX: usize = 4096;
 
 /// A problem and its remedy. The problem completes a sentence that starts with the node's name.
-pub(super) type Flaw = (String, &'static str);
+pub(super) type ShapeViolation = (String, &'static str);
 
 /// Checks a node's `width`, `debate` and `needs`, and returns the first violation.
-pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(), Flaw> {
-    of_needs(node, roles)?;
-    if !node.is_shaped() {
+pub(super) fn check(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(), ShapeViolation> {
+    check_needs(node, roles)?;
+    if !node.is_ensemble() {
         return Ok(());
     }
-    demand(
+    require(
         node.width.is_none() || node.debate.is_none(),
         "has both `width` and `debate`",
         "keep one of them",
     )?;
     let is_single = matches!(node.kind, NodeKind::Agent | NodeKind::Reduce);
-    demand(
+    require(
         is_single,
         "has `width` or `debate`, which only `agent` and `reduce` support",
         "remove it",
     )?;
     let own = node.role.as_ref().and_then(|name| roles.bundle().role(name));
     if let Some(width) = &node.width {
-        of_width(width, own.map(|role| &**role))?;
+        check_width(width, own.map(|role| &**role))?;
     }
     if let Some(debate) = &node.debate {
-        of_debate(debate)?;
+        check_debate(debate)?;
     }
     // A missing role is reported elsewhere, or is chosen later.
     let Some(own) = own else { return Ok(()) };
@@ -56,7 +56,7 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
                 first.contains('~') || fields.is_none_or(|fields| fields.contains_key(first))
             })
         };
-        demand(
+        require(
             fits,
             "has a `compare` that does not fit its output",
             "use `last_line` for text, and for JSON a pointer to a field of the contract, such as `/answer`",
@@ -66,18 +66,18 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
         .debate
         .as_ref()
         .is_some_and(|debate| debate.form == Some(DebateForm::Collapsed));
-    demand(
-        !is_collapsed || own.run == Run::Model,
+    require(
+        !is_collapsed || own.run == RoleRunner::Model,
         "collapses its debate, but no model runs its role",
         "set `form = \"agents\"`",
     )?;
     node.roles()
-        .try_for_each(|name| of_role(name, node, own, roles))?;
+        .try_for_each(|name| check_role(name, node, own, roles))?;
     let changing = roles
         .bundle()
         .with_delegates(node.roles())
         .into_iter()
-        .find_map(|name| Some((name, changing_tool(name, roles, spec)?)));
+        .find_map(|name| Some((name, side_effect_tool(name, roles, spec)?)));
     changing.map_or(Ok(()), |(role, tool)| {
         Err((
             format!("runs the role `{role}` several times, but its tool `{tool}` changes things"),
@@ -86,7 +86,7 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
     })
 }
 
-fn of_needs(node: &PlanNode, roles: &Roles) -> Result<(), Flaw> {
+fn check_needs(node: &PlanNode, roles: &Roles) -> Result<(), ShapeViolation> {
     let Some(needs) = &node.needs else { return Ok(()) };
     let bytes: usize = needs
         .tags
@@ -96,8 +96,8 @@ fn of_needs(node: &PlanNode, roles: &Roles) -> Result<(), Flaw> {
         .map(|text| text.trim().len())
         .sum();
     let has_role = matches!(node.kind, NodeKind::Agent | NodeKind::Map | NodeKind::Reduce);
-    demand(has_role, "has `needs`, but its kind takes no role", "remove it")?;
-    demand(
+    require(has_role, "has `needs`, but its kind takes no role", "remove it")?;
+    require(
         (1..=NEEDS_BYTES_MAX).contains(&bytes),
         "has empty or overlong `needs`",
         "set `about`, `tags` or `tools`, in at most 4096 bytes",
@@ -106,7 +106,7 @@ fn of_needs(node: &PlanNode, roles: &Roles) -> Result<(), Flaw> {
         .role
         .as_ref()
         .and_then(|name| Some((name, roles.bundle().role(name)?)));
-    if let Some(lack) = named.and_then(|(name, role)| RoleCard::new(name, role, "").lacks(needs)) {
+    if let Some(lack) = named.and_then(|(name, role)| RoleCard::new(name, role, "").unmet_need(needs)) {
         return Err((
             format!("names a role that does not meet its `needs` ({lack})"),
             "remove `role`, or change the card",
@@ -115,58 +115,58 @@ fn of_needs(node: &PlanNode, roles: &Roles) -> Result<(), Flaw> {
     Ok(())
 }
 
-fn demand(holds: bool, problem: &str, remedy: &'static str) -> Result<(), Flaw> {
+fn require(holds: bool, problem: &str, remedy: &'static str) -> Result<(), ShapeViolation> {
     holds.then_some(()).ok_or_else(|| (problem.to_owned(), remedy))
 }
 
-fn of_width(width: &Width, role: Option<&RoleSpec>) -> Result<(), Flaw> {
-    demand(
+fn check_width(width: &Width, role: Option<&RoleSpec>) -> Result<(), ShapeViolation> {
+    require(
         (2..=WIDTH_MAX).contains(&width.n),
         &format!("has a width of {}; expected 2 to {WIDTH_MAX}", width.n),
         "change `n`",
     )?;
     let is_within =
         |number: Option<u32>, least: u32| number.is_none_or(|number| (least..=width.n).contains(&number));
-    demand(
+    require(
         is_within(width.wave, 1),
         "has an invalid `wave`",
         "choose 1 to `n`",
     )?;
-    demand(
+    require(
         is_within(width.agree, 2),
         "has an invalid `agree`",
         "choose 2 to `n`",
     )?;
-    demand(
+    require(
         width.judge.is_none() || width.select == Selector::Judge,
         "has a `judge` that is never asked",
         "set `select = \"judge\"`",
     )?;
     let Some(role) = role else { return Ok(()) };
-    demand(
+    require(
         width.select != Selector::Check || role.has_verifier(),
         "selects by `check`, but its role has none",
         "add `checks` to the role, or use another selector",
     )?;
-    demand(
+    require(
         width.select != Selector::All || !role.verified,
         "keeps all answers of a role whose one result must be verified",
         "use another selector",
     )
 }
 
-fn of_debate(debate: &Debate) -> Result<(), Flaw> {
-    demand(
+fn check_debate(debate: &Debate) -> Result<(), ShapeViolation> {
+    require(
         (1..SPEAKERS_MAX).contains(&debate.with.len()),
         "has too few or too many speakers",
         "list 1 to 7 roles in `with`",
     )?;
-    demand(
+    require(
         (1..=ROUNDS_MAX).contains(&debate.rounds),
         "has an invalid number of rounds",
         "choose 1 to 8",
     )?;
-    demand(
+    require(
         debate.tokens != Some(0),
         "allows its debate no tokens",
         "raise or remove `tokens`",
@@ -174,12 +174,12 @@ fn of_debate(debate: &Debate) -> Result<(), Flaw> {
 }
 
 /// Checks a role that takes part as a speaker or judge against the node's main role, `own`.
-fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result<(), Flaw> {
+fn check_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result<(), ShapeViolation> {
     let all = &roles.bundle().roles;
-    let Some(role) = all.get(name).filter(|role| works(role)) else {
+    let Some(role) = all.get(name).filter(|role| is_worker_role(role)) else {
         let known: Vec<&str> = all
             .iter()
-            .filter(|(_, role)| works(role))
+            .filter(|(_, role)| is_worker_role(role))
             .map(|(name, _)| name.as_str())
             .collect();
         return Err((
@@ -193,12 +193,12 @@ fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result
     };
     let selects = roles.selects(name) && node.speakers().all(|speaker| speaker != name);
     let problem = |what: &str| format!("names the role `{name}`, which {what}");
-    demand(
+    require(
         role.output == own.output || selects,
         &problem(&format!("does not produce `{}`", own.output)),
         "give all speakers one `output`; a judge may also have `selection`",
     )?;
-    demand(
+    require(
         role.input != RoleInput::Item && !role.proposes,
         &problem("works on an item or proposes changes"),
         "name another role",
@@ -206,7 +206,7 @@ fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result
 }
 
 /// Returns a tool of the role that has side effects, which every attempt would repeat.
-fn changing_tool<'a>(role: &str, roles: &'a Roles, spec: &JobSpec) -> Option<&'a str> {
+fn side_effect_tool<'a>(role: &str, roles: &'a Roles, spec: &JobSpec) -> Option<&'a str> {
     let changes = |name: &&String| match roles.bundle().tools.get(*name) {
         Some(tool) => tool.effect.writes(),
         None => spec.workspace.is_some() && TOOLS.contains(&name.as_str()),

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use anthill_bundle::folder::{self, Files, Known};
+use anthill_bundle::folder::{self, Files, RuntimeCatalog};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::plan::{Condition, Constant, REPLY_BYTES_MAX, ROUNDS_MAX};
+use anthill_contracts::job::plan::{Constant, PlanCondition, REPLY_BYTES_MAX, ROUNDS_MAX};
 
-use super::lists::ITEM_BYTES_MAX;
 use super::questions::{CHOICE_BYTES_MAX, CHOICES_MAX, WAIT_MAX};
+use super::references::ITEM_BYTES_MAX;
 use super::*;
 use crate::planner::tests::node;
 use crate::testing::{plan, roles, spec};
@@ -17,11 +17,11 @@ fn reasons(plan: &Plan) -> Vec<String> {
         shape: Shape::Plan,
         ..spec()
     };
-    PlanFlaw::reasons(&validate(plan, &spec, roles(), 3))
+    PlanViolation::reasons(&validate(plan, &spec, roles(), 3))
 }
 
 #[test]
-fn texts_go_up_to_their_bounds_and_no_further() {
+fn text_limits_are_exact() {
     for more in [0, 1] {
         let mut instructed = plan("map_reduce_verify");
         let text = "x".repeat(INSTRUCTIONS_BYTES_MAX + more);
@@ -38,28 +38,28 @@ fn texts_go_up_to_their_bounds_and_no_further() {
 }
 
 #[test]
-fn a_long_name_is_quoted_up_to_the_bound() {
+fn a_long_name_is_truncated_when_quoted() {
     let whole = "x".repeat(QUOTED_CHARS_MAX);
     assert_eq!(quoted(&whole), format!("`{whole}`"));
     assert_eq!(quoted(&format!("{whole}x")), format!("`{whole}`"));
 }
 
 #[test]
-fn reasons_are_given_up_to_the_bound() {
-    let unknown: Vec<String> = (0..=REASONS_MAX).map(|number| format!("n{number}")).collect();
+fn reported_violations_are_limited() {
+    let unknown: Vec<String> = (0..=VIOLATIONS_MAX).map(|number| format!("n{number}")).collect();
     let unknown: Vec<&str> = unknown.iter().map(String::as_str).collect();
     let plan = Plan::from_iter([node("end", NodeKind::Join, &unknown)]);
-    assert_eq!(reasons(&plan).len(), REASONS_MAX);
+    assert_eq!(reasons(&plan).len(), VIOLATIONS_MAX);
 }
 
 #[test]
-fn a_subplan_has_rounds_up_to_the_bound() {
+fn subplan_rounds_are_limited() {
     for (rounds, is_refused) in [(0, true), (1, false), (ROUNDS_MAX, false), (ROUNDS_MAX + 1, true)] {
         let again = PlanNode {
             plan: Some("single".to_owned()),
-            until: Some(Condition {
+            until: Some(PlanCondition {
                 above: Some(0.into()),
-                ..Condition::default()
+                ..PlanCondition::default()
             }),
             rounds_max: Some(rounds),
             ..node("again", NodeKind::Subplan, &[])
@@ -84,7 +84,7 @@ fn editing() -> Roles {
     let files: Files = files
         .map(|(path, text)| (path.to_owned(), text.into_bytes()))
         .into();
-    let reading = folder::read(&files, &Known::default());
+    let reading = folder::read(&files, &RuntimeCatalog::default());
     assert_eq!(reading.flaws, []);
     Roles::new(Arc::new(reading.bundle)).expect("the bundle has no flaw")
 }
@@ -133,7 +133,7 @@ fn a_proposal_needs_something_to_change_and_a_review() {
             shape: Shape::Plan,
             ..spec()
         };
-        let reasons = PlanFlaw::reasons(&validate(&plan, &spec, &roles, 3));
+        let reasons = PlanViolation::reasons(&validate(&plan, &spec, &roles, 3));
         assert_eq!(reasons.len(), usize::from(expected.is_some()), "{reasons:?}");
         if let Some(expected) = expected {
             assert!(reasons[0].starts_with(expected), "{reasons:?}");
@@ -151,10 +151,10 @@ fn asking(change: impl FnOnce(&mut PlanNode)) -> Vec<String> {
         ..node("approve", NodeKind::Ask, &[])
     };
     change(&mut ask);
-    let when = Condition {
+    let when = PlanCondition {
         of: "approve".to_owned(),
         is: Some(Constant::Text("yes".to_owned())),
-        ..Condition::default()
+        ..PlanCondition::default()
     };
     let end = PlanNode {
         when: Some(when),
@@ -164,7 +164,7 @@ fn asking(change: impl FnOnce(&mut PlanNode)) -> Vec<String> {
 }
 
 #[test]
-fn a_question_says_what_is_asked_and_what_may_be_answered() {
+fn questions_and_their_choices_are_validated() {
     assert_eq!(asking(|_| {}), [""; 0]);
     let year = Millis::from(WAIT_MAX);
     let others = |count: usize| -> Vec<String> {

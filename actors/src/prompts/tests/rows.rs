@@ -1,6 +1,6 @@
 //! Tests that prompts show table rows below their header.
 
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::JournaledRequest;
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn a_header_precedes_each_run_of_rows_once() {
 }
 
 #[test]
-fn the_header_stays_when_the_first_rows_are_left_out() {
+fn the_header_survives_dropping_the_first_rows() {
     let filler = (1..200).map(|index| row(index, &format!("Lasius | {}", "honeydew ".repeat(10))));
     let pages = [passage(0, HEADER, None)].into_iter().chain(filler);
     let best = row(200, "Messor | how ants find seeds");
@@ -56,6 +56,6 @@ fn outlines_and_code_do_not_change_the_recorded_request() {
         page.structure.is_code = true;
     }
     let [plain, structured] = [reading(), reading_of("docs/food.md", pages)]
-        .map(|order| KeptRequest::body(&request(&order, &[]), None).expect("it is JSON"));
+        .map(|order| JournaledRequest::encode(&request(&order, &[]), None).expect("it is JSON"));
     assert_eq!(plain, structured);
 }

@@ -5,11 +5,11 @@ use anthill_contracts::job::task::ReasonCode;
 use super::*;
 
 #[test]
-fn a_long_flaw_is_cut_at_the_bound() {
+fn a_long_violation_is_truncated() {
     let reason = ReasonCode::ContractViolation;
     let whole = "ä".repeat(DETAIL_CHARS_MAX);
     for detail in [whole.clone(), format!("{whole}ä")] {
-        let told = flaw(&Violation { reason, detail }, crate::testing::roles());
+        let told = format_violation(&Violation { reason, detail }, crate::testing::roles());
         let shown = told
             .strip_prefix("contract_violation: ")
             .expect("the reason comes first");
@@ -18,13 +18,15 @@ fn a_long_flaw_is_cut_at_the_bound() {
 }
 
 #[test]
-fn flaws_above_the_bound_are_only_counted() {
+fn violations_over_the_limit_are_only_counted() {
     let told = |count: usize| {
         let flaw = Violation {
             reason: ReasonCode::ContractViolation,
             detail: "wrong".to_owned(),
         };
-        let Message::User { text, .. } = rejection(&vec![flaw; count], crate::testing::roles(), false) else {
+        let Message::User { text, .. } =
+            rejection_message(&vec![flaw; count], crate::testing::roles(), false)
+        else {
             panic!("it is told as a user's turn");
         };
         (
@@ -32,17 +34,17 @@ fn flaws_above_the_bound_are_only_counted() {
             text.contains("and 1 more of this kind"),
         )
     };
-    assert_eq!(told(FLAWS_MAX), (FLAWS_MAX, false));
-    assert_eq!(told(FLAWS_MAX + 1), (FLAWS_MAX, true));
+    assert_eq!(told(VIOLATIONS_MAX), (VIOLATIONS_MAX, false));
+    assert_eq!(told(VIOLATIONS_MAX + 1), (VIOLATIONS_MAX, true));
 }
 
 #[test]
-fn each_result_keeps_the_name_of_its_own_fence() {
+fn fence_names_are_cached_per_result() {
     let names = FenceNames::default();
     // Each result is dropped before the next one is made, which may come to lie in its place.
     for text in ["one", "two", "one"] {
         let output = Arc::new(ToolOutput::failure(text));
-        assert_eq!(names.of(&output), fence::name(text));
-        assert_eq!(names.of(&output), fence::name(text), "it is kept");
+        assert_eq!(names.name_for(&output), fence::name(text));
+        assert_eq!(names.name_for(&output), fence::name(text), "it is kept");
     }
 }

@@ -19,7 +19,7 @@ fn details(expected: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn the_exit_code_decides_and_the_output_says_why() {
+fn exit_code_gives_the_verdict_and_output_the_reasons() {
     assert_eq!(told(0, ""), Some((vec![], None)));
     assert_eq!(told(0, "all is well"), Some((vec![], None)));
     assert_eq!(
@@ -40,7 +40,7 @@ fn the_exit_code_decides_and_the_output_says_why() {
 }
 
 #[test]
-fn a_check_that_fails_itself_gives_no_verdict() {
+fn a_broken_check_gives_no_verdict() {
     assert_eq!(told(2, "no title"), None);
     assert_eq!(told(127, ""), None);
     assert_eq!(told(0, r#"{"score": 7}"#), None);
@@ -57,17 +57,17 @@ fn a_check_that_fails_itself_gives_no_verdict() {
 }
 
 #[test]
-fn objections_are_passed_on_up_to_their_bounds() {
+fn objections_are_limited_in_number_and_length() {
     let whole = "ä".repeat(OBJECTION_CHARS_MAX);
     let said = format!("{whole}ä\n").repeat(OBJECTIONS_MAX + 1);
     assert_eq!(told(1, &said), Some((vec![whole; OBJECTIONS_MAX], None)));
 }
 
 #[tokio::test]
-async fn a_check_that_is_killed_is_started_again_up_to_the_bound() {
+async fn killed_check_is_retried_up_to_the_limit() {
     for kills in [TRIES_MAX - 1, TRIES_MAX] {
         let starts = AtomicU32::new(0);
-        let ended = tried(|| {
+        let ended = retry_if_killed(|| {
             let is_killed = starts.fetch_add(1, Ordering::SeqCst) < kills;
             let exit = Exit {
                 signal: is_killed.then_some(9),
@@ -85,9 +85,9 @@ async fn a_check_that_is_killed_is_started_again_up_to_the_bound() {
 struct Says(Vec<Vec<u8>>);
 
 impl Process for Says {
-    fn exchange(&mut self, _: Told) -> BoxFuture<'_, Heard> {
+    fn exchange(&mut self, _: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         let line = self.0.pop();
-        let heard = line.map_or_else(|| Heard::Ended(Exit::default()), Heard::Line);
+        let heard = line.map_or_else(|| ProcessEvent::Ended(Exit::default()), ProcessEvent::Line);
         Box::pin(std::future::ready(heard))
     }
 
@@ -97,11 +97,11 @@ impl Process for Says {
 }
 
 #[tokio::test]
-async fn a_check_is_listened_to_up_to_the_bound() {
+async fn check_output_is_limited() {
     // The end of the line counts, too.
     for (bytes, is_heard) in [(OUTPUT_BYTES_MAX - 1, true), (OUTPUT_BYTES_MAX, false)] {
         let mut process = Says(vec![vec![b'x'; bytes]]);
-        let heard = listen(&mut process, Vec::new()).await;
+        let heard = collect_output(&mut process, Vec::new()).await;
         assert_eq!(heard.is_ok(), is_heard, "a line of {bytes} bytes");
     }
 }

@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn candidate(name: &str, (successes, jobs): (f64, f64), cost: f64) -> Candidate {
+fn candidate(name: &str, (successes, jobs): (f64, f64), cost: f64) -> AdvisorOption {
     let record = TrackRecord {
         jobs,
         successes,
         ..TrackRecord::default()
     };
-    Candidate {
+    AdvisorOption {
         name: name.to_owned(),
         record,
         cost,
@@ -17,7 +17,7 @@ fn candidate(name: &str, (successes, jobs): (f64, f64), cost: f64) -> Candidate 
 }
 
 #[test]
-fn it_takes_the_first_option_until_that_is_measured_and_then_the_cheapest_success() {
+fn picks_first_option_until_measured_then_cheapest_success() {
     let cases = [
         ((0.0, 2.0), (0.0, 0.0), 100.0, "one", "it is simple"),
         ((0.0, 9.0), (0.0, 0.0), 200.0, "two", "worth a try"),
@@ -30,7 +30,7 @@ fn it_takes_the_first_option_until_that_is_measured_and_then_the_cheapest_succes
         let advice = advise(&candidates, "it is simple");
         assert_eq!(advice.options[0].name, taken, "{advice:?}");
         assert!(
-            advice.why.contains(why) && advice.options[1].rejected.is_some(),
+            advice.reason.contains(why) && advice.options[1].rejected.is_some(),
             "{advice:?}"
         );
     }

@@ -17,7 +17,7 @@ fn card(name: &str, description: &str, sensitivity: Sensitivity) -> RoleCard {
 }
 
 #[test]
-fn the_most_similar_role_that_passes_every_gate_is_admitted() {
+fn most_similar_eligible_role_is_admitted() {
     let cards = [
         card("cook", "Bakes bread.", Sensitivity::Restricted),
         card("near", "Translates contracts.", Sensitivity::Restricted),

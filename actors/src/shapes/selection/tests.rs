@@ -18,9 +18,9 @@ fn attempts(text: &str) -> Vec<Attempt> {
     text.bytes().map(attempt).collect()
 }
 
-fn short(next: &Move) -> String {
+fn short(next: &EnsembleAction) -> String {
     match next {
-        Move::Take(position, _) => format!("Take({position})"),
+        EnsembleAction::Take(position, _) => format!("Take({position})"),
         other => format!("{other:?}"),
     }
 }
@@ -50,13 +50,13 @@ fn a_width_starts_only_the_attempts_that_can_matter() {
         (Selector::All, "aaab!", "TakeAll"),
     ];
     for (select, text, expected) in cases {
-        let next = of_width(&Width::new(5, select), &attempts(text));
+        let next = next_for_width(&Width::new(5, select), &attempts(text));
         assert_eq!(short(&next), expected, "{select:?} after `{text}`");
     }
 }
 
 #[test]
-fn a_debate_ends_with_agreement_its_rounds_or_its_tokens() {
+fn debate_ends_on_agreement_or_at_its_limits() {
     let debate = Debate {
         rounds: 3,
         tokens: Some(600),
@@ -75,14 +75,16 @@ fn a_debate_ends_with_agreement_its_rounds_or_its_tokens() {
         ("!!!!!!", 1, "Fail"),
     ];
     for (text, tokens, expected) in cases {
-        let next = of_debate(&debate, &attempts(text), &vec![tokens; text.len()]);
+        let next = next_for_debate(&debate, &attempts(text), &vec![tokens; text.len()]);
         assert_eq!(short(&next), expected, "after `{text}`");
     }
 }
 
 #[test]
 fn answers_agree_despite_their_form() {
-    let agree = |left: Value, right: Value, compare| key_of(&left, compare) == key_of(&right, compare);
+    let agree = |left: Value, right: Value, compare| {
+        comparison_key(&left, compare) == comparison_key(&right, compare)
+    };
     assert!(agree(json!("New  York."), json!("new york"), None));
     assert!(agree(json!("So:\r\n42\r\n"), json!("Thus\n42"), Some(LAST_LINE)));
     assert!(agree(
@@ -96,7 +98,7 @@ fn answers_agree_despite_their_form() {
 
 #[test]
 fn votes_compare_answers_and_not_their_formatting() {
-    let key = |text: &str| key_of(&text.into(), Some(LAST_LINE));
+    let key = |text: &str| comparison_key(&text.into(), Some(LAST_LINE));
     for text in [
         "```\n4200\n```",
         "So:\n```text\n4200\n```\n\n---",
@@ -119,7 +121,7 @@ fn votes_compare_answers_and_not_their_formatting() {
     ] {
         assert_ne!(key(one), key(other), "{one}");
     }
-    let whole = |text: &str| key_of(&text.into(), None);
+    let whole = |text: &str| comparison_key(&text.into(), None);
     assert_eq!(
         whole("```json\n{\"a\": 1, \"b\": 2}\n```"),
         whole("{\"b\":2.0,\"a\":1}")

@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn the_words_of_a_panic_are_cut_at_the_bound() {
+fn a_panic_message_is_truncated() {
     let whole = "ä".repeat(PANIC_CHARS_MAX);
     for words in [whole.clone(), format!("{whole}ä")] {
-        assert_eq!(words_of(&words), format!("panicked: {whole}"));
+        assert_eq!(panic_message(&words), format!("panicked: {whole}"));
     }
 }

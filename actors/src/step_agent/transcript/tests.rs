@@ -2,8 +2,8 @@
 
 use anthill_contracts::id::{JobId, ModelName, StepId};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::step::Phase;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::job::step::StepPhase;
+use anthill_contracts::ports::model::TokenCountSource;
 
 use super::*;
 
@@ -12,11 +12,11 @@ fn step(seq: u32, round: u32) -> StepRecord {
     StepRecord {
         step_id: StepId::derive(task_id, seq),
         seq,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round,
         kind: StepKind::Model {
             model: "m".to_owned(),
-            counted: Counted::Provider,
+            counted: TokenCountSource::Provider,
             alias: None,
         },
         request: Digest::of(b"request"),
@@ -32,17 +32,20 @@ fn untold(rounds: &[u32], rejected: u32) -> Vec<String> {
         reason: ReasonCode::CriticRejected,
         detail: format!("round {round}"),
     };
-    let past = Past {
+    let past = AgentHistory {
         task_id: TaskId::planning(JobId::new(1, 1)),
         steps: (0..).zip(rounds).map(|(seq, round)| step(seq, *round)).collect(),
-        rejected: (0..rejected).map(|round| vec![flaw(round)]).collect(),
+        rejections: (0..rejected).map(|round| vec![flaw(round)]).collect(),
         steering: Vec::new(),
     };
-    past.untold().iter().map(|flaw| flaw.detail.clone()).collect()
+    past.prior_violations()
+        .iter()
+        .map(|flaw| flaw.detail.clone())
+        .collect()
 }
 
 #[test]
-fn a_rejection_is_untold_where_the_steps_before_it_are_not_read_back() {
+fn rejection_is_carried_over_unless_its_steps_replay() {
     assert_eq!(untold(&[], 0), [""; 0]);
     assert_eq!(untold(&[0, 0, 1], 2), [""; 0], "its own turns tell it");
     assert_eq!(untold(&[], 2), ["round 1"], "an attempt begins anew");
@@ -52,7 +55,7 @@ fn a_rejection_is_untold_where_the_steps_before_it_are_not_read_back() {
 
 /// Of two changes that were merged at once one came too late, and was accepted by an opinion on a text without the other.
 #[test]
-fn an_opinion_counts_for_the_question_that_it_answers() {
+fn an_opinion_replays_only_for_the_same_request() {
     let question = |system: &str| ModelRequest {
         model: ModelName::default(),
         system: system.to_owned(),
@@ -64,20 +67,20 @@ fn an_opinion_counts_for_the_question_that_it_answers() {
         ..ModelRequest::default()
     };
     let asked = |seq: u32, system: &str| {
-        let body = KeptRequest::body(&question(system), None).expect("it is JSON");
+        let body = JournaledRequest::encode(&question(system), None).expect("it is JSON");
         StepRecord {
             request: Digest::of(&body),
             ..step(seq, 0)
         }
     };
-    let past = Past {
+    let past = AgentHistory {
         task_id: TaskId::planning(JobId::new(1, 1)),
         steps: vec![asked(0, "one change"), asked(1, "two changes"), step(2, 0)],
-        rejected: Vec::new(),
+        rejections: Vec::new(),
         steering: Vec::new(),
     };
     let left = |system: &str| {
-        let since = past.since(&question(system)).expect("it is JSON");
+        let since = past.since_request(&question(system)).expect("it is JSON");
         since.steps.iter().map(|step| step.seq).collect::<Vec<u32>>()
     };
     assert_eq!(left("two changes"), [1, 2]);
@@ -85,9 +88,9 @@ fn an_opinion_counts_for_the_question_that_it_answers() {
 }
 
 #[test]
-fn a_steering_message_is_inherited_once_unless_the_own_steps_have_it() {
+fn steering_messages_are_inherited_without_duplicates() {
     let steered = |numbers: &[u64]| {
-        let messages = numbers.iter().map(|seq| Steering {
+        let messages = numbers.iter().map(|seq| SteeringMessage {
             seq: *seq,
             text: String::new(),
         });
@@ -96,10 +99,13 @@ fn a_steering_message_is_inherited_once_unless_the_own_steps_have_it() {
         step
     };
     let earlier = [steered(&[4]), step(1, 0), steered(&[4, 5])];
-    let inherited = Past::inherited_steering(&earlier, &[step(3, 0)]);
+    let inherited = AgentHistory::inherited_steering(&earlier, &[step(3, 0)]);
     assert_eq!(
         inherited.iter().map(|message| message.seq).collect::<Vec<_>>(),
         [4, 5]
     );
-    assert_eq!(Past::inherited_steering(&earlier, &[steered(&[4, 5, 6])]), []);
+    assert_eq!(
+        AgentHistory::inherited_steering(&earlier, &[steered(&[4, 5, 6])]),
+        []
+    );
 }

@@ -3,9 +3,9 @@
 
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::{Counted, ModelReply, StopReason, Usage};
+use anthill_contracts::ports::model::{ModelReply, StopReason, TokenCountSource, Usage};
 
-use super::{Ending, WORDS_CHARS_MAX};
+use super::{REFUSAL_CHARS_MAX, ReplyEnding};
 
 fn reply(stop: StopReason, text: &str, tokens_out: u64) -> ModelReply {
     ModelReply {
@@ -20,7 +20,7 @@ fn reply(stop: StopReason, text: &str, tokens_out: u64) -> ModelReply {
         },
         cost: Amount::ZERO,
         model: "m".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         thought_bytes: 0,
         state: None,
         ..ModelReply::default()
@@ -28,20 +28,22 @@ fn reply(stop: StopReason, text: &str, tokens_out: u64) -> ModelReply {
 }
 
 fn told(reply: &ModelReply) -> (ReasonCode, String) {
-    let failure = Ending::of(reply).failure(1000).expect("not to be asked again");
+    let failure = ReplyEnding::from_reply(reply)
+        .failure(1000)
+        .expect("not to be asked again");
     assert!(!failure.concerns_job, "another document may do better");
     (failure.reason, failure.detail)
 }
 
 #[test]
-fn a_reply_that_ended_by_itself_is_worth_asking_again() {
+fn a_normal_stop_is_not_a_failure() {
     for stop in [StopReason::End, StopReason::ToolCalls] {
-        assert_eq!(Ending::of(&reply(stop, "x", 5)).failure(1000), None);
+        assert_eq!(ReplyEnding::from_reply(&reply(stop, "x", 5)).failure(1000), None);
     }
 }
 
 #[test]
-fn a_cut_answer_names_the_key_only_where_its_limit_was_hit() {
+fn truncation_names_the_setting_only_if_it_was_hit() {
     let (reason, detail) = told(&reply(StopReason::Length, "{\"claims\": [", 1000));
     assert_eq!(reason, ReasonCode::AnswerCut);
     assert!(
@@ -54,7 +56,7 @@ fn a_cut_answer_names_the_key_only_where_its_limit_was_hit() {
         "{detail}"
     );
     let mut uncounted = reply(StopReason::Length, "{", 300);
-    uncounted.counted = Counted::Bound;
+    uncounted.counted = TokenCountSource::Bound;
     assert!(
         told(&uncounted).1.contains("raise `work.answer_tokens_max`"),
         "no provider counted the 300"
@@ -62,7 +64,7 @@ fn a_cut_answer_names_the_key_only_where_its_limit_was_hit() {
 }
 
 #[test]
-fn thoughts_that_used_the_answer_up_are_named() {
+fn tokens_exhausted_by_reasoning_are_reported() {
     let mut thinking = reply(StopReason::Length, "  ", 1000);
     thinking.thought_bytes = 1400;
     assert!(
@@ -75,7 +77,7 @@ fn thoughts_that_used_the_answer_up_are_named() {
 }
 
 #[test]
-fn refusals_and_filters_are_told_apart() {
+fn refusals_and_filters_are_distinguished() {
     let (reason, detail) = told(&reply(StopReason::Refusal, "I cannot\nhelp.", 5));
     assert_eq!(reason, ReasonCode::AnswerRefused);
     assert_eq!(detail, "AH0313: the model refused to answer: I cannot help.");
@@ -99,8 +101,8 @@ fn refusals_and_filters_are_told_apart() {
 }
 
 #[test]
-fn the_words_of_a_refusal_are_cut_at_the_bound() {
-    let whole = "ä".repeat(WORDS_CHARS_MAX);
+fn a_long_refusal_is_truncated() {
+    let whole = "ä".repeat(REFUSAL_CHARS_MAX);
     for (said, is_whole) in [(whole.clone(), true), (format!("{whole}ä"), false)] {
         let (_, detail) = told(&reply(StopReason::Refusal, &said, 5));
         assert_eq!(detail.ends_with(&whole), is_whole, "{detail}");

@@ -22,16 +22,16 @@ fn found(text: &str, passages: &[u64]) -> ToolOutput {
 
 /// Whether an agent with these outcomes is told that it has enough.
 fn is_over(outputs: &[ToolOutput]) -> bool {
-    let mut searches = Searches::default();
+    let mut searches = SearchTracker::default();
     for output in outputs {
-        searches.take(output);
+        searches.record(output);
     }
-    searches.are_over()
+    searches.is_answer_due()
 }
 
 #[test]
-fn searches_may_bring_nothing_new_up_to_the_bound() {
-    let most = BARREN_SEARCHES_MAX as usize;
+fn consecutive_fruitless_searches_are_limited() {
+    let most = FRUITLESS_SEARCHES_MAX as usize;
     // Other words around passages that are known bring nothing.
     let barren = |count: usize| (0..count).map(|number| found(&format!("search {number}"), &[1]));
     let with = |count| {
@@ -47,8 +47,8 @@ fn searches_may_bring_nothing_new_up_to_the_bound() {
 }
 
 #[test]
-fn text_counts_where_there_are_no_passages_and_failures_never() {
-    let most = BARREN_SEARCHES_MAX as usize;
+fn results_without_passages_compare_by_text_except_failures() {
+    let most = FRUITLESS_SEARCHES_MAX as usize;
     let texts: Vec<ToolOutput> = (0..9)
         .map(|number| found(&format!("{number} files"), &[]))
         .collect();
@@ -58,12 +58,12 @@ fn text_counts_where_there_are_no_passages_and_failures_never() {
 }
 
 #[test]
-fn an_agent_is_told_once() {
-    let mut searches = Searches::default();
-    for _ in 0..=BARREN_SEARCHES_MAX {
-        searches.take(&found("none", &[]));
+fn searching_is_ended_only_once() {
+    let mut searches = SearchTracker::default();
+    for _ in 0..=FRUITLESS_SEARCHES_MAX {
+        searches.record(&found("none", &[]));
     }
-    assert!(searches.end());
-    searches.take(&found("none", &[]));
-    assert!(!searches.are_over() && !searches.end());
+    assert!(searches.take_answer_due());
+    searches.record(&found("none", &[]));
+    assert!(!searches.is_answer_due() && !searches.take_answer_due());
 }

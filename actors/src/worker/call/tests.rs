@@ -27,12 +27,12 @@ fn check(take: Value, expected: Result<Value, &str>) {
         ("read".to_owned(), json!({ "lines": [1, 2] })),
         ("note".to_owned(), json!("late")),
     ]);
-    let found = arguments(&node, &tool(), &made, &json!({ "year": 2024 }));
+    let found = resolve_arguments(&node, &tool(), &made, &json!({ "year": 2024 }));
     assert_eq!(found.map(Value::Object), expected.map_err(str::to_owned));
 }
 
 #[test]
-fn arguments_are_given_or_taken() {
+fn arguments_are_literal_or_taken_from_sources() {
     check(
         json!({ "lines": "read#/lines", "year": "params#/year", "note": "note" }),
         Ok(json!({ "unit": "EUR", "lines": [1, 2], "year": 2024, "note": "late" })),
@@ -48,39 +48,45 @@ fn arguments_are_given_or_taken() {
 }
 
 /// What the program says when it is answered this, after it has asked for its call.
-fn said(answer: &Answer, makes_data: bool) -> Word {
-    let call = Call {
+fn said(answer: &RuntimeMessage, makes_data: bool) -> ProgramMessage {
+    let call = ToolCallRequest {
         key: String::new(),
         name: "sum".to_owned(),
         args: Map::new(),
         reason: String::new(),
     };
-    let mut program = OneCall::new(call.clone(), makes_data);
-    assert_eq!(program.word(b"{}"), (Duration::ZERO, Word::Tool(call)));
-    let (pause, word) = program.word(&serde_json::to_vec(answer).expect("an answer is JSON"));
+    let mut program = SingleCallProgram::new(call.clone(), makes_data);
+    assert_eq!(
+        program.respond(b"{}"),
+        (Duration::ZERO, ProgramMessage::Tool(call))
+    );
+    let (pause, word) = program.respond(&serde_json::to_vec(answer).expect("an answer is JSON"));
     assert_eq!(pause, Duration::ZERO, "{word:?}");
     word
 }
 
 /// A page that is busy is asked again, later each time, and not for ever.
 #[test]
-fn a_call_whose_outcome_is_unknown_is_made_again_after_a_pause() {
-    let call = Call {
+fn unknown_outcome_is_retried_after_a_delay() {
+    let call = ToolCallRequest {
         key: String::new(),
         name: "sum".to_owned(),
         args: Map::new(),
         reason: String::new(),
     };
-    let mut program = OneCall::new(call.clone(), true);
+    let mut program = SingleCallProgram::new(call.clone(), true);
     let late = serde_json::to_vec(&result(false, true, "it was late")).expect("an answer is JSON");
-    for pause in [Duration::ZERO].into_iter().chain(PAUSES) {
-        assert_eq!(program.word(&late), (pause, Word::Tool(call.clone())));
+    for pause in [Duration::ZERO].into_iter().chain(RETRY_DELAYS) {
+        assert_eq!(
+            program.respond(&late),
+            (pause, ProgramMessage::Tool(call.clone()))
+        );
     }
-    let (_, word) = program.word(&late);
+    let (_, word) = program.respond(&late);
     assert!(
         matches!(
             word,
-            Word::Fail(Failure {
+            ProgramMessage::Fail(ProgramFailure {
                 again: false,
                 pause: false,
                 ..
@@ -88,12 +94,12 @@ fn a_call_whose_outcome_is_unknown_is_made_again_after_a_pause() {
         ),
         "{word:?}"
     );
-    let all: Duration = PAUSES.into_iter().sum();
+    let all: Duration = RETRY_DELAYS.into_iter().sum();
     assert!(all < Duration::from_secs(SECONDS_MAX.into()));
 }
 
-fn result(ok: bool, unknown: bool, text: &str) -> Answer {
-    Answer::Result {
+fn result(ok: bool, unknown: bool, text: &str) -> RuntimeMessage {
+    RuntimeMessage::Result {
         ok,
         text: text.to_owned(),
         unknown,
@@ -102,9 +108,9 @@ fn result(ok: bool, unknown: bool, text: &str) -> Answer {
 }
 
 #[test]
-fn the_result_of_the_call_is_the_work() {
+fn the_call_result_is_the_output() {
     let failed = |message: &str| {
-        Word::Fail(Failure {
+        ProgramMessage::Fail(ProgramFailure {
             again: false,
             pause: false,
             message: message.to_owned(),
@@ -118,11 +124,15 @@ fn the_result_of_the_call_is_the_work() {
         (
             result(true, false, "{\"sum\":3}"),
             true,
-            Word::Finish(json!({ "sum": 3 })),
+            ProgramMessage::Finish(json!({ "sum": 3 })),
         ),
-        (result(true, false, "3"), false, Word::Finish(json!("3"))),
+        (
+            result(true, false, "3"),
+            false,
+            ProgramMessage::Finish(json!("3")),
+        ),
         (result(false, false, "no such unit"), true, failed("no such unit")),
-        (Answer::Rejected(vec![flaw]), false, failed("too short")),
+        (RuntimeMessage::Rejected(vec![flaw]), false, failed("too short")),
     ];
     for (answer, makes_data, expected) in table {
         assert_eq!(said(&answer, makes_data), expected);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Trust};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust};
 use anthill_contracts::job::event::JobEvent;
 use http::HeaderValue;
 
@@ -28,7 +28,7 @@ fn job() -> OneJob {
             key: ToolCallId::derive(StepId::derive(owner, number), "post_artifact", "{}"),
             contract: "notes".to_owned(),
             model: "none".to_owned(),
-            trust: Trust::External,
+            trust: ContentTrust::External,
             change: None,
         };
         frame.events.push(JobEvent::ArtifactPosted {
@@ -53,7 +53,7 @@ async fn followed(job: OneJob, seen: Option<&str>) -> Answered {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_was_cut_off_goes_on_behind_the_last_version() {
+async fn a_subscription_resumes_after_the_last_seen_version() {
     for (seen, expected) in [
         (None, &["1.2", "2.2", "3.2", "5.0"][..]),
         (Some("1.1"), &["1.2", "2.2", "3.2", "5.0"]),
@@ -76,7 +76,7 @@ async fn a_subscriber_that_was_cut_off_goes_on_behind_the_last_version() {
 
 /// It comes back with the id of the last event, and would hear of the versions in that frame once more.
 #[tokio::test]
-async fn a_subscriber_keeps_its_place_where_nothing_can_be_read() {
+async fn subscriber_keeps_its_position_if_nothing_is_read() {
     let unread = OneJob {
         frames: Vec::new(),
         ..job()
@@ -94,12 +94,12 @@ async fn compared_with_itself(bytes: usize) -> Result<Response, Problem> {
     };
     let job_id = job.row.job_id;
     let digest = job.body.digest();
-    let at = InPath(BodyPath { job_id, digest });
+    let at = InPath(BlobPath { job_id, digest });
     diff(Arc::new(job).session(), at, InQuery(DiffQuery { from: digest })).await
 }
 
 #[tokio::test]
-async fn bodies_are_compared_up_to_the_bound() {
+async fn diff_rejects_oversized_blobs() {
     let same = compared_with_itself(DIFF_BYTES_MAX)
         .await
         .expect("it is short enough");
@@ -111,9 +111,9 @@ async fn bodies_are_compared_up_to_the_bound() {
 }
 
 #[test]
-fn what_differs_is_told_by_lines() {
+fn differences_are_returned_as_a_unified_diff() {
     let [older, newer] = ["one\ntwo\n", "one\nthree\n"].map(|text| Blob::new(text.as_bytes()));
-    let told = compared(older.digest(), &older, newer.digest(), &newer);
+    let told = unified_diff(older.digest(), &older, newer.digest(), &newer);
     let expected = format!(
         "--- {}\n+++ {}\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n",
         older.digest(),

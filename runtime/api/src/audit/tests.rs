@@ -6,15 +6,15 @@ use super::*;
 use crate::testing::{Answered, Behind, OneJob, WALK_TIME};
 
 #[tokio::test(start_paused = true)]
-async fn a_report_that_takes_long_is_one_that_a_client_waits_for() {
-    let signs = WALK_TIME.saturating_sub(AT_ONCE).as_secs() / SILENCE_MAX.as_secs();
+async fn a_slow_report_sends_keepalive_whitespace() {
+    let signs = WALK_TIME.saturating_sub(STREAM_AFTER).as_secs() / KEEP_ALIVE_INTERVAL.as_secs();
     for (behind, expected) in [(Behind::End, 0), (Behind::Silence, signs)] {
         let job = OneJob {
             behind,
             ..OneJob::new(1, 1)
         };
-        let room = Arc::new(Shares::new(1));
-        let all = InQuery(WalkQuery::default());
+        let room = Arc::new(TenantSemaphores::new(1));
+        let all = InQuery(VerifyJournalsQuery::default());
         let answer = verify(room, Arc::new(job).session(), all).await;
         let answered = Answered::of(answer.expect("it is sound")).await;
         assert_eq!(answered.status, StatusCode::OK);
@@ -26,8 +26,8 @@ async fn a_report_that_takes_long_is_one_that_a_client_waits_for() {
 
 /// Others would wait for all of them.
 #[tokio::test(start_paused = true)]
-async fn a_tenant_has_one_audit_at_once() {
-    let under_way = Arc::new(Shares::new(AUDITS_OF_TENANT_MAX));
+async fn a_tenant_runs_one_audit_at_a_time() {
+    let under_way = Arc::new(TenantSemaphores::new(AUDITS_PER_TENANT_MAX));
     let ask = async |tenant: &str| {
         let job = OneJob {
             behind: Behind::Silence,
@@ -35,7 +35,11 @@ async fn a_tenant_has_one_audit_at_once() {
         };
         let mut session = Arc::new(job).session();
         session.caller.tenant = Some(tenant.parse::<TenantId>().expect("a tenant"));
-        let answer = verify(Arc::clone(&under_way), session, InQuery(WalkQuery::default()));
+        let answer = verify(
+            Arc::clone(&under_way),
+            session,
+            InQuery(VerifyJournalsQuery::default()),
+        );
         answer.await.expect("it is sound")
     };
     let first = ask("web").await;

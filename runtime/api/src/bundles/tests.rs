@@ -9,7 +9,7 @@ use crate::route::router;
 use crate::testing::{OneJob, ask, request};
 
 #[tokio::test]
-async fn a_bundle_is_taken_up_to_its_bound() {
+async fn an_oversized_bundle_is_rejected() {
     for (bytes, code) in [
         (BUNDLE_BYTES_MAX, &codes::REQUEST_INVALID),
         (BUNDLE_BYTES_MAX + 1, &codes::FILE_TOO_LARGE),

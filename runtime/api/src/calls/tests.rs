@@ -38,7 +38,7 @@ async fn pages(list: &str) -> Value {
 
 /// The job returns at most three calls at once, as a service does whose page is full in bytes.
 #[tokio::test]
-async fn a_short_page_is_not_taken_for_the_last() {
+async fn a_short_page_does_not_end_the_list() {
     assert_eq!(pages("/v1/effects?limit=100").await, json!([[0, 1, 2], [3, 4]]));
     assert_eq!(pages("/v1/effects?state=done").await, json!([[0, 2, 3]]));
     assert_eq!(pages("/v1/approvals?limit=1").await, json!([[1], [4]]));

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
 
-use crate::events::{Stopping, stopped, streamed};
+use crate::events::{Stopping, sse_response, stopped};
 
 pub(super) fn reply_id(to: u64) -> String {
     format!("reply-{to}")
@@ -21,10 +21,10 @@ pub(super) fn response(
     can_withdraw: bool,
     stopping: Stopping,
 ) -> Response {
-    let reply = Reply {
+    let reply = ReplyEncoder {
         to,
         can_withdraw,
-        ..Reply::default()
+        ..ReplyEncoder::default()
     };
     let start = json!({ "type": "start", "messageId": reply_id(to), "messageMetadata": { "to": to, "status": "running" } });
     let rest = stream::unfold(
@@ -34,7 +34,7 @@ pub(super) fn response(
                 return None;
             }
             match updates.next().await {
-            Some(Ok(update)) => reply.take(update),
+            Some(Ok(update)) => reply.apply(update),
             _ => reply.end(json!({ "type": "error", "errorText": "The connection was interrupted. Reload the chat." })),
         }
             Some((stream::iter(std::mem::take(&mut reply.chunks)), (reply, updates)))
@@ -46,13 +46,13 @@ pub(super) fn response(
         .chain(stream::iter(["[DONE]".to_owned()]));
     (
         [("x-vercel-ai-ui-message-stream", "v1")],
-        streamed(lines.map(|line| Ok(format!("data: {line}\n\n").into()))),
+        sse_response(lines.map(|line| Ok(format!("data: {line}\n\n").into()))),
     )
         .into_response()
 }
 
 #[derive(Default)]
-struct Reply {
+struct ReplyEncoder {
     to: u64,
     can_withdraw: bool,
     /// The text sent so far in the open text part.
@@ -61,20 +61,20 @@ struct Reply {
     has_ended: bool,
 }
 
-impl Reply {
-    fn take(&mut self, update: ConversationUpdate) {
+impl ReplyEncoder {
+    fn apply(&mut self, update: ConversationUpdate) {
         match update {
             ConversationUpdate::Text(to, change) if to == self.to => {
                 let mut text = self.sent.clone();
                 change.apply(&mut text);
-                self.show(text);
+                self.set_text(text);
             }
             ConversationUpdate::Text(..) => {}
             ConversationUpdate::Entry(entry) => match entry.event {
                 ConversationEvent::Waiting { .. } => self.set_status("waiting"),
                 ConversationEvent::Reply { to, end } if to == self.to => {
                     // A message that joined a running turn gets no text here, because that turn has its own stream.
-                    self.show(if end.steered.contains(&to) {
+                    self.set_text(if end.steered.contains(&to) {
                         String::new()
                     } else {
                         end.shown()
@@ -94,7 +94,7 @@ impl Reply {
         }
     }
 
-    fn show(&mut self, text: String) {
+    fn set_text(&mut self, text: String) {
         let change = TextChange::between(&self.sent, &text);
         if change.replaces {
             self.chunks.push(json!({ "type": "text-end", "id": "text", "providerMetadata": { "anthill": { "withdrawn": true } } }));
@@ -134,12 +134,12 @@ mod tests {
     #[test]
     fn version_6_gets_a_mark_instead_of_a_reset() {
         for can_withdraw in [false, true] {
-            let mut reply = Reply {
+            let mut reply = ReplyEncoder {
                 can_withdraw,
-                ..Reply::default()
+                ..ReplyEncoder::default()
             };
-            reply.show("wrong".to_owned());
-            reply.show("right".to_owned());
+            reply.set_text("wrong".to_owned());
+            reply.set_text("right".to_owned());
             assert_eq!(reply.chunks[2]["providerMetadata"]["anthill"]["withdrawn"], true);
             assert_eq!(
                 reply.chunks[3]["type"],

@@ -5,102 +5,106 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow};
 use anthill_contracts::ports::rollouts::{Rollout, RolloutControl, RolloutRequest, ShadowReport};
+use anthill_contracts::ports::services::{BundleControl, BundleRow, PortFuture};
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 
-use super::exchange::Exchange;
+use super::transport::DaemonTransport;
 use crate::wire::{Abort, Promotion, TAR};
 
 /// The bundles that a key can access.
-pub(super) struct Bundles(pub(super) Exchange);
+pub(super) struct BundlesClient(pub(super) DaemonTransport);
 
-impl BundleControl for Bundles {
-    fn list(&self) -> Answer<'_, Vec<BundleRow>> {
-        Box::pin(self.0.all::<BundleRow>("/v1/bundles"))
+impl BundleControl for BundlesClient {
+    fn list(&self) -> PortFuture<'_, Vec<BundleRow>> {
+        Box::pin(self.0.fetch_all::<BundleRow>("/v1/bundles"))
     }
 
-    fn show(&self, name: String) -> Answer<'_, Bundle> {
+    fn show(&self, name: String) -> PortFuture<'_, Bundle> {
         Box::pin(async move {
-            let request = self.0.request(Method::GET, &path_of(&name)?);
-            self.0.answer::<Bundle>(request).await
+            let request = self.0.request(Method::GET, &bundle_path(&name)?);
+            self.0.fetch_json::<Bundle>(request).await
         })
     }
 
-    fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow> {
+    fn push(&self, archive: Vec<u8>) -> PortFuture<'_, BundleRow> {
         let request = self.0.request(Method::POST, "/v1/bundles");
         let request = request.header(CONTENT_TYPE, TAR).body(archive);
-        Box::pin(self.0.answer::<BundleRow>(request))
+        Box::pin(self.0.fetch_json::<BundleRow>(request))
     }
 
-    fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow> {
+    fn promote(&self, name: String, address: Digest) -> PortFuture<'_, BundleRow> {
         Box::pin(async move {
-            let request = self
-                .0
-                .post(&format!("{}/promote", path_of(&name)?), &Promotion { address })?;
-            self.0.answer::<BundleRow>(request).await
+            let request = self.0.post(
+                &format!("{}/promote", bundle_path(&name)?),
+                &Promotion { address },
+            )?;
+            self.0.fetch_json::<BundleRow>(request).await
         })
     }
 
-    fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
+    fn rollback(&self, name: String) -> PortFuture<'_, BundleRow> {
         Box::pin(async move {
             let request = self
                 .0
-                .request(Method::POST, &format!("{}/rollback", path_of(&name)?));
-            self.0.answer::<BundleRow>(request).await
+                .request(Method::POST, &format!("{}/rollback", bundle_path(&name)?));
+            self.0.fetch_json::<BundleRow>(request).await
         })
     }
 
-    fn remove(&self, name: String) -> Answer<'_, ()> {
+    fn remove(&self, name: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
-            let request = self.0.request(Method::DELETE, &path_of(&name)?);
-            self.0.answer::<()>(request).await
+            let request = self.0.request(Method::DELETE, &bundle_path(&name)?);
+            self.0.fetch_json::<()>(request).await
         })
     }
 }
 
-impl RolloutControl for Bundles {
-    fn list(&self) -> Answer<'_, Vec<Rollout>> {
-        Box::pin(self.0.all::<Rollout>("/v1/rollouts"))
+impl RolloutControl for BundlesClient {
+    fn list(&self) -> PortFuture<'_, Vec<Rollout>> {
+        Box::pin(self.0.fetch_all::<Rollout>("/v1/rollouts"))
     }
 
-    fn start(&self, bundle: String, request: RolloutRequest) -> Answer<'_, Rollout> {
+    fn start(&self, bundle: String, request: RolloutRequest) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
             self.0
-                .answer(self.0.post(&format!("{}/rollout", path_of(&bundle)?), &request)?)
-                .await
-        })
-    }
-
-    fn advance(&self, bundle: String) -> Answer<'_, Rollout> {
-        Box::pin(async move {
-            self.0
-                .answer(
+                .fetch_json(
                     self.0
-                        .request(Method::POST, &format!("{}/rollout/advance", path_of(&bundle)?)),
+                        .post(&format!("{}/rollout", bundle_path(&bundle)?), &request)?,
                 )
                 .await
         })
     }
 
-    fn abort(&self, bundle: String, because: String) -> Answer<'_, Rollout> {
+    fn advance(&self, bundle: String) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
             self.0
-                .answer(self.0.post(
-                    &format!("{}/rollout/abort", path_of(&bundle)?),
+                .fetch_json(self.0.request(
+                    Method::POST,
+                    &format!("{}/rollout/advance", bundle_path(&bundle)?),
+                ))
+                .await
+        })
+    }
+
+    fn abort(&self, bundle: String, because: String) -> PortFuture<'_, Rollout> {
+        Box::pin(async move {
+            self.0
+                .fetch_json(self.0.post(
+                    &format!("{}/rollout/abort", bundle_path(&bundle)?),
                     &Abort { because },
                 )?)
                 .await
         })
     }
 
-    fn shadow_report(&self, bundle: String) -> Answer<'_, ShadowReport> {
+    fn shadow_report(&self, bundle: String) -> PortFuture<'_, ShadowReport> {
         Box::pin(async move {
             self.0
-                .answer(
+                .fetch_json(
                     self.0
-                        .request(Method::GET, &format!("{}/rollout/shadow", path_of(&bundle)?)),
+                        .request(Method::GET, &format!("{}/rollout/shadow", bundle_path(&bundle)?)),
                 )
                 .await
         })
@@ -108,7 +112,7 @@ impl RolloutControl for Bundles {
 }
 
 /// Returns a bundle's URL path. The name is validated, because a dot or a slash could select a different route.
-fn path_of(name: &str) -> Result<String, UserError> {
+fn bundle_path(name: &str) -> Result<String, UserError> {
     if name.splitn(2, '@').all(is_name) {
         return Ok(format!("/v1/bundles/{name}"));
     }

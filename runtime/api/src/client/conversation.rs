@@ -14,9 +14,9 @@ use reqwest::{Method, Response};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Client;
+use super::DaemonClient;
 use super::events::{Event, EventReader};
-use super::exchange::Exchange;
+use super::transport::DaemonTransport;
 use crate::wire::Page;
 
 /// The delay before a broken stream is reopened.
@@ -25,16 +25,16 @@ const RECONNECT_WAIT: Duration = Duration::from_millis(200);
 /// The client of one conversation.
 #[derive(Clone)]
 pub struct ConversationClient {
-    exchange: Exchange,
+    transport: DaemonTransport,
     path: String,
 }
 
-impl Client {
+impl DaemonClient {
     /// Returns the client of a conversation, which need not exist yet.
     pub fn conversation(&self, tenant: Option<TenantId>, key: &str) -> Result<ConversationClient, UserError> {
         check_label("key", key)?;
         Ok(ConversationClient {
-            exchange: self.exchange.of_tenant(tenant),
+            transport: self.transport.for_tenant(tenant),
             path: format!("/v1/conversations/{}", utf8_percent_encode(key, NON_ALPHANUMERIC)),
         })
     }
@@ -43,23 +43,23 @@ impl Client {
 impl ConversationClient {
     /// Sends a message, and returns its entry.
     pub async fn send(&self, message: &NewMessage) -> Result<ConversationEntry, UserError> {
-        self.exchange
-            .answer(self.exchange.post(&format!("{}/messages", self.path), message)?)
+        self.transport
+            .fetch_json(self.transport.post(&format!("{}/messages", self.path), message)?)
             .await
     }
 
     /// Returns the conversation's state.
     pub async fn show(&self) -> Result<ConversationRow, UserError> {
-        self.exchange
-            .answer(self.exchange.request(Method::GET, &self.path))
+        self.transport
+            .fetch_json(self.transport.request(Method::GET, &self.path))
             .await
     }
 
     /// Returns the entries that `query` selects.
     pub async fn entries(&self, query: EntryQuery) -> Result<Vec<ConversationEntry>, UserError> {
         let page: Page<_> = self
-            .exchange
-            .answer(self.exchange.get(&format!("{}/entries", self.path), &query)?)
+            .transport
+            .fetch_json(self.transport.get(&format!("{}/entries", self.path), &query)?)
             .await?;
         Ok(page.rows)
     }
@@ -67,7 +67,7 @@ impl ConversationClient {
     /// Streams live text and the entries that follow `after`. It connects when first polled, and reconnects if the
     /// connection breaks.
     pub fn watch(&self, after: u64) -> ConversationUpdates {
-        let watch = Watch {
+        let watch = ConversationWatcher {
             client: self.clone(),
             after,
             response: None,
@@ -81,9 +81,9 @@ impl ConversationClient {
 
     /// Cancels the current turn.
     pub async fn stop(&self) -> Result<(), UserError> {
-        self.exchange
-            .answer(
-                self.exchange
+        self.transport
+            .fetch_json(
+                self.transport
                     .request(Method::POST, &format!("{}/stop", self.path)),
             )
             .await
@@ -91,19 +91,21 @@ impl ConversationClient {
 }
 
 /// A reader of a conversation's stream.
-struct Watch {
+struct ConversationWatcher {
     client: ConversationClient,
     after: u64,
     response: Option<Response>,
     events: EventReader,
 }
 
-impl Watch {
+impl ConversationWatcher {
     async fn next(&mut self) -> Result<ConversationUpdate, UserError> {
-        let ConversationClient { exchange, path } = &self.client;
+        let ConversationClient { transport, path } = &self.client;
         loop {
-            while let Some(event) = self.events.take() {
-                if let Some(update) = update_of(&event).map_err(|error| exchange.not_understood(&error))? {
+            while let Some(event) = self.events.pop() {
+                if let Some(update) =
+                    decode_update(&event).map_err(|error| transport.invalid_response(&error))?
+                {
                     if let Ok(ConversationUpdate::Entry(entry)) = &update {
                         self.after = entry.seq;
                     }
@@ -111,14 +113,14 @@ impl Watch {
                 }
             }
             let Some(response) = &mut self.response else {
-                let request = exchange.get(&format!("{path}/events"), &json!({ "after": self.after }))?;
-                self.response = Some(exchange.send(request).await?);
+                let request = transport.get(&format!("{path}/events"), &json!({ "after": self.after }))?;
+                self.response = Some(transport.send(request).await?);
                 continue;
             };
-            if let Ok(Some(bytes)) = exchange.chunk(response).await {
+            if let Ok(Some(bytes)) = transport.chunk(response).await {
                 self.events
                     .push(&bytes)
-                    .map_err(|error| exchange.not_understood(&error))?;
+                    .map_err(|error| transport.invalid_response(&error))?;
             } else {
                 self.response = None;
                 self.events = EventReader::default();
@@ -129,24 +131,24 @@ impl Watch {
 }
 
 /// Decodes an event. Returns `None` for an unknown kind, which a newer daemon may send.
-fn update_of(event: &Event) -> serde_json::Result<Option<Result<ConversationUpdate, UserError>>> {
+fn decode_update(event: &Event) -> serde_json::Result<Option<Result<ConversationUpdate, UserError>>> {
     #[derive(Deserialize)]
-    struct Text {
+    struct TextEventTarget {
         to: u64,
     }
     #[derive(Deserialize)]
-    struct Problem {
+    struct ProblemEvent {
         code: String,
         detail: String,
     }
     Ok(Some(match event.name.as_str() {
         "entry" => Ok(ConversationUpdate::Entry(serde_json::from_slice(&event.data)?)),
         "text" => {
-            let Text { to } = serde_json::from_slice(&event.data)?;
+            let TextEventTarget { to } = serde_json::from_slice(&event.data)?;
             Ok(ConversationUpdate::Text(to, serde_json::from_slice(&event.data)?))
         }
         "problem" => {
-            let Problem { code, detail } = serde_json::from_slice(&event.data)?;
+            let ProblemEvent { code, detail } = serde_json::from_slice(&event.data)?;
             Err(UserError::new(
                 codes::find(&code).unwrap_or(&codes::ANSWER_UNKNOWN),
                 detail,

@@ -29,7 +29,7 @@ pub(super) struct EventReader {
     event: Event,
     /// Whether the current event has a `data` field, even an empty one.
     has_data: bool,
-    whole: VecDeque<Event>,
+    complete: VecDeque<Event>,
 }
 
 impl EventReader {
@@ -48,8 +48,8 @@ impl EventReader {
     }
 
     /// Returns the next complete event. An event that the end of the stream cut off is never returned.
-    pub(super) fn take(&mut self) -> Option<Event> {
-        self.whole.pop_front()
+    pub(super) fn pop(&mut self) -> Option<Event> {
+        self.complete.pop_front()
     }
 
     fn end_line(&mut self) {
@@ -59,7 +59,7 @@ impl EventReader {
         if line.is_empty() {
             let event = std::mem::take(&mut self.event);
             if std::mem::take(&mut self.has_data) {
-                self.whole.push_back(event);
+                self.complete.push_back(event);
             }
             return;
         }

@@ -13,15 +13,15 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::time;
 
-use super::exchange::{cause_of, has_room, is_loopback};
+use super::transport::{fits_limit, is_loopback, root_cause};
 
 /// The path of the discovery document, relative to the issuer's URL.
-const DISCOVERY: &str = "/.well-known/openid-configuration";
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 
 /// The timeout for fetching the discovery document and the keys together. Other requests get twice as long.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum length at which a provider's error is shown.
 const ERROR_CHARS_MAX: usize = 400;
@@ -50,20 +50,20 @@ pub struct SignInEndpoints {
     pub authorization: Url,
     token: Url,
     /// The ways to send a client's secret, in the order in which they are tried.
-    secret_places: [SecretPlace; 2],
+    auth_methods: [ClientAuthMethod; 2],
     http: Client,
 }
 
 /// The `client_secret_basic` or the `client_secret_post` method.
 #[derive(Clone, Copy)]
-enum SecretPlace {
+enum ClientAuthMethod {
     Header,
     Form,
 }
 
 /// The response of a token endpoint.
 #[derive(Deserialize)]
-pub struct Tokens {
+pub struct OAuthTokens {
     pub id_token: Option<String>,
     pub access_token: Option<String>,
     pub refresh_token: Option<String>,
@@ -72,20 +72,20 @@ pub struct Tokens {
 /// Returns an issuer's endpoints for signing in.
 pub async fn sign_in_endpoints(issuer: &str) -> Result<SignInEndpoints, String> {
     let (http, document) = discover(issuer).await?;
-    let discovery = checked(&document, issuer)?;
+    let discovery = parse_discovery(&document, issuer)?;
     let endpoint = |address: Option<String>| {
-        address_of(&address.ok_or_else(|| format!("the issuer `{issuer}` offers no sign-in"))?)
+        secure_url(&address.ok_or_else(|| format!("the issuer `{issuer}` offers no sign-in"))?)
     };
     let methods = discovery
         .token_endpoint_auth_methods_supported
         .unwrap_or_default();
     let offers = |wanted: &str| methods.iter().any(|method| method == wanted);
-    let mut secret_places = [SecretPlace::Header, SecretPlace::Form];
+    let mut auth_methods = [ClientAuthMethod::Header, ClientAuthMethod::Form];
     if offers("client_secret_post") && !offers("client_secret_basic") {
-        secret_places.reverse();
+        auth_methods.reverse();
     }
     Ok(SignInEndpoints {
-        secret_places,
+        auth_methods,
         authorization: endpoint(discovery.authorization_endpoint)?,
         token: endpoint(discovery.token_endpoint)?,
         http,
@@ -99,8 +99,8 @@ impl SignInEndpoints {
         grant: &[(&str, &str)],
         client_id: &str,
         secret: Option<&str>,
-    ) -> Result<Tokens, String> {
-        let [first, second] = self.secret_places;
+    ) -> Result<OAuthTokens, String> {
+        let [first, second] = self.auth_methods;
         let mut response = send(self.request(grant, client_id, secret, first), &self.token).await;
         // A provider may offer both methods, and allow each client only one.
         if let Err(problem) = &response
@@ -123,12 +123,12 @@ impl SignInEndpoints {
         grant: &[(&str, &str)],
         client_id: &str,
         secret: Option<&str>,
-        place: SecretPlace,
+        place: ClientAuthMethod,
     ) -> RequestBuilder {
         let encoded = |text: &str| utf8_percent_encode(text, FORM_ESCAPED).to_string();
         let mut request = self.http.post(self.token.clone());
         let mut form = grant.to_vec();
-        if let (Some(secret), SecretPlace::Header) = (secret, place) {
+        if let (Some(secret), ClientAuthMethod::Header) = (secret, place) {
             request = request.basic_auth(encoded(client_id), Some(encoded(secret)));
         } else {
             form.push(("client_id", client_id));
@@ -147,10 +147,10 @@ impl SignInEndpoints {
 /// Returns the claims that an issuer's `userinfo` endpoint has for an access token, or `None` without such an endpoint.
 pub async fn userinfo(issuer: &str, access_token: &str) -> Result<Option<Map<String, Value>>, String> {
     let (http, document) = discover(issuer).await?;
-    let Some(address) = checked(&document, issuer)?.userinfo_endpoint else {
+    let Some(address) = parse_discovery(&document, issuer)?.userinfo_endpoint else {
         return Ok(None);
     };
-    let address = address_of(&address)?;
+    let address = secure_url(&address)?;
     let response = send(http.get(address.clone()).bearer_auth(access_token), &address).await;
     let body = response.map_err(|problem| problem.replace(access_token, "[redacted]"))?;
     serde_json::from_slice(&body)
@@ -169,16 +169,16 @@ pub fn oauth_error(code: &str, description: &str) -> String {
 
 /// Rejects an issuer's address if its keys could be replaced in transit.
 pub fn check_issuer(issuer: &str) -> Result<(), String> {
-    address_of(issuer).map(drop)
+    secure_url(issuer).map(drop)
 }
 
 /// Fetches an issuer's JSON Web Key Set, with a timeout of 5 seconds.
 pub async fn signing_keys(issuer: &str) -> Result<Vec<u8>, String> {
-    let answer = time::timeout(ANSWER_TIME, read(issuer)).await;
-    answer.unwrap_or_else(|_| Err(format!("no response from `{issuer}` within {ANSWER_TIME:?}")))
+    let answer = time::timeout(FETCH_TIMEOUT, fetch_keys(issuer)).await;
+    answer.unwrap_or_else(|_| Err(format!("no response from `{issuer}` within {FETCH_TIMEOUT:?}")))
 }
 
-async fn read(issuer: &str) -> Result<Vec<u8>, String> {
+async fn fetch_keys(issuer: &str) -> Result<Vec<u8>, String> {
     let (http, document) = discover(issuer).await?;
     let keys = keys_address(&document, issuer)?;
     send(http.get(keys.clone()), &keys).await
@@ -186,14 +186,14 @@ async fn read(issuer: &str) -> Result<Vec<u8>, String> {
 
 /// Returns a client for an issuer, and its discovery document.
 async fn discover(issuer: &str) -> Result<(Client, Vec<u8>), String> {
-    let http = client(&address_of(issuer)?)?;
-    let discovery = address_of(&format!("{}{DISCOVERY}", issuer.trim_end_matches('/')))?;
+    let http = client(&secure_url(issuer)?)?;
+    let discovery = secure_url(&format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/')))?;
     let document = send(http.get(discovery.clone()), &discovery).await?;
     Ok((http, document))
 }
 
 /// Parses a URL that cannot be impersonated in transit: HTTPS, or HTTP on a loopback address.
-fn address_of(text: &str) -> Result<Url, String> {
+fn secure_url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).ok();
     let is_safe = |url: &Url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url));
     url.filter(is_safe).ok_or_else(|| {
@@ -203,11 +203,11 @@ fn address_of(text: &str) -> Result<Url, String> {
 
 /// Returns the address of an issuer's keys.
 fn keys_address(document: &[u8], issuer: &str) -> Result<Url, String> {
-    address_of(&checked(document, issuer)?.jwks_uri)
+    secure_url(&parse_discovery(document, issuer)?.jwks_uri)
 }
 
 /// Parses a discovery document, and rejects one that was written for another issuer.
-fn checked(document: &[u8], issuer: &str) -> Result<Discovery, String> {
+fn parse_discovery(document: &[u8], issuer: &str) -> Result<Discovery, String> {
     let discovery: Discovery = serde_json::from_slice(document)
         .map_err(|error| format!("invalid discovery document of the issuer `{issuer}`: {error}"))?;
     if discovery.issuer != issuer {
@@ -237,11 +237,11 @@ fn client(issuer: &Url) -> Result<Client, String> {
 
 /// Sends a request and returns the whole body of a successful response.
 async fn send(request: RequestBuilder, address: &Url) -> Result<Vec<u8>, String> {
-    let lost = |error: reqwest::Error| format!("no response from `{address}`: {}", cause_of(&error));
-    let mut answer = request.timeout(2 * ANSWER_TIME).send().await.map_err(lost)?;
+    let lost = |error: reqwest::Error| format!("no response from `{address}`: {}", root_cause(&error));
+    let mut answer = request.timeout(2 * FETCH_TIMEOUT).send().await.map_err(lost)?;
     let mut document = Vec::new();
     while let Some(more) = answer.chunk().await.map_err(lost)? {
-        if !has_room(document.len(), more.len(), DOCUMENT_BYTES_MAX) {
+        if !fits_limit(document.len(), more.len(), DOCUMENT_BYTES_MAX) {
             return Err(format!(
                 "invalid response from `{address}`: the body exceeds {DOCUMENT_BYTES_MAX} bytes"
             ));

@@ -7,10 +7,11 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, TaskId, TenantId, ToolCallId};
-use anthill_contracts::job::budget::Limits;
-use anthill_contracts::job::call::{Resolution, Verdict};
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::budget::BudgetLimits;
+use anthill_contracts::job::call::{ApprovalVerdict, Resolution};
+use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::provenance::ForkRequest;
@@ -18,13 +19,12 @@ use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::supervision::JobRestarts;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
-use anthill_contracts::ports::colony::{
-    Answer, JobControl, JobReads, JobUpdates, JobView, Resumption, Submission,
+use anthill_contracts::ports::services::{
+    JobControl, JobReads, JobUpdates, JobView, PortFuture, Resumption, Submission,
 };
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 use anthill_contracts::trace::TRACEPARENT;
@@ -32,29 +32,29 @@ use reqwest::{Method, RequestBuilder};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::exchange::Exchange;
+use super::transport::DaemonTransport;
 use super::watch;
 use crate::actors::{ActorChoice, ActorsQuery};
 use crate::problem::UNCERTAIN;
 use crate::wire::{
-    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED, Reply, RowsQuery,
-    Submitted, WalkQuery,
+    ApproveBody, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED, RowsQuery,
+    SubmitResponse, TaskReplyBody, VerifyJournalsQuery,
 };
 
 /// The number of jobs listed if no limit is given.
-const JOBS: usize = 100;
+const DEFAULT_JOB_ROWS: usize = 100;
 
 /// The delays between retries of a submission whose connection failed or whose outcome is uncertain.
-const REPEATS: [Duration; 3] = [
+const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
     Duration::from_secs(4),
 ];
 
 /// The jobs that a key can access.
-pub(super) struct Jobs(pub(super) Exchange);
+pub(super) struct JobsClient(pub(super) DaemonTransport);
 
-impl Jobs {
+impl JobsClient {
     /// Fetches the rows of an append-only list, starting at `from`.
     async fn rows<T: DeserializeOwned>(
         &self,
@@ -64,13 +64,13 @@ impl Jobs {
     ) -> Result<Vec<T>, UserError> {
         let page = |next: Option<&str>, limit| {
             let from = match next {
-                Some(place) => Some(self.place(place)?),
+                Some(place) => Some(self.parse_cursor(place)?),
                 None => from,
             };
             let limit = Some(limit);
             self.0.get(&path, &RowsQuery { from, limit })
         };
-        self.0.walked(rows_max, page).await
+        self.0.fetch_pages(rows_max, page).await
     }
 
     /// Fetches the rows at `positions` in one of a job's lists.
@@ -88,11 +88,11 @@ impl Jobs {
 
     /// Fetches a list, restricted to a tenant if one is given. The list is empty for a tenant that the key cannot
     /// access.
-    async fn of_tenant<T: DeserializeOwned>(
+    async fn list_for_tenant<T: DeserializeOwned>(
         &self,
         tenant: Option<&TenantId>,
         rows_max: usize,
-        page: impl Fn(&Exchange, Option<&str>, u32) -> Result<RequestBuilder, UserError> + Send + Sync,
+        page: impl Fn(&DaemonTransport, Option<&str>, u32) -> Result<RequestBuilder, UserError> + Send + Sync,
     ) -> Result<Vec<T>, UserError> {
         if self
             .0
@@ -102,8 +102,8 @@ impl Jobs {
         {
             return Ok(Vec::new());
         }
-        let exchange = self.0.of_tenant(tenant.or(self.0.tenant()).cloned());
-        let rows = exchange.walked(rows_max, |next, limit| page(&exchange, next, limit));
+        let exchange = self.0.for_tenant(tenant.or(self.0.tenant()).cloned());
+        let rows = exchange.fetch_pages(rows_max, |next, limit| page(&exchange, next, limit));
         match rows.await {
             Err(problem) if problem.code == &codes::CALLER_REFUSED && tenant.is_some() => Ok(Vec::new()),
             rows => rows,
@@ -111,25 +111,25 @@ impl Jobs {
     }
 
     /// Parses the daemon's cursor for the next page.
-    fn place<T: std::str::FromStr>(&self, text: &str) -> Result<T, UserError> {
+    fn parse_cursor<T: std::str::FromStr>(&self, text: &str) -> Result<T, UserError> {
         let place = text.parse();
         place.map_err(|_| {
             self.0
-                .not_understood(&format!("invalid next-page cursor `{text}`"))
+                .invalid_response(&format!("invalid next-page cursor `{text}`"))
         })
     }
 }
 
-impl JobReads for Jobs {
-    fn list(&self, filter: JobFilter) -> Answer<'_, Vec<JobView>> {
+impl JobReads for JobsClient {
+    fn list(&self, filter: JobFilter) -> PortFuture<'_, Vec<JobView>> {
         Box::pin(async move {
             let rows_max = match filter.rows_max {
-                0 => JOBS,
+                0 => DEFAULT_JOB_ROWS,
                 rows_max => rows_max,
             };
-            let page = |exchange: &Exchange, next: Option<&str>, limit| {
+            let page = |exchange: &DaemonTransport, next: Option<&str>, limit| {
                 let before = match next {
-                    Some(place) => Some(self.place(place)?),
+                    Some(place) => Some(self.parse_cursor(place)?),
                     None => filter.before,
                 };
                 let query = JobsQuery {
@@ -147,79 +147,85 @@ impl JobReads for Jobs {
                 };
                 exchange.get("/v1/jobs", &query)
             };
-            let jobs: Vec<JobView> = self.of_tenant(filter.tenant.as_ref(), rows_max, page).await?;
+            let jobs: Vec<JobView> = self
+                .list_for_tenant(filter.tenant.as_ref(), rows_max, page)
+                .await?;
             jobs.iter().try_for_each(|job| self.0.check_name(&job.row.name))?;
             Ok(jobs)
         })
     }
 
-    fn show(&self, job_id: JobId) -> Answer<'_, JobView> {
+    fn show(&self, job_id: JobId) -> PortFuture<'_, JobView> {
         Box::pin(async move {
             let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}"));
-            let job: JobView = self.0.answer(request).await?;
+            let job: JobView = self.0.fetch_json(request).await?;
             self.0.check_name(&job.row.name)?;
             Ok(job)
         })
     }
 
-    fn why(&self, job_id: JobId) -> Answer<'_, Why> {
+    fn why(&self, job_id: JobId) -> PortFuture<'_, JobExplanation> {
         let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}/why"));
-        Box::pin(self.0.answer::<Why>(request))
+        Box::pin(self.0.fetch_json::<JobExplanation>(request))
     }
 
-    fn compare(&self, [from, to]: [JobId; 2]) -> Answer<'_, Comparison> {
+    fn compare(&self, [from, to]: [JobId; 2]) -> PortFuture<'_, JobComparison> {
         Box::pin(async move {
             let request = self
                 .0
                 .get(&format!("/v1/jobs/{to}/diff"), &ComparisonQuery { from })?;
-            self.0.answer::<Comparison>(request).await
+            self.0.fetch_json::<JobComparison>(request).await
         })
     }
 
-    fn restarts(&self, job_id: JobId) -> Answer<'_, JobRestarts> {
+    fn restarts(&self, job_id: JobId) -> PortFuture<'_, JobRestarts> {
         let request = self
             .0
             .request(Method::GET, &format!("/v1/jobs/{job_id}/restarts"));
-        Box::pin(self.0.answer(request))
+        Box::pin(self.0.fetch_json(request))
     }
 
-    fn actor_tree(&self, job: Option<JobId>) -> Answer<'_, ActorTree> {
-        Box::pin(async move { self.0.answer(self.0.get("/v1/tree", &ActorsQuery { job })?).await })
+    fn actor_tree(&self, job: Option<JobId>) -> PortFuture<'_, ActorTree> {
+        Box::pin(async move {
+            self.0
+                .fetch_json(self.0.get("/v1/tree", &ActorsQuery { job })?)
+                .await
+        })
     }
 
-    fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {
+    fn lessons(&self, job_id: JobId) -> PortFuture<'_, JobLessons> {
         let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}/lessons"));
-        Box::pin(self.0.answer(request))
+        Box::pin(self.0.fetch_json(request))
     }
 
-    fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
+    fn batch(&self, job_id: JobId, batch: usize) -> PortFuture<'_, BatchResults> {
         let request = self.0.get(
             &format!("/v1/jobs/{job_id}/rows"),
             &serde_json::json!({ "batch": batch }),
         );
-        Box::pin(async { self.0.answer(request?).await })
+        Box::pin(async { self.0.fetch_json(request?).await })
     }
 
-    fn plan(&self, job_id: JobId) -> Answer<'_, Plan> {
+    fn plan(&self, job_id: JobId) -> PortFuture<'_, Plan> {
         let request = self.0.request(Method::GET, &format!("/v1/jobs/{job_id}/plan"));
-        Box::pin(self.0.answer::<Plan>(request))
+        Box::pin(self.0.fetch_json::<Plan>(request))
     }
 
-    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<TaskRow>> {
+    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<TaskRow>> {
         Box::pin(self.rows_at::<TaskRow>(job_id, "tasks", positions))
     }
 
-    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<StepRow>> {
+    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<StepRow>> {
         Box::pin(self.rows_at::<StepRow>(job_id, "steps", positions))
     }
 
-    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
+    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<ArtifactRow>> {
         Box::pin(self.rows_at::<ArtifactRow>(job_id, "artifacts", positions))
     }
 
-    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+    fn calls(&self, filter: CallFilter) -> PortFuture<'_, Vec<CallView>> {
         Box::pin(async move {
-            let page = |exchange: &Exchange, next: Option<&str>, limit| {
+            let page = |exchange: &DaemonTransport, next: Option<&str>, limit| {
                 let first = || filter.after.map(|cursor| cursor.to_string());
                 let query = CallsQuery {
                     job_id: filter.job_id,
@@ -230,19 +236,19 @@ impl JobReads for Jobs {
                 };
                 exchange.get("/v1/effects", &query)
             };
-            self.of_tenant(filter.tenant.as_ref(), filter.rows_max, page)
+            self.list_for_tenant(filter.tenant.as_ref(), filter.rows_max, page)
                 .await
         })
     }
 
-    fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit> {
+    fn audit_calls(&self, query: CallAuditQuery) -> PortFuture<'_, CallAudit> {
         Box::pin(async move {
             let request = self.0.get("/v1/audit/calls", &query)?;
-            self.0.answer::<CallAudit>(request).await
+            self.0.fetch_json::<CallAudit>(request).await
         })
     }
 
-    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {
+    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> PortFuture<'_, Vec<Frame>> {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/frames");
             let frames: Vec<Frame> = self.rows(path, Some(from_seq), frames_max).await?;
@@ -255,49 +261,51 @@ impl JobReads for Jobs {
         })
     }
 
-    fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob> {
+    fn body(&self, job_id: JobId, digest: Digest) -> PortFuture<'_, Blob> {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/bodies/{digest}");
             let response = self.0.send(self.0.request(Method::GET, &path)).await?;
             let is_redacted = response.headers().contains_key(REDACTED);
-            let blob = Blob::new(self.0.bytes_of(response).await?);
+            let blob = Blob::new(self.0.read_bytes(response).await?);
             if is_redacted || blob.digest() == digest {
                 Ok(blob)
             } else {
                 Err(self
                     .0
-                    .not_understood(&format!("the body does not match the hash {digest}")))
+                    .invalid_response(&format!("the body does not match the hash {digest}")))
             }
         })
     }
 
-    fn verify(&self, job_id: Option<JobId>) -> Answer<'_, AuditReport> {
+    fn verify(&self, job_id: Option<JobId>) -> PortFuture<'_, AuditReport> {
         Box::pin(async move {
-            let request = self.0.get("/v1/audit/journals", &WalkQuery { job_id })?;
-            self.0.answer::<AuditReport>(request).await
+            let request = self
+                .0
+                .get("/v1/audit/journals", &VerifyJournalsQuery { job_id })?;
+            self.0.fetch_json::<AuditReport>(request).await
         })
     }
 
-    fn watch(&self, job_id: JobId, from_seq: u64) -> Answer<'_, JobUpdates> {
+    fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates> {
         Box::pin(watch::updates(self.0.clone(), job_id, from_seq))
     }
 }
 
-impl JobControl for Jobs {
-    fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
+impl JobControl for JobsClient {
+    fn crash(&self, actor: String) -> PortFuture<'_, ActorRow> {
         Box::pin(async move {
             self.0
-                .answer(self.0.post("/v1/tree/crash", &ActorChoice { actor })?)
+                .fetch_json(self.0.post("/v1/tree/crash", &ActorChoice { actor })?)
                 .await
         })
     }
 
-    fn submit(&self, submission: Submission) -> Answer<'_, JobId> {
+    fn submit(&self, submission: Submission) -> PortFuture<'_, JobId> {
         Box::pin(async move {
             let Submission { mut spec, key } = submission;
             let trace = spec.trace.take();
             // Without an idempotency key, a retry would create a second job.
-            let repeats = if key.is_some() { &REPEATS[..] } else { &[] };
+            let repeats = if key.is_some() { &RETRY_DELAYS[..] } else { &[] };
             let mut waits = repeats.iter();
             let mut first = None;
             loop {
@@ -308,7 +316,7 @@ impl JobControl for Jobs {
                 if let Some(trace) = trace {
                     request = request.header(TRACEPARENT, trace.to_string());
                 }
-                match (self.0.answer::<Submitted>(request).await, waits.next()) {
+                match (self.0.fetch_json::<SubmitResponse>(request).await, waits.next()) {
                     (Err(problem), Some(wait)) if problem.code == &codes::SERVER_AWAY => {
                         tokio::time::sleep(*wait).await;
                     }
@@ -323,77 +331,79 @@ impl JobControl for Jobs {
         })
     }
 
-    fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast> {
+    fn forecast(&self, spec: JobSpec) -> PortFuture<'_, Forecast> {
         Box::pin(async move {
             let request = self.0.post("/v1/forecasts", &spec)?;
-            self.0.answer::<Forecast>(request).await
+            self.0.fetch_json::<Forecast>(request).await
         })
     }
 
-    fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId> {
+    fn fork(&self, parent: JobId, request: ForkRequest) -> PortFuture<'_, JobId> {
         Box::pin(async move {
             let request = self.0.post(&format!("/v1/jobs/{parent}/fork"), &request)?;
-            Ok(self.0.answer::<Submitted>(request).await?.job_id)
+            Ok(self.0.fetch_json::<SubmitResponse>(request).await?.job_id)
         })
     }
 
-    fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()> {
+    fn resume(&self, job_id: JobId, how: Resumption) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let request = self.0.post(&format!("/v1/jobs/{job_id}/resume"), &how)?;
-            self.0.answer::<()>(request).await
+            self.0.fetch_json::<()>(request).await
         })
     }
 
-    fn cancel(&self, job_id: JobId) -> Answer<'_, JobEnd> {
+    fn cancel(&self, job_id: JobId) -> PortFuture<'_, JobEnd> {
         let path = format!("/v1/jobs/{job_id}/cancel");
-        Box::pin(self.0.answer::<JobEnd>(self.0.request(Method::POST, &path)))
+        Box::pin(self.0.fetch_json::<JobEnd>(self.0.request(Method::POST, &path)))
     }
 
-    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
+    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> PortFuture<'_, VerdictResponse> {
         Box::pin(async move {
             let request = self.0.post(&format!("/v1/jobs/{job_id}/verdict"), &verdict)?;
-            self.0.answer::<VerdictResponse>(request).await
+            self.0.fetch_json::<VerdictResponse>(request).await
         })
     }
 
-    fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> Answer<'_, ()> {
+    fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/tasks/{task_id}/answer");
-            let request = self.0.post(&path, &Reply { text })?;
-            self.0.answer::<()>(request).await
+            let request = self.0.post(&path, &TaskReplyBody { text })?;
+            self.0.fetch_json::<()>(request).await
         })
     }
 
-    fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+    fn approve(&self, approval_id: ApprovalId, verdict: ApprovalVerdict) -> PortFuture<'_, CallView> {
         Box::pin(async move {
             let path = |action| format!("/v1/approvals/{approval_id}/{action}");
             let request = match verdict {
-                Verdict::Approve => self.0.post(&path("approve"), &Approving { arguments: None }),
-                Verdict::Edit(arguments) => self.0.post(&path("approve"), &json!({ "arguments": arguments })),
-                Verdict::Deny(because) => self.0.post(&path("deny"), &Denial { because }),
+                ApprovalVerdict::Approve => self.0.post(&path("approve"), &ApproveBody { arguments: None }),
+                ApprovalVerdict::Edit(arguments) => {
+                    self.0.post(&path("approve"), &json!({ "arguments": arguments }))
+                }
+                ApprovalVerdict::Deny(because) => self.0.post(&path("deny"), &Denial { because }),
             };
-            self.0.answer::<CallView>(request?).await
+            self.0.fetch_json::<CallView>(request?).await
         })
     }
 
-    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView> {
+    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> PortFuture<'_, CallView> {
         Box::pin(async move {
             let request = self
                 .0
                 .post(&format!("/v1/effects/{call_id}/resolve"), &resolution)?;
-            self.0.answer::<CallView>(request).await
+            self.0.fetch_json::<CallView>(request).await
         })
     }
 
-    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
+    fn compensate(&self, job_id: JobId) -> PortFuture<'_, ()> {
         let path = format!("/v1/jobs/{job_id}/compensate");
-        Box::pin(self.0.answer::<()>(self.0.request(Method::POST, &path)))
+        Box::pin(self.0.fetch_json::<()>(self.0.request(Method::POST, &path)))
     }
 
-    fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()> {
+    fn top_up(&self, job_id: JobId, budget: BudgetLimits) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let request = self.0.post(&format!("/v1/jobs/{job_id}/budget"), &budget)?;
-            self.0.answer::<()>(request).await
+            self.0.fetch_json::<()>(request).await
         })
     }
 }

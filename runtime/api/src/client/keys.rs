@@ -2,28 +2,28 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::{KeyControl, KeyRequest, KeyRow, NewKey};
+use anthill_contracts::ports::services::PortFuture;
 use reqwest::Method;
 
-use super::exchange::Exchange;
+use super::transport::DaemonTransport;
 
 /// The API keys that the client's key can manage.
-pub(super) struct Keys(pub(super) Exchange);
+pub(super) struct KeysClient(pub(super) DaemonTransport);
 
-impl KeyControl for Keys {
-    fn create(&self, request: KeyRequest) -> Answer<'_, NewKey> {
+impl KeyControl for KeysClient {
+    fn create(&self, request: KeyRequest) -> PortFuture<'_, NewKey> {
         Box::pin(async move {
             let request = self.0.post("/v1/keys", &request)?;
-            self.0.answer::<NewKey>(request).await
+            self.0.fetch_json::<NewKey>(request).await
         })
     }
 
-    fn list(&self) -> Answer<'_, Vec<KeyRow>> {
-        Box::pin(self.0.all::<KeyRow>("/v1/keys"))
+    fn list(&self) -> PortFuture<'_, Vec<KeyRow>> {
+        Box::pin(self.0.fetch_all::<KeyRow>("/v1/keys"))
     }
 
-    fn revoke(&self, id: String) -> Answer<'_, ()> {
+    fn revoke(&self, id: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             // The ID becomes a path segment, in which a dot or a slash could select a different route.
             if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -33,7 +33,7 @@ impl KeyControl for Keys {
                 ));
             }
             let request = self.0.request(Method::DELETE, &format!("/v1/keys/{id}"));
-            self.0.answer::<()>(request).await
+            self.0.fetch_json::<()>(request).await
         })
     }
 }

@@ -8,10 +8,10 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::knowledge::report::{KnowledgeStats, Stats};
+use anthill_contracts::knowledge::report::{KnowledgeBaseStats, KnowledgeStats};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::{JobView, Submission};
-use anthill_contracts::ports::identity::{KeyRow, Role};
+use anthill_contracts::ports::identity::{CallerRole, KeyRow};
+use anthill_contracts::ports::services::{JobView, Submission};
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus};
 use anthill_kit::jobs::job_row;
 use futures::TryStreamExt as _;
@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::exchange::{ANSWER_BYTES_MAX, has_room};
+use super::transport::{RESPONSE_BYTES_MAX, fits_limit};
 use super::*;
 
 /// Answers one request on each connection, closes it, and is gone behind the last one.
@@ -56,12 +56,12 @@ impl Server {
         }
     }
 
-    fn client(&self) -> Client {
-        Client::new(&self.address, Some("anthill_key")).expect("it is an address")
+    fn client(&self) -> DaemonClient {
+        DaemonClient::new(&self.address, Some("anthill_key")).expect("it is an address")
     }
 
-    fn colony(&self) -> Colony {
-        self.client().colony(None)
+    fn colony(&self) -> CallerServices {
+        self.client().services(None)
     }
 
     /// What it was asked, in small letters.
@@ -194,11 +194,11 @@ fn an_address_is_a_url_or_a_path() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_an_answer_and_silence_is_none() {
+async fn an_unauthorized_response_counts_as_reachable() {
     let server = Server::start(vec![answer("401 Unauthorized", "")]).await;
     let client = server.client();
-    assert_eq!(client.reach().await, Ok(()));
-    let gone = client.reach().await.expect_err("it is gone");
+    assert_eq!(client.ping().await, Ok(()));
+    let gone = client.ping().await.expect_err("it is gone");
     assert_eq!(gone.code, &codes::SERVER_AWAY, "{gone}");
     let key = server
         .asked()
@@ -249,7 +249,7 @@ async fn errors_keep_their_codes() {
 }
 
 #[tokio::test]
-async fn a_list_is_walked_to_its_end() {
+async fn listing_follows_all_pages() {
     let page = |rows: &[JobView], next: Option<JobId>| ok(&json!({ "rows": rows, "next": next }));
     let first = [view(3), view(2)];
     let second = [view(1)];
@@ -262,7 +262,7 @@ async fn a_list_is_walked_to_its_end() {
     };
     let jobs = server
         .client()
-        .colony(Some("web".parse().expect("a tenant")))
+        .services(Some("web".parse().expect("a tenant")))
         .jobs;
     let listed = jobs.list(filter).await.expect("there are jobs");
     assert_eq!(listed, [first.to_vec(), second.to_vec()].concat());
@@ -289,11 +289,11 @@ async fn a_list_is_walked_to_its_end() {
 
 /// A key that is not listed is not revoked.
 #[tokio::test]
-async fn keys_are_listed_to_the_last() {
+async fn listing_keys_follows_all_pages() {
     let key = |id: &str| KeyRow {
         id: id.to_owned(),
         name: "ci".to_owned(),
-        role: Role::Viewer,
+        role: CallerRole::Viewer,
         tenant: None,
         created_at: Timestamp(1),
         expires_at: None,
@@ -315,7 +315,7 @@ async fn keys_are_listed_to_the_last() {
 
 /// The client writes the result of a job to files with its name.
 #[tokio::test]
-async fn no_server_leads_files_elsewhere_by_the_name_of_a_job() {
+async fn path_traversal_in_a_job_name_is_rejected() {
     for name in ["../notes", "/etc/motd", "a/b", ""] {
         let mut named = view(1);
         named.row.name = name.to_owned();
@@ -337,7 +337,7 @@ async fn no_server_leads_files_elsewhere_by_the_name_of_a_job() {
 }
 
 #[tokio::test]
-async fn no_name_of_a_bundle_leads_to_another_path() {
+async fn path_traversal_in_a_bundle_name_is_rejected() {
     let server = Server::start(Vec::new()).await;
     for name in ["../keys", "a/b", ""] {
         let refused = server.colony().bundles.rollback(name.to_owned()).await;
@@ -347,7 +347,7 @@ async fn no_name_of_a_bundle_leads_to_another_path() {
 }
 
 #[tokio::test]
-async fn a_watcher_hears_each_frame_once_over_broken_connections() {
+async fn watcher_receives_each_frame_once_across_reconnects() {
     let server = Server::start(vec![
         stream(&[frame(1), frame(2)]),
         String::new(),
@@ -370,7 +370,7 @@ async fn a_watcher_hears_each_frame_once_over_broken_connections() {
 
 /// While the disk of the daemon was full, a command waited without a word.
 #[tokio::test]
-async fn a_watcher_is_told_once_why_a_job_waits() {
+async fn a_repeated_delay_is_reported_once() {
     let full = || stream(&[("delay", json!({ "why": "the disk is full" }))]);
     let rest = stream(&[frame(1), ("end", json!(end()))]);
     let server = Server::start(vec![full(), full(), rest]).await;
@@ -383,7 +383,7 @@ async fn a_watcher_is_told_once_why_a_job_waits() {
 }
 
 #[tokio::test]
-async fn a_job_that_has_ended_says_so_without_events() {
+async fn no_content_yields_the_jobs_final_status() {
     let nothing = "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n".to_owned();
     let server = Server::start(vec![nothing, ok(&view(1))]).await;
     assert_eq!(watched(&server, 4).await, Ok((Vec::new(), Some(end()))));
@@ -397,7 +397,7 @@ async fn a_gap_between_frames_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_job_with_a_key_is_submitted_until_it_is_answered() {
+async fn submission_with_an_idempotency_key_is_retried() {
     let spec = json!({ "name": "ants", "goal": "How do ants find food?" });
     let spec: JobSpec = serde_json::from_value(spec).expect("it is a job");
     let submission = |key: Option<&str>| Submission {
@@ -422,7 +422,7 @@ async fn a_job_with_a_key_is_submitted_until_it_is_answered() {
 
 /// Without care the last digit of some numbers changes on the way, and a table with it.
 #[tokio::test]
-async fn figures_arrive_as_they_were_sent() {
+async fn floats_round_trip_exactly() {
     let figures = [
         0.1 + 0.2,
         1.0 / 3.0,
@@ -432,10 +432,10 @@ async fn figures_arrive_as_they_were_sent() {
     ];
     for figure in figures {
         let stats = KnowledgeStats {
-            stats: Stats {
+            stats: KnowledgeBaseStats {
                 treated: figure,
                 lift: Some(-figure),
-                ..Stats::default()
+                ..KnowledgeBaseStats::default()
             },
             ..KnowledgeStats::default()
         };
@@ -445,7 +445,7 @@ async fn figures_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn an_answer_is_held_up_to_the_bound() {
-    assert!(has_room(ANSWER_BYTES_MAX - 1, 1, ANSWER_BYTES_MAX));
-    assert!(!has_room(ANSWER_BYTES_MAX, 1, ANSWER_BYTES_MAX));
+fn response_size_is_limited() {
+    assert!(fits_limit(RESPONSE_BYTES_MAX - 1, 1, RESPONSE_BYTES_MAX));
+    assert!(!fits_limit(RESPONSE_BYTES_MAX, 1, RESPONSE_BYTES_MAX));
 }

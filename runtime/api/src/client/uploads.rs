@@ -5,21 +5,21 @@ use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::{Answer, Upload, Uploads};
+use anthill_contracts::ports::services::{PortFuture, Upload, Uploads};
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Body, Method};
 
-use super::exchange::Exchange;
+use super::transport::DaemonTransport;
 use crate::wire::TAR;
 
 /// The client's implementation of the upload port.
-pub(super) struct Archives(pub(super) Exchange);
+pub(super) struct UploadsClient(pub(super) DaemonTransport);
 
-impl Uploads for Archives {
+impl Uploads for UploadsClient {
     /// Uploads have no overall timeout, because documents can be large and the network slow.
-    fn take(&self, archive: BoxStream<'static, io::Result<Vec<u8>>>) -> Answer<'_, Upload> {
+    fn take(&self, archive: BoxStream<'static, io::Result<Vec<u8>>>) -> PortFuture<'_, Upload> {
         Box::pin(async move {
             let unreadable = Arc::new(OnceLock::new());
             let noted = Arc::clone(&unreadable);
@@ -33,7 +33,9 @@ impl Uploads for Archives {
             if let Some(detail) = unreadable.get() {
                 return Err(UserError::new(&codes::INPUT_UNREADABLE, detail));
             }
-            self.0.read::<Upload>(self.0.opened(sent).await?).await
+            self.0
+                .read_json::<Upload>(self.0.check_response(sent).await?)
+                .await
         })
     }
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn what_models_have_said_is_expected_only_where_it_is_true_or_false() {
+fn only_booleans_of_model_output_become_expectations() {
     let result = json!({ "far": true, "days": 3, "title": "Rome", "a/b": null, "stops": ["Rome"] });
     let named = |by_models| {
         let conditions = conditions(&result, by_models);

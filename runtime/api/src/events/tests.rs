@@ -61,12 +61,12 @@ async fn heard(response: Result<Response, Problem>) -> Vec<(String, Option<u64>,
     let answered = Answered::of(response.expect("it can be followed")).await;
     assert_eq!(answered.status, StatusCode::OK);
     assert_eq!(answered.headers["content-type"], "text/event-stream");
-    assert_eq!(answered.headers[AT_ONCE.0], AT_ONCE.1);
+    assert_eq!(answered.headers[NO_BUFFERING.0], NO_BUFFERING.1);
     events(&String::from_utf8(answered.body).expect("events are text"))
 }
 
 #[tokio::test]
-async fn a_stream_that_was_cut_goes_on_behind_the_last_event() {
+async fn a_stream_resumes_after_the_last_event_id() {
     for seen in 0..FRAMES {
         let last = seen.to_string();
         // Where the query still says where it began, the header counts.
@@ -83,9 +83,9 @@ async fn a_stream_that_was_cut_goes_on_behind_the_last_event() {
 }
 
 #[test]
-fn a_frame_is_written_once_for_all_clients() {
+fn a_frame_is_serialized_once_for_all_clients() {
     let frame = Arc::new(SharedFrame::from(job(Behind::End).frames.remove(0)));
-    let sent = || event(Ok(JobUpdate::Events(Arc::clone(&frame))), None).expect("it can be written");
+    let sent = || encode_update(Ok(JobUpdate::Events(Arc::clone(&frame))), None).expect("it can be written");
     let one = sent();
     let other = sent();
     assert!(one.starts_with(b"event: frame\nid: 1\ndata: {"), "{one:?}");
@@ -93,7 +93,7 @@ fn a_frame_is_written_once_for_all_clients() {
 }
 
 #[tokio::test]
-async fn a_client_that_has_seen_all_of_an_ended_job_is_told_to_stop() {
+async fn fully_seen_ended_job_returns_no_content() {
     let last = FRAMES.to_string();
     let response = followed(job(Behind::End), None, Some(&last)).await;
     let answered = Answered::of(response.expect("the job is there")).await;
@@ -107,7 +107,7 @@ async fn a_client_that_has_seen_all_of_an_ended_job_is_told_to_stop() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_any_more_ends_the_stream_with_its_reason() {
+async fn read_error_ends_the_stream_with_a_problem() {
     let heard = heard(followed(job(Behind::Failing), None, None).await).await;
     assert_eq!(heard.len() as u64, FRAMES + 1);
     let (name, _, end) = &heard[heard.len() - 1];
@@ -116,7 +116,7 @@ async fn what_cannot_be_read_any_more_ends_the_stream_with_its_reason() {
 }
 
 #[test]
-fn what_is_wrong_with_the_machine_is_told_to_its_owner_alone() {
+fn only_the_owner_sees_host_error_details() {
     let owner = Caller::owner();
     let other = Caller {
         is_owner: false,
@@ -124,10 +124,11 @@ fn what_is_wrong_with_the_machine_is_told_to_its_owner_alone() {
     };
     for code in [&codes::DISK_FULL, &codes::DATA_CORRUPT] {
         let problem = UserError::new(code, "`/srv/anthill/journal.db` is broken");
-        let ended = JobUpdate::Ended(JobEnd::broken(problem.clone()));
+        let ended = JobUpdate::Ended(JobEnd::from_error(problem.clone()));
         for update in [Ok(ended), Err(problem)] {
             for (caller, is_told) in [(&owner, true), (&other, false)] {
-                let event = event(told_to(caller, update.clone()), None).expect("it can be written");
+                let event =
+                    encode_update(redact_for(caller, update.clone()), None).expect("it can be written");
                 let event = String::from_utf8_lossy(&event).into_owned();
                 assert_eq!(event.contains("/srv"), is_told, "{event}");
             }
@@ -137,17 +138,17 @@ fn what_is_wrong_with_the_machine_is_told_to_its_owner_alone() {
 
 /// A client that is told of an end stays away, and the job goes on without it.
 #[test]
-fn a_client_is_told_why_a_job_waits_and_not_of_an_end() {
+fn storage_outage_is_reported_as_a_delay() {
     for (code, waits) in [
         (&codes::DISK_FULL, true),
         (&codes::STORE_STOPPED, true),
         (&codes::STORE_BUSY, false),
     ] {
         let problem = UserError::new(code, "why");
-        let ended = JobUpdate::Ended(JobEnd::broken(problem.clone()));
+        let ended = JobUpdate::Ended(JobEnd::from_error(problem.clone()));
         for update in [Ok(ended), Err(problem)] {
             assert_eq!(
-                delay_of(&update).as_deref(),
+                delay_reason(&update).as_deref(),
                 waits.then_some("why"),
                 "{}",
                 code.id
@@ -157,7 +158,7 @@ fn a_client_is_told_why_a_job_waits_and_not_of_an_end() {
 }
 
 #[tokio::test]
-async fn a_wrong_place_to_begin_is_refused() {
+async fn an_invalid_start_position_is_rejected() {
     for wrong in ["", "ants", "-1", "99999999999999999999"] {
         let refused = followed(job(Behind::End), None, Some(wrong)).await;
         let Problem(error) = refused.expect_err("it is no number");
@@ -185,7 +186,7 @@ async fn a_quiet_stream_sends_a_comment() {
     assert!(next(&mut body).await.starts_with(b"event: frame\n"));
     let second = Duration::from_secs(1);
     for _ in 0..3 {
-        let early = time::timeout(SILENCE_MAX.saturating_sub(second), next(&mut body)).await;
+        let early = time::timeout(KEEP_ALIVE_INTERVAL.saturating_sub(second), next(&mut body)).await;
         assert!(early.is_err(), "it is not time yet");
         let comment = time::timeout(2 * second, next(&mut body)).await;
         assert_eq!(comment.expect("it is time"), b":\n\n");

@@ -31,7 +31,7 @@ fn routes() -> Router {
         )
         .route(
             "/session",
-            get(|session: Session| async move { session.caller.name }),
+            get(|session: CallerSession| async move { session.caller.name }),
         )
 }
 
@@ -40,7 +40,7 @@ async fn asked(method: &str, path: &str, body: &'static str) -> Answered {
 }
 
 #[tokio::test]
-async fn each_part_is_read_by_its_type() {
+async fn each_request_part_is_parsed_by_type() {
     for (method, path, body, expected) in [
         ("GET", "/path/7", "", "7"),
         ("GET", "/query?number=7", "", "7"),
@@ -56,7 +56,7 @@ async fn each_part_is_read_by_its_type() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_is_a_problem_that_names_it() {
+async fn invalid_input_is_named_in_the_problem() {
     for (method, path, body, part) in [
         ("GET", "/path/ants", "", "ants"),
         ("GET", "/query?number=ants", "", "number"),
@@ -83,7 +83,7 @@ async fn without_a_caller_no_handler_is_reached() {
 }
 
 #[test]
-fn a_header_is_text_or_refused() {
+fn a_non_text_header_is_rejected() {
     let mut headers = HeaderMap::new();
     assert_eq!(header(&headers, "x-name").expect("none is fine"), None);
     headers.insert("x-name", HeaderValue::from_static("ants"));

@@ -23,7 +23,7 @@ fn at(job: &OneJob) -> InPath<JobPath> {
 
 #[tokio::test]
 async fn a_full_page_of_jobs_names_the_next_one() {
-    for (limit, rows) in [(None, JOBS_USUAL), (Some(7), 7)] {
+    for (limit, rows) in [(None, JOBS_DEFAULT), (Some(7), 7)] {
         let query = JobsQuery {
             limit,
             ..JobsQuery::default()
@@ -36,22 +36,22 @@ async fn a_full_page_of_jobs_names_the_next_one() {
 
 /// Some frames hold lists of ten thousand items; a thousand of these would fill the memory.
 #[tokio::test]
-async fn a_page_of_frames_ends_when_it_is_large_enough() {
-    let all = u64::try_from(FRAMES_AT_ONCE).expect("it is small") + 6;
-    let large = Arc::new(OneJob::new(all, FRAME_BYTES_MAX / FRAMES_AT_ONCE));
+async fn frame_pages_are_limited_in_bytes() {
+    let all = u64::try_from(FRAMES_PER_READ).expect("it is small") + 6;
+    let large = Arc::new(OneJob::new(all, FRAME_BYTES_MAX / FRAMES_PER_READ));
     let page = |from| {
         let query = RowsQuery { from, limit: None };
         frames(Arc::clone(&large).session(), at(&large), InQuery(query))
     };
     let Json(first) = page(None).await.expect("a page");
     let next = first.next.expect("there is more");
-    assert_eq!((first.rows.len(), next.as_str()), (FRAMES_AT_ONCE, "65"));
+    assert_eq!((first.rows.len(), next.as_str()), (FRAMES_PER_READ, "65"));
     let Json(last) = page(Some(65)).await.expect("a page");
     assert_eq!((last.rows.len(), last.next), (6, None));
 }
 
 #[tokio::test]
-async fn a_journal_is_read_in_pieces_of_any_length() {
+async fn journal_pages_honor_the_requested_limit() {
     let long = Arc::new(OneJob::new(200, 1));
     for (limit, rows, next) in [(Some(130), 130, Some("131")), (None, 200, None)] {
         let query = RowsQuery { from: None, limit };
@@ -65,7 +65,7 @@ async fn a_journal_is_read_in_pieces_of_any_length() {
 
 async fn body_of(digest: Digest, known: &str) -> Result<Response, Problem> {
     let job = job();
-    let at = InPath(BodyPath {
+    let at = InPath(BlobPath {
         job_id: job.row.job_id,
         digest,
     });
@@ -75,13 +75,13 @@ async fn body_of(digest: Digest, known: &str) -> Result<Response, Problem> {
 }
 
 #[tokio::test]
-async fn a_body_is_sent_once_to_a_client_that_keeps_it() {
+async fn blobs_support_etag_revalidation() {
     let digest = job().body.digest();
     let tag = format!("\"{digest}\"");
     let answered = Answered::of(body_of(digest, "\"b3:0\"").await.expect("it is there")).await;
     assert_eq!(answered.body, b"a body");
     assert_eq!(answered.headers[ETAG], tag.as_str());
-    assert_eq!(answered.headers["content-type"], OCTETS);
+    assert_eq!(answered.headers["content-type"], OCTET_STREAM);
     assert_eq!(answered.headers[X_CONTENT_TYPE_OPTIONS], "nosniff");
     for known in ["*".to_owned(), tag.clone(), format!("\"b3:0\", W/{tag}")] {
         let answered = Answered::of(body_of(digest, &known).await.expect("it is there")).await;
@@ -96,7 +96,7 @@ async fn a_body_is_sent_once_to_a_client_that_keeps_it() {
 }
 
 #[tokio::test]
-async fn a_submission_has_the_key_of_its_header() {
+async fn submission_uses_the_idempotency_key_header() {
     let job = job();
     let spec = || {
         let spec = json!({ "name": "ants", "goal": "How do ants find paths?" });
@@ -108,7 +108,7 @@ async fn a_submission_has_the_key_of_its_header() {
             headers.insert(IDEMPOTENCY_KEY, HeaderValue::from_static(key));
         }
         let submitted = submit(Arc::clone(&job).session(), headers.clone(), spec()).await;
-        let Json(Submitted { job_id }) = submitted.expect("it is taken in");
+        let Json(SubmitResponse { job_id }) = submitted.expect("it is taken in");
         assert_eq!(job_id, job.row.job_id);
     }
     let keys = job.keys.lock().expect("no panic while it is held").clone();
@@ -117,7 +117,7 @@ async fn a_submission_has_the_key_of_its_header() {
 
 /// It ran as another tenant than it named, without a word.
 #[tokio::test]
-async fn a_job_does_not_say_who_sends_it() {
+async fn a_spec_cannot_override_tenant_or_submitter() {
     for (field, value, is_taken) in [
         ("tenant", json!("web"), true),
         ("tenant", json!("default"), true),
@@ -147,7 +147,7 @@ async fn an_unknown_job_is_not_found() {
 }
 
 #[test]
-fn a_span_counts_where_it_is_sent_once_and_as_the_standard_has_it() {
+fn only_a_single_valid_traceparent_is_used() {
     const SPAN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     for (sent, expected) in [
         (vec![], None),
@@ -159,7 +159,7 @@ fn a_span_counts_where_it_is_sent_once_and_as_the_standard_has_it() {
         for span in sent.iter().copied() {
             headers.append(TRACEPARENT, HeaderValue::from_static(span));
         }
-        let found = asked_by(&headers).map(|span| span.to_string());
+        let found = trace_parent(&headers).map(|span| span.to_string());
         assert_eq!(found, expected, "{sent:?}");
     }
 }

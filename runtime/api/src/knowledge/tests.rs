@@ -9,21 +9,21 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::Value;
 
 use super::*;
-use crate::client::{Address, Client};
+use crate::client::{Address, DaemonClient};
 use crate::route::router;
 
 /// Asks as a caller with this role, of a colony that is away: what is let through is answered so.
-async fn ask(role: Role, (method, path): (&str, &str), body: Body) -> (StatusCode, String) {
+async fn ask(role: CallerRole, (method, path): (&str, &str), body: Body) -> (StatusCode, String) {
     let away = Address::Socket("/nowhere/anthill.sock".into());
     let caller = Caller {
         role,
         ..Caller::owner()
     };
-    let session = Session {
+    let session = CallerSession {
         caller,
-        colony: Client::new(&away, None)
+        services: DaemonClient::new(&away, None)
             .expect("it sends nothing yet")
-            .colony(None),
+            .services(None),
     };
     let request = Request::builder().method(method).uri(path).extension(session);
     let request = request.body(body).expect("it is a request");
@@ -36,52 +36,52 @@ async fn ask(role: Role, (method, path): (&str, &str), body: Body) -> (StatusCod
 }
 
 #[tokio::test]
-async fn an_export_is_taken_up_to_the_bound() {
+async fn an_oversized_import_is_rejected() {
     let import = ("POST", "/v1/knowledge/import");
     for (bytes, code) in [
         (EXPORT_BYTES_MAX, &codes::SERVER_AWAY),
         (EXPORT_BYTES_MAX + 1, &codes::FILE_TOO_LARGE),
     ] {
-        let (_, told) = ask(Role::Operator, import, Body::from(vec![0_u8; bytes])).await;
+        let (_, told) = ask(CallerRole::Operator, import, Body::from(vec![0_u8; bytes])).await;
         assert_eq!(told, code.id);
     }
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_request_is_told() {
-    let cases: [(Role, (&str, &str), &str, &Code); 6] = [
+async fn invalid_requests_get_specific_error_codes() {
+    let cases: [(CallerRole, (&str, &str), &str, &Code); 6] = [
         (
-            Role::Viewer,
+            CallerRole::Viewer,
             ("GET", "/v1/knowledge/stats"),
             "",
             &codes::SERVER_AWAY,
         ),
         (
-            Role::Viewer,
+            CallerRole::Viewer,
             ("GET", "/v1/knowledge/signals?limit=many"),
             "",
             &codes::REQUEST_INVALID,
         ),
         (
-            Role::Viewer,
+            CallerRole::Viewer,
             ("GET", "/v1/knowledge/signals/one"),
             "",
             &codes::REQUEST_INVALID,
         ),
         (
-            Role::Viewer,
+            CallerRole::Viewer,
             ("POST", "/v1/knowledge/query"),
             "{}",
             &codes::REQUEST_INVALID,
         ),
         (
-            Role::Viewer,
+            CallerRole::Viewer,
             ("POST", "/v1/knowledge/signals"),
             "{}",
             &codes::CALLER_REFUSED,
         ),
         (
-            Role::Developer,
+            CallerRole::Developer,
             ("POST", "/v1/knowledge/revocations"),
             "{}",
             &codes::CALLER_REFUSED,

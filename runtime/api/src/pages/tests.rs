@@ -6,7 +6,7 @@ use super::*;
 
 /// A part of the numbers from 0 on, of which no others are read.
 fn part(all: u64, from: Option<u64>, limit: Option<u32>) -> Result<Page<u64>, Problem> {
-    let part = Part::of(&RowsQuery { from, limit })?;
+    let part = PageRange::from_query(&RowsQuery { from, limit })?;
     let Range { start, end } = part.positions();
     let Json(page) = part.page((start..end.min(all)).collect());
     Ok(page)
@@ -28,7 +28,7 @@ fn a_list_is_walked_page_by_page() {
 }
 
 #[test]
-fn a_page_has_at_most_its_bound_of_rows() {
+fn rows_per_page_are_limited() {
     let bound = u32::try_from(PAGE_ROWS_MAX).expect("it is small");
     let page = part(u64::from(bound) + 1, None, None).expect("a page");
     assert_eq!(
@@ -45,14 +45,14 @@ fn a_page_has_at_most_its_bound_of_rows() {
 }
 
 #[test]
-fn no_row_is_missed_while_others_come_and_go() {
+fn concurrent_changes_skip_no_row() {
     let cut = |rows: &[&'static str], after: Option<&str>| {
         let after = after.map(str::to_owned);
         let query = ListQuery {
             after,
             limit: Some(2),
         };
-        let told = part_of(rows.to_vec(), &query, |row| (*row).to_owned());
+        let told = paginate_by_key(rows.to_vec(), &query, |row| (*row).to_owned());
         told.expect("a part").0
     };
     let first = cut(&["d", "b", "a", "c"], None);

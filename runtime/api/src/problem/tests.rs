@@ -14,13 +14,13 @@ async fn told(code: &'static Code) -> Answered {
 #[test]
 fn only_a_defect_is_an_internal_error() {
     for code in codes::ALL {
-        let is_internal = status_of(code) == StatusCode::INTERNAL_SERVER_ERROR;
+        let is_internal = http_status(code) == StatusCode::INTERNAL_SERVER_ERROR;
         assert_eq!(is_internal, code.id == codes::DEFECT.id, "{}", code.id);
     }
 }
 
 #[tokio::test]
-async fn a_problem_names_its_code_its_remedy_and_who_acts() {
+async fn a_problem_includes_code_remedy_and_source() {
     for (code, status, source) in [
         (&codes::JOB_NOT_FOUND, 404, "request"),
         (&codes::BUNDLE_INVALID, 400, "bundle"),
@@ -45,7 +45,7 @@ async fn a_problem_names_its_code_its_remedy_and_who_acts() {
 }
 
 #[tokio::test]
-async fn what_passes_by_itself_says_when_to_come_back() {
+async fn transient_errors_have_retry_after() {
     for (code, comes_back) in [
         (&codes::SERVER_BUSY, true),
         (&codes::KNOWLEDGE_AWAY, true),
@@ -58,14 +58,14 @@ async fn what_passes_by_itself_says_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn an_unknown_caller_is_told_how_to_become_known() {
+async fn an_unknown_caller_gets_www_authenticate() {
     let headers = told(&codes::CALLER_UNKNOWN).await.headers;
     assert_eq!(headers[WWW_AUTHENTICATE], "Bearer");
 }
 
 #[tokio::test]
-async fn a_status_that_says_more_stands_in_both_places() {
-    let problem = Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "use GET");
+async fn status_override_applies_to_response_and_body() {
+    let problem = Problem::rejected(StatusCode::METHOD_NOT_ALLOWED, "use GET");
     let answered = Answered::of(problem.with_status(StatusCode::METHOD_NOT_ALLOWED)).await;
     assert_eq!(answered.status, StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(answered.json()["status"], 405);

@@ -3,29 +3,29 @@
 use super::*;
 
 #[test]
-fn a_caller_that_has_used_up_its_requests_waits_for_the_next_one() {
-    let rates = Rates::new(1);
+fn only_the_caller_over_its_rate_must_wait() {
+    let rates = CallerRateLimiter::new(1);
     let one = "one".to_owned();
     let other = "other".to_owned();
-    for request in 0..SAVED_SECONDS.get() {
-        assert_eq!(rates.count(&one), Ok(()), "{request}");
+    for request in 0..BURST_SECONDS.get() {
+        assert_eq!(rates.check(&one), Ok(()), "{request}");
     }
-    assert_eq!([rates.count(&one), rates.count(&other)], [Err(1), Ok(())]);
+    assert_eq!([rates.check(&one), rates.check(&other)], [Err(1), Ok(())]);
 }
 
 #[test]
-fn silent_callers_are_forgotten() {
+fn idle_callers_are_evicted() {
     // At this rate a caller has saved up everything again after a moment.
-    let rates = Rates::new(1_000_000);
-    for caller in 0..REQUESTS_UNTIL_FORGOTTEN {
-        assert_eq!(rates.count(&caller.to_string()), Ok(()));
+    let rates = CallerRateLimiter::new(1_000_000);
+    for caller in 0..REQUESTS_PER_CLEANUP {
+        assert_eq!(rates.check(&caller.to_string()), Ok(()));
     }
     assert!(rates.callers.len() < 1000, "{}", rates.callers.len());
 }
 
 #[test]
-fn a_new_display_name_gets_no_new_requests() {
-    let rates = LiveRates::new(Arc::new(|| 1));
-    let mut counted = (0..=SAVED_SECONDS.get()).map(|number| rates.count(&format!("corp:7 (name {number})")));
+fn changing_the_display_name_does_not_reset_the_limit() {
+    let rates = ReloadableRateLimiter::new(Arc::new(|| 1));
+    let mut counted = (0..=BURST_SECONDS.get()).map(|number| rates.check(&format!("corp:7 (name {number})")));
     assert!(counted.any(|counted| counted.is_err()));
 }

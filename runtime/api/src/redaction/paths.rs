@@ -2,17 +2,17 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::colony::PrivatePath;
+use anthill_contracts::ports::services::PrivatePath;
 
 /// The text before the path in an error about one input of a job.
-const INPUT: &str = "the input `";
+const INPUT_ERROR_PREFIX: &str = "the input `";
 
 /// The text before the list of paths in an error about all inputs of a job.
-const INPUTS: &str = "no readable document in ";
+const INPUTS_ERROR_PREFIX: &str = "no readable document in ";
 
 /// The author of a text, which decides how much of it is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum TextOrigin {
     /// A user, a document or a model. Only private paths that are too distinctive to occur by chance are replaced.
     User,
     /// The daemon. All private paths are replaced, as are the inputs that its errors name.
@@ -22,8 +22,8 @@ pub(super) enum Origin {
 }
 
 /// Replaces the paths in a text with names. If several private paths match, the longest wins.
-pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin) -> Cow<'a, str> {
-    let list_at = text.find(INPUTS).unwrap_or(text.len());
+pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: TextOrigin) -> Cow<'a, str> {
+    let list_at = text.find(INPUTS_ERROR_PREFIX).unwrap_or(text.len());
     let mut out = String::new();
     let mut copied = 0;
     for (at, _) in text.match_indices('/') {
@@ -31,12 +31,12 @@ pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin)
             continue;
         }
         let (before, rest) = text.split_at(at);
-        let may_be_common = origin != Origin::User && is_start(before);
+        let may_be_common = origin != TextOrigin::User && can_start_path(before);
         let candidates = paths.iter().filter(|private| may_be_common || !private.is_common);
-        let known = candidates.filter_map(|private| matched(private, rest));
-        let is_input = before.ends_with(INPUT) || (at > list_at && before.ends_with('`'));
-        let is_any = origin == Origin::Machine && !before.ends_with([':', '/', '*']);
-        let other = || (may_be_common && (is_input || is_any)).then(|| unlisted(before, rest));
+        let known = candidates.filter_map(|private| match_private_path(private, rest));
+        let is_input = before.ends_with(INPUT_ERROR_PREFIX) || (at > list_at && before.ends_with('`'));
+        let is_any = origin == TextOrigin::Machine && !before.ends_with([':', '/', '*']);
+        let other = || (may_be_common && (is_input || is_any)).then(|| match_any_path(before, rest));
         if let Some((length, name)) = known.max_by_key(|(length, _)| *length).or_else(other) {
             out.push_str(&text[copied..at]);
             out.push_str(&name);
@@ -55,7 +55,7 @@ pub(super) fn last_component(path: &str) -> &str {
 }
 
 /// Returns the length and the replacement of a private path at the start of a text.
-fn matched(private: &PrivatePath, text: &str) -> Option<(usize, String)> {
+fn match_private_path(private: &PrivatePath, text: &str) -> Option<(usize, String)> {
     let literal = private.path.trim_end_matches("/*");
     let mut rest = text.strip_prefix(literal)?;
     let mut component = "";
@@ -67,7 +67,7 @@ fn matched(private: &PrivatePath, text: &str) -> Option<(usize, String)> {
 }
 
 /// Returns the length and the replacement of any path at the start of `rest`.
-fn unlisted(before: &str, rest: &str) -> (usize, String) {
+fn match_any_path(before: &str, rest: &str) -> (usize, String) {
     let is_quoted = before.ends_with('`');
     let is_end = |letter: char| matches!(letter, '`' | '"' | '\\') || (!is_quoted && letter.is_whitespace());
     let path = &rest[..rest.find(is_end).unwrap_or(rest.len())];
@@ -75,8 +75,8 @@ fn unlisted(before: &str, rest: &str) -> (usize, String) {
 }
 
 /// Whether a path can start after this text, which may be JSON with escaped line breaks.
-fn is_start(before: &str) -> bool {
-    !before.ends_with(is_in_name)
+fn can_start_path(before: &str) -> bool {
+    !before.ends_with(is_name_char)
         || ["\\n", "\\r", "\\t"]
             .iter()
             .any(|escape| before.ends_with(escape))
@@ -84,10 +84,10 @@ fn is_start(before: &str) -> bool {
 
 /// Returns the length of the file name at the start of a text, without a full stop after it.
 fn name_length(text: &str) -> usize {
-    let end = text.find(|letter| !is_in_name(letter)).unwrap_or(text.len());
+    let end = text.find(|letter| !is_name_char(letter)).unwrap_or(text.len());
     text[..end].trim_end_matches('.').len()
 }
 
-fn is_in_name(letter: char) -> bool {
+fn is_name_char(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '-' | '_' | '.')
 }

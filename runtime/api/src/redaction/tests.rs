@@ -35,7 +35,7 @@ fn whole_components_are_replaced_by_the_longest_match() {
             "/srv/hillside, /old/srv/hill, /claims/0",
         ),
     ] {
-        assert_eq!(redacted(text, &private(), Origin::Daemon), expected);
+        assert_eq!(redacted(text, &private(), TextOrigin::Daemon), expected);
     }
 }
 
@@ -58,21 +58,21 @@ fn errors_name_an_unlisted_input_by_its_last_component() {
     ] {
         let text = error.to_string();
         assert_eq!(
-            redacted(&text, &[], Origin::Daemon),
+            redacted(&text, &[], TextOrigin::Daemon),
             text.replace("/home/ops/", "")
         );
     }
 }
 
 #[test]
-fn reports_on_the_machine_lose_every_path_but_no_url() {
+fn host_reports_redact_paths_but_not_urls() {
     let text = "/etc/hill/a.toml: cannot read `/opt/my rules/p.toml` for https://id.example/keys and/or more";
     let expected = "a.toml: cannot read `p.toml` for https://id.example/keys and/or more";
-    assert_eq!(redacted(text, &[], Origin::Machine), expected);
+    assert_eq!(redacted(text, &[], TextOrigin::Machine), expected);
 }
 
 #[test]
-fn fields_that_users_wrote_keep_paths_that_users_may_know() {
+fn user_written_fields_keep_user_visible_paths() {
     let document = |input: &str, detail: &str, program: &str| {
         json!({
             "spec": { "goal": "What is in /srv/hill?", "params": { "inputs": [{ "path": "/a/b" }] }, "inputs": [{ "path": input }] },
@@ -81,15 +81,15 @@ fn fields_that_users_wrote_keep_paths_that_users_may_know() {
         })
     };
     let stored = document("/home/ops/notes", "/srv/hill/lock", "/srv/hill/programs/77");
-    let sent = in_json(&stored.to_string(), &private(), Origin::Daemon).expect("it has paths");
+    let sent = redact_json(&stored.to_string(), &private(), TextOrigin::Daemon).expect("it has paths");
     assert_eq!(sent, document("notes", "[data]/lock", "[program]").to_string());
-    assert_eq!(in_json(&sent, &private(), Origin::Daemon), None);
+    assert_eq!(redact_json(&sent, &private(), TextOrigin::Daemon), None);
     let only_after_a_line_break = json!({ "detail": "failed:\n/srv/hill" }).to_string();
-    assert!(in_json(&only_after_a_line_break, &private(), Origin::Daemon).is_some());
+    assert!(redact_json(&only_after_a_line_break, &private(), TextOrigin::Daemon).is_some());
 }
 
 #[test]
-fn signals_questions_and_plans_are_unchanged_but_explanations_are_not() {
+fn explanations_are_redacted_but_authored_content_is_not() {
     let said = "Read /srv/hill first";
     let written = json!({
         "signal": { "body": { "text": said }, "trigger": { "require": { "folder": said } } },
@@ -98,10 +98,13 @@ fn signals_questions_and_plans_are_unchanged_but_explanations_are_not() {
         "inputs": [{ "path": "wiki", "exclude": ["/srv/hill"] }],
         "hold": { "because": said },
     });
-    assert_eq!(in_json(&written.to_string(), &private(), Origin::Daemon), None);
+    assert_eq!(
+        redact_json(&written.to_string(), &private(), TextOrigin::Daemon),
+        None
+    );
     let explained = |text: &str| json!({ "reasons": [{ "text": text, "remedy": null }] }).to_string();
     assert_eq!(
-        in_json(&explained("`/srv/hill` is full"), &private(), Origin::Daemon),
+        redact_json(&explained("`/srv/hill` is full"), &private(), TextOrigin::Daemon),
         Some(explained("`[data]` is full"))
     );
 }

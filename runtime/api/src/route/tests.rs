@@ -31,21 +31,21 @@ async fn nothing() {}
 
 fn table() -> [Route; 3] {
     [
-        Route::post("/ants", Role::Developer, "Send ants", echo)
+        Route::post("/ants", CallerRole::Developer, "Send ants", echo)
             .query::<Ants>()
             .header("x-colour", "Their colour.")
             .takes::<Ants>()
-            .answers::<Ants>()
-            .answers_bare(StatusCode::NO_CONTENT, "There are none."),
-        Route::get("/ants", Role::Viewer, "See nothing", nothing),
-        Route::post("/bytes/{name}", Role::Operator, "Measure bytes", measure)
+            .returns::<Ants>()
+            .returns_empty(StatusCode::NO_CONTENT, "There are none."),
+        Route::get("/ants", CallerRole::Viewer, "See nothing", nothing),
+        Route::post("/bytes/{name}", CallerRole::Operator, "Measure bytes", measure)
             .takes_bytes("application/x-ants", 10)
-            .answers_bytes("text/plain"),
+            .returns_bytes("text/plain"),
     ]
 }
 
 /// The answer of the table to a caller in this role.
-async fn answer(role: Role, asked: (&str, &str), body: Body) -> Answered {
+async fn answer(role: CallerRole, asked: (&str, &str), body: Body) -> Answered {
     let mut asked = request(asked, "any", body);
     let mut session = Arc::new(OneJob::new(0, 0)).session();
     session.caller.role = role;
@@ -54,12 +54,12 @@ async fn answer(role: Role, asked: (&str, &str), body: Body) -> Answered {
 }
 
 #[tokio::test]
-async fn a_route_is_for_its_role_and_those_above() {
-    for role in Role::ALL {
+async fn a_route_requires_its_minimum_role() {
+    for role in CallerRole::ALL {
         for (route, least) in [
-            (("GET", "/ants"), Role::Viewer),
-            (("POST", "/ants"), Role::Developer),
-            (("POST", "/bytes/red"), Role::Operator),
+            (("GET", "/ants"), CallerRole::Viewer),
+            (("POST", "/ants"), CallerRole::Developer),
+            (("POST", "/bytes/red"), CallerRole::Operator),
         ] {
             let answered = answer(role, route, Body::empty()).await;
             if role >= least {
@@ -75,20 +75,20 @@ async fn a_route_is_for_its_role_and_those_above() {
 
 /// White space around a value is JSON, so a body can be made as long as is wanted.
 #[tokio::test]
-async fn a_body_of_json_may_be_as_long_as_its_bound() {
+async fn json_body_size_is_limited() {
     for (bytes, status) in [
         (JSON_BYTES_MAX, StatusCode::OK),
         (JSON_BYTES_MAX + 1, StatusCode::PAYLOAD_TOO_LARGE),
     ] {
         let json = format!("{{}}{}", " ".repeat(bytes - 2));
-        let answered = answer(Role::Admin, ("POST", "/ants"), json.into()).await;
+        let answered = answer(CallerRole::Admin, ("POST", "/ants"), json.into()).await;
         assert_eq!(answered.status, status, "{bytes}");
     }
 }
 
 /// Else a form or an archive would be told that it is no JSON, letter by letter.
 #[tokio::test]
-async fn a_body_of_another_type_is_refused() {
+async fn a_wrong_content_type_is_rejected() {
     for (path, body, said, status) in [
         ("/ants", "{}", "application/json; charset=utf-8", StatusCode::OK),
         // As `curl -d` sends it.
@@ -122,24 +122,24 @@ async fn a_body_of_another_type_is_refused() {
 
 /// The length that a client names is not what is counted.
 #[tokio::test]
-async fn a_body_without_a_length_is_bounded_as_well() {
+async fn a_body_without_content_length_is_limited() {
     for (pieces, status) in [(10, StatusCode::OK), (11, StatusCode::PAYLOAD_TOO_LARGE)] {
         let letters = (0..pieces).map(|_| Ok::<_, io::Error>(Bytes::from_static(b"x")));
         let body = Body::from_stream(stream::iter(letters));
-        let answered = answer(Role::Admin, ("POST", "/bytes/red"), body).await;
+        let answered = answer(CallerRole::Admin, ("POST", "/bytes/red"), body).await;
         assert_eq!(answered.status, status, "{pieces}");
     }
 }
 
 #[test]
 #[should_panic(expected = "Overlapping method route")]
-fn a_route_cannot_stand_twice_in_a_table() {
+fn a_duplicate_route_panics() {
     let twice = table().into_iter().chain(table()).collect::<Vec<_>>();
     drop(router(&twice));
 }
 
 #[test]
-fn the_document_says_what_the_table_says() {
+fn openapi_document_matches_the_route_table() {
     let Json(told) = document(&table());
     let post = &told["paths"]["/ants"]["post"];
     assert_eq!(post["summary"], "Send ants");
@@ -193,7 +193,7 @@ fn a_parameter_is_never_null() {
         schema.as_value()["properties"]["count"]["type"],
         json!(["integer", "null"])
     );
-    let parameters = in_query(&schema);
+    let parameters = query_parameters(&schema);
     let parameter = &parameters[0]["schema"];
     assert_eq!(parameter["type"], json!(["integer"]));
     assert_eq!(parameter.get("default"), None);
@@ -203,7 +203,7 @@ fn a_parameter_is_never_null() {
 
 /// Answers grow, and a client that was made from the document takes them all the same.
 #[test]
-fn objects_may_get_further_fields() {
+fn object_schemas_allow_additional_properties() {
     let Json(told) = document(&table());
     let ants = &told["components"]["schemas"]["Ants"];
     assert!(ants["properties"]["count"].is_object());

@@ -31,16 +31,16 @@ use tokio::time;
 use tracing::{debug, warn};
 
 use super::lingering::LingeringClose;
-use super::tls::{ServerTls, speaks_plainly};
+use super::tls::{ServerTls, is_plain_http};
 use super::{HEAD_BYTES_MAX, HEADERS_MAX, ServerLimits};
 use crate::metrics;
 use crate::problem::Problem;
 
 /// The delay after a failed accept. Without file descriptors, for example, an immediate retry would fail too.
-const ACCEPT_WAIT: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time that a new connection waits for a slot. An idle connection closes at once, so this can be short.
-const ROOM_WAIT: Duration = Duration::from_millis(100);
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A socket on which the server accepts connections.
 pub enum Listener {
@@ -60,12 +60,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 type HttpService = TowerToHyperService<Router>;
 
 /// An accepted connection, before any TLS handshake.
-enum Accepted {
+enum AcceptedConnection {
     Plain(Box<dyn ByteStream>),
     Tls(TcpStream, ServerTls),
 }
 
-impl Accepted {
+impl AcceptedConnection {
     fn plain(stream: impl ByteStream + 'static) -> Self {
         Self::Plain(Box::new(LingeringClose::new(stream)))
     }
@@ -77,30 +77,30 @@ impl Accepted {
             Self::Plain(stream) => return Ok((stream, service)),
             Self::Tls(stream, tls) => (stream, tls),
         };
-        let is_plain = speaks_plainly(&stream).await?;
+        let is_plain = is_plain_http(&stream).await?;
         let stream = LingeringClose::new(stream);
         if is_plain {
-            let refusing = Router::new().fallback(demand_tls);
+            let refusing = Router::new().fallback(reject_plain_http);
             return Ok((Box::new(stream), TowerToHyperService::new(refusing)));
         }
         Ok((Box::new(tls.accept(stream).await?), service))
     }
 }
 
-async fn demand_tls() -> Response {
+async fn reject_plain_http() -> Response {
     let message = "this address requires TLS; use `https://`";
-    Problem::refused(StatusCode::BAD_REQUEST, message).with_status(StatusCode::BAD_REQUEST)
+    Problem::rejected(StatusCode::BAD_REQUEST, message).with_status(StatusCode::BAD_REQUEST)
 }
 
 /// The remote end of a connection, which is attached to each of its requests.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
+pub(super) struct ConnectionPeer {
     /// The user ID of a Unix socket's peer, if the system reports it.
     pub(super) user: Option<u32>,
     is_identified: Arc<AtomicBool>,
 }
 
-impl Peer {
+impl ConnectionPeer {
     fn new(user: Option<u32>) -> Self {
         Self {
             user,
@@ -109,7 +109,7 @@ impl Peer {
     }
 
     /// Marks the connection as authenticated, so that it is not evicted as an unauthenticated one.
-    pub(super) fn identified(&self) {
+    pub(super) fn mark_identified(&self) {
         self.is_identified.store(true, Ordering::Relaxed);
     }
 }
@@ -123,17 +123,23 @@ impl Listener {
         }
     }
 
-    async fn accept(&self) -> io::Result<(Accepted, Peer)> {
+    async fn accept(&self) -> io::Result<(AcceptedConnection, ConnectionPeer)> {
         Ok(match self {
-            Self::Tcp(listener) => (Accepted::plain(accept_tcp(listener).await?), Peer::new(None)),
+            Self::Tcp(listener) => (
+                AcceptedConnection::plain(accept_tcp(listener).await?),
+                ConnectionPeer::new(None),
+            ),
             Self::Tls(listener, tls) => {
                 let stream = accept_tcp(listener).await?;
-                (Accepted::Tls(stream, tls.clone()), Peer::new(None))
+                (
+                    AcceptedConnection::Tls(stream, tls.clone()),
+                    ConnectionPeer::new(None),
+                )
             }
             Self::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
                 let user = stream.peer_cred().ok().map(|peer| peer.uid());
-                (Accepted::plain(stream), Peer::new(user))
+                (AcceptedConnection::plain(stream), ConnectionPeer::new(user))
             }
         })
     }
@@ -151,22 +157,22 @@ async fn accept_tcp(listener: &TcpListener) -> io::Result<TcpStream> {
 struct OpenConnections {
     tasks: JoinSet<()>,
     /// The connections that were unauthenticated when last checked, oldest first.
-    strangers: VecDeque<(AbortHandle, Peer)>,
+    unauthenticated: VecDeque<(AbortHandle, ConnectionPeer)>,
 }
 
 impl OpenConnections {
-    fn insert(&mut self, serving: impl Future<Output = ()> + Send + 'static, peer: Peer) {
+    fn insert(&mut self, serving: impl Future<Output = ()> + Send + 'static, peer: ConnectionPeer) {
         // Periodically remove closed and authenticated connections, so that the list stays short.
-        if self.strangers.len() > 2 * self.tasks.len() {
-            self.strangers.retain(is_stranger);
+        if self.unauthenticated.len() > 2 * self.tasks.len() {
+            self.unauthenticated.retain(is_unauthenticated);
         }
-        self.strangers.push_back((self.tasks.spawn(serving), peer));
+        self.unauthenticated.push_back((self.tasks.spawn(serving), peer));
     }
 
     /// Closes the oldest unauthenticated connection, and returns whether there was one.
-    async fn close_stranger(&mut self) -> bool {
-        while let Some(oldest) = self.strangers.pop_front() {
-            if is_stranger(&oldest) {
+    async fn close_unauthenticated(&mut self) -> bool {
+        while let Some(oldest) = self.unauthenticated.pop_front() {
+            if is_unauthenticated(&oldest) {
                 oldest.0.abort();
                 // The task ends at its next await point.
                 self.tasks.join_next().await;
@@ -177,29 +183,31 @@ impl OpenConnections {
     }
 
     /// Asks idle connections to close now, and busy ones after their current response. Returns whether one closed
-    /// within [`ROOM_WAIT`].
+    /// within [`EVICTION_TIMEOUT`].
     async fn close_idle(&mut self, room_wanted: &Notify) -> bool {
         room_wanted.notify_waiters();
-        time::timeout(ROOM_WAIT, self.tasks.join_next()).await.is_ok()
+        time::timeout(EVICTION_TIMEOUT, self.tasks.join_next())
+            .await
+            .is_ok()
     }
 }
 
-fn is_stranger((task, peer): &(AbortHandle, Peer)) -> bool {
+fn is_unauthenticated((task, peer): &(AbortHandle, ConnectionPeer)) -> bool {
     !task.is_finished() && !peer.is_identified.load(Ordering::Relaxed)
 }
 
 /// Accepts and serves the connections of one listener.
 #[derive(Clone)]
-pub(super) struct Connections {
+pub(super) struct ConnectionAcceptor {
     pub(super) service: HttpService,
     pub(super) limits: ServerLimits,
     /// Changes when the server stops.
     pub(super) stopped: watch::Receiver<bool>,
     /// Notifies connections to close after their current request.
-    pub(super) room_wanted: Arc<Notify>,
+    pub(super) close_requested: Arc<Notify>,
 }
 
-impl Connections {
+impl ConnectionAcceptor {
     /// Accepts connections until the server stops, and then waits for the open ones. The listener stays in `place`
     /// meanwhile, so that it survives a restart of this task.
     pub(super) async fn accept_all(mut self, place: Arc<Mutex<Option<Listener>>>) {
@@ -218,7 +226,7 @@ impl Connections {
                     Ok((connection, peer)) => {
                         if open.tasks.len() >= self.limits.connections_max {
                             ::metrics::counter!(metrics::REFUSED, "listener" => name).increment(1);
-                            if !open.close_stranger().await && !open.close_idle(&self.room_wanted).await {
+                            if !open.close_unauthenticated().await && !open.close_idle(&self.close_requested).await {
                                 continue;
                             }
                         }
@@ -226,7 +234,7 @@ impl Connections {
                     }
                     Err(error) => {
                         warn!(%error, "failed to accept a connection");
-                        time::sleep(ACCEPT_WAIT).await;
+                        time::sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },
                 Some(_) = open.tasks.join_next() => {}
@@ -240,12 +248,12 @@ impl Connections {
     }
 
     /// Serves the requests of one connection sequentially.
-    async fn serve(self, accepted: Accepted, peer: Peer) {
+    async fn serve(self, accepted: AcceptedConnection, peer: ConnectionPeer) {
         let Self {
             service,
             limits,
             mut stopped,
-            room_wanted,
+            close_requested,
         } = self;
         let opened = tokio::select! {
             opened = time::timeout(limits.headers_time_max, accepted.open(service)) => opened,
@@ -274,7 +282,7 @@ impl Connections {
         let last_request = async {
             tokio::select! {
                 _ = stopped.changed() => {}
-                () = room_wanted.notified() => {}
+                () = close_requested.notified() => {}
             }
         };
         let served = tokio::select! {

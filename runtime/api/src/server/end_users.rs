@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::identity::{Caller, Credential, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole, Credential};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -17,34 +17,36 @@ use http::header::{
 };
 use http::{HeaderValue, Method, StatusCode};
 
-use super::{Authentication, Peer, Placed, asked_too_often, credential_of, holds_large_bodies};
+use super::{
+    Authentication, BodyWithPermit, ConnectionPeer, extract_credential, holds_large_bodies, rate_limited,
+};
 use crate::chat::{self, EndUser};
-use crate::extract::Session;
+use crate::extract::CallerSession;
 use crate::problem::Problem;
-use crate::rates::LiveRates;
+use crate::rates::ReloadableRateLimiter;
 use crate::redaction;
 use crate::route::JSON_BYTES_MAX;
-use crate::shares::Shares;
+use crate::tenant_limits::TenantSemaphores;
 
 /// The request limits of each end user.
 const REQUESTS_PER_SECOND_MAX: usize = 10;
-const REQUESTS_AT_ONCE_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-struct Admission {
+struct EndUserAdmission {
     server: Authentication,
-    rates: LiveRates,
-    under_way: Shares<Digest>,
+    rate_limiter: ReloadableRateLimiter,
+    per_user: TenantSemaphores<Digest>,
     /// The part of each tenant's concurrent requests that browsers may use. The rest is reserved for its API keys,
     /// which approve the calls that browsers wait for.
-    of_browsers: Shares,
+    browser_share: TenantSemaphores,
 }
 
 pub(super) fn router(server: Authentication) -> Router {
-    let admission = Admission {
-        of_browsers: server.under_way.half(),
+    let admission = EndUserAdmission {
+        browser_share: server.in_flight.half(),
         server,
-        rates: LiveRates::new(Arc::new(|| REQUESTS_PER_SECOND_MAX)),
-        under_way: Shares::new(REQUESTS_AT_ONCE_MAX),
+        rate_limiter: ReloadableRateLimiter::new(Arc::new(|| REQUESTS_PER_SECOND_MAX)),
+        per_user: TenantSemaphores::new(CONCURRENT_REQUESTS_MAX),
     };
     chat::router()
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
@@ -74,16 +76,16 @@ async fn allow_browsers(request: Request, next: Next) -> Response {
 }
 
 async fn admit(
-    State(admission): State<Arc<Admission>>,
+    State(admission): State<Arc<EndUserAdmission>>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     let server = &admission.server;
-    let token = match credential_of(request.headers(), None) {
+    let token = match extract_credential(request.headers(), None) {
         Ok(Credential::Key(token)) => token,
         _ => String::new(),
     };
-    let grant = server.gate.chat_grant(token).await?;
+    let grant = server.services.chat_grant(token).await?;
     if request
         .headers()
         .get(ORIGIN)
@@ -99,13 +101,13 @@ async fn admit(
         is_owner: false,
         ..grant.issuer.clone()
     };
-    if let Err(seconds) = admission.rates.count(&user.to_string()) {
-        return Ok(asked_too_often(&caller, seconds));
+    if let Err(seconds) = admission.rate_limiter.check(&user.to_string()) {
+        return Ok(rate_limited(&caller, seconds));
     }
     let [Ok(own), Ok(of_browsers), Ok(of_tenant)] = [
-        admission.under_way.of(Some(&user)),
-        admission.of_browsers.of(Some(&tenant)),
-        server.under_way.of(Some(&tenant)),
+        admission.per_user.semaphore(Some(&user)),
+        admission.browser_share.semaphore(Some(&tenant)),
+        server.in_flight.semaphore(Some(&tenant)),
     ]
     .map(tokio::sync::Semaphore::try_acquire_owned) else {
         return Ok(Problem(UserError::new(
@@ -117,21 +119,21 @@ async fn admit(
     // Mark the connection only now, so that the connection of a rejected request can still be evicted.
     request
         .extensions()
-        .get::<Peer>()
-        .inspect(|peer| peer.identified());
+        .get::<ConnectionPeer>()
+        .inspect(|peer| peer.mark_identified());
     let _room = if holds_large_bodies(&request) {
-        Some(server.room_for(Some(&tenant)).await?)
+        Some(server.acquire_large_body(Some(&tenant)).await?)
     } else {
         None
     };
-    request.extensions_mut().insert(Session {
-        colony: server.gate.enter(&caller)?,
+    request.extensions_mut().insert(CallerSession {
+        services: server.services.enter(&caller)?,
         caller,
     });
     request.extensions_mut().insert(Arc::new(EndUser {
-        conversations: server.gate.conversations(&grant.issuer)?,
-        as_viewer: server.gate.conversations(&Caller {
-            role: Role::Viewer,
+        conversations: server.services.conversations(&grant.issuer)?,
+        as_viewer: server.services.conversations(&Caller {
+            role: CallerRole::Viewer,
             ..grant.issuer
         })?,
         terms: grant.terms,
@@ -141,9 +143,9 @@ async fn admit(
         [own, of_browsers, of_tenant]
             .into_iter()
             .fold(body, |body, place| {
-                Body::new(Placed {
+                Body::new(BodyWithPermit {
                     body,
-                    _place: Some(place),
+                    _permit: Some(place),
                 })
             })
     }))

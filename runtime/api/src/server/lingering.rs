@@ -16,44 +16,48 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{self, Sleep};
 
 /// The maximum time for which a client's data is discarded after the last response.
-const SENDING_TIME_MAX: Duration = Duration::from_secs(2);
+const LINGER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum time for which a write may be blocked because the client does not read.
-const READING_TIME_MAX: Duration = Duration::from_mins(1);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
-const WINDOW_BYTES: usize = 8 * 1024;
+const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 
 /// A stream with a lingering close and a write timeout. It sits below TLS, so that it sees what the client has really
 /// read.
 pub(super) struct LingeringClose<S> {
     stream: S,
     /// The deadline for lingering, set once the write side has been shut down.
-    closing: Option<Pin<Box<Sleep>>>,
+    linger_deadline: Option<Pin<Box<Sleep>>>,
     /// Whether the client has sent anything since the shutdown.
     is_sending: bool,
     /// The deadline for the client to read something, set while writes are blocked.
-    reading: Option<Pin<Box<Sleep>>>,
+    write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> LingeringClose<S> {
     pub(super) const fn new(stream: S) -> Self {
         Self {
             stream,
-            closing: None,
+            linger_deadline: None,
             is_sending: false,
-            reading: None,
+            write_deadline: None,
         }
     }
 
     /// Passes a write's result through, or fails if writes have been blocked for too long.
-    fn in_time(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn check_write_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.reading = None;
+            self.write_deadline = None;
             return written;
         }
         let reading = self
-            .reading
-            .get_or_insert_with(|| Box::pin(time::sleep(READING_TIME_MAX)));
+            .write_deadline
+            .get_or_insert_with(|| Box::pin(time::sleep(WRITE_TIMEOUT)));
         ready!(reading.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
@@ -72,7 +76,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LingeringClose<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.in_time(cx, written)
+        self.check_write_timeout(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -85,7 +89,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
-        self.in_time(cx, written)
+        self.check_write_timeout(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -94,17 +98,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.closing.is_none() {
+        if this.linger_deadline.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
         }
         let closing = this
-            .closing
-            .get_or_insert_with(|| Box::pin(time::sleep(SENDING_TIME_MAX)));
+            .linger_deadline
+            .get_or_insert_with(|| Box::pin(time::sleep(LINGER_TIME_MAX)));
         // Check the deadline first, because a client that sends continuously could otherwise prevent the check forever.
         if closing.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }
-        let mut window = [0; WINDOW_BYTES];
+        let mut window = [0; DISCARD_BUFFER_BYTES];
         loop {
             let mut read = ReadBuf::new(&mut window);
             match Pin::new(&mut this.stream).poll_read(cx, &mut read) {

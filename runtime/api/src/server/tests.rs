@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use anthill_contracts::ports::clock::SystemClock;
 
 use super::*;
-use crate::repeats::{KEY, NOT_KEPT};
+use crate::idempotency::{KEY_HEADER, NOT_STORED};
 use crate::testing::{Answered, FULL_DISK, Gate, Kept, OneJob, Roles, ask, request};
 
 /// The only job that there is.
@@ -29,9 +29,9 @@ fn job_path() -> String {
 
 fn arguments(limits: ServerLimits) -> ServerArguments {
     ServerArguments {
-        gate: Arc::new(Gate),
+        services: Arc::new(Gate),
         identities: Arc::new(Roles),
-        answers: Arc::new(Kept::default()),
+        responses: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
         fronts: Vec::new(),
         request_rate: Arc::new(|| 1000),
@@ -43,7 +43,7 @@ fn arguments(limits: ServerLimits) -> ServerArguments {
 
 /// The answer without a socket.
 async fn answered(method: &str, path: &str, key: &str) -> Answered {
-    let service = service_over(&arguments(ServerLimits::default()));
+    let service = build_router(&arguments(ServerLimits::default()));
     ask(&service, request((method, path), key, Body::empty())).await
 }
 
@@ -67,7 +67,7 @@ async fn every_route_is_served_once_and_described() {
     let document = answered.json();
     let paths = document["paths"].as_object().expect("paths");
     let operations = paths.values().filter_map(Value::as_object).map(Map::len);
-    assert_eq!(operations.sum::<usize>(), table().len());
+    assert_eq!(operations.sum::<usize>(), all_routes().len());
     let mut found = BTreeSet::new();
     references(&document, &mut found);
     assert!(found.len() > 20, "the references are found: {found:?}");
@@ -79,17 +79,20 @@ async fn every_route_is_served_once_and_described() {
 
 /// Under another path, documents that take longer than a request may would be cut off.
 #[tokio::test]
-async fn the_path_that_may_take_long_is_that_of_uploads() {
+async fn the_uploads_path_is_a_served_route() {
     let document = answered("GET", "/v1/openapi.json", "viewer").await.json();
-    assert!(document["paths"][UPLOADS]["post"].is_object(), "{UPLOADS}");
+    assert!(
+        document["paths"][UPLOADS_PATH]["post"].is_object(),
+        "{UPLOADS_PATH}"
+    );
 }
 
 /// Two bodies of any length are read to find out that they are too long to be compared, and jobs may have any number of tasks.
 #[tokio::test]
-async fn a_comparison_needs_the_room_of_long_bodies() {
+async fn comparisons_count_as_large_requests() {
     let document = answered("GET", "/v1/openapi.json", "viewer").await.json();
     let paths = document["paths"].as_object().expect("paths");
-    let compares: Vec<_> = paths.keys().filter(|path| path.ends_with(COMPARISON)).collect();
+    let compares: Vec<_> = paths.keys().filter(|path| path.ends_with(DIFF_SUFFIX)).collect();
     assert_eq!(compares.len(), 2, "{compares:?}");
     let compares = compares.into_iter().map(|path| (path.as_str(), true));
     for (path, expected) in compares.chain([("/v1/jobs", false)]) {
@@ -100,22 +103,22 @@ async fn a_comparison_needs_the_room_of_long_bodies() {
 }
 
 #[tokio::test]
-async fn no_answer_is_kept_that_holds_a_secret() {
+async fn responses_with_secrets_are_not_stored() {
     let document = answered("GET", "/v1/openapi.json", "viewer").await.json();
-    for (path, why) in NOT_KEPT {
+    for (path, why) in NOT_STORED {
         let about = document["paths"][path]["post"]["description"].to_string();
         assert!(about.contains(why), "{path}: {about}");
     }
     let kept = Arc::new(Kept::default());
-    let service = service_over(&ServerArguments {
-        answers: Arc::clone(&kept) as _,
+    let service = build_router(&ServerArguments {
+        responses: Arc::clone(&kept) as _,
         ..arguments(ServerLimits::default())
     });
     let create = || {
         let mut asked = request(("POST", "/v1/keys"), "admin", r#"{"name": "ci"}"#);
         asked
             .headers_mut()
-            .insert(KEY.0, HeaderValue::from_static("once"));
+            .insert(KEY_HEADER.0, HeaderValue::from_static("once"));
         ask(&service, asked)
     };
     let made = create().await;
@@ -143,7 +146,7 @@ async fn an_unknown_caller_learns_nothing() {
 }
 
 #[tokio::test]
-async fn what_there_is_not_is_a_problem_as_well() {
+async fn unknown_routes_and_methods_return_problems() {
     let path = format!("/v1/nothing/{}", "x".repeat(2 * SHOWN_CHARS_MAX));
     let missing = answered("GET", &path, "viewer").await;
     assert_eq!(missing.status, StatusCode::NOT_FOUND);
@@ -160,7 +163,7 @@ async fn what_there_is_not_is_a_problem_as_well() {
 }
 
 #[test]
-fn a_key_counts_more_than_a_user() {
+fn a_key_takes_precedence_over_the_socket_user() {
     let with = |value: &'static [u8]| {
         let value = HeaderValue::from_bytes(value).expect("a header");
         HeaderMap::from_iter([(AUTHORIZATION, value)])
@@ -184,14 +187,14 @@ fn a_key_counts_more_than_a_user() {
         (with(b"Basic YTpi"), user, None),
         (with(b"Bearer \xe4"), user, None),
     ] {
-        let found = credential_of(&headers, user);
+        let found = extract_credential(&headers, user);
         assert!(found.ok() == expected, "{headers:?}");
     }
 }
 
 #[tokio::test]
-async fn a_caller_for_all_tenants_speaks_for_one() {
-    let service = service_over(&arguments(ServerLimits::default()));
+async fn a_global_caller_selects_a_tenant_by_header() {
+    let service = build_router(&arguments(ServerLimits::default()));
     for (tenant, status) in [
         ("shop", StatusCode::OK),
         ("", StatusCode::OK),
@@ -210,7 +213,7 @@ async fn a_caller_for_all_tenants_speaks_for_one() {
 
 /// The lead of the job never answers, and the one that judges is broken.
 #[tokio::test(start_paused = true)]
-async fn every_request_is_answered() {
+async fn hung_or_broken_handlers_still_get_a_response() {
     let late = answered("POST", &format!("{}/cancel", job_path()), "admin").await;
     assert_eq!(late.status, StatusCode::GATEWAY_TIMEOUT);
     assert_eq!(late.json()["code"], codes::SERVER_AWAY.id);
@@ -218,7 +221,7 @@ async fn every_request_is_answered() {
     let task = TaskId::planning(OneJob::new(0, 0).row.job_id);
     let path = format!("{}/tasks/{task}/verdict", job_path());
     let asked = request(("POST", &path), "admin", json!({ "rating": "good" }).to_string());
-    let service = service_over(&arguments(ServerLimits::default()));
+    let service = build_router(&arguments(ServerLimits::default()));
     let broken = ask(&service, asked).await;
     assert_eq!(broken.status, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(broken.json()["code"], codes::DEFECT.id);
@@ -236,10 +239,10 @@ fn of_tenant(tenant: &str, place: (&str, &str), bytes: usize) -> Request {
 
 /// Each may have 64 MiB, and a few hundred connections would bring more of them than there is memory.
 #[tokio::test(start_paused = true)]
-async fn few_large_bodies_are_held_at_once_and_fewer_of_one_tenant() {
+async fn large_bodies_are_limited_globally_and_per_tenant() {
     let small = usize::try_from(SMALL_BODY_BYTES).expect("it is small");
     let all = ["one", "two", "three", "four"];
-    assert_eq!(all.len() * LARGE_BODIES_OF_TENANT_MAX, LARGE_BODIES_MAX);
+    assert_eq!(all.len() * LARGE_BODIES_PER_TENANT_MAX, LARGE_BODIES_MAX);
     for (holding, tenant, bytes, is_taken) in [
         (&all[..1], "one", small + 1, false),
         (&all[..1], "one", small, true),
@@ -247,13 +250,13 @@ async fn few_large_bodies_are_held_at_once_and_fewer_of_one_tenant() {
         (&all[..], "five", small + 1, false),
         (&all[..], "five", small, true),
     ] {
-        let service = service_over(&arguments(ServerLimits::default()));
+        let service = build_router(&arguments(ServerLimits::default()));
         let send = |tenant: &str, verb: &str, bytes: usize| {
             let path = format!("{}/{verb}", job_path());
             ask(&service, of_tenant(tenant, ("POST", &path), bytes))
         };
         let held = holding.iter().flat_map(|tenant| {
-            let of_one = (0..LARGE_BODIES_OF_TENANT_MAX).map(|_| send(tenant, "cancel", small + 1));
+            let of_one = (0..LARGE_BODIES_PER_TENANT_MAX).map(|_| send(tenant, "cancel", small + 1));
             of_one.collect::<Vec<_>>()
         });
         let other = async {
@@ -273,14 +276,14 @@ async fn few_large_bodies_are_held_at_once_and_fewer_of_one_tenant() {
 
 /// Told that it may have begun, its caller would not dare to send it again.
 #[tokio::test(start_paused = true)]
-async fn a_long_body_that_finds_no_room_may_come_again() {
-    let service = service_over(&arguments(ServerLimits::default()));
+async fn large_body_without_capacity_gets_retry_after() {
+    let service = build_router(&arguments(ServerLimits::default()));
     let bytes = usize::try_from(SMALL_BODY_BYTES).expect("it is small") + 1;
     let send = |verb: &str| {
         let path = format!("{}/{verb}", job_path());
         ask(&service, of_tenant("web", ("POST", &path), bytes))
     };
-    let held = join_all((0..LARGE_BODIES_OF_TENANT_MAX).map(|_| send("cancel")));
+    let held = join_all((0..LARGE_BODIES_PER_TENANT_MAX).map(|_| send("cancel")));
     let other = async {
         time::sleep(Duration::from_secs(1)).await;
         send("resume").await
@@ -296,12 +299,12 @@ async fn a_long_body_that_finds_no_room_may_come_again() {
 
 /// One that watches its jobs on every connection would keep all others out.
 #[tokio::test]
-async fn a_tenant_leaves_connections_to_others() {
+async fn connections_are_limited_per_tenant() {
     let limits = ServerLimits {
         connections_max: 4,
         ..ServerLimits::default()
     };
-    let service = service_over(&arguments(limits));
+    let service = build_router(&arguments(limits));
     let events = format!("{}/events", job_path());
     let watch = async |tenant: &str| {
         let asked = of_tenant(tenant, ("GET", &events), 0);
@@ -321,8 +324,8 @@ async fn a_tenant_leaves_connections_to_others() {
 }
 
 #[tokio::test]
-async fn a_caller_that_asks_too_often_is_told_when_to_come_back() {
-    let service = service_over(&ServerArguments {
+async fn a_rate_limited_caller_gets_retry_after() {
+    let service = build_router(&ServerArguments {
         request_rate: Arc::new(|| 1),
         ..arguments(ServerLimits::default())
     });
@@ -363,13 +366,13 @@ impl Identities for Changing {
 /// A stolen key would else go on to hear of every job that it was watching, and so would one that stands for another caller
 /// by now.
 #[tokio::test(start_paused = true)]
-async fn what_a_caller_listens_to_ends_with_its_key() {
+async fn a_stream_ends_when_its_key_changes() {
     for next in ["revoked", "developer"] {
         let keys = Arc::new(Changing {
             has_changed: AtomicBool::new(false),
             next,
         });
-        let service = service_over(&ServerArguments {
+        let service = build_router(&ServerArguments {
             identities: Arc::clone(&keys) as _,
             ..arguments(ServerLimits::default())
         });
@@ -378,7 +381,7 @@ async fn what_a_caller_listens_to_ends_with_its_key() {
         let early = time::timeout(LONG, watching.as_mut()).await;
         assert!(early.is_err(), "nothing happens to the job, and the key holds");
         keys.has_changed.store(true, Ordering::SeqCst);
-        let heard = time::timeout(2 * ASK_AGAIN, watching)
+        let heard = time::timeout(2 * REAUTHENTICATE_INTERVAL, watching)
             .await
             .expect("it hears no more");
         assert_eq!(heard.status, StatusCode::OK, "{next}");
@@ -386,14 +389,14 @@ async fn what_a_caller_listens_to_ends_with_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_may_take_long_and_may_not_stand_still() {
+async fn an_upload_times_out_only_when_stalled() {
     let time_max = ServerLimits::default().request_time_max;
     for (pause, comes) in [(time_max / 2, true), (time_max * 2, false)] {
         let pieces = stream::iter(0..5).then(move |_| async move {
             time::sleep(pause).await;
             Ok::<_, io::Error>(Bytes::from_static(b"x"))
         });
-        let mut body = in_pieces(Body::from_stream(pieces), time_max).into_data_stream();
+        let mut body = with_chunk_timeout(Body::from_stream(pieces), time_max).into_data_stream();
         let mut bytes = 0;
         let end = loop {
             match body.next().await {
@@ -406,10 +409,10 @@ async fn an_upload_may_take_long_and_may_not_stand_still() {
 }
 
 /// A server on a free port.
-async fn started(limits: ServerLimits) -> (Server, SocketAddr) {
+async fn started(limits: ServerLimits) -> (ApiServer, SocketAddr) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let server = Server::start(vec![Listener::Tcp(listener)], &arguments(limits)).await;
+    let server = ApiServer::start(vec![Listener::Tcp(listener)], &arguments(limits)).await;
     (server.expect("it starts"), address)
 }
 
@@ -432,7 +435,7 @@ fn with_headers(count: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_head_of_a_request_has_its_bounds() {
+async fn request_headers_are_limited() {
     let (_server, address) = started(ServerLimits::default()).await;
     let long = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(2 * HEAD_BYTES_MAX)).into_bytes();
     for (head, status) in [
@@ -447,7 +450,7 @@ async fn the_head_of_a_request_has_its_bounds() {
 }
 
 /// Room for two connections.
-async fn started_small() -> (Server, SocketAddr) {
+async fn started_small() -> (ApiServer, SocketAddr) {
     let limits = ServerLimits {
         connections_max: 2,
         ..ServerLimits::default()
@@ -457,7 +460,7 @@ async fn started_small() -> (Server, SocketAddr) {
 
 /// A few hundred of them would else keep every caller out.
 #[tokio::test]
-async fn a_caller_finds_room_among_silent_clients() {
+async fn a_new_caller_evicts_a_silent_client() {
     let (_server, address) = started_small().await;
     let mut silent = Vec::new();
     for _ in 0..2 {
@@ -476,7 +479,7 @@ async fn a_caller_finds_room_among_silent_clients() {
 
 /// The programs of one tenant would else keep the others out, each with a connection on which it asks now and then.
 #[tokio::test]
-async fn a_caller_finds_room_among_those_who_ask_for_nothing_now() {
+async fn a_new_caller_evicts_an_idle_connection() {
     let (_server, address) = started_small().await;
     let list = "/v1/jobs?limit=1";
     let idle = [asking(address, list).await, asking(address, list).await];
@@ -487,7 +490,7 @@ async fn a_caller_finds_room_among_those_who_ask_for_nothing_now() {
 }
 
 #[tokio::test]
-async fn no_watcher_makes_room_for_another_caller() {
+async fn watchers_are_never_evicted() {
     let (_server, address) = started_small().await;
     let events = format!("{}/events", job_path());
     let known = [asking(address, &events).await, asking(address, &events).await];
@@ -501,7 +504,7 @@ async fn no_watcher_makes_room_for_another_caller() {
 }
 
 #[tokio::test]
-async fn a_client_that_never_ends_its_head_is_left() {
+async fn incomplete_headers_time_out() {
     let limits = ServerLimits {
         headers_time_max: Duration::from_millis(50),
         ..ServerLimits::default()
@@ -516,7 +519,7 @@ async fn a_client_that_never_ends_its_head_is_left() {
 /// Its bytes are still on their way when it is refused. A closed socket would answer them with a reset, and the client
 /// would not know why.
 #[tokio::test]
-async fn a_client_that_sends_too_much_hears_why() {
+async fn an_oversized_request_receives_its_error() {
     let (_server, address) = started(ServerLimits::default()).await;
     let bytes = 2 * route::JSON_BYTES_MAX;
     let head = format!(
@@ -538,10 +541,10 @@ async fn a_client_that_sends_too_much_hears_why() {
 }
 
 /// A server that listens at this path.
-async fn started_at(path: &Path) -> Server {
+async fn started_at(path: &Path) -> ApiServer {
     let listener = UnixListener::bind(path).expect("a socket can be made");
     let limits = ServerLimits::default();
-    Server::start(vec![Listener::Unix(listener)], &arguments(limits))
+    ApiServer::start(vec![Listener::Unix(listener)], &arguments(limits))
         .await
         .expect("it starts")
 }
@@ -555,14 +558,17 @@ async fn told_to_owner(socket: &Path, path: &str) -> String {
 
 /// Tenants were told where a daemon has its data, and by hashes what others keep there.
 #[tokio::test]
-async fn the_owner_alone_is_told_what_the_disk_says() {
+async fn only_the_owner_sees_disk_error_details() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
     let _server = started_at(&path).await;
     let answer = told_to_owner(&path, "/v1/tenants").await;
     assert!(answer.starts_with("HTTP/1.1 507 "), "{answer}");
     assert!(answer.contains(FULL_DISK), "{answer}");
-    for role in Role::ALL.into_iter().filter(|role| *role >= Role::Viewer) {
+    for role in CallerRole::ALL
+        .into_iter()
+        .filter(|role| *role >= CallerRole::Viewer)
+    {
         let answered = answered("GET", "/v1/tenants", role.as_str()).await;
         assert_eq!(answered.status, StatusCode::INSUFFICIENT_STORAGE);
         let told = answered.json();
@@ -572,7 +578,7 @@ async fn the_owner_alone_is_told_what_the_disk_says() {
 }
 
 #[tokio::test]
-async fn a_caller_on_a_socket_is_known_by_its_user() {
+async fn unix_socket_callers_are_identified_by_user() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
     let server = started_at(&path).await;
@@ -600,7 +606,7 @@ async fn asking(address: SocketAddr, path: &str) -> TcpStream {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_does_not_wait_for_idle_clients() {
+async fn shutdown_does_not_wait_for_idle_clients() {
     let (server, address) = started(ServerLimits::default()).await;
     let silent = TcpStream::connect(address).await.expect("it listens");
     let idle = asking(address, "/v1/jobs?limit=1").await;
@@ -610,7 +616,7 @@ async fn a_server_that_stops_does_not_wait_for_idle_clients() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_cuts_off_what_does_not_end() {
+async fn shutdown_aborts_open_streams() {
     let (server, address) = started(ServerLimits::default()).await;
     let mut watcher = asking(address, &format!("{}/events", job_path())).await;
     let stopped = time::timeout(LONG, server.stop(Duration::from_millis(50))).await;
@@ -628,14 +634,14 @@ async fn a_server_that_stops_cuts_off_what_does_not_end() {
 
 /// What `hyper` does with a body when it has all of it, and the socket takes no more.
 #[tokio::test]
-async fn a_long_answer_keeps_its_place_until_its_client_has_read_it() {
+async fn large_response_holds_its_permit_until_read() {
     const BYTES: usize = 4 * 1024 * 1024;
     let places = Arc::new(Semaphore::new(1));
     let service = service_fn(|_| {
         let place = Arc::clone(&places).try_acquire_owned().ok();
-        let body = Placed {
+        let body = BodyWithPermit {
             body: vec![0; BYTES].into(),
-            _place: place,
+            _permit: place,
         };
         async { Ok::<_, Infallible>(Response::new(Body::new(body))) }
     });

@@ -33,7 +33,7 @@ pub enum CertificateError {
     #[error("the key file contains no unencrypted PEM key")]
     NoKey,
     #[error("the key does not match the certificate")]
-    OtherKey,
+    KeyMismatch,
     /// The certificate or the key is malformed, or of an unsupported kind.
     #[error(transparent)]
     Unusable(#[from] rustls::Error),
@@ -42,36 +42,36 @@ pub enum CertificateError {
 /// A certificate chain with its private key.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    signed: Arc<CertifiedKey>,
-    ends: Timestamp,
+    certified_key: Arc<CertifiedKey>,
+    expires_at: Timestamp,
 }
 
 impl Certificate {
     /// Parses a certificate chain, leaf first, and its key. Both are PEM.
-    pub fn read(certificates: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
+    pub fn from_pem(certificates: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
         let chain = CertificateDer::pem_slice_iter(certificates).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|_| CertificateError::NoCertificate)?;
-        let ends = end_of(chain.first().ok_or(CertificateError::NoCertificate)?)?;
+        let expires_at = parse_expiry(chain.first().ok_or(CertificateError::NoCertificate)?)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| CertificateError::NoKey)?;
         let signed = CertifiedKey::from_der(chain, key, &ring::default_provider());
         let signed = signed.map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => CertificateError::OtherKey,
+            rustls::Error::InconsistentKeys(_) => CertificateError::KeyMismatch,
             other => CertificateError::Unusable(other),
         })?;
         Ok(Self {
-            signed: Arc::new(signed),
-            ends,
+            certified_key: Arc::new(signed),
+            expires_at,
         })
     }
 
-    pub const fn ends(&self) -> Timestamp {
-        self.ends
+    pub const fn expires_at(&self) -> Timestamp {
+        self.expires_at
     }
 }
 
 /// Returns a certificate's expiry time. `rustls` does not expose the parsed fields, but reports the expiry when it
 /// rejects an expired certificate, so this verifies it at the latest possible time.
-fn end_of(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
+fn parse_expiry(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let verdict =
@@ -87,31 +87,31 @@ fn end_of(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> 
 
 /// The certificate that is currently presented to clients.
 #[derive(Debug)]
-struct Shown(Mutex<Certificate>);
+struct CurrentCertificate(Mutex<Certificate>);
 
-impl Shown {
-    fn now(&self) -> MutexGuard<'_, Certificate> {
+impl CurrentCertificate {
+    fn lock(&self) -> MutexGuard<'_, Certificate> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.now().signed))
+        Some(Arc::clone(&self.lock().certified_key))
     }
 }
 
 /// A server's TLS configuration. Clones share the certificate.
 #[derive(Clone)]
 pub struct ServerTls {
-    shown: Arc<Shown>,
+    certificate: Arc<CurrentCertificate>,
     acceptor: TlsAcceptor,
 }
 
 impl ServerTls {
     pub fn new(certificate: Certificate) -> Self {
-        tell_end(&certificate);
-        let shown = Arc::new(Shown(Mutex::new(certificate)));
+        record_expiry(&certificate);
+        let shown = Arc::new(CurrentCertificate(Mutex::new(certificate)));
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has ciphers for both versions")
@@ -119,21 +119,21 @@ impl ServerTls {
             .with_cert_resolver(Arc::clone(&shown) as _);
         config.alpn_protocols = vec![HTTP_1_1.to_vec()];
         Self {
-            shown,
+            certificate: shown,
             acceptor: TlsAcceptor::from(Arc::new(config)),
         }
     }
 
     /// Returns the current certificate's expiry time.
-    pub fn ends(&self) -> Timestamp {
-        self.shown.now().ends
+    pub fn expires_at(&self) -> Timestamp {
+        self.certificate.lock().expires_at
     }
 
     /// Replaces the certificate, and returns whether the new one differs.
     pub fn renew(&self, certificate: Certificate) -> bool {
-        tell_end(&certificate);
-        let mut shown = self.shown.now();
-        let is_other = shown.signed.cert != certificate.signed.cert;
+        record_expiry(&certificate);
+        let mut shown = self.certificate.lock();
+        let is_other = shown.certified_key.cert != certificate.certified_key.cert;
         *shown = certificate;
         is_other
     }
@@ -147,14 +147,14 @@ impl ServerTls {
     }
 }
 
-fn tell_end(certificate: &Certificate) {
-    let seconds = certificate.ends.0 / 1000;
+fn record_expiry(certificate: &Certificate) {
+    let seconds = certificate.expires_at.0 / 1000;
     ::metrics::gauge!(metrics::CERTIFICATE_END).set(seconds as f64);
 }
 
 /// Waits for a client's first byte, and returns whether it starts a plain HTTP request. The first byte of a TLS
 /// handshake is never a letter.
-pub(super) async fn speaks_plainly(stream: &TcpStream) -> io::Result<bool> {
+pub(super) async fn is_plain_http(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     Ok(first[0].is_ascii_alphabetic())

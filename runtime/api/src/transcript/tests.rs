@@ -5,7 +5,7 @@ use anthill_contracts::ports::tool::ToolOutput;
 use super::*;
 
 #[test]
-fn a_lost_answer_is_no_failure() {
+fn an_unknown_outcome_is_not_shown_as_failed() {
     let good = ToolOutput {
         ok: true,
         ..ToolOutput::failure("done")
@@ -15,6 +15,6 @@ fn a_lost_answer_is_no_failure() {
         (ToolOutput::failure("no such file"), ", which failed"),
         (ToolOutput::unknown("tool_timeout"), ", whose outcome is unknown"),
     ] {
-        assert_eq!(outcome(output.ok, &json!(output)), expected);
+        assert_eq!(outcome_suffix(output.ok, &json!(output)), expected);
     }
 }

@@ -21,8 +21,8 @@ fn tasks_are_split_into_equal_periods() {
             },
         )
     };
-    assert_eq!(in_periods(Vec::new()), []);
-    let periods = in_periods((1..=20).rev().map(task).collect());
+    assert_eq!(group_into_periods(Vec::new()), []);
+    let periods = group_into_periods((1..=20).rev().map(task).collect());
     assert_eq!(
         periods.iter().map(|period| period.until.0).collect::<Vec<_>>(),
         [10, 20]
@@ -37,5 +37,8 @@ fn tasks_are_split_into_equal_periods() {
         }
     );
     assert_eq!(periods[0].treated.tasks, 8);
-    assert_eq!(in_periods((1..=1000).map(task).collect()).len(), PERIODS_MAX);
+    assert_eq!(
+        group_into_periods((1..=1000).map(task).collect()).len(),
+        PERIODS_MAX
+    );
 }

@@ -12,9 +12,9 @@ fn body(chunks: &'static [&'static [u8]]) -> Body {
 }
 
 #[tokio::test]
-async fn a_body_is_taken_up_to_its_bound() {
+async fn a_body_is_accepted_up_to_the_limit() {
     let read = async |chunks: &'static [&'static [u8]], bytes_max: usize| {
-        bounded(body(chunks), bytes_max).try_concat().await
+        limit_size(body(chunks), bytes_max).try_concat().await
     };
     assert_eq!(read(&[b"ant", b"hill"], 7).await.expect("it fits"), b"anthill");
     let refused = read(&[b"ant", b"hill"], 6).await.expect_err("it is too long");
@@ -23,7 +23,7 @@ async fn a_body_is_taken_up_to_its_bound() {
 }
 
 #[test]
-fn a_body_that_is_known_to_be_too_long_is_not_read() {
+fn an_excessive_content_length_is_rejected_early() {
     let check = |length: &'static str, is_taken| {
         let headers = HeaderMap::from_iter([(CONTENT_LENGTH, HeaderValue::from_static(length))]);
         assert_eq!(

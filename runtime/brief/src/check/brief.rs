@@ -2,37 +2,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::job::document::Place;
+use anthill_contracts::job::document::SourceRange;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::Verdict;
-use anthill_contracts::ports::sources::Sources;
-use anthill_text::word::compared;
+use anthill_contracts::ports::native::CheckVerdict;
+use anthill_contracts::ports::sources::InputSources;
+use anthill_text::word::comparison_key;
 
-use super::Flaws;
-use super::quotes::{self, Claimed};
+use super::ViolationCollector;
+use super::quotes::{self, ClaimedQuote};
 use crate::brief::{Brief, Citation, Claim};
 use crate::compose::{TITLE_CHARS_MAX, word_count};
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 /// Checks a brief against the question, the output limits and its sources.
-pub fn check_brief(brief: &Brief, question: &str, output: &Limits, sources: &dyn Sources) -> Verdict {
-    let mut check = Check {
+pub fn check_brief(
+    brief: &Brief,
+    question: &str,
+    output: &BriefLimits,
+    sources: &dyn InputSources,
+) -> CheckVerdict {
+    let mut check = BriefChecker {
         brief,
-        flaws: Flaws::default(),
-        standing: BTreeMap::new(),
+        violations: ViolationCollector::default(),
+        citations: BTreeMap::new(),
     };
     if brief.question != question {
-        check.flaws.add(
+        check.violations.add(
             ReasonCode::ContractViolation,
             "the brief answers another question than the job's",
         );
     }
-    check.citations(sources);
-    let verified = check.claims();
-    check.order_of_numbers();
-    check.lengths(output);
-    check.left_over();
-    check.flaws.verdict(claims(brief).count(), verified)
+    check.check_citations(sources);
+    let verified = check.check_claims();
+    check.check_citation_order();
+    check.check_lengths(output);
+    check.check_unused();
+    check.violations.into_verdict(claims(brief).count(), verified)
 }
 
 /// Iterates over the claims, each with its JSON path in the brief.
@@ -47,17 +52,17 @@ fn claims(brief: &Brief) -> impl Iterator<Item = (String, &Claim)> {
         })
 }
 
-struct Check<'a> {
+struct BriefChecker<'a> {
     brief: &'a Brief,
-    flaws: Flaws,
+    violations: ViolationCollector,
     /// For each citation number, the document's path and whether the quotation was verified.
-    standing: BTreeMap<u32, (&'a str, bool)>,
+    citations: BTreeMap<u32, (&'a str, bool)>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> BriefChecker<'a> {
     /// Checks that citations are numbered from 1 without gaps, that no range repeats, and that every quotation matches
     /// its file.
-    fn citations(&mut self, sources: &dyn Sources) {
+    fn check_citations(&mut self, sources: &dyn InputSources) {
         let mut places = BTreeSet::new();
         for (index, citation) in self.brief.citations.iter().enumerate() {
             let Citation {
@@ -66,58 +71,58 @@ impl<'a> Check<'a> {
             let place = format!("citation {n}");
             if usize::try_from(*n).ok() != Some(index + 1) {
                 let detail = format!("{place} is out of order; expected {}", index + 1);
-                self.flaws.add(ReasonCode::ContractViolation, detail);
+                self.violations.add(ReasonCode::ContractViolation, detail);
             }
             if !places.insert((path, start, end)) {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("{place} repeats an earlier one"),
                 );
             }
-            let stated = Place {
+            let stated = SourceRange {
                 start: *start,
                 end: *end,
             };
-            let claimed = Claimed {
+            let claimed = ClaimedQuote {
                 path,
-                place: stated,
+                range: stated,
                 quote: &citation.quote,
             };
-            let flaw = quotes::flaw(&claimed, &[citation.encoding], sources)
-                .or_else(|| quotes::provenance_flaw(&claimed, &citation.provenance, sources));
+            let flaw = quotes::violation(&claimed, &[citation.encoding], sources)
+                .or_else(|| quotes::provenance_violation(&claimed, &citation.provenance, sources));
             let entry = (path.as_str(), flaw.is_none());
-            if self.standing.insert(*n, entry).is_some() {
-                self.flaws.add(
+            if self.citations.insert(*n, entry).is_some() {
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("the number {n} is given twice"),
                 );
             }
             if let Some((reason, detail)) = flaw {
-                self.flaws.add(reason, format!("{place}: {detail}"));
+                self.violations.add(reason, format!("{place}: {detail}"));
             }
         }
     }
 
     /// Checks that every claim is non-empty, unique and backed by citations. Returns the number of verified claims.
-    fn claims(&mut self) -> usize {
+    fn check_claims(&mut self) -> usize {
         let mut verified = 0;
         let mut seen = BTreeSet::new();
         for (place, claim) in claims(self.brief) {
-            self.flaws.claim_text(&place, &claim.text);
-            if !seen.insert(compared(&claim.text)) {
-                self.flaws.add(
+            self.violations.check_claim_text(&place, &claim.text);
+            if !seen.insert(comparison_key(&claim.text)) {
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("{place} duplicates an earlier claim"),
                 );
             }
-            verified += usize::from(self.is_backed(&place, claim));
+            verified += usize::from(self.check_backing(&place, claim));
         }
         verified
     }
 
-    fn is_backed(&mut self, place: &str, claim: &Claim) -> bool {
+    fn check_backing(&mut self, place: &str, claim: &Claim) -> bool {
         if claim.citations.is_empty() {
-            self.flaws
+            self.violations
                 .add(ReasonCode::ClaimUncited, format!("{place} has no citation"));
             return false;
         }
@@ -125,15 +130,15 @@ impl<'a> Check<'a> {
         let mut seen = BTreeSet::new();
         for number in &claim.citations {
             if !seen.insert(number) {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("{place} names citation {number} twice"),
                 );
             }
-            let known = self.standing.get(number);
+            let known = self.citations.get(number);
             if known.is_none() {
                 let detail = format!("{place} names citation {number}, which is not there");
-                self.flaws.add(ReasonCode::ClaimUncited, detail);
+                self.violations.add(ReasonCode::ClaimUncited, detail);
             }
             stands &= known.is_some_and(|(_, quoted)| *quoted);
         }
@@ -141,7 +146,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks that citations are numbered in order of first use, and that all are used.
-    fn order_of_numbers(&mut self) {
+    fn check_citation_order(&mut self) {
         let mut used = BTreeSet::new();
         let mut next = 1;
         for (place, claim) in claims(self.brief) {
@@ -151,37 +156,38 @@ impl<'a> Check<'a> {
                         let detail = format!(
                             "{place} is the first to use citation {number}; its number should be {next}"
                         );
-                        self.flaws.add(ReasonCode::ContractViolation, detail);
+                        self.violations.add(ReasonCode::ContractViolation, detail);
                     }
                     next += 1;
                 }
             }
         }
         let unused: Vec<u32> = self
-            .standing
+            .citations
             .keys()
             .copied()
             .filter(|number| !used.contains(number))
             .collect();
         for number in unused {
-            self.flaws.add(
+            self.violations.add(
                 ReasonCode::ContractViolation,
                 format!("no claim uses citation {number}"),
             );
         }
     }
 
-    fn lengths(&mut self, output: &Limits) {
-        self.flaws
-            .bound("sections", self.brief.sections.len(), output.sections_max);
-        self.flaws
-            .bound("claims", claims(self.brief).count(), output.claims_max);
+    fn check_lengths(&mut self, output: &BriefLimits) {
+        self.violations
+            .check_limit("sections", self.brief.sections.len(), output.sections_max);
+        self.violations
+            .check_limit("claims", claims(self.brief).count(), output.claims_max);
         let words = claims(self.brief).map(|(_, claim)| word_count(&claim.text)).sum();
-        self.flaws.bound("words over all claims", words, output.words_max);
+        self.violations
+            .check_limit("words over all claims", words, output.words_max);
         for (index, section) in self.brief.sections.iter().enumerate() {
             let title_chars = section.title.chars().count();
             if section.title.trim().is_empty() {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("sections[{index}] has no title"),
                 );
@@ -190,17 +196,17 @@ impl<'a> Check<'a> {
                 let detail = format!(
                     "sections[{index}] has a title of {title_chars} characters; at most {TITLE_CHARS_MAX} are allowed"
                 );
-                self.flaws.add(ReasonCode::TooLong, detail);
+                self.violations.add(ReasonCode::TooLong, detail);
             }
             if section.claims.is_empty() {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("sections[{index}] has no claim"),
                 );
             }
         }
         for (path, count) in self.claims_per_document() {
-            self.flaws.bound(
+            self.violations.check_limit(
                 &format!("claims that cite `{path}` first"),
                 count,
                 output.claims_per_document_max,
@@ -215,7 +221,7 @@ impl<'a> Check<'a> {
             let first = claim
                 .citations
                 .first()
-                .and_then(|number| self.standing.get(number));
+                .and_then(|number| self.citations.get(number));
             if let Some((path, _)) = first {
                 *counts.entry(*path).or_default() += 1;
             }
@@ -224,7 +230,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks that no document in the unused list is cited or listed twice.
-    fn left_over(&mut self) {
+    fn check_unused(&mut self) {
         let cited: BTreeSet<&str> = self
             .brief
             .citations
@@ -234,13 +240,13 @@ impl<'a> Check<'a> {
         let mut listed = BTreeSet::new();
         for path in &self.brief.unused {
             if cited.contains(path.as_str()) {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("`{path}` is cited and listed as unused"),
                 );
             }
             if !listed.insert(path) {
-                self.flaws.add(
+                self.violations.add(
                     ReasonCode::ContractViolation,
                     format!("`{path}` is listed as unused twice"),
                 );

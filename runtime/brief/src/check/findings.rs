@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::job::document::Encoding;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::native::Verdict;
-use anthill_contracts::ports::sources::Sources;
-use anthill_text::word::compared;
+use anthill_contracts::ports::native::CheckVerdict;
+use anthill_contracts::ports::sources::InputSources;
+use anthill_text::word::comparison_key;
 
-use super::quality::Wanted;
-use super::quotes::{self, Claimed};
-use super::{Flaws, weighed};
+use super::quality::ScoringTarget;
+use super::quotes::{self, ClaimedQuote};
+use super::{ViolationCollector, scale_score};
 use crate::brief::{Findings, Quote};
-use crate::compose::missing_quote;
+use crate::compose::missing_quote_message;
 
 /// The requirements for a reader's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,19 +21,23 @@ pub struct FindingsRule<'a> {
     pub path: Option<&'a str>,
     pub claims_max: u32,
     /// The content that the report is scored against, in addition to its share of verified claims.
-    pub wanted: Option<&'a Wanted>,
+    pub wanted: Option<&'a ScoringTarget>,
 }
 
 /// Checks a report against its sources. A report without claims is valid: its document does not answer the question.
-pub fn check_findings(findings: &Findings, rule: FindingsRule<'_>, sources: &dyn Sources) -> Verdict {
-    let mut flaws = Flaws::default();
-    flaws.bound("claims", findings.claims.len(), rule.claims_max);
+pub fn check_findings(
+    findings: &Findings,
+    rule: FindingsRule<'_>,
+    sources: &dyn InputSources,
+) -> CheckVerdict {
+    let mut flaws = ViolationCollector::default();
+    flaws.check_limit("claims", findings.claims.len(), rule.claims_max);
     let mut seen = BTreeSet::new();
     let mut verified: Vec<String> = Vec::new();
     for (index, finding) in findings.claims.iter().enumerate() {
         let place = format!("claims[{index}]");
-        flaws.claim_text(&place, &finding.text);
-        if !seen.insert(compared(&finding.text)) {
+        flaws.check_claim_text(&place, &finding.text);
+        if !seen.insert(comparison_key(&finding.text)) {
             flaws.add(
                 ReasonCode::ContractViolation,
                 format!("{place} duplicates an earlier claim"),
@@ -45,7 +49,7 @@ pub fn check_findings(findings: &Findings, rule: FindingsRule<'_>, sources: &dyn
         let mut stands = !finding.quotes.is_empty();
         for (quote_index, quote) in finding.quotes.iter().enumerate() {
             let quote_place = format!("{place}.quotes[{quote_index}]");
-            if let Some((reason, detail)) = quote_flaw(quote, &quote_place, rule, sources) {
+            if let Some((reason, detail)) = quote_violation(quote, &quote_place, rule, sources) {
                 flaws.add(reason, detail);
                 stands = false;
             }
@@ -55,32 +59,32 @@ pub fn check_findings(findings: &Findings, rule: FindingsRule<'_>, sources: &dyn
             verified.push(quoted.collect::<Vec<_>>().join(" "));
         }
     }
-    let verdict = flaws.verdict(findings.claims.len(), verified.len());
+    let verdict = flaws.into_verdict(findings.claims.len(), verified.len());
     match rule.wanted {
-        Some(wanted) => weighed(verdict, wanted.share(&verified)),
+        Some(wanted) => scale_score(verdict, wanted.score(&verified)),
         None => verdict,
     }
 }
 
-fn quote_flaw(
+fn quote_violation(
     quote: &Quote,
     place: &str,
     rule: FindingsRule<'_>,
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Option<(ReasonCode, String)> {
     if let Some(path) = rule.path.filter(|path| *path != quote.path) {
         let detail = format!("{place} quotes `{}`, but the document is `{path}`", quote.path);
         return Some((ReasonCode::QuoteNotFound, detail));
     }
     let Some(stated) = quote.place else {
-        return Some((ReasonCode::QuoteNotFound, missing_quote(place, quote)));
+        return Some((ReasonCode::QuoteNotFound, missing_quote_message(place, quote)));
     };
-    let claimed = Claimed {
+    let claimed = ClaimedQuote {
         path: &quote.path,
-        place: stated,
+        range: stated,
         quote: &quote.quote,
     };
     // A report does not state its file's encoding, so any is accepted. A brief does, and is checked against it.
-    let (reason, detail) = quotes::flaw(&claimed, Encoding::ALL, sources)?;
+    let (reason, detail) = quotes::violation(&claimed, Encoding::ALL, sources)?;
     Some((reason, format!("{place}: {detail}")))
 }

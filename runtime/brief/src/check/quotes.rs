@@ -1,33 +1,33 @@
 //! Verification of a quotation against the bytes of its source file.
 
-use anthill_contracts::job::document::{Encoding, Place};
-use anthill_contracts::job::extracted::Provenance;
+use anthill_contracts::job::document::{Encoding, SourceRange};
+use anthill_contracts::job::extracted_text::Provenance;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::sources::{SourceError, Sources};
+use anthill_contracts::ports::sources::{InputSources, SourceError};
 use anthill_text::encoding;
 use serde_json::json;
 
 use crate::compose::QUOTE_BYTES_MAX;
 
 /// A quotation with the source range that it claims.
-pub(super) struct Claimed<'a> {
+pub(super) struct ClaimedQuote<'a> {
     pub(super) path: &'a str,
-    pub(super) place: Place,
+    pub(super) range: SourceRange,
     pub(super) quote: &'a str,
 }
 
 /// Returns a violation unless the source range matches the quotation in one of `encodings`.
-pub(super) fn flaw(
-    claimed: &Claimed<'_>,
+pub(super) fn violation(
+    claimed: &ClaimedQuote<'_>,
     encodings: &[Encoding],
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Option<(ReasonCode, String)> {
-    let Claimed {
+    let ClaimedQuote {
         path,
-        place: Place { start, end },
+        range: SourceRange { start, end },
         quote,
     } = *claimed;
-    if !is_inside(path) {
+    if !is_inside_inputs(path) {
         return Some((
             ReasonCode::QuoteNotFound,
             format!("the path `{path}` leads outside the job's inputs"),
@@ -47,28 +47,28 @@ pub(super) fn flaw(
     match sources.bytes(path, start, length) {
         Ok(bytes) => {
             let is_whole = bytes.len() as u64 == length;
-            let stands = is_whole && encoding::says(&bytes, quote, encodings);
+            let stands = is_whole && encoding::decodes_to(&bytes, quote, encodings);
             (!stands).then(|| {
                 let detail = format!("bytes {start} to {end} of `{path}` are not the quoted text");
                 (ReasonCode::QuoteNotFound, detail)
             })
         }
-        Err(error) => Some(unreadable(&error)),
+        Err(error) => Some(source_violation(&error)),
     }
 }
 
 /// Returns a violation if a citation's page, header or extracted text is wrong. A citation may omit any of them.
-pub(super) fn provenance_flaw(
-    claimed: &Claimed<'_>,
+pub(super) fn provenance_violation(
+    claimed: &ClaimedQuote<'_>,
     stated: &Provenance,
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Option<(ReasonCode, String)> {
     if *stated == Provenance::default() {
         return None;
     }
-    let actual = match sources.provenance(claimed.path, claimed.place) {
+    let actual = match sources.provenance(claimed.path, claimed.range) {
         Ok(actual) => actual,
-        Err(error) => return Some(unreadable(&error)),
+        Err(error) => return Some(source_violation(&error)),
     };
     let is_right = (stated.location.is_none() || stated.location == actual.location)
         && (stated.header.is_none() || stated.header == actual.header)
@@ -82,7 +82,7 @@ pub(super) fn provenance_flaw(
     })
 }
 
-fn unreadable(error: &SourceError) -> (ReasonCode, String) {
+fn source_violation(error: &SourceError) -> (ReasonCode, String) {
     let reason = match error {
         SourceError::Changed { .. } | SourceError::Unreadable { .. } => ReasonCode::InputChanged,
         SourceError::DescriptorsExhausted { .. } => ReasonCode::DescriptorsExhausted,
@@ -93,7 +93,7 @@ fn unreadable(error: &SourceError) -> (ReasonCode, String) {
 
 /// Returns whether a path stays inside the inputs: it is non-empty, relative and has no `..`. The port also rejects
 /// other paths, but a check that relied on that alone would prove nothing about the artifact.
-pub(super) fn is_inside(path: &str) -> bool {
+pub(super) fn is_inside_inputs(path: &str) -> bool {
     let steps_up = path.split(['/', '\\']).any(|part| part == "..");
     !path.is_empty() && !path.starts_with(['/', '\\']) && !path.contains('\0') && !steps_up
 }

@@ -1,17 +1,17 @@
 //! Tests of the checks, each on work with a single defect.
 
-use anthill_contracts::job::document::Place;
+use anthill_contracts::job::document::SourceRange;
 use proptest::prelude::*;
 
 use super::*;
 use crate::brief::{Brief, Claim, Finding, Findings, Quote};
 use crate::compose::TITLE_CHARS_MAX;
 use crate::compose::tests::{ants, good_brief};
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 const QUESTION: &str = "How do ants find food?";
 
-fn lines(verdict: &Verdict) -> Vec<String> {
+fn lines(verdict: &CheckVerdict) -> Vec<String> {
     verdict
         .violations
         .iter()
@@ -23,7 +23,7 @@ fn food_quote() -> Quote {
     Quote {
         path: "food.md".to_owned(),
         quote: "Ants follow".to_owned(),
-        place: Some(Place { start: 8, end: 19 }),
+        place: Some(SourceRange { start: 8, end: 19 }),
     }
 }
 
@@ -44,9 +44,9 @@ const RULE: FindingsRule<'static> = FindingsRule {
 };
 
 #[test]
-fn reports_are_held_to_their_document() {
+fn reports_are_checked_against_their_document() {
     let moved = |start, end| Quote {
-        place: Some(Place { start, end }),
+        place: Some(SourceRange { start, end }),
         ..food_quote()
     };
     let long = "a".repeat(CLAIM_BYTES_MAX + 1);
@@ -106,7 +106,7 @@ fn reports_are_held_to_their_document() {
 }
 
 #[test]
-fn reports_are_bounded_and_say_things_once() {
+fn excess_and_duplicate_claims_are_violations() {
     let mut findings = report("Ants follow.", &[food_quote()]);
     findings.claims.push(Finding {
         text: "ants  FOLLOW".to_owned(),
@@ -126,7 +126,7 @@ fn reports_are_bounded_and_say_things_once() {
 }
 
 #[test]
-fn a_changed_file_is_told_apart_from_a_wrong_quotation() {
+fn a_changed_file_is_reported_as_input_changed() {
     let mut sources = ants();
     sources.change("food.md");
     let verdict = check_findings(&report("Ants follow.", &[food_quote()]), RULE, &sources);
@@ -135,9 +135,9 @@ fn a_changed_file_is_told_apart_from_a_wrong_quotation() {
 }
 
 #[test]
-fn flaws_are_counted_but_bounded() {
+fn violations_over_the_limit_are_only_counted() {
     let mut findings = Findings::default();
-    for index in 0..FLAWS_MAX + 5 {
+    for index in 0..VIOLATIONS_MAX + 5 {
         findings
             .claims
             .extend(report(&format!("Claim {index}."), &[]).claims);
@@ -147,9 +147,9 @@ fn flaws_are_counted_but_bounded() {
         ..RULE
     };
     let verdict = check_findings(&findings, rule, &ants());
-    assert_eq!(verdict.violations.len(), FLAWS_MAX);
+    assert_eq!(verdict.violations.len(), VIOLATIONS_MAX);
     assert!(
-        verdict.violations[FLAWS_MAX - 1]
+        verdict.violations[VIOLATIONS_MAX - 1]
             .detail
             .ends_with("(and 5 more flaws)")
     );
@@ -161,11 +161,11 @@ type Mutation = fn(&mut Brief);
 fn refused(mutation: Mutation) -> Vec<String> {
     let (mut brief, sources) = good_brief();
     mutation(&mut brief);
-    lines(&check_brief(&brief, QUESTION, &Limits::default(), &sources))
+    lines(&check_brief(&brief, QUESTION, &BriefLimits::default(), &sources))
 }
 
 #[test]
-fn a_flawed_citation_is_refused() {
+fn an_invalid_citation_is_rejected() {
     let table: [(Mutation, &str); 13] = [
         (
             |b| b.citations[0].start += 1,
@@ -235,14 +235,14 @@ fn a_flawed_citation_is_refused() {
 }
 
 #[test]
-fn an_invented_page_is_refused() {
+fn an_invented_page_is_rejected() {
     let found = refused(|brief| brief.citations[0].provenance.location = Some("page 9".to_owned()));
     let expected = "contract_violation: citation 1: wrong `location`, `header` or `extracted`; expected {}";
     assert_eq!(found, [expected]);
 }
 
 #[test]
-fn a_flawed_brief_is_refused() {
+fn an_invalid_brief_is_rejected() {
     let table: [(Mutation, &str); 12] = [
         (
             |b| b.question.push('?'),
@@ -303,11 +303,11 @@ fn a_flawed_brief_is_refused() {
 }
 
 #[test]
-fn a_title_above_the_bound_is_refused() {
+fn an_overlong_title_is_rejected() {
     let flaws = |chars: usize| {
         let (mut brief, sources) = good_brief();
         brief.sections[0].title = "é".repeat(chars);
-        lines(&check_brief(&brief, QUESTION, &Limits::default(), &sources))
+        lines(&check_brief(&brief, QUESTION, &BriefLimits::default(), &sources))
     };
     assert_eq!(flaws(TITLE_CHARS_MAX), Vec::<String>::new());
     let refused = flaws(TITLE_CHARS_MAX + 1);
@@ -318,14 +318,14 @@ fn a_title_above_the_bound_is_refused() {
 }
 
 #[test]
-fn a_brief_keeps_its_lengths() {
+fn brief_length_limits_are_enforced() {
     let (mut brief, sources) = good_brief();
     brief.sections[0].claims[1].citations = vec![1, 2];
     brief.sections.push(crate::brief::Section {
         title: "Empty".to_owned(),
         claims: vec![],
     });
-    let output = Limits {
+    let output = BriefLimits {
         sections_max: 1,
         claims_max: 1,
         claims_per_document_max: 1,
@@ -342,16 +342,16 @@ fn a_brief_keeps_its_lengths() {
 }
 
 #[test]
-fn the_score_is_the_share_of_claims_that_stand() {
+fn score_is_the_share_of_supported_claims() {
     let (mut brief, sources) = good_brief();
     brief.sections[0].claims.push(Claim {
         text: "Unbacked.".to_owned(),
         citations: vec![],
     });
-    let verdict = check_brief(&brief, QUESTION, &Limits::default(), &sources);
+    let verdict = check_brief(&brief, QUESTION, &BriefLimits::default(), &sources);
     assert_eq!(verdict.score_milli, Some(666));
     brief.citations[0].quote.clear();
-    let verdict = check_brief(&brief, QUESTION, &Limits::default(), &sources);
+    let verdict = check_brief(&brief, QUESTION, &BriefLimits::default(), &sources);
     assert_eq!(
         verdict.score_milli,
         Some(0),
@@ -368,7 +368,7 @@ proptest! {
         let citation = &mut brief.citations[which];
         citation.start = citation.start.wrapping_add_signed(start);
         citation.end = citation.end.wrapping_add_signed(end);
-        prop_assert!(!check_brief(&brief, QUESTION, &Limits::default(), &sources).accepted());
+        prop_assert!(!check_brief(&brief, QUESTION, &BriefLimits::default(), &sources).accepted());
     }
 
     /// A quotation with any one character replaced is refused.
@@ -381,6 +381,6 @@ proptest! {
         prop_assume!(characters[position] != other);
         characters[position] = other;
         citation.quote = characters.into_iter().collect();
-        prop_assert!(!check_brief(&brief, QUESTION, &Limits::default(), &sources).accepted());
+        prop_assert!(!check_brief(&brief, QUESTION, &BriefLimits::default(), &sources).accepted());
     }
 }

@@ -4,16 +4,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::document::{Encoding, Passage, Place};
-use anthill_contracts::ports::sources::{PLACE_BYTES_MAX, SourceError, Sources};
+use anthill_contracts::job::document::{Encoding, Passage, SourceRange};
+use anthill_contracts::ports::sources::{InputSources, PLACE_BYTES_MAX, SourceError};
 use anthill_text::overlap::overlap;
-use anthill_text::word::compared;
+use anthill_text::word::comparison_key;
 use anthill_text::{encoding, name};
 
 use super::one_line;
 use crate::answer::{ClaimAnswer, FindingsAnswer, QuoteAnswer};
 use crate::brief::{Brief, Finding, Findings, Quote};
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 /// Maximum number of quotations looked up per response. Each costs a search through its document.
 const QUOTES_MAX: usize = 256;
@@ -28,11 +28,11 @@ const SELECTED_MAX: usize = 4096;
 ///
 /// `default_path` is the document for quotations that name none. `passages` is the text that was read, from which each
 /// finding gets its heading; without it findings have none.
-pub fn findings(
+pub fn locate_findings(
     answer: FindingsAnswer,
     default_path: Option<&str>,
     passages: &[Passage],
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Result<Findings, SourceError> {
     let mut claims = Vec::with_capacity(answer.claims.len());
     let mut looked_up = 0;
@@ -41,19 +41,19 @@ pub fn findings(
         for quote in &claim.quotes {
             looked_up += 1;
             quotes.push(if looked_up > QUOTES_MAX {
-                unplaced(path_of(quote, default_path), quote)
-            } else if let Some(whole) = whole_passage(quote, passages, sources) {
+                unlocated_quote(path_of(quote, default_path), quote)
+            } else if let Some(whole) = locate_whole_passage(quote, passages, sources) {
                 whole
             } else {
-                placed(quote, default_path, sources)?
+                locate_quote(quote, default_path, sources)?
             });
         }
-        claims.push(finding(&claim, quotes, passages));
+        claims.push(build_finding(&claim, quotes, passages));
     }
     Ok(Findings { claims })
 }
 
-fn finding(claim: &ClaimAnswer, quotes: Vec<Quote>, passages: &[Passage]) -> Finding {
+fn build_finding(claim: &ClaimAnswer, quotes: Vec<Quote>, passages: &[Passage]) -> Finding {
     Finding {
         text: one_line(&claim.text),
         heading: quotes.iter().find_map(|quote| heading(quote, passages)),
@@ -80,7 +80,11 @@ fn path_of<'a>(quote: &'a QuoteAnswer, default_path: Option<&'a str>) -> &'a str
 
 /// Resolves the path that a response gives for a document. If the reader was given one document, a path that matches no
 /// input means that document, because small models copy nearby text as the path.
-fn meant(path: &str, default_path: Option<&str>, sources: &dyn Sources) -> Result<String, SourceError> {
+fn resolve_path(
+    path: &str,
+    default_path: Option<&str>,
+    sources: &dyn InputSources,
+) -> Result<String, SourceError> {
     let Some(default) = default_path else {
         return sources.resolve(path);
     };
@@ -97,7 +101,7 @@ fn meant(path: &str, default_path: Option<&str>, sources: &dyn Sources) -> Resul
     }
 }
 
-fn unplaced(path: &str, quote: &QuoteAnswer) -> Quote {
+fn unlocated_quote(path: &str, quote: &QuoteAnswer) -> Quote {
     Quote {
         path: path.to_owned(),
         quote: quote.quote.trim().to_owned(),
@@ -105,22 +109,22 @@ fn unplaced(path: &str, quote: &QuoteAnswer) -> Quote {
     }
 }
 
-fn placed(
+fn locate_quote(
     quote: &QuoteAnswer,
     default_path: Option<&str>,
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
 ) -> Result<Quote, SourceError> {
     let path = path_of(quote, default_path);
     let words = quote.quote.trim();
     if path.is_empty() {
-        return Ok(unplaced(path, quote));
+        return Ok(unlocated_quote(path, quote));
     }
-    let path = meant(path, default_path, sources)?;
+    let path = resolve_path(path, default_path, sources)?;
     let path = path.as_str();
     if words.is_empty() || words.len() as u64 > QUOTE_BYTES_MAX {
-        return Ok(unplaced(path, quote));
+        return Ok(unlocated_quote(path, quote));
     }
-    if let Some(found) = at_hint(quote, path, sources) {
+    if let Some(found) = locate_at_hint(quote, path, sources) {
         return Ok(found);
     }
     match sources.locate(path, words) {
@@ -133,7 +137,7 @@ fn placed(
         // file. Whether a real document is still readable is checked separately.
         Ok(None)
         | Err(SourceError::Missing { .. } | SourceError::Outside { .. } | SourceError::Unreadable { .. }) => {
-            Ok(unplaced(path, quote))
+            Ok(unlocated_quote(path, quote))
         }
         Err(error) => Err(error),
     }
@@ -142,7 +146,11 @@ fn placed(
 /// Locates a quotation of a whole passage at the passage's bytes, which saves a search through a long page.
 ///
 /// Only ASCII is accepted, because the document's encoding is not known here.
-fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Sources) -> Option<Quote> {
+fn locate_whole_passage(
+    quote: &QuoteAnswer,
+    passages: &[Passage],
+    sources: &dyn InputSources,
+) -> Option<Quote> {
     let start = quote.start?;
     let end = quote.end?;
     let passage = passages.iter().find(|passage| {
@@ -157,13 +165,13 @@ fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Source
     (text.len() as u64 == length && text.is_ascii() && !text.contains(['\0', '\u{1b}'])).then(|| Quote {
         path: passage.path.clone(),
         quote: text,
-        place: Some(Place { start, end }),
+        place: Some(SourceRange { start, end }),
     })
 }
 
 /// Tries the range that the response gives for a quotation, which in a long document is much cheaper than a search.
 /// Only whitespace may differ; anything else is left to the search.
-fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quote> {
+fn locate_at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn InputSources) -> Option<Quote> {
     let start = quote.start?;
     let end = quote.end?;
     let length = end
@@ -181,7 +189,7 @@ fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quo
     Some(Quote {
         path: path.to_owned(),
         quote: text,
-        place: Some(Place { start, end }),
+        place: Some(SourceRange { start, end }),
     })
 }
 
@@ -190,8 +198,8 @@ fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quo
 ///
 /// Findings without a located quotation are dropped. Ties are broken by the words shared with the question, then by
 /// rank within the document, so that every document contributes once before any contributes twice.
-pub fn select_findings(question: &str, findings: Vec<Findings>, output: &Limits) -> Vec<Finding> {
-    let mut ranked = merged(findings);
+pub fn select_findings(question: &str, findings: Vec<Findings>, output: &BriefLimits) -> Vec<Finding> {
+    let mut ranked = merge_duplicates(findings);
     ranked.sort_by_cached_key(|(rank, finding)| {
         let overlap = overlap(question, &finding.text);
         let first = finding
@@ -220,7 +228,7 @@ pub fn select_findings(question: &str, findings: Vec<Findings>, output: &Limits)
 }
 
 /// Merges findings with the same text, and returns each with its best rank within a document.
-fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
+fn merge_duplicates(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
     let mut merged: Vec<(usize, Finding)> = Vec::new();
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
     let mut absorbed = BTreeSet::new();
@@ -230,7 +238,7 @@ fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
             if finding.quotes.is_empty() {
                 continue;
             }
-            let index = *known.entry(compared(&finding.text)).or_insert(merged.len());
+            let index = *known.entry(comparison_key(&finding.text)).or_insert(merged.len());
             finding
                 .quotes
                 .retain(|quote| absorbed.insert((index, quote.path.clone(), quote.place)));
@@ -247,7 +255,7 @@ fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
 }
 
 /// Returns the paths of the documents that a response names.
-pub fn named_in(answer: &FindingsAnswer) -> BTreeSet<String> {
+pub fn named_paths(answer: &FindingsAnswer) -> BTreeSet<String> {
     let quotes = answer.claims.iter().flat_map(|claim| &claim.quotes);
     quotes.map(|quote| path_of(quote, None).to_owned()).collect()
 }
@@ -263,7 +271,7 @@ pub fn without_quotes_of(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -
 }
 
 /// Removes the quotations from quarantined documents, and the claims that have no others.
-pub fn retain_known(findings: &mut Findings, coverage: &Coverage) {
+pub fn drop_quarantined(findings: &mut Findings, coverage: &Coverage) {
     let is_aside = |quote: &Quote| coverage.set_aside.contains(&quote.path);
     findings.claims.retain_mut(|claim| {
         let had_quotes = !claim.quotes.is_empty();
@@ -273,7 +281,7 @@ pub fn retain_known(findings: &mut Findings, coverage: &Coverage) {
 }
 
 /// Returns the paths of the documents in which the reports have located quotations.
-pub fn quoted_in<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSet<String> {
+pub fn quoted_paths<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSet<String> {
     let claims = reports.into_iter().flat_map(|report| &report.claims);
     let quotes = claims.flat_map(|claim| &claim.quotes);
     let placed = quotes.filter(|quote| quote.place.is_some());
@@ -286,7 +294,7 @@ pub fn claims_of(brief: &Brief) -> Vec<Finding> {
         .citations
         .iter()
         .map(|citation| {
-            let place = Place {
+            let place = SourceRange {
                 start: citation.start,
                 end: citation.end,
             };

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use anthill_contracts::job::document::Encoding;
-use anthill_contracts::job::extracted::Provenance;
+use anthill_contracts::job::extracted_text::Provenance;
 
 use super::one_line;
 use crate::brief::{Brief, Citation};
@@ -18,7 +18,7 @@ pub fn render_markdown(brief: &Brief) -> String {
         page.push_str("\nNo document answers the question.\n");
     }
     for section in &brief.sections {
-        line(
+        push_line(
             &mut page,
             &format!("\n## {}\n", escape(&one_line(&section.title))),
         );
@@ -28,39 +28,39 @@ pub fn render_markdown(brief: &Brief) -> String {
                 // Writing to a string cannot fail.
                 let _ = write!(text, " \\[{number}\\]");
             }
-            line(&mut page, &format!("- {text}"));
+            push_line(&mut page, &format!("- {text}"));
         }
     }
     if !brief.citations.is_empty() {
-        line(&mut page, "\n## Sources");
+        push_line(&mut page, "\n## Sources");
         for citation in &brief.citations {
-            source(&mut page, citation);
+            push_source(&mut page, citation);
         }
     }
     if !brief.unused.is_empty() {
-        line(&mut page, "\n## Read, but not used\n");
+        push_line(&mut page, "\n## Read, but not used\n");
         for path in &brief.unused {
-            line(&mut page, &format!("- {}", code(path)));
+            push_line(&mut page, &format!("- {}", code_span(path)));
         }
     }
     if !brief.skipped.is_empty() {
-        line(&mut page, "\n## Not read\n");
+        push_line(&mut page, "\n## Not read\n");
         for file in &brief.skipped {
-            line(
+            push_line(
                 &mut page,
-                &format!("- {}: {}", code(&file.path), file.reason.words()),
+                &format!("- {}: {}", code_span(&file.path), file.reason.description()),
             );
         }
     }
     page
 }
 
-fn line(page: &mut String, text: &str) {
+fn push_line(page: &mut String, text: &str) {
     // Writing to a string cannot fail.
     let _ = writeln!(page, "{text}");
 }
 
-fn source(page: &mut String, citation: &Citation) {
+fn push_source(page: &mut String, citation: &Citation) {
     let Citation {
         n,
         start,
@@ -78,24 +78,26 @@ fn source(page: &mut String, citation: &Citation) {
         header,
         extracted,
     } = &citation.provenance;
-    let path = code(&citation.path);
+    let path = code_span(&citation.path);
     // The `!` of `Prices!B3` is markup only before a `[`, which is escaped.
     let location = location
         .as_ref()
         .map(|location| format!(", {}", escape(location).replace("\\!", "!")));
-    let text = extracted.as_ref().map(|text| format!(" of {}", code(&text.file)));
+    let text = extracted
+        .as_ref()
+        .map(|text| format!(" of {}", code_span(&text.file)));
     let location = location.unwrap_or_default();
     let text = text.unwrap_or_default();
-    line(
+    push_line(
         page,
         &format!("\n\\[{n}\\] {path}{location}, bytes {start} to {end}{text}{encoding}:\n"),
     );
     if let Some(header) = header {
-        line(page, &format!("Columns: {}\n", escape(&one_line(header))));
+        push_line(page, &format!("Columns: {}\n", escape(&one_line(header))));
     }
     for quoted in citation.quote.lines() {
         let quoted = escape(quoted.trim());
-        line(page, format!("> {quoted}").trim_end());
+        push_line(page, format!("> {quoted}").trim_end());
     }
 }
 
@@ -123,7 +125,7 @@ const fn is_markup(character: char) -> bool {
 }
 
 /// Formats a path as a code span, delimited by more backticks than any run in it.
-fn code(path: &str) -> String {
+fn code_span(path: &str) -> String {
     let path: String = path.chars().map(printable).collect();
     let longest = path
         .split(|character| character != '`')

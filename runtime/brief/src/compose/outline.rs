@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::job::artifact::Violation;
-use anthill_contracts::job::extracted::Provenance;
+use anthill_contracts::job::extracted_text::Provenance;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_text::word::compared;
+use anthill_text::word::comparison_key;
 
-use super::{Coverage, flaw, one_line, select_findings, within, word_count};
+use super::{Coverage, one_line, select_findings, truncate_words, violation, word_count};
 use crate::answer::{OutlineAnswer, OutlineClaim};
 use crate::brief::{Brief, Citation, Claim, Finding, Findings, Quote, Section};
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 pub(crate) const TITLE_CHARS_MAX: usize = 200;
 
@@ -18,13 +18,13 @@ pub(crate) const TITLE_CHARS_MAX: usize = 200;
 const REST_TITLE: &str = "Other documents";
 
 /// Numbers quotations in order of first use, with one number per source range.
-struct Numbering<'a> {
+struct CitationNumbering<'a> {
     coverage: &'a Coverage,
     numbers: BTreeMap<(String, u64, u64), u32>,
     citations: Vec<Citation>,
 }
 
-impl<'a> Numbering<'a> {
+impl<'a> CitationNumbering<'a> {
     const fn new(coverage: &'a Coverage) -> Self {
         Self {
             coverage,
@@ -107,8 +107,8 @@ pub fn brief_from_outline(
     findings: &[Finding],
     coverage: &Coverage,
 ) -> Result<Brief, Vec<Violation>> {
-    let mut flaws: Vec<Violation> = nothing_read(coverage).into_iter().collect();
-    let mut numbering = Numbering::new(coverage);
+    let mut flaws: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
+    let mut numbering = CitationNumbering::new(coverage);
     let mut sections = Vec::with_capacity(outline.sections.len());
     for (section_index, section) in outline.sections.iter().enumerate() {
         let mut claims = Vec::with_capacity(section.claims.len());
@@ -116,7 +116,7 @@ pub fn brief_from_outline(
             let place = format!("sections[{section_index}].claims[{claim_index}]");
             match claim_from(claim, findings, &mut numbering) {
                 Ok(claim) => claims.push(claim),
-                Err((reason, detail)) => flaws.push(flaw(reason, format!("{place} {detail}"))),
+                Err((reason, detail)) => flaws.push(violation(reason, format!("{place} {detail}"))),
             }
         }
         sections.push(Section {
@@ -130,7 +130,7 @@ pub fn brief_from_outline(
             "the outline has no claim, though there are {} findings",
             findings.len()
         );
-        flaws.push(flaw(ReasonCode::ContractViolation, detail));
+        flaws.push(violation(ReasonCode::ContractViolation, detail));
     }
     if flaws.is_empty() {
         Ok(numbering.finish(question, sections))
@@ -142,7 +142,7 @@ pub fn brief_from_outline(
 fn claim_from(
     claim: &OutlineClaim,
     findings: &[Finding],
-    numbering: &mut Numbering<'_>,
+    numbering: &mut CitationNumbering<'_>,
 ) -> Result<Claim, (ReasonCode, String)> {
     if claim.findings.is_empty() {
         return Err((
@@ -181,12 +181,12 @@ pub fn brief_from_findings(
     question: &str,
     findings: &Findings,
     coverage: &Coverage,
-    output: &Limits,
+    output: &BriefLimits,
 ) -> Result<Brief, Vec<Violation>> {
-    let mut flaws: Vec<Violation> = nothing_read(coverage).into_iter().collect();
+    let mut flaws: Vec<Violation> = nothing_read_violation(coverage).into_iter().collect();
     for (index, finding) in findings.claims.iter().enumerate() {
         if finding.quotes.is_empty() {
-            flaws.push(flaw(
+            flaws.push(violation(
                 ReasonCode::ClaimUncited,
                 format!("claims[{index}] has no quotation"),
             ));
@@ -195,7 +195,10 @@ pub fn brief_from_findings(
             let stands = quote.place.is_some() && coverage.encoding(&quote.path).is_some();
             if !stands {
                 let place = format!("claims[{index}].quotes[{quote_index}]");
-                flaws.push(flaw(ReasonCode::QuoteNotFound, missing_quote(&place, quote)));
+                flaws.push(violation(
+                    ReasonCode::QuoteNotFound,
+                    missing_quote_message(&place, quote),
+                ));
             }
         }
     }
@@ -207,7 +210,7 @@ pub fn brief_from_findings(
 }
 
 /// Returns the feedback for a quotation that was not found.
-pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
+pub(crate) fn missing_quote_message(place: &str, quote: &Quote) -> String {
     let words: String = one_line(&quote.quote).chars().take(120).collect();
     if quote.path.is_empty() {
         return format!("{place} names no document: \"{words}\"");
@@ -217,7 +220,12 @@ pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
 
 /// Builds a brief from the readers' findings so far, without a model. Used if the job's writer has failed or not
 /// started.
-pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverage, output: &Limits) -> Brief {
+pub fn partial_brief(
+    question: &str,
+    findings: Vec<Findings>,
+    coverage: &Coverage,
+    output: &BriefLimits,
+) -> Brief {
     let mut words_left = usize::try_from(output.words_max).unwrap_or(usize::MAX);
     let mut chosen = Vec::new();
     for mut finding in select_findings(question, findings, output) {
@@ -226,25 +234,30 @@ pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverag
             break;
         }
         if chosen.is_empty() {
-            finding.text = within(&finding.text, words_left);
+            finding.text = truncate_words(&finding.text, words_left);
         }
         if let Some(left) = words_left.checked_sub(word_count(&finding.text)) {
             words_left = left;
             chosen.push(finding);
         }
     }
-    by_document(question, &chosen, coverage, output)
+    brief_by_document(question, &chosen, coverage, output)
 }
 
 /// Builds a brief whose claims are grouped by the document of their first quotation, in the order of the findings.
-fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output: &Limits) -> Brief {
+fn brief_by_document(
+    question: &str,
+    findings: &[Finding],
+    coverage: &Coverage,
+    output: &BriefLimits,
+) -> Brief {
     let mut grouped: Vec<(&str, Vec<&Finding>)> = Vec::new();
     let mut seen = BTreeSet::new();
     for finding in findings {
         let Some(first) = finding.quotes.first() else {
             continue;
         };
-        if !seen.insert(compared(&finding.text)) {
+        if !seen.insert(comparison_key(&finding.text)) {
             continue;
         }
         match grouped.iter_mut().find(|(path, _)| *path == first.path) {
@@ -255,7 +268,7 @@ fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output
     let sections_max = usize::try_from(output.sections_max).unwrap_or(usize::MAX).max(1);
     let has_rest = grouped.len() > sections_max;
     let own_sections = if has_rest { sections_max - 1 } else { grouped.len() };
-    let mut numbering = Numbering::new(coverage);
+    let mut numbering = CitationNumbering::new(coverage);
     let mut sections: Vec<Section> = Vec::new();
     for (index, (path, group)) in grouped.into_iter().enumerate() {
         let claims = group
@@ -277,7 +290,7 @@ fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output
     numbering.finish(question, sections)
 }
 
-fn cited_claim(finding: &Finding, numbering: &mut Numbering<'_>) -> Option<Claim> {
+fn cited_claim(finding: &Finding, numbering: &mut CitationNumbering<'_>) -> Option<Claim> {
     let citations = numbering.cite_all(&finding.quotes);
     let text = finding.text.clone();
     (!citations.is_empty()).then_some(Claim { text, citations })
@@ -295,7 +308,7 @@ fn title(path: &str) -> String {
 }
 
 /// Returns a violation if no document could be read. Such a job has no answer, as opposed to an empty one.
-fn nothing_read(coverage: &Coverage) -> Option<Violation> {
+fn nothing_read_violation(coverage: &Coverage) -> Option<Violation> {
     let documents = &coverage.listing.documents;
     let failed = coverage.failed.iter().map(|file| file.path.as_str());
     let not_read: BTreeSet<&str> = failed.chain(coverage.unread.iter().map(String::as_str)).collect();
@@ -309,7 +322,7 @@ fn nothing_read(coverage: &Coverage) -> Option<Violation> {
             "none of the {} documents could be read completely",
             documents.len()
         );
-        flaw(ReasonCode::DependencyFailed, detail)
+        violation(ReasonCode::DependencyFailed, detail)
     })
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::artifact::body_of;
-use anthill_contracts::job::document::{Encoding, Passage, Place, SkipReason, Skipped, Structure};
+use anthill_contracts::job::document::{Encoding, Passage, SkipReason, SkippedFile, SourceRange, Structure};
 use anthill_contracts::ports::sources::SourceError;
 use memory::MemorySources;
 use proptest::prelude::*;
@@ -13,7 +13,7 @@ use super::*;
 use crate::answer::{ClaimAnswer, FindingsAnswer, OutlineAnswer, OutlineClaim, OutlineSection, QuoteAnswer};
 use crate::brief::{Brief, Finding, Findings, Quote};
 use crate::check::check_brief;
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 mod coverage;
 pub(crate) mod memory;
@@ -49,7 +49,7 @@ pub(super) fn claim(text: &str, quotes: &[QuoteAnswer]) -> ClaimAnswer {
 }
 
 pub(super) fn placed(sources: &MemorySources, claims: Vec<ClaimAnswer>) -> Findings {
-    findings(FindingsAnswer { claims }, None, &[], sources).expect("the sources are readable")
+    locate_findings(FindingsAnswer { claims }, None, &[], sources).expect("the sources are readable")
 }
 
 fn ant_findings(sources: &MemorySources) -> Findings {
@@ -98,7 +98,7 @@ fn reasons(flaws: &[Violation]) -> Vec<String> {
 }
 
 #[test]
-fn quotations_are_placed_with_the_files_own_text() {
+fn located_quotations_use_the_files_exact_text() {
     let sources = ants();
     let answer = FindingsAnswer {
         claims: vec![claim(
@@ -114,19 +114,20 @@ fn quotations_are_placed_with_the_files_own_text() {
         heading: Some("Food".to_owned()),
         structure: Structure::default(),
     }];
-    let found = findings(answer, Some("food.md"), &passages, &sources).expect("the sources are readable");
+    let found =
+        locate_findings(answer, Some("food.md"), &passages, &sources).expect("the sources are readable");
     assert_eq!(found.claims[0].text, "Ants follow trails.");
     assert_eq!(found.claims[0].heading.as_deref(), Some("Food"));
     let expected = Quote {
         path: "food.md".to_owned(),
         quote: "Ants follow pheromone\ntrails".to_owned(),
-        place: Some(Place { start: 8, end: 36 }),
+        place: Some(SourceRange { start: 8, end: 36 }),
     };
     assert_eq!(found.claims[0].quotes, [expected]);
 }
 
 #[test]
-fn made_up_quotations_have_no_place() {
+fn invented_quotations_are_not_located() {
     let sources = ants();
     let made_up = [
         quote("food.md", "Ants use satellites."),
@@ -147,7 +148,7 @@ fn made_up_quotations_have_no_place() {
 
 /// A small model had put a sentence where the schema asked for a path; its document was set aside as changed.
 #[test]
-fn a_reader_means_its_document_by_a_name_that_no_file_has() {
+fn unknown_path_falls_back_to_the_readers_document() {
     let sentence = "Ants follow trails. ".repeat(20);
     for (named, expected) in [
         ("50740c48ec93acf4", "food.md"),
@@ -156,14 +157,14 @@ fn a_reader_means_its_document_by_a_name_that_no_file_has() {
         ("nest.md", "nest.md"),
     ] {
         let claims = vec![claim("Ants follow trails.", &[quote(named, "Ants follow")])];
-        let found = findings(FindingsAnswer { claims }, Some("food.md"), &[], &ants());
+        let found = locate_findings(FindingsAnswer { claims }, Some("food.md"), &[], &ants());
         let found = found.expect("the sources are readable");
         assert_eq!(found.claims[0].quotes[0].path, expected, "{named}");
     }
 }
 
 #[test]
-fn a_right_hint_saves_the_search_and_a_wrong_one_costs_nothing() {
+fn a_wrong_offset_hint_falls_back_to_search() {
     let sources = MemorySources::of(&[("twice.md", "same words, same words\n")]);
     for (start, end, expected) in [(12, 22, 12), (13, 23, 0), (9, 4, 0), (0, u64::MAX, 0)] {
         let hinted = QuoteAnswer {
@@ -178,11 +179,11 @@ fn a_right_hint_saves_the_search_and_a_wrong_one_costs_nothing() {
 }
 
 #[test]
-fn a_changed_file_is_no_matter_of_quotations() {
+fn a_changed_file_is_a_source_error() {
     let mut sources = ants();
     sources.change("food.md");
     let claims = vec![claim("Ants follow trails.", &[quote("food.md", "Ants follow")])];
-    let result = findings(FindingsAnswer { claims }, None, &[], &sources);
+    let result = locate_findings(FindingsAnswer { claims }, None, &[], &sources);
     assert_eq!(
         result,
         Err(SourceError::Changed {
@@ -192,11 +193,11 @@ fn a_changed_file_is_no_matter_of_quotations() {
 }
 
 #[test]
-fn selection_merges_ranks_and_shares() {
+fn selection_merges_ranks_and_limits_per_document() {
     let sources = ants();
-    let output = Limits {
+    let output = BriefLimits {
         claims_per_document_max: 2,
-        ..Limits::default()
+        ..BriefLimits::default()
     };
     let food = |text: &str, relevance_milli| ClaimAnswer {
         relevance_milli,
@@ -229,7 +230,7 @@ fn selection_merges_ranks_and_shares() {
 }
 
 #[test]
-fn a_brief_numbers_quotations_by_first_use_and_names_the_rest() {
+fn brief_numbers_citations_and_lists_unused_documents() {
     let (brief, sources) = good_brief();
     let numbers: Vec<&[u32]> = brief.sections[0]
         .claims
@@ -245,22 +246,22 @@ fn a_brief_numbers_quotations_by_first_use_and_names_the_rest() {
     assert_eq!(cited, [(1, "food.md"), (2, "trails.txt")]);
     assert_eq!(brief.unused, ["nest.md"]);
     assert_eq!(brief.skipped, sources.listing().skipped);
-    let verdict = check_brief(&brief, QUESTION, &Limits::default(), &sources);
+    let verdict = check_brief(&brief, QUESTION, &BriefLimits::default(), &sources);
     assert_eq!((verdict.violations, verdict.score_milli), (vec![], Some(1000)));
 }
 
 #[test]
-fn documents_that_were_not_read_are_skipped_and_not_unused() {
+fn unread_documents_are_skipped_not_unused() {
     let sources = ants();
     let coverage = Coverage {
-        failed: vec![Skipped {
+        failed: vec![SkippedFile {
             path: "nest.md".to_owned(),
             reason: SkipReason::ReaderFailed,
         }],
         unread: vec!["trails.txt".to_owned(), "nest.md".to_owned()],
         ..Coverage::whole(sources.listing())
     };
-    let brief = partial_brief(QUESTION, vec![], &coverage, &Limits::default());
+    let brief = partial_brief(QUESTION, vec![], &coverage, &BriefLimits::default());
     assert_eq!(brief.unused, ["food.md"]);
     let skipped: Vec<(&str, SkipReason)> = brief
         .skipped
@@ -276,7 +277,7 @@ fn documents_that_were_not_read_are_skipped_and_not_unused() {
 }
 
 #[test]
-fn outlines_are_refused_with_every_flaw() {
+fn a_rejected_outline_lists_every_violation() {
     let sources = ants();
     let found = ant_findings(&sources).claims;
     let coverage = Coverage::whole(sources.listing());
@@ -298,7 +299,7 @@ fn outlines_are_refused_with_every_flaw() {
 }
 
 #[test]
-fn a_brief_of_nothing_read_is_no_empty_answer() {
+fn brief_is_rejected_if_all_readers_failed() {
     let sources = ants();
     let paths: Vec<String> = sources
         .listing()
@@ -309,7 +310,7 @@ fn a_brief_of_nothing_read_is_no_empty_answer() {
     let coverage = Coverage {
         failed: paths
             .into_iter()
-            .map(|path| Skipped {
+            .map(|path| SkippedFile {
                 path,
                 reason: SkipReason::ReaderFailed,
             })
@@ -325,7 +326,7 @@ fn a_brief_of_nothing_read_is_no_empty_answer() {
 fn a_generalists_brief_needs_every_quotation() {
     let sources = ants();
     let coverage = Coverage::whole(sources.listing());
-    let output = Limits::default();
+    let output = BriefLimits::default();
     let bad = placed(
         &sources,
         vec![
@@ -354,7 +355,7 @@ fn a_generalists_brief_needs_every_quotation() {
 }
 
 #[test]
-fn a_generalists_surplus_is_left_out_and_not_refused() {
+fn a_generalists_excess_claims_are_dropped() {
     let sources = MemorySources::of(&[("long.md", "one two three four five six seven eight nine ten\n")]);
     let words = ["one", "two", "three", "four", "five", "six"];
     let claims = words.iter().enumerate().map(|(rank, word)| ClaimAnswer {
@@ -364,10 +365,10 @@ fn a_generalists_surplus_is_left_out_and_not_refused() {
     let found = placed(&sources, claims.collect());
     let coverage = Coverage::whole(sources.listing());
     for (claims_max, words_max, expected) in [(9, 99, 4), (3, 99, 3), (9, 9, 2)] {
-        let output = Limits {
+        let output = BriefLimits {
             claims_max,
             words_max,
-            ..Limits::default()
+            ..BriefLimits::default()
         };
         let brief =
             brief_from_findings(QUESTION, &found, &coverage, &output).expect("every quotation stands");
@@ -377,7 +378,7 @@ fn a_generalists_surplus_is_left_out_and_not_refused() {
 }
 
 #[test]
-fn more_documents_than_sections_share_the_last_one() {
+fn excess_documents_share_the_last_section() {
     let names: Vec<String> = (0..9).map(|index| format!("doc{index}.md")).collect();
     let texts: Vec<String> = (0..9).map(|index| format!("Text number {index}.")).collect();
     let files: Vec<(&str, &str)> = names
@@ -392,9 +393,9 @@ fn more_documents_than_sections_share_the_last_one() {
         .collect();
     let found = placed(&sources, claims);
     for sections_max in 1..=10 {
-        let output = Limits {
+        let output = BriefLimits {
             sections_max,
-            ..Limits::default()
+            ..BriefLimits::default()
         };
         let coverage = Coverage::whole(sources.listing());
         let brief = partial_brief(QUESTION, vec![found.clone()], &coverage, &output);
@@ -415,13 +416,13 @@ fn latin_1_files_are_quoted_by_their_bytes() {
         vec![claim("There is coffee.", &[quote("cafe.txt", "café noir")])],
     );
     let coverage = Coverage::whole(sources.listing());
-    let brief = partial_brief(QUESTION, vec![found], &coverage, &Limits::default());
+    let brief = partial_brief(QUESTION, vec![found], &coverage, &BriefLimits::default());
     let citation = &brief.citations[0];
     assert_eq!(
         (citation.start, citation.end, citation.encoding),
         (3, 12, Encoding::Latin1)
     );
-    assert!(check_brief(&brief, QUESTION, &Limits::default(), &sources).accepted());
+    assert!(check_brief(&brief, QUESTION, &BriefLimits::default(), &sources).accepted());
 }
 
 #[test]
@@ -450,7 +451,7 @@ fn hostile_text_cannot_break_the_page() {
 }
 
 #[test]
-fn bodies_are_the_same_bytes_and_come_back() {
+fn serialization_is_deterministic_and_round_trips() {
     let (brief, _) = good_brief();
     let body = body_of(&brief);
     assert_eq!(body, body_of(&brief.clone()));
@@ -482,7 +483,7 @@ proptest! {
         let found = placed(&sources, claims.collect());
         prop_assert!(found.claims.iter().all(|finding: &Finding| finding.quotes[0].place.is_some()));
         let coverage = Coverage::whole(sources.listing());
-        let output = Limits::default();
+        let output = BriefLimits::default();
         let brief = partial_brief(QUESTION, vec![found.clone()], &coverage, &output);
         let verdict = check_brief(&brief, QUESTION, &output, &sources);
         prop_assert_eq!(verdict.violations, vec![]);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::evidence::{Evidence, Report, TermCount, fraction, milli, weight};
+use super::evidence::{RankingEvidence, ReaderReport, TermCount, fraction, milli, weight};
 use super::similarity::Similarity;
 use crate::brief::Findings;
 
@@ -17,7 +17,7 @@ const FURTHER_SHARE: f64 = 0.9;
 /// Minimum share for a document's best claim if it covers the whole question, because each of many contracts may have
 /// its own answer.
 const COMPLETE_SHARE: f64 = 0.75;
-const COMPLETE: f64 = 0.95;
+const COMPLETE_COVERAGE_MIN: f64 = 0.95;
 /// Minimum coverage of any claim.
 const COVERAGE_MIN: f64 = 0.3;
 /// Coverage that the best claim needs in a corpus of at least [`LARGE_CORPUS`] passages, where partial matches occur by chance.
@@ -27,11 +27,11 @@ const LARGE_CORPUS: usize = 500;
 const INDIRECT_SHARE: f64 = 0.5;
 /// Score factor applied once per better claim from the same document, if the question has several parts. Such a
 /// question is broad and calls for several sources.
-const SAME_DOCUMENT: f64 = 0.85;
+const SAME_DOCUMENT_FACTOR: f64 = 0.85;
 /// Maximum number of claims that are compared in search of distinct leading ones.
 const COMPARED_MAX: usize = 64;
 
-struct Scored<'a> {
+struct ScoredClaim<'a> {
     report: usize,
     claim: usize,
     text: &'a str,
@@ -43,7 +43,7 @@ struct Scored<'a> {
 /// Returns the findings with their relevance in the corpus, without the irrelevant ones.
 ///
 /// A report is returned unchanged if it comes from a language model or the question is open.
-pub(crate) fn rank(reports: Vec<Report<Findings>>) -> Vec<Findings> {
+pub(crate) fn rank(reports: Vec<ReaderReport<Findings>>) -> Vec<Findings> {
     let claims = reports.iter().map(|report| {
         let texts = report.body.claims.iter().map(|claim| claim.text.as_str());
         (report.evidence.as_ref(), texts.collect())
@@ -64,13 +64,13 @@ pub(crate) fn rank(reports: Vec<Report<Findings>>) -> Vec<Findings> {
 }
 
 /// Returns the relevance of the claims to keep, by report and claim. The best claim of each part has 1000.
-fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
-    let corpus = Corpus::of(reports.iter().filter_map(|(evidence, _)| *evidence));
-    let mut parts: BTreeMap<usize, Vec<Scored<'_>>> = BTreeMap::new();
+fn relevance(reports: &[(Option<&RankingEvidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
+    let corpus = Corpus::from_evidence(reports.iter().filter_map(|(evidence, _)| *evidence));
+    let mut parts: BTreeMap<usize, Vec<ScoredClaim<'_>>> = BTreeMap::new();
     for (report, (evidence, texts)) in reports.iter().enumerate() {
         let Some(evidence) = evidence else { continue };
         let repetition = if evidence.parts.len() > 1 {
-            SAME_DOCUMENT
+            SAME_DOCUMENT_FACTOR
         } else {
             1.0
         };
@@ -80,7 +80,7 @@ fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usiz
             let factor = factors.entry(matched.part).or_insert(1.0);
             let terms = evidence.parts.get(matched.part).into_iter().flatten();
             let coverage = matched.coverage(&terms.map(|term| corpus.weight(term)).collect::<Vec<_>>());
-            parts.entry(matched.part).or_default().push(Scored {
+            parts.entry(matched.part).or_default().push(ScoredClaim {
                 report,
                 claim,
                 text,
@@ -102,7 +102,7 @@ fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usiz
 }
 
 /// Selects the claims to keep for one part of the question.
-fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
+fn select(mut claims: Vec<ScoredClaim<'_>>) -> Vec<((usize, usize), u32)> {
     claims.retain(|claim| claim.coverage >= COVERAGE_MIN);
     claims.sort_by(|one, other| other.score.total_cmp(&one.score));
     let (indirect, direct): (Vec<_>, Vec<_>) = claims.into_iter().partition(|claim| claim.is_indirect);
@@ -116,7 +116,7 @@ fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
     let mut cited = BTreeSet::new();
     let mut kept = Vec::new();
     for (rank, claim) in direct.iter().enumerate() {
-        let is_complete = seen.insert(claim.report) && claim.coverage >= COMPLETE;
+        let is_complete = seen.insert(claim.report) && claim.coverage >= COMPLETE_COVERAGE_MIN;
         let share_min = match (rank < lead, is_complete) {
             (true, _) => LEAD_SHARE,
             (false, true) => COMPLETE_SHARE,
@@ -147,7 +147,7 @@ struct Corpus<'a> {
 }
 
 impl<'a> Corpus<'a> {
-    fn of(documents: impl Iterator<Item = &'a Evidence>) -> Self {
+    fn from_evidence(documents: impl Iterator<Item = &'a RankingEvidence>) -> Self {
         let mut corpus = Self::default();
         for evidence in documents {
             corpus.passages = corpus.passages.saturating_add(evidence.passages);

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// A reader's claims with their evidence. `T` is a model's response, or the findings built from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report<T> {
+pub(crate) struct ReaderReport<T> {
     #[serde(flatten)]
     pub(crate) body: T,
     /// Absent if the reader is a language model.
@@ -18,17 +18,17 @@ pub(crate) struct Report<T> {
         deserialize_with = "if_valid",
         skip_serializing_if = "Option::is_none"
     )]
-    pub(crate) evidence: Option<Evidence>,
+    pub(crate) evidence: Option<RankingEvidence>,
 }
 
 /// Term statistics of one document, and the match of each claim.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Evidence {
+pub(crate) struct RankingEvidence {
     pub(super) passages: usize,
     /// The terms of each part of the question. An open question has no parts, and its claims keep their relevance.
     pub(super) parts: Vec<Vec<TermCount>>,
     /// One match for each claim.
-    pub(super) matches: Vec<Match>,
+    pub(super) matches: Vec<ClaimMatch>,
 }
 
 /// A term, its importance in the question, and the number of passages that contain it.
@@ -37,7 +37,7 @@ pub(super) struct TermCount(pub(super) String, pub(super) u32, pub(super) usize)
 
 /// The match between a claim and one part of the question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Match {
+pub(super) struct ClaimMatch {
     pub(super) part: usize,
     /// For each term of the part, the value of its best occurrence.
     pub(super) found: Vec<u32>,
@@ -48,7 +48,7 @@ pub(super) struct Match {
     pub(super) is_indirect: bool,
 }
 
-impl Evidence {
+impl RankingEvidence {
     /// Keeps the claims that satisfy a condition, and their matches.
     pub(crate) fn retain<T>(&mut self, claims: &mut Vec<T>, keep: impl Fn(&T) -> bool) {
         let mut kept = claims.iter().map(&keep);
@@ -58,11 +58,11 @@ impl Evidence {
 }
 
 /// Deserializes the evidence, and ignores an invalid field of the same name that a language model has made up.
-fn if_valid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Evidence>, D::Error> {
+fn if_valid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RankingEvidence>, D::Error> {
     Ok(serde_json::from_value(Value::deserialize(deserializer)?).ok())
 }
 
-impl Match {
+impl ClaimMatch {
     /// Returns the share of the part's weight that the claim covers, from 0 to 1.
     pub(super) fn coverage(&self, weights: &[f64]) -> f64 {
         let covered = self

@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use anthill_text::line::shortened;
 
-use super::pieces::{Kind, Piece, Text};
-use super::question::Hits;
+use super::pieces::{MatchedText, PieceKind, TextPiece};
+use super::question::TermHits;
 use super::sentences::{as_claim, is_question, refers_back};
 use super::words::{has_literal, is_literal};
 use crate::answer::{ClaimAnswer, QuoteAnswer};
@@ -22,7 +22,7 @@ const BRIDGE_BYTES_MAX: usize = 200;
 /// Maximum distance of a field from the sentence that it belongs to, in pieces.
 const FIELD_DISTANCE_MAX: usize = 4;
 
-/// A piece with the neighboring pieces that complete it. All numbers are indexes into [`Text::pieces`].
+/// A piece with the neighboring pieces that complete it. All numbers are indexes into [`MatchedText::pieces`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Excerpt {
     pub(super) main: usize,
@@ -52,14 +52,14 @@ impl Excerpt {
     }
 
     /// Returns an excerpt of a piece and the neighbors that complete it.
-    pub(super) fn around(main: usize, text: &Text<'_>) -> Self {
+    pub(super) fn around(main: usize, text: &MatchedText<'_>) -> Self {
         let pieces = &text.pieces;
-        if !matches!(pieces[main].kind, Kind::Sentence(_) | Kind::Fragment) {
+        if !matches!(pieces[main].kind, PieceKind::Sentence(_) | PieceKind::Fragment) {
             return Self::bare(main);
         }
         let section = pieces[main].section;
         let after = pieces[main + 1..].iter().take(SEQUEL_PIECES_MAX + 1);
-        let after: Vec<&Piece<'_>> = after.take_while(|piece| piece.section == section).collect();
+        let after: Vec<&TextPiece<'_>> = after.take_while(|piece| piece.section == section).collect();
         let (length, introduces) = sequel(&pieces[main], &after);
         let sequel = main + 1..main + 1 + length;
         Self {
@@ -68,8 +68,8 @@ impl Excerpt {
                 pieces[*before].shares_passage(&pieces[main]) && refers_back(&pieces[main].text)
             }),
             introduces,
-            label: label(main, pieces),
-            field: field(main, pieces).filter(|field| !sequel.contains(field)),
+            label: find_label(main, pieces),
+            field: find_field(main, pieces).filter(|field| !sequel.contains(field)),
             sequel,
         }
     }
@@ -83,18 +83,18 @@ impl Excerpt {
             .chain(self.field)
     }
 
-    pub(super) fn sequel_hits(&self, text: &Text<'_>) -> Hits {
+    pub(super) fn sequel_hits(&self, text: &MatchedText<'_>) -> TermHits {
         let sequel = text.pieces[self.sequel.clone()].iter();
-        sequel.fold(Hits::default(), |hits, piece| hits | piece.hits)
+        sequel.fold(TermHits::default(), |hits, piece| hits | piece.hits)
     }
 
     /// Returns the text of the claim. A piece that does not name its subject is prefixed with its label or heading.
-    pub(super) fn wording(&self, text: &Text<'_>) -> String {
+    pub(super) fn claim_text(&self, text: &MatchedText<'_>) -> String {
         let main = &text.pieces[self.main];
         let section = &text.sections[main.section];
         let needs_heading = match main.kind {
-            Kind::Code | Kind::Field => true,
-            Kind::Row => !section.heading_hits.is_empty(),
+            PieceKind::Code | PieceKind::Field => true,
+            PieceKind::Row => !section.heading_hits.is_empty(),
             _ => {
                 section.heading.split(' ').next().is_some_and(is_literal)
                     && !main.text.contains(&section.heading)
@@ -108,7 +108,7 @@ impl Excerpt {
         let mut last = main;
         for (position, piece) in self.body().map(|index| &text.pieces[index]).enumerate() {
             let is_item = !piece.shares_passage(last)
-                && last.kind != Kind::Code
+                && last.kind != PieceKind::Code
                 && wording.ends_with(char::is_alphanumeric);
             if position > 0 {
                 wording.push_str(if is_item { "; " } else { " " });
@@ -116,7 +116,7 @@ impl Excerpt {
             wording.push_str(&piece.text);
             last = piece;
         }
-        if matches!(last.kind, Kind::Sentence(_)) {
+        if matches!(last.kind, PieceKind::Sentence(_)) {
             wording = as_claim(&wording);
         }
         if wording.len() > CLAIM_BYTES_MAX {
@@ -126,8 +126,8 @@ impl Excerpt {
     }
 
     /// Returns the claim, with one quotation for each passage.
-    pub(super) fn claim(&self, text: &Text<'_>, relevance_milli: u32) -> ClaimAnswer {
-        let pieces: Vec<&Piece<'_>> = self
+    pub(super) fn to_claim(&self, text: &MatchedText<'_>, relevance_milli: u32) -> ClaimAnswer {
+        let pieces: Vec<&TextPiece<'_>> = self
             .body()
             .chain(self.label)
             .map(|index| &text.pieces[index])
@@ -135,7 +135,7 @@ impl Excerpt {
         let passages =
             pieces.chunk_by(|one, next| one.shares_passage(next) && one.range.end <= next.range.start);
         ClaimAnswer {
-            text: self.wording(text),
+            text: self.claim_text(text),
             quotes: passages.map(|run| quote(run[0], run[run.len() - 1])).collect(),
             relevance_milli,
         }
@@ -143,21 +143,21 @@ impl Excerpt {
 }
 
 /// Returns how many of the following pieces belong to a piece, and whether it introduces them.
-fn sequel(main: &Piece<'_>, after: &[&Piece<'_>]) -> (usize, bool) {
+fn sequel(main: &TextPiece<'_>, after: &[&TextPiece<'_>]) -> (usize, bool) {
     let Some(next) = after.first() else {
         return (0, false);
     };
-    if is_question(&main.text) && next.kind != Kind::Code {
+    if is_question(&main.text) && next.kind != PieceKind::Code {
         return (usize::from(!is_question(&next.text)), true);
     }
     let is_open_ended = [":", "\u{ff1a}", " of", " either", " are", " include"]
         .iter()
         .any(|end| main.text.ends_with(end));
-    if next.kind == Kind::Code || is_open_ended {
+    if next.kind == PieceKind::Code || is_open_ended {
         return (run_length(after), true);
     }
-    let is_bridge = next.kind != Kind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
-    if is_bridge && after.get(1).is_some_and(|piece| piece.kind == Kind::Code) {
+    let is_bridge = next.kind != PieceKind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
+    if is_bridge && after.get(1).is_some_and(|piece| piece.kind == PieceKind::Code) {
         return (2, false);
     }
     if is_bridge && main.shares_passage(next) && next.text.ends_with(':') && after.len() > 1 {
@@ -168,14 +168,14 @@ fn sequel(main: &Piece<'_>, after: &[&Piece<'_>]) -> (usize, bool) {
             has_literal(&next.text) || next.text.contains(|letter: char| letter.is_ascii_digit());
         refers_back(&next.text) || is_specific || next.hits.adds_to(main.hits)
     } else {
-        matches!(next.kind, Kind::Row | Kind::Field) && next.text.len() <= SEQUEL_BYTES_MAX
+        matches!(next.kind, PieceKind::Row | PieceKind::Field) && next.text.len() <= SEQUEL_BYTES_MAX
     };
     (usize::from(continues), false)
 }
 
 /// Returns how many pieces of a block of code, a table or a list fit into a claim.
-fn run_length(pieces: &[&Piece<'_>]) -> usize {
-    let class = |piece: &Piece<'_>| (piece.kind == Kind::Code, piece.kind == Kind::Row);
+fn run_length(pieces: &[&TextPiece<'_>]) -> usize {
+    let class = |piece: &TextPiece<'_>| (piece.kind == PieceKind::Code, piece.kind == PieceKind::Row);
     let mut bytes = 0;
     let fitting = pieces.iter().take(SEQUEL_PIECES_MAX).take_while(|piece| {
         bytes += piece.text.len();
@@ -184,29 +184,29 @@ fn run_length(pieces: &[&Piece<'_>]) -> usize {
     fitting.count().max(1)
 }
 
-fn label(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
+fn find_label(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     let mut before = (0..main).rev().take(SEQUEL_PIECES_MAX);
     let index = before.find(|index| !pieces[*index].shares_passage(&pieces[main]))?;
-    (pieces[index].kind == Kind::Label && pieces[index].section == pieces[main].section).then_some(index)
+    (pieces[index].kind == PieceKind::Label && pieces[index].section == pieces[main].section).then_some(index)
 }
 
 /// Returns the nearest field that adds a term of the question. A label starts another entry and ends the search.
-fn field(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
+fn find_field(main: usize, pieces: &[TextPiece<'_>]) -> Option<usize> {
     let own = &pieces[main];
     let is_same_entry =
-        |index: &usize| pieces[*index].section == own.section && pieces[*index].kind != Kind::Label;
+        |index: &usize| pieces[*index].section == own.section && pieces[*index].kind != PieceKind::Label;
     let after = (main + 1..pieces.len())
         .take(FIELD_DISTANCE_MAX)
         .take_while(is_same_entry);
     let before = (0..main).rev().take(FIELD_DISTANCE_MAX).take_while(is_same_entry);
     let fields = after
         .chain(before)
-        .filter(|index| pieces[*index].kind == Kind::Field && pieces[*index].hits.adds_to(own.hits));
+        .filter(|index| pieces[*index].kind == PieceKind::Field && pieces[*index].hits.adds_to(own.hits));
     fields.min_by_key(|index| index.abs_diff(main))
 }
 
 /// Quotes a passage from one piece to another. File offsets are known only for a whole passage, or one without markup.
-fn quote(first: &Piece<'_>, last: &Piece<'_>) -> QuoteAnswer {
+fn quote(first: &TextPiece<'_>, last: &TextPiece<'_>) -> QuoteAnswer {
     let passage = first.passage;
     let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);
     let range = first.range.start..last.range.end;

@@ -13,18 +13,18 @@ const SHOWN_BYTES_MAX: usize = 120;
 /// Accepts the claims if each is supported by its quotations.
 pub(super) fn opinion(claims: &[Finding]) -> OpinionAnswer {
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
-    let language = Language::of(&texts.join("\n"));
+    let language = Language::detect(&texts.join("\n"));
     let mut reasons: Vec<String> = claims
         .iter()
-        .filter(|claim| !is_carried(claim, language))
-        .map(reason)
+        .filter(|claim| !is_supported(claim, language))
+        .map(rejection_reason)
         .collect();
     let accept = reasons.is_empty();
     reasons.truncate(REASONS_MAX);
     OpinionAnswer { accept, reasons }
 }
 
-fn is_carried(claim: &Finding, language: &Language) -> bool {
+fn is_supported(claim: &Finding, language: &Language) -> bool {
     let terms = language.terms(&claim.text);
     let quoted: Vec<String> = claim
         .quotes
@@ -38,7 +38,7 @@ fn is_carried(claim: &Finding, language: &Language) -> bool {
     shared > 0 && (is_labelled || shared as f64 >= SHARED_MIN * terms.len() as f64)
 }
 
-fn reason(claim: &Finding) -> String {
+fn rejection_reason(claim: &Finding) -> String {
     let shown = head(&claim.text, SHOWN_BYTES_MAX);
     match claim.quotes.len() {
         0 => format!("no quotation supports \"{shown}\""),

@@ -1,7 +1,7 @@
 //! Removal of the markup that remains in passages: reStructuredText, and the admonitions and tabs of site generators.
 
 /// Directives whose argument is not part of the text.
-const SILENT: &str = "code-block code sourcecode highlight literalinclude include image figure toctree module \
+const NON_TEXT_DIRECTIVES: &str = "code-block code sourcecode highlight literalinclude include image figure toctree module \
     currentmodule index tabs tab group-tab versionadded versionchanged deprecated contents raw";
 
 /// Returns the offset at which a paragraph's text starts, or `None` if it is only markup.
@@ -13,7 +13,10 @@ pub(super) fn text_start(text: &str) -> Option<usize> {
         return (!is_marker || text.split_whitespace().count() > 8).then_some(0);
     };
     let (name, argument) = directive.split_once(":: ")?;
-    (!SILENT.split_whitespace().any(|silent| silent == name)).then(|| text.len() - argument.len())
+    (!NON_TEXT_DIRECTIVES
+        .split_whitespace()
+        .any(|silent| silent == name))
+    .then(|| text.len() - argument.len())
 }
 
 /// Whether a paragraph of reStructuredText announces a block of code.
@@ -25,7 +28,7 @@ pub(super) fn announces_code(text: &str) -> bool {
 }
 
 /// Returns prose on one line, without backticks, roles such as ``:func:`name` `` and the targets of links.
-pub(super) fn plain(text: &str) -> String {
+pub(super) fn to_plain_text(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('`') {

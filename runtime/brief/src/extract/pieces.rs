@@ -6,8 +6,8 @@ use anthill_contracts::job::document::Passage;
 use anthill_text::{sentence, word};
 
 use super::markup;
-use super::question::{Hits, Question};
-use super::sentences::{CHARS_MAX, shape};
+use super::question::{ParsedQuestion, TermHits};
+use super::sentences::{CHARS_MAX, standalone_score};
 use super::words::{Language, document_terms, is_literal};
 
 /// Maximum number of pieces of one request.
@@ -22,22 +22,22 @@ const SHORT_WORDS_MAX: usize = 6;
 const GAP_BYTES_MAX: u64 = 2048;
 
 /// One quotable unit.
-pub(super) struct Piece<'a> {
+pub(super) struct TextPiece<'a> {
     pub(super) passage: &'a Passage,
     /// The range in the passage's text.
     pub(super) range: Range<usize>,
-    pub(super) kind: Kind,
+    pub(super) kind: PieceKind,
     /// The text as it appears in a claim.
     pub(super) text: String,
     pub(super) terms: Vec<String>,
-    pub(super) hits: Hits,
-    pub(super) passage_hits: Hits,
-    /// Index into [`Text::sections`].
+    pub(super) hits: TermHits,
+    pub(super) passage_hits: TermHits,
+    /// Index into [`MatchedText::sections`].
     pub(super) section: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum PieceKind {
     /// A sentence, and how well it reads on its own, from 0 to 1.
     Sentence(f64),
     Code,
@@ -51,25 +51,25 @@ pub(super) enum Kind {
 }
 
 /// Consecutive passages under one heading.
-pub(super) struct Section {
+pub(super) struct TextSection {
     pub(super) heading: String,
-    pub(super) heading_hits: Hits,
+    pub(super) heading_hits: TermHits,
     /// The share of the heading's terms that occur in the question.
     pub(super) heading_share: f64,
     /// The hits of the enclosing headings and the path.
-    pub(super) outline_hits: Hits,
-    pub(super) is_history: bool,
+    pub(super) outline_hits: TermHits,
+    pub(super) is_changelog: bool,
 }
 
 /// The pieces of some passages, matched against a question.
 #[derive(Default)]
-pub(super) struct Text<'a> {
-    pub(super) pieces: Vec<Piece<'a>>,
-    pub(super) sections: Vec<Section>,
+pub(super) struct MatchedText<'a> {
+    pub(super) pieces: Vec<TextPiece<'a>>,
+    pub(super) sections: Vec<TextSection>,
 }
 
-impl<'a> Text<'a> {
-    pub(super) fn new(passages: &'a [Passage], question: &Question, language: &Language) -> Self {
+impl<'a> MatchedText<'a> {
+    pub(super) fn new(passages: &'a [Passage], question: &ParsedQuestion, language: &Language) -> Self {
         let mut text = Self::default();
         let mut previous: Option<&Passage> = None;
         for (index, passage) in passages.iter().enumerate() {
@@ -77,7 +77,7 @@ impl<'a> Text<'a> {
                 .replace(passage)
                 .filter(|before| are_neighbors(before, passage));
             if before.is_none() {
-                text.sections.push(Section::new(passage, question, language));
+                text.sections.push(TextSection::new(passage, question, language));
             }
             // The rows repeat their header, which would separate them from the sentence that introduces them.
             let next_header = passages
@@ -89,28 +89,28 @@ impl<'a> Text<'a> {
             let is_code = passage.structure.is_code
                 || before.is_some_and(|before| markup::announces_code(&before.text));
             let spans = if is_code {
-                code(&passage.text)
+                code_spans(&passage.text)
             } else {
                 spans(passage, language)
             };
             let first = text.pieces.len();
             for (range, kind, shown) in spans.into_iter().take(PIECES_MAX - first) {
                 let terms = document_terms(&shown, language);
-                text.pieces.push(Piece {
+                text.pieces.push(TextPiece {
                     passage,
                     range,
                     kind,
                     text: shown,
                     hits: question.hits(&terms),
                     terms,
-                    passage_hits: Hits::default(),
+                    passage_hits: TermHits::default(),
                     section: text.sections.len() - 1,
                 });
             }
             let added = &mut text.pieces[first..];
             let hits = added
                 .iter()
-                .fold(Hits::default(), |hits, piece| hits | piece.hits);
+                .fold(TermHits::default(), |hits, piece| hits | piece.hits);
             for piece in added {
                 piece.passage_hits = hits;
             }
@@ -122,21 +122,21 @@ impl<'a> Text<'a> {
     }
 
     /// Returns the hits of each passage, including its heading's.
-    pub(super) fn passage_hits(&self) -> impl Iterator<Item = Hits> {
-        let passages = self.pieces.chunk_by(Piece::shares_passage);
+    pub(super) fn passage_hits(&self) -> impl Iterator<Item = TermHits> {
+        let passages = self.pieces.chunk_by(TextPiece::shares_passage);
         passages.map(|pieces| pieces[0].passage_hits | self.sections[pieces[0].section].heading_hits)
     }
 }
 
-impl Piece<'_> {
+impl TextPiece<'_> {
     pub(super) fn shares_passage(&self, other: &Self) -> bool {
         std::ptr::eq(self.passage, other.passage)
     }
 }
 
-impl Section {
-    fn new(passage: &Passage, question: &Question, language: &Language) -> Self {
-        let heading = markup::plain(passage.heading.as_deref().unwrap_or_default());
+impl TextSection {
+    fn new(passage: &Passage, question: &ParsedQuestion, language: &Language) -> Self {
+        let heading = markup::to_plain_text(passage.heading.as_deref().unwrap_or_default());
         let heading = heading.trim_end_matches(['\u{b6}', '#', ':', ' ']).to_owned();
         let terms = document_terms(&heading, language);
         let path = passage
@@ -145,11 +145,15 @@ impl Section {
             .map_or(passage.path.as_str(), |(stem, _)| stem);
         let outline = format!("{path} {}", passage.structure.outline.join(" "));
         let file = path.rsplit('/').next().unwrap_or(path);
-        let is_history = is_history(file)
-            || is_history(&heading)
-            || passage.structure.outline.iter().any(|title| is_history(title));
+        let is_changelog = is_changelog_title(file)
+            || is_changelog_title(&heading)
+            || passage
+                .structure
+                .outline
+                .iter()
+                .any(|title| is_changelog_title(title));
         Self {
-            is_history,
+            is_changelog,
             heading_hits: question.hits(&terms),
             heading_share: question.count_in(&terms) as f64 / terms.len().max(1) as f64,
             outline_hits: question.hits(&document_terms(&outline, language)),
@@ -158,7 +162,7 @@ impl Section {
     }
 }
 
-fn is_history(title: &str) -> bool {
+fn is_changelog_title(title: &str) -> bool {
     let letters = title.chars().filter(|letter| letter.is_alphabetic());
     let title: String = letters.flat_map(char::to_lowercase).collect();
     ["changelog", "releasenotes", "whatsnew"]
@@ -174,14 +178,14 @@ fn are_neighbors(before: &Passage, passage: &Passage) -> bool {
 }
 
 /// A piece before it is matched: its range, kind and text.
-type Span = (Range<usize>, Kind, String);
+type PieceSpan = (Range<usize>, PieceKind, String);
 
-fn spans(passage: &Passage, language: &Language) -> Vec<Span> {
+fn spans(passage: &Passage, language: &Language) -> Vec<PieceSpan> {
     let text = passage.text.as_str();
     if let Some(header) = &passage.structure.header
         && text.len() <= ROW_BYTES_MAX
     {
-        return vec![(0..text.len(), Kind::Row, row(header, text))];
+        return vec![(0..text.len(), PieceKind::Row, labelled_row(header, text))];
     }
     let Some(start) = markup::text_start(text) else {
         return Vec::new();
@@ -190,37 +194,41 @@ fn spans(passage: &Passage, language: &Language) -> Vec<Span> {
     let is_alone = sentences.len() == 1;
     let ranges = sentences
         .into_iter()
-        .flat_map(|(offset, sentence)| windows(sentence, start + offset, CHARS_MAX));
+        .flat_map(|(offset, sentence)| split_into_windows(sentence, start + offset, CHARS_MAX));
     let span = |range: Range<usize>| {
-        let plain = markup::plain(&text[range.clone()]);
-        let is_short =
-            word::count(&plain) <= SHORT_WORDS_MAX && !sentence::is_ended(&plain) && !plain.ends_with(':');
-        let kind = match shape(&plain, language) {
-            Some(shape) => Kind::Sentence(shape),
-            None if is_short && plain.contains(": ") => Kind::Field,
+        let plain = markup::to_plain_text(&text[range.clone()]);
+        let is_short = word::count(&plain) <= SHORT_WORDS_MAX
+            && !sentence::has_terminator(&plain)
+            && !plain.ends_with(':');
+        let kind = match standalone_score(&plain, language) {
+            Some(shape) => PieceKind::Sentence(shape),
+            None if is_short && plain.contains(": ") => PieceKind::Field,
             None if is_short
                 && is_alone
                 && (start > 0 || plain.split(' ').next().is_some_and(is_literal)) =>
             {
-                Kind::Label
+                PieceKind::Label
             }
-            None => Kind::Fragment,
+            None => PieceKind::Fragment,
         };
         (range, kind, plain)
     };
     ranges.map(span).collect()
 }
 
-fn code(text: &str) -> Vec<Span> {
+fn code_spans(text: &str) -> Vec<PieceSpan> {
     let span = |range: Range<usize>| {
         let words: Vec<&str> = text[range.clone()].split_whitespace().collect();
-        (range, Kind::Code, words.join(" "))
+        (range, PieceKind::Code, words.join(" "))
     };
-    windows(text, 0, CODE_CHARS_MAX).into_iter().map(span).collect()
+    split_into_windows(text, 0, CODE_CHARS_MAX)
+        .into_iter()
+        .map(span)
+        .collect()
 }
 
 /// Returns a row with each cell after its column's name: `Vendor: Acme; Notice: one month`.
-fn row(header: &str, text: &str) -> String {
+fn labelled_row(header: &str, text: &str) -> String {
     let cells = cells(text).zip(cells(header).chain(std::iter::repeat("")));
     let labelled = cells.filter(|(cell, _)| !cell.is_empty()).map(|(cell, name)| {
         match name.trim_matches(['|', ' ', ':']) {
@@ -228,7 +236,7 @@ fn row(header: &str, text: &str) -> String {
             name => format!("{name}: {cell}"),
         }
     });
-    markup::plain(&labelled.collect::<Vec<_>>().join("; "))
+    markup::to_plain_text(&labelled.collect::<Vec<_>>().join("; "))
 }
 
 /// Returns the cells of a row. One whose first cell is empty starts with `| `.
@@ -242,7 +250,7 @@ fn cells(row: &str) -> impl Iterator<Item = &str> {
 
 /// Splits a text that starts at `offset` into ranges of at most `chars_max` characters, at line ends or spaces if
 /// possible.
-fn windows(text: &str, offset: usize, chars_max: usize) -> Vec<Range<usize>> {
+fn split_into_windows(text: &str, offset: usize, chars_max: usize) -> Vec<Range<usize>> {
     let mut ranges = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {

@@ -10,21 +10,21 @@ use std::ops::BitOr;
 
 use super::words::{Language, query_terms};
 
-/// Maximum number of terms, one for each bit of [`Hits`].
+/// Maximum number of terms, one for each bit of [`TermHits`].
 const TERMS_MAX: usize = 64;
 /// Maximum number of parts.
 const PARTS_MAX: usize = 8;
 /// Importance of a word such as "use" or "example", relative to a word that names the subject.
-const WEAK: f64 = 0.4;
+const WEAK_IMPORTANCE: f64 = 0.4;
 /// Value of a synonym, relative to the word itself.
-const SYNONYM: f64 = 0.6;
+const SYNONYM_VALUE: f64 = 0.6;
 
-pub(super) struct Question {
+pub(super) struct ParsedQuestion {
     /// The distinct terms.
     pub(super) terms: Vec<Term>,
     /// The parts that name a subject. An open question, such as "summarize this", has none.
-    pub(super) parts: Vec<Part>,
-    lookup: HashMap<String, Hits>,
+    pub(super) parts: Vec<QuestionPart>,
+    lookup: HashMap<String, TermHits>,
 }
 
 pub(super) struct Term {
@@ -33,15 +33,15 @@ pub(super) struct Term {
 }
 
 /// One of the things that a question asks.
-pub(super) struct Part {
-    /// Indexes into [`Question::terms`], in the order of the question.
+pub(super) struct QuestionPart {
+    /// Indexes into [`ParsedQuestion::terms`], in the order of the question.
     pub(super) terms: Vec<usize>,
-    pub(super) expects: Expects,
+    pub(super) expects: ExpectedAnswer,
 }
 
 /// The kind of answer that the wording of an English question calls for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expects {
+pub(super) enum ExpectedAnswer {
     /// A command, option or piece of code.
     Instruction,
     /// The name of an environment variable.
@@ -56,26 +56,26 @@ pub(super) enum Expects {
 
 /// The terms of a question that a text contains, as bit sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Hits {
+pub(super) struct TermHits {
     exact: u64,
     synonym: u64,
 }
 
-impl Question {
+impl ParsedQuestion {
     pub(super) fn new(text: &str, language: &Language) -> Self {
         let mut question = Self {
             terms: Vec::new(),
             parts: Vec::new(),
             lookup: HashMap::new(),
         };
-        for part in parts::of(text).into_iter().take(PARTS_MAX) {
+        for part in parts::split(text).into_iter().take(PARTS_MAX) {
             let mut terms = Vec::new();
             for term in query_terms(part, language) {
-                let index = question.index_of(term, language);
+                let index = question.intern_term(term, language);
                 terms.extend(index.filter(|index| !terms.contains(index)));
             }
-            let expects = Expects::of(part);
-            if expects == Expects::Variable {
+            let expects = ExpectedAnswer::from_question(part);
+            if expects == ExpectedAnswer::Variable {
                 // These words name the kind of the answer, which need not repeat them.
                 let kind = language.terms("environment env variable");
                 for term in question.terms.iter_mut().filter(|term| kind.contains(&term.text)) {
@@ -83,14 +83,14 @@ impl Question {
                 }
             }
             if terms.iter().any(|index| !question.terms[*index].is_weak) {
-                question.parts.push(Part { terms, expects });
+                question.parts.push(QuestionPart { terms, expects });
             }
         }
         question
     }
 
     /// Returns the index of a term, adding it if it is new. Returns `None` if that would exceed the limit.
-    fn index_of(&mut self, text: String, language: &Language) -> Option<usize> {
+    fn intern_term(&mut self, text: String, language: &Language) -> Option<usize> {
         if let Some(index) = self.terms.iter().position(|term| term.text == text) {
             return Some(index);
         }
@@ -98,7 +98,7 @@ impl Question {
         if index == TERMS_MAX {
             return None;
         }
-        for synonym in synonyms::of(&text, language) {
+        for synonym in synonyms::lookup(&text, language) {
             self.lookup.entry(synonym.clone()).or_default().synonym |= 1 << index;
         }
         self.lookup.entry(text.clone()).or_default().exact |= 1 << index;
@@ -108,9 +108,9 @@ impl Question {
     }
 
     /// Returns which of the question's terms occur in `terms`.
-    pub(super) fn hits(&self, terms: &[String]) -> Hits {
+    pub(super) fn hits(&self, terms: &[String]) -> TermHits {
         let found = terms.iter().filter_map(|term| self.lookup.get(term));
-        found.copied().fold(Hits::default(), BitOr::bitor)
+        found.copied().fold(TermHits::default(), BitOr::bitor)
     }
 
     /// Counts the `terms` that are terms of the question or their synonyms.
@@ -124,17 +124,17 @@ impl Question {
 
 impl Term {
     pub(super) const fn importance(&self) -> f64 {
-        if self.is_weak { WEAK } else { 1.0 }
+        if self.is_weak { WEAK_IMPORTANCE } else { 1.0 }
     }
 }
 
-impl Hits {
+impl TermHits {
     /// Returns 1 if the text has the term, less if it has a synonym, and otherwise 0.
-    pub(super) const fn of(self, term: usize) -> f64 {
+    pub(super) const fn value(self, term: usize) -> f64 {
         if self.has(term) {
             1.0
         } else if self.synonym >> term & 1 == 1 {
-            SYNONYM
+            SYNONYM_VALUE
         } else {
             0.0
         }
@@ -154,7 +154,7 @@ impl Hits {
     }
 }
 
-impl BitOr for Hits {
+impl BitOr for TermHits {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
@@ -165,8 +165,8 @@ impl BitOr for Hits {
     }
 }
 
-impl Expects {
-    fn of(question: &str) -> Self {
+impl ExpectedAnswer {
+    fn from_question(question: &str) -> Self {
         let lower = question.to_lowercase();
         let words = lower.split(|letter: char| !letter.is_alphanumeric());
         let words: Vec<&str> = words

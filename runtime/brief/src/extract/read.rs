@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anthill_contracts::job::document::Passage;
-use anthill_text::word::compared;
+use anthill_text::word::comparison_key;
 
-use super::evidence::{Evidence, Match, Report, TermCount, fraction, milli, weight};
+use super::evidence::{ClaimMatch, RankingEvidence, ReaderReport, TermCount, fraction, milli, weight};
 use super::excerpt::Excerpt;
-use super::pieces::{Kind, Text};
-use super::question::Question;
-use super::relevance::matched;
+use super::pieces::{MatchedText, PieceKind};
+use super::question::ParsedQuestion;
+use super::relevance::best_match;
 use super::sentences;
 use super::similarity::{Similarity, centrality, vectors};
-use super::strategy::{Rank, Strategy};
+use super::strategy::{RankCriterion, ReadingStrategy};
 use super::words::Language;
 use crate::answer::FindingsAnswer;
 
@@ -33,9 +33,9 @@ const SAMPLE_BYTES: usize = 16 * 1024;
 
 /// An excerpt that matches, with its score within the document.
 #[derive(Clone)]
-struct Candidate {
+struct ScoredExcerpt {
     excerpt: Excerpt,
-    matched: Match,
+    matched: ClaimMatch,
     score: f64,
 }
 
@@ -44,16 +44,16 @@ pub(super) fn report(
     asked: &str,
     passages: &[Passage],
     claims_max: usize,
-    strategy: Strategy,
-) -> Report<FindingsAnswer> {
-    let language = Language::of(&sample(asked, passages));
-    let question = Question::new(asked, language);
-    let text = Text::new(passages, &question, language);
+    strategy: ReadingStrategy,
+) -> ReaderReport<FindingsAnswer> {
+    let language = Language::detect(&language_sample(asked, passages));
+    let question = ParsedQuestion::new(asked, language);
+    let text = MatchedText::new(passages, &question, language);
     let claims_max = strategy.claims_max(claims_max);
     if question.parts.is_empty() {
-        return Report {
+        return ReaderReport {
             body: summary(&text, strategy, claims_max),
-            evidence: Some(Evidence::default()),
+            evidence: Some(RankingEvidence::default()),
         };
     }
     let mut evidence = statistics(&text, &question);
@@ -63,20 +63,20 @@ pub(super) fn report(
     let mut seen = HashSet::new();
     let mut claims = Vec::new();
     for candidate in chosen {
-        let claim = candidate.excerpt.claim(&text, milli(candidate.score.min(1.0)));
-        if seen.insert(compared(&claim.text)) {
+        let claim = candidate.excerpt.to_claim(&text, milli(candidate.score.min(1.0)));
+        if seen.insert(comparison_key(&claim.text)) {
             claims.push(claim);
             evidence.matches.push(candidate.matched);
         }
     }
-    Report {
+    ReaderReport {
         body: FindingsAnswer { claims },
         evidence: Some(evidence),
     }
 }
 
 /// Returns the question and the start of the text, for language detection.
-fn sample(question: &str, passages: &[Passage]) -> String {
+fn language_sample(question: &str, passages: &[Passage]) -> String {
     let mut sample = format!("{question}\n");
     for passage in passages.iter().filter(|passage| !passage.structure.is_code) {
         sample.push_str(&passage.text);
@@ -88,14 +88,14 @@ fn sample(question: &str, passages: &[Passage]) -> String {
     sample
 }
 
-fn statistics(text: &Text<'_>, question: &Question) -> Evidence {
+fn statistics(text: &MatchedText<'_>, question: &ParsedQuestion) -> RankingEvidence {
     let passages: Vec<_> = text.passage_hits().collect();
     let count = |index: &usize| {
         let term = &question.terms[*index];
         let with = passages.iter().filter(|hits| hits.has(*index)).count();
         TermCount(term.text.clone(), milli(term.importance()), with)
     };
-    Evidence {
+    RankingEvidence {
         passages: passages.len(),
         parts: question
             .parts
@@ -107,7 +107,11 @@ fn statistics(text: &Text<'_>, question: &Question) -> Evidence {
 }
 
 /// Returns the matching excerpts, best first. Ties stay in text order.
-fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<Candidate> {
+fn candidates(
+    text: &MatchedText<'_>,
+    question: &ParsedQuestion,
+    evidence: &RankingEvidence,
+) -> Vec<ScoredExcerpt> {
     let weigh = |TermCount(_, importance, with): &TermCount| weight(*importance, *with, evidence.passages);
     let weights: Vec<Vec<f64>> = evidence
         .parts
@@ -116,26 +120,26 @@ fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<
         .collect();
     let candidate = |main: usize| {
         let excerpt = Excerpt::around(main, text);
-        let matched = matched(&excerpt, text, question, &weights)?;
+        let matched = best_match(&excerpt, text, question, &weights)?;
         let score = matched.coverage(&weights[matched.part]) * fraction(matched.form);
-        (matched.coverage(&weights[matched.part]) >= COVERAGE_MIN).then_some(Candidate {
+        (matched.coverage(&weights[matched.part]) >= COVERAGE_MIN).then_some(ScoredExcerpt {
             excerpt,
             matched,
             score,
         })
     };
-    let mut candidates: Vec<Candidate> = (0..text.pieces.len()).filter_map(candidate).collect();
+    let mut candidates: Vec<ScoredExcerpt> = (0..text.pieces.len()).filter_map(candidate).collect();
     candidates.sort_by(|one, other| other.score.total_cmp(&one.score));
     candidates
 }
 
 /// Chooses the best excerpts that neither overlap nor repeat each other, alternating between the parts of the question.
 fn choose(
-    mut candidates: Vec<Candidate>,
-    text: &Text<'_>,
-    strategy: Strategy,
+    mut candidates: Vec<ScoredExcerpt>,
+    text: &MatchedText<'_>,
+    strategy: ReadingStrategy,
     wanted: usize,
-) -> Vec<Candidate> {
+) -> Vec<ScoredExcerpt> {
     let mut used = BTreeSet::new();
     candidates.retain(|candidate| {
         let is_new = candidate.excerpt.body().all(|piece| !used.contains(&piece));
@@ -144,22 +148,25 @@ fn choose(
         }
         is_new
     });
-    candidates = in_turns(candidates);
+    candidates = interleave_parts(candidates);
     candidates.truncate(wanted.saturating_mul(CANDIDATES_PER_CLAIM).min(COMPARED_MAX));
-    if strategy.rank == Rank::Blend {
+    if strategy.rank == RankCriterion::Blend {
         let mains: Vec<usize> = candidates
             .iter()
             .map(|candidate| candidate.excerpt.main)
             .collect();
-        for (candidate, central) in candidates.iter_mut().zip(merits(text, &mains, Rank::Centrality)) {
+        for (candidate, central) in candidates
+            .iter_mut()
+            .zip(merits(text, &mains, RankCriterion::Centrality))
+        {
             candidate.score *= 1.0 - CENTRALITY_SHARE * (1.0 - central);
         }
         candidates.sort_by(|one, other| other.score.total_cmp(&one.score));
-        candidates = in_turns(candidates);
+        candidates = interleave_parts(candidates);
     }
     let wordings: Vec<String> = candidates
         .iter()
-        .map(|candidate| candidate.excerpt.wording(text))
+        .map(|candidate| candidate.excerpt.claim_text(text))
         .collect();
     let distinct = Similarity::new(&wordings).distinct();
     distinct
@@ -170,14 +177,14 @@ fn choose(
 }
 
 /// Reorders sorted candidates so that each part has its best one before any part has its second.
-fn in_turns(candidates: Vec<Candidate>) -> Vec<Candidate> {
+fn interleave_parts(candidates: Vec<ScoredExcerpt>) -> Vec<ScoredExcerpt> {
     let mut turns: BTreeMap<usize, usize> = BTreeMap::new();
-    let with_turn = |candidate: Candidate| {
+    let with_turn = |candidate: ScoredExcerpt| {
         let turn = turns.entry(candidate.matched.part).or_default();
         *turn += 1;
         (*turn, candidate)
     };
-    let mut numbered: Vec<(usize, Candidate)> = candidates.into_iter().map(with_turn).collect();
+    let mut numbered: Vec<(usize, ScoredExcerpt)> = candidates.into_iter().map(with_turn).collect();
     numbered.sort_by_key(|(turn, _)| *turn);
     numbered.into_iter().map(|(_, candidate)| candidate).collect()
 }
@@ -186,7 +193,12 @@ fn in_turns(candidates: Vec<Candidate>) -> Vec<Candidate> {
 ///
 /// The pick may share no word with the question, so it inherits the best match's evidence. It displaces only the last
 /// of the matches, so that trying a strategy on the wrong kind of document does not lose the answer.
-fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strategy, claims_max: usize) {
+fn apply_strategy(
+    chosen: &mut Vec<ScoredExcerpt>,
+    text: &MatchedText<'_>,
+    strategy: ReadingStrategy,
+    claims_max: usize,
+) {
     let Some(best) = chosen.first().cloned() else {
         return;
     };
@@ -198,11 +210,11 @@ fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strate
     let section = titled
         .max_by(|one, other| share(one).total_cmp(&share(other)))
         .unwrap_or(own_section);
-    let in_section = |candidate: &Candidate| text.pieces[candidate.excerpt.main].section == section;
+    let in_section = |candidate: &ScoredExcerpt| text.pieces[candidate.excerpt.main].section == section;
     let mut sentences = sentences_of(text);
     sentences.retain(|(index, _)| text.pieces[*index].section == section);
     let pick = if strategy.rank.looks_beyond_question() {
-        by_merit(text, sentences, strategy.rank)
+        sort_by_merit(text, sentences, strategy.rank)
             .first()
             .map(|(index, _)| *index)
     } else {
@@ -226,9 +238,9 @@ fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strate
 }
 
 /// Builds the answer to an open question from the sentences that the strategy rates best.
-fn summary(text: &Text<'_>, strategy: Strategy, claims_max: usize) -> FindingsAnswer {
-    let rated = by_merit(text, sentences_of(text), strategy.rank);
-    let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).claim(text, milli(*merit));
+fn summary(text: &MatchedText<'_>, strategy: ReadingStrategy, claims_max: usize) -> FindingsAnswer {
+    let rated = sort_by_merit(text, sentences_of(text), strategy.rank);
+    let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).to_claim(text, milli(*merit));
     let claims: Vec<_> = rated.iter().map(claim).collect();
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
     let distinct = Similarity::new(&texts).distinct().into_iter().take(claims_max);
@@ -238,20 +250,24 @@ fn summary(text: &Text<'_>, strategy: Strategy, claims_max: usize) -> FindingsAn
 }
 
 /// Returns the index and the standalone score of every sentence.
-fn sentences_of(text: &Text<'_>) -> Vec<(usize, f64)> {
+fn sentences_of(text: &MatchedText<'_>) -> Vec<(usize, f64)> {
     let sentences = text
         .pieces
         .iter()
         .enumerate()
         .filter_map(|(index, piece)| match piece.kind {
-            Kind::Sentence(shape) => Some((index, shape)),
+            PieceKind::Sentence(shape) => Some((index, shape)),
             _ => None,
         });
     sentences.collect()
 }
 
 /// Multiplies the standalone scores of the first sentences by their merit, and sorts them best first.
-fn by_merit(text: &Text<'_>, mut sentences: Vec<(usize, f64)>, rank: Rank) -> Vec<(usize, f64)> {
+fn sort_by_merit(
+    text: &MatchedText<'_>,
+    mut sentences: Vec<(usize, f64)>,
+    rank: RankCriterion,
+) -> Vec<(usize, f64)> {
     sentences.truncate(COMPARED_MAX);
     let indexes: Vec<usize> = sentences.iter().map(|(index, _)| *index).collect();
     for ((_, shape), merit) in sentences.iter_mut().zip(merits(text, &indexes, rank)) {
@@ -262,17 +278,19 @@ fn by_merit(text: &Text<'_>, mut sentences: Vec<(usize, f64)>, rank: Rank) -> Ve
 }
 
 /// Rates pieces without regard to the question, with the best one at 1.
-fn merits(text: &Text<'_>, pieces: &[usize], rank: Rank) -> Vec<f64> {
+fn merits(text: &MatchedText<'_>, pieces: &[usize], rank: RankCriterion) -> Vec<f64> {
     let terms: Vec<Vec<String>> = pieces
         .iter()
         .map(|index| text.pieces[*index].terms.clone())
         .collect();
     match rank {
-        Rank::Blend | Rank::Overlap | Rank::Centrality => centrality(&vectors(&terms)),
-        Rank::Lead => (0..pieces.len())
+        RankCriterion::Blend | RankCriterion::Overlap | RankCriterion::Centrality => {
+            centrality(&vectors(&terms))
+        }
+        RankCriterion::Lead => (0..pieces.len())
             .map(|position| 1.0 / (1.0 + position as f64))
             .collect(),
-        Rank::Frequency => frequency(&terms),
+        RankCriterion::Frequency => frequency(&terms),
     }
 }
 
@@ -293,11 +311,11 @@ fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
 
 /// Returns the most central sentences of a text, in their original order.
 pub(super) fn most_central(text: &str, wanted: usize) -> Vec<String> {
-    let language = Language::of(text);
+    let language = Language::detect(text);
     let mut sentences: Vec<&str> = sentences::split(text)
         .into_iter()
         .map(|(_, sentence)| sentence)
-        .filter(|sentence| sentences::shape(sentence, language).is_some())
+        .filter(|sentence| sentences::standalone_score(sentence, language).is_some())
         .collect();
     sentences.truncate(COMPARED_MAX);
     let terms: Vec<Vec<String>> = sentences

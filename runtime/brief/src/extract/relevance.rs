@@ -4,10 +4,10 @@
 
 use anthill_text::sentence;
 
-use super::evidence::{Match, milli};
+use super::evidence::{ClaimMatch, milli};
 use super::excerpt::Excerpt;
-use super::pieces::{Kind, Piece, Text};
-use super::question::{Expects, Hits, Part, Question};
+use super::pieces::{MatchedText, PieceKind, TextPiece};
+use super::question::{ExpectedAnswer, ParsedQuestion, QuestionPart, TermHits};
 use super::sentences::is_question;
 use super::words::{Language, document_terms, has_literal, is_literal};
 
@@ -20,9 +20,9 @@ const IN_OUTLINE: f64 = 0.45;
 const IN_PASSAGE: f64 = 0.4;
 
 /// A part with at least this many strong terms needs two of them to match.
-const LONG_PART: usize = 3;
+const LONG_PART_TERMS: usize = 3;
 /// Coverage that a text needs if it has no term of the other parts: "what keeps them there?" has its subject in another part.
-const WITHOUT_SUBJECT: f64 = 0.8;
+const COVERAGE_WITHOUT_SUBJECT: f64 = 0.8;
 
 /// Bonus for two neighboring terms of the question that are neighbors in the text.
 const PAIR_BONUS: f64 = 0.12;
@@ -35,29 +35,30 @@ const VERB_BONUS: f64 = 0.35;
 /// Bonus for a flag, identifier or variable that is named after a term of the question.
 const NAME_BONUS: f64 = 0.2;
 /// Number of terms above which a piece is more likely to match by chance, and the penalty for each further such length.
-const USUAL_TERMS: usize = 12;
+const TYPICAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
 
 /// Returns the match with the part of the question that the excerpt covers best, or `None` if it answers no part.
 ///
 /// `weights` has the weight of each term of each part within the document.
-pub(super) fn matched(
+pub(super) fn best_match(
     excerpt: &Excerpt,
-    text: &Text<'_>,
-    question: &Question,
+    text: &MatchedText<'_>,
+    question: &ParsedQuestion,
     weights: &[Vec<f64>],
-) -> Option<Match> {
+) -> Option<ClaimMatch> {
     let main = &text.pieces[excerpt.main];
     let section = &text.sections[main.section];
-    let hits_of = |index: Option<usize>| index.map_or_else(Hits::default, |index| text.pieces[index].hits);
+    let hits_of =
+        |index: Option<usize>| index.map_or_else(TermHits::default, |index| text.pieces[index].hits);
     let is_named = !(main.hits | hits_of(excerpt.label) | section.heading_hits).is_empty();
     // A link or title that repeats the question adds nothing to it.
-    let is_echo = main.kind == Kind::Fragment
+    let is_echo = main.kind == PieceKind::Fragment
         && excerpt.sequel.is_empty()
         && question.count_in(&main.terms) == main.terms.len()
-        && !sentence::is_ended(&main.text);
-    let is_unanswered = is_question(&main.text) && excerpt.sequel.is_empty() && main.kind != Kind::Row;
-    if !is_named || is_unanswered || is_echo || main.kind == Kind::Label {
+        && !sentence::has_terminator(&main.text);
+    let is_unanswered = is_question(&main.text) && excerpt.sequel.is_empty() && main.kind != PieceKind::Row;
+    if !is_named || is_unanswered || is_echo || main.kind == PieceKind::Label {
         return None;
     }
     let in_sequel = if excerpt.introduces {
@@ -77,19 +78,19 @@ pub(super) fn matched(
     let value = |term: usize| {
         places
             .iter()
-            .map(|(hits, weight)| hits.of(term) * weight)
+            .map(|(hits, weight)| hits.value(term) * weight)
             .fold(0.0, f64::max)
     };
     let found: Vec<f64> = (0..question.terms.len()).map(value).collect();
     let parts = question.parts.iter().enumerate().rev();
     let answered = parts.filter(|(_, part)| is_answered(part, &found, question));
-    let matches = answered.map(|(number, part)| Match {
+    let matches = answered.map(|(number, part)| ClaimMatch {
         part: number,
         found: part.terms.iter().map(|term| milli(found[*term])).collect(),
         form: 0,
         is_indirect: false,
     });
-    let coverage = |matched: &Match| matched.coverage(&weights[matched.part]);
+    let coverage = |matched: &ClaimMatch| matched.coverage(&weights[matched.part]);
     let best = matches.max_by(|one, other| coverage(one).total_cmp(&coverage(other)))?;
     let part = &question.parts[best.part];
     let form = kind_factor(excerpt, text)
@@ -97,14 +98,14 @@ pub(super) fn matched(
         * answer_factor(excerpt, text, part.expects)
         * instruction_factor(excerpt, text, part, question)
         * (1.0 + HEADING_BONUS * section.heading_share);
-    Some(Match {
+    Some(ClaimMatch {
         form: milli(form),
         ..best
     })
 }
 
 /// Whether enough of a part was found for an answer.
-fn is_answered(part: &Part, found: &[f64], question: &Question) -> bool {
+fn is_answered(part: &QuestionPart, found: &[f64], question: &ParsedQuestion) -> bool {
     let is_strong = |term: &usize| !question.terms[*term].is_weak;
     let is_present = |term: &usize| found[*term] >= IN_PASSAGE;
     let importance = |term: &usize| question.terms[*term].importance();
@@ -119,31 +120,31 @@ fn is_answered(part: &Part, found: &[f64], question: &Question) -> bool {
         .map(|term| importance(term) * found[*term])
         .sum::<f64>()
         / part.terms.iter().map(importance).sum::<f64>();
-    let has_enough = present > 0 && (strong < LONG_PART || present + usize::from(has_subject) >= 2);
-    let is_on_topic = question.parts.len() == 1 || has_subject || share >= WITHOUT_SUBJECT;
+    let has_enough = present > 0 && (strong < LONG_PART_TERMS || present + usize::from(has_subject) >= 2);
+    let is_on_topic = question.parts.len() == 1 || has_subject || share >= COVERAGE_WITHOUT_SUBJECT;
     has_enough && is_on_topic
 }
 
 /// Prefers sentences and rows to bare code and fragments, and anything to a changelog.
-fn kind_factor(excerpt: &Excerpt, text: &Text<'_>) -> f64 {
+fn kind_factor(excerpt: &Excerpt, text: &MatchedText<'_>) -> f64 {
     let main = &text.pieces[excerpt.main];
     let factor = match main.kind {
-        Kind::Sentence(_) if is_question(&main.text) => 0.8,
-        Kind::Sentence(shape) if main.text.ends_with(':') && excerpt.sequel.is_empty() => 0.6 * shape,
-        Kind::Sentence(shape) => shape,
-        Kind::Row => 1.0,
-        Kind::Fragment if excerpt.introduces || excerpt.label.is_some() => 0.9,
-        Kind::Field => 0.9,
-        Kind::Code => 0.8,
-        Kind::Fragment
-            if sentence::is_ended(&main.text)
+        PieceKind::Sentence(_) if is_question(&main.text) => 0.8,
+        PieceKind::Sentence(shape) if main.text.ends_with(':') && excerpt.sequel.is_empty() => 0.6 * shape,
+        PieceKind::Sentence(shape) => shape,
+        PieceKind::Row => 1.0,
+        PieceKind::Fragment if excerpt.introduces || excerpt.label.is_some() => 0.9,
+        PieceKind::Field => 0.9,
+        PieceKind::Code => 0.8,
+        PieceKind::Fragment
+            if sentence::has_terminator(&main.text)
                 || main.text.contains(|letter: char| letter.is_ascii_digit()) =>
         {
             0.75
         }
-        Kind::Fragment | Kind::Label => 0.55,
+        PieceKind::Fragment | PieceKind::Label => 0.55,
     };
-    if text.sections[main.section].is_history {
+    if text.sections[main.section].is_changelog {
         0.5 * factor
     } else {
         factor
@@ -151,7 +152,7 @@ fn kind_factor(excerpt: &Excerpt, text: &Text<'_>) -> f64 {
 }
 
 /// Prefers short pieces that are worded like the question.
-fn wording_factor(main: &Piece<'_>, part: &Part, question: &Question) -> f64 {
+fn wording_factor(main: &TextPiece<'_>, part: &QuestionPart, question: &ParsedQuestion) -> f64 {
     let terms = &main.terms;
     let are_close = |pair: &&[usize]| {
         let [first, second] = [pair[0], pair[1]].map(|term| &question.terms[term].text);
@@ -162,53 +163,58 @@ fn wording_factor(main: &Piece<'_>, part: &Part, question: &Question) -> f64 {
     let shared = part
         .terms
         .iter()
-        .filter(|term| main.hits.of(**term) > 0.0)
+        .filter(|term| main.hits.value(**term) > 0.0)
         .count();
     let density = (shared as f64 / terms.len().max(4) as f64).min(1.0);
-    let excess = terms.len().saturating_sub(USUAL_TERMS) as f64 / USUAL_TERMS as f64;
+    let excess = terms.len().saturating_sub(TYPICAL_TERMS) as f64 / TYPICAL_TERMS as f64;
     (1.0 + PAIR_BONUS * pairs as f64) * (1.0 + DENSITY_BONUS * density) / (1.0 + LENGTH_COST * excess)
 }
 
 /// Prefers an excerpt that has the kind of answer that the question expects.
-fn answer_factor(excerpt: &Excerpt, text: &Text<'_>, expects: Expects) -> f64 {
+fn answer_factor(excerpt: &Excerpt, text: &MatchedText<'_>, expects: ExpectedAnswer) -> f64 {
     let has_any = |text: &str, phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     let mut body = excerpt.body().map(|index| &text.pieces[index]);
     let main = &text.pieces[excerpt.main].text;
     let (fits, factor) = match expects {
-        Expects::Instruction => (
-            body.any(|piece| piece.kind == Kind::Code) || has_literal(&excerpt.wording(text)),
+        ExpectedAnswer::Instruction => (
+            body.any(|piece| piece.kind == PieceKind::Code) || has_literal(&excerpt.claim_text(text)),
             1.25,
         ),
-        Expects::Variable => (excerpt.wording(text).split(' ').any(is_variable), 1.25),
-        Expects::Number => (
+        ExpectedAnswer::Variable => (excerpt.claim_text(text).split(' ').any(is_variable), 1.25),
+        ExpectedAnswer::Number => (
             body.any(|piece| piece.text.contains(|letter: char| letter.is_ascii_digit())),
             1.25,
         ),
-        Expects::Location => (
+        ExpectedAnswer::Location => (
             body.any(|piece| has_any(&piece.text, &["/", "\\", "director", "folder"])),
             1.25,
         ),
-        Expects::Reason => (
+        ExpectedAnswer::Reason => (
             has_any(
                 main,
                 &["ecause ", " so that ", " in order to ", " reason", " to avoid "],
             ),
             1.15,
         ),
-        Expects::Definition => (
+        ExpectedAnswer::Definition => (
             has_any(main, &[" is a", " is the ", " are ", " means ", " refers to "]),
             1.15,
         ),
-        Expects::Anything => (false, 1.0),
+        ExpectedAnswer::Anything => (false, 1.0),
     };
     if fits { factor } else { 1.0 }
 }
 
 /// Prefers an excerpt that explains how to do what is asked to one that only mentions it.
-fn instruction_factor(excerpt: &Excerpt, text: &Text<'_>, part: &Part, question: &Question) -> f64 {
+fn instruction_factor(
+    excerpt: &Excerpt,
+    text: &MatchedText<'_>,
+    part: &QuestionPart,
+    question: &ParsedQuestion,
+) -> f64 {
     let is_name = match part.expects {
-        Expects::Instruction => is_literal,
-        Expects::Variable => is_variable,
+        ExpectedAnswer::Instruction => is_literal,
+        ExpectedAnswer::Variable => is_variable,
         _ => return 1.0,
     };
     let main = &text.pieces[excerpt.main];
@@ -220,12 +226,14 @@ fn instruction_factor(excerpt: &Excerpt, text: &Text<'_>, part: &Part, question:
     let mut words = opening.unwrap_or(&main.text).split(' ');
     let is_verb =
         |word: &str| !word.ends_with("ing") && !word.ends_with('s') && hits_of(word).has(part.terms[0]);
-    let starts_with_verb = main.kind != Kind::Code && words.next().is_some_and(is_verb);
-    let wording = excerpt.wording(text);
+    let starts_with_verb = main.kind != PieceKind::Code && words.next().is_some_and(is_verb);
+    let wording = excerpt.claim_text(text);
     let names = wording
         .split(' ')
         .filter(|word| is_name(word) && !word.contains("://"));
-    let hits = names.map(hits_of).fold(Hits::default(), |all, hits| all | hits);
+    let hits = names
+        .map(hits_of)
+        .fold(TermHits::default(), |all, hits| all | hits);
     let is_named = part
         .terms
         .iter()

@@ -26,8 +26,8 @@ pub(super) fn next_calls(request: &ModelRequest, question: &str, found: &[Passag
         is_offered && request.hints.folded_messages == 0 && !request.messages.iter().any(was_called)
     };
     let (tool, arguments) = match found {
-        [] if is_due(SEARCH) => (SEARCH, search(question).into_iter().collect()),
-        [_, ..] if is_due(READ_FILE) => (READ_FILE, surroundings(found)),
+        [] if is_due(SEARCH) => (SEARCH, search_arguments(question).into_iter().collect()),
+        [_, ..] if is_due(READ_FILE) => (READ_FILE, read_arguments(found)),
         _ => return Vec::new(),
     };
     let call = |(args, number): (Value, u32)| ToolCall {
@@ -38,7 +38,7 @@ pub(super) fn next_calls(request: &ModelRequest, question: &str, found: &[Passag
     arguments.into_iter().zip(1..).map(call).collect()
 }
 
-fn search(question: &str) -> Option<Value> {
+fn search_arguments(question: &str) -> Option<Value> {
     let query: String = content_words(question)
         .join(" ")
         .chars()
@@ -48,7 +48,7 @@ fn search(question: &str) -> Option<Value> {
 }
 
 /// Returns the arguments for reading around the best results. A search result lacks the code or list that it introduces.
-fn surroundings(found: &[Passage]) -> Vec<Value> {
+fn read_arguments(found: &[Passage]) -> Vec<Value> {
     let mut centers: Vec<&Passage> = Vec::new();
     for passage in found {
         let is_covered = centers.iter().any(|center| {
@@ -65,7 +65,7 @@ fn surroundings(found: &[Passage]) -> Vec<Value> {
 }
 
 /// Returns the distinct passages, sorted by path and offset.
-pub(super) fn in_order(found: &[Passage]) -> Vec<Passage> {
+pub(super) fn sorted_passages(found: &[Passage]) -> Vec<Passage> {
     let mut passages = found.to_vec();
     passages.sort_by(|one, other| (&one.path, one.start).cmp(&(&other.path, other.start)));
     passages.dedup_by(|one, other| one.path == other.path && one.start == other.start);

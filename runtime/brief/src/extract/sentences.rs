@@ -19,7 +19,7 @@ const WORDS_MIN: usize = 5;
 const WORDS_MIN_UNFINISHED: usize = 8;
 
 /// Scores how well a text works as a claim on its own, or returns `None` if it is not a sentence.
-pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
+pub(super) fn standalone_score(text: &str, language: &Language) -> Option<f64> {
     let chars = text.chars().count();
     let unspaced = text.chars().filter(|letter| script::is_unspaced(*letter)).count();
     let syllables = text.chars().filter(|letter| is_korean(*letter)).count();
@@ -29,13 +29,13 @@ pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
     }
     let words: Vec<String> = text.unicode_words().map(str::to_lowercase).collect();
     let count = word::count(text);
-    let finished = sentence::is_ended(text) || text.ends_with([':', '\u{ff1a}']);
+    let finished = sentence::has_terminator(text) || text.ends_with([':', '\u{ff1a}']);
     let words_min = if finished { WORDS_MIN } else { WORDS_MIN_UNFINISHED };
     if count < words_min || is_title(text, words.len()) {
         return None;
     }
     let joined = format!(" {} ", words.join(" "));
-    let mut function_words = words.iter().filter(|word| language.is_stop(word)).count();
+    let mut function_words = words.iter().filter(|word| language.is_stop_word(word)).count();
     if unspaced * 2 > chars {
         // In these scripts, particles are not separate words.
         function_words += 1;
@@ -168,7 +168,7 @@ pub(super) fn as_claim(quote: &str) -> String {
     let text = text.trim_end_matches([
         ':', ';', ',', ' ', '\u{b6}', '\u{ff1a}', '\u{ff1b}', '\u{ff0c}', '\u{3001}',
     ]);
-    if sentence::is_ended(text) {
+    if sentence::has_terminator(text) {
         text.to_owned()
     } else {
         format!("{text}{}", sentence::full_stop(text))

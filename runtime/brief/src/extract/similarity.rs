@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_text::word::compared;
+use anthill_text::word::comparison_key;
 
 use super::words::{Language, Vocabulary};
 
@@ -10,19 +10,19 @@ use super::words::{Language, Vocabulary};
 const LINK_MIN: f64 = 0.08;
 const DAMPING: f64 = 0.85;
 /// Maximum number of power iterations.
-const ROUNDS_MAX: usize = 40;
-const SETTLED: f64 = 1e-6;
+const ITERATIONS_MAX: usize = 40;
+const CONVERGENCE_THRESHOLD: f64 = 1e-6;
 /// Minimum cosine at which two texts are duplicates, unless their names or numbers differ.
-const SAME: f64 = 0.72;
+const DUPLICATE_COSINE_MIN: f64 = 0.72;
 /// Number of texts from which their language is detected.
 const SAMPLE_TEXTS: usize = 100;
 
 /// A text as a unit vector of term weights, sorted by term.
-pub(super) type Vector = Vec<(u32, f64)>;
+pub(super) type TermVector = Vec<(u32, f64)>;
 
 /// Claims, prepared for comparison.
 pub(super) struct Similarity {
-    vectors: Vec<Vector>,
+    vectors: Vec<TermVector>,
     /// The names and numbers of each text.
     specifics: Vec<BTreeSet<String>>,
     normalized: Vec<String>,
@@ -31,27 +31,30 @@ pub(super) struct Similarity {
 impl Similarity {
     pub(super) fn new(texts: &[impl AsRef<str>]) -> Self {
         let texts: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
-        let language = Language::of(&texts[..texts.len().min(SAMPLE_TEXTS)].join("\n"));
+        let language = Language::detect(&texts[..texts.len().min(SAMPLE_TEXTS)].join("\n"));
         let terms: Vec<Vec<String>> = texts.iter().map(|text| language.terms(text)).collect();
         Self {
             vectors: vectors(&terms),
             specifics: texts.iter().map(|text| specifics(text, language)).collect(),
-            normalized: texts.iter().map(|text| compared(text)).collect(),
+            normalized: texts.iter().map(|text| comparison_key(text)).collect(),
         }
     }
 
     /// Whether two texts are duplicates.
-    pub(super) fn are_same(&self, one: usize, other: usize) -> bool {
+    pub(super) fn are_duplicates(&self, one: usize, other: usize) -> bool {
         self.normalized[one] == self.normalized[other]
             || (self.specifics[one] == self.specifics[other]
-                && cosine(&self.vectors[one], &self.vectors[other]) >= SAME)
+                && cosine(&self.vectors[one], &self.vectors[other]) >= DUPLICATE_COSINE_MIN)
     }
 
     /// Returns the indexes of the texts that repeat no earlier one. Time is quadratic; the caller limits their number.
     pub(super) fn distinct(&self) -> Vec<usize> {
         let mut distinct: Vec<usize> = Vec::new();
         for index in 0..self.vectors.len() {
-            if !distinct.iter().any(|earlier| self.are_same(*earlier, index)) {
+            if !distinct
+                .iter()
+                .any(|earlier| self.are_duplicates(*earlier, index))
+            {
                 distinct.push(index);
             }
         }
@@ -67,14 +70,14 @@ fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
     });
     specific
         .map(|(_, word)| word.to_lowercase())
-        .filter(|word| !language.is_stop(word))
+        .filter(|word| !language.is_stop_word(word))
         .collect()
 }
 
 /// Returns the TF-IDF vectors of the texts.
-pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<Vector> {
+pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<TermVector> {
     let mut vocabulary = Vocabulary::default();
-    let bags: Vec<BTreeMap<u32, u32>> = texts.iter().map(|terms| vocabulary.bag(terms)).collect();
+    let bags: Vec<BTreeMap<u32, u32>> = texts.iter().map(|terms| vocabulary.count_terms(terms)).collect();
     let mut holders: BTreeMap<u32, u32> = BTreeMap::new();
     for bag in &bags {
         for term in bag.keys() {
@@ -88,12 +91,12 @@ pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<Vector> {
                 let rarity = (1.0 + count / f64::from(holders[term])).ln();
                 (*term, (1.0 + f64::from(*times).ln()) * rarity)
             });
-            unit(weighted.collect())
+            normalize(weighted.collect())
         })
         .collect()
 }
 
-fn unit(mut vector: Vector) -> Vector {
+fn normalize(mut vector: TermVector) -> TermVector {
     let length = vector
         .iter()
         .map(|(_, weight)| weight * weight)
@@ -108,7 +111,7 @@ fn unit(mut vector: Vector) -> Vector {
 }
 
 /// Returns the cosine similarity, from 0 to 1.
-pub(super) fn cosine(a: &Vector, b: &Vector) -> f64 {
+pub(super) fn cosine(a: &TermVector, b: &TermVector) -> f64 {
     let mut i = 0;
     let mut j = 0;
     let mut sum = 0.0;
@@ -128,7 +131,7 @@ pub(super) fn cosine(a: &Vector, b: &Vector) -> f64 {
 
 /// Returns the centrality of each text, with the most central one at 1. Time is quadratic; the caller limits their
 /// number.
-pub(super) fn centrality(vectors: &[Vector]) -> Vec<f64> {
+pub(super) fn centrality(vectors: &[TermVector]) -> Vec<f64> {
     let count = vectors.len();
     if count == 0 {
         return Vec::new();
@@ -138,7 +141,7 @@ pub(super) fn centrality(vectors: &[Vector]) -> Vec<f64> {
         .iter()
         .map(|row| row.iter().map(|(_, weight)| weight).sum())
         .collect();
-    let ranks = settled(vec![1.0 / count as f64; count], |ranks| {
+    let ranks = converge(vec![1.0 / count as f64; count], |ranks| {
         let mut next = vec![(1.0 - DAMPING) / count as f64; count];
         for (from, row) in links.iter().enumerate() {
             for (to, weight) in row {
@@ -152,19 +155,19 @@ pub(super) fn centrality(vectors: &[Vector]) -> Vec<f64> {
 }
 
 /// Applies `hand_on` repeatedly until the ranks converge or the iteration limit is reached.
-fn settled(mut ranks: Vec<f64>, hand_on: impl Fn(&[f64]) -> Vec<f64>) -> Vec<f64> {
-    for _ in 0..ROUNDS_MAX {
+fn converge(mut ranks: Vec<f64>, hand_on: impl Fn(&[f64]) -> Vec<f64>) -> Vec<f64> {
+    for _ in 0..ITERATIONS_MAX {
         let next = hand_on(&ranks);
         let change: f64 = ranks.iter().zip(&next).map(|(old, new)| (old - new).abs()).sum();
         ranks = next;
-        if change < SETTLED {
+        if change < CONVERGENCE_THRESHOLD {
             break;
         }
     }
     ranks
 }
 
-fn links(vectors: &[Vector]) -> Vec<Vec<(usize, f64)>> {
+fn links(vectors: &[TermVector]) -> Vec<Vec<(usize, f64)>> {
     let mut links = vec![Vec::new(); vectors.len()];
     for (i, a) in vectors.iter().enumerate() {
         for (j, b) in vectors.iter().enumerate().skip(i + 1) {

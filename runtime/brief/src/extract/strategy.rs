@@ -20,8 +20,8 @@ pub const STRATEGIES: [&str; 6] = [
 /// A strategy for picking sentences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Strategy {
-    pub(super) rank: Rank,
+pub(super) struct ReadingStrategy {
+    pub(super) rank: RankCriterion,
     /// Maximum number of claims, if lower than the requested number.
     pub(super) sentences: Option<u32>,
     /// Whether to boost the text under a heading that shares words with the question.
@@ -31,7 +31,7 @@ pub(super) struct Strategy {
 /// The criterion by which sentences are ranked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Rank {
+pub(super) enum RankCriterion {
     /// Coverage of the question, and centrality among the sentences that cover any of it.
     #[default]
     Blend,
@@ -45,7 +45,7 @@ pub(super) enum Rank {
     Frequency,
 }
 
-impl Rank {
+impl RankCriterion {
     /// Whether sentences that share no word with the question are also considered. The text as a whole must still share
     /// some.
     pub(super) const fn looks_beyond_question(self) -> bool {
@@ -56,9 +56,9 @@ impl Rank {
     }
 }
 
-impl Strategy {
+impl ReadingStrategy {
     /// Parses a request's strategy. Returns the default if it is missing or invalid.
-    pub(super) fn of(args: Option<&str>) -> Self {
+    pub(super) fn parse_or_default(args: Option<&str>) -> Self {
         args.and_then(|args| serde_json::from_str(args).ok())
             .unwrap_or_default()
     }

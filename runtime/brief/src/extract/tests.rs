@@ -4,7 +4,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::model::{
-    Draft, Message, ModelRequest, OpinionAnswer, StopReason, usual_tokens,
+    Message, ModelRequest, OpinionAnswer, SimulatedReply, StopReason, estimate_tokens,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use proptest::prelude::*;
@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::answer;
 use crate::answer::{FindingsAnswer, OutlineAnswer};
-use crate::asked::Asked;
 use crate::brief::{Finding, Quote};
+use crate::request_data::RequestData;
 
 /// A document about bees, with everything around the prose that real documents have.
 const BEES: [(&str, &str); 9] = [
@@ -72,7 +72,7 @@ fn passages(texts: &[(&str, &str)]) -> Vec<Passage> {
     clippy::needless_pass_by_value,
     reason = "a test makes each question for one request"
 )]
-fn request(asked: Asked) -> ModelRequest {
+fn request(asked: RequestData) -> ModelRequest {
     ModelRequest {
         model: ModelName::default(),
         system: String::new(),
@@ -86,7 +86,7 @@ fn request(asked: Asked) -> ModelRequest {
 }
 
 fn read(question: &str, passages: Vec<Passage>) -> ModelRequest {
-    request(Asked::Read {
+    request(RequestData::Read {
         question: question.to_owned(),
         path: "bees.md".to_owned(),
         passages,
@@ -99,9 +99,9 @@ fn read(question: &str, passages: Vec<Passage>) -> ModelRequest {
     clippy::needless_pass_by_value,
     reason = "a test makes each request for one question"
 )]
-fn ask(request: ModelRequest) -> Draft {
+fn ask(request: ModelRequest) -> SimulatedReply {
     let draft = answer(&request);
-    assert!(usual_tokens(draft.text.len()) <= u64::from(request.answer_tokens_max));
+    assert!(estimate_tokens(draft.text.len()) <= u64::from(request.answer_tokens_max));
     draft
 }
 
@@ -128,7 +128,7 @@ fn reading_finds_the_sentences_that_answer() {
 }
 
 #[test]
-fn quotations_stand_where_they_are_said_to_stand() {
+fn quotation_offsets_match_the_source() {
     let passages = passages(&BEES);
     let answer = findings(read("waggle run", passages.clone()));
     assert!(!answer.claims.is_empty());
@@ -159,7 +159,7 @@ fn quotations_stand_where_they_are_said_to_stand() {
 }
 
 #[test]
-fn nothing_is_said_twice() {
+fn duplicate_claims_are_dropped() {
     let answer = findings(read(
         "How does the waggle run show how far the flowers are?",
         passages(&BEES),
@@ -173,7 +173,7 @@ fn nothing_is_said_twice() {
 }
 
 #[test]
-fn a_document_that_answers_nothing_is_not_padded_in() {
+fn an_irrelevant_document_yields_no_claims() {
     for question in [
         "How is steel hardened?",
         "How do bees elect a parliament by secret ballot?",
@@ -188,7 +188,7 @@ fn a_document_that_answers_nothing_is_not_padded_in() {
 }
 
 #[test]
-fn an_open_question_is_answered_by_what_is_central() {
+fn an_open_question_gets_central_sentences() {
     let answer = findings(read("Summarize these documents.", passages(&BEES)));
     assert!(
         answer
@@ -218,7 +218,7 @@ fn a_limit_on_the_answer_leaves_whole_claims() {
 }
 
 fn with_search(found: Vec<Passage>, messages: Vec<Message>) -> ModelRequest {
-    let mut request = request(Asked::Answer {
+    let mut request = request(RequestData::Answer {
         question: "How do bees tell where the flowers are?".to_owned(),
         found,
         claims_max: 3,
@@ -234,7 +234,7 @@ fn with_search(found: Vec<Passage>, messages: Vec<Message>) -> ModelRequest {
 }
 
 #[test]
-fn answering_searches_once_and_then_says_what_it_found() {
+fn answering_searches_once_then_reports_the_results() {
     let reply = ask(with_search(Vec::new(), Vec::new()));
     assert_eq!(reply.stop, StopReason::ToolCalls);
     assert_eq!(reply.tool_calls[0].tool, "search");
@@ -273,7 +273,7 @@ fn finding(path: &str, heading: &str, text: &str) -> Finding {
 }
 
 fn outline(findings: &[Finding], words_max: u32) -> OutlineAnswer {
-    let reply = ask(request(Asked::Write {
+    let reply = ask(request(RequestData::Write {
         question: "How do bees tell where flowers are?".to_owned(),
         findings: findings.to_vec(),
         sections_max: 2,
@@ -318,7 +318,7 @@ fn bee_findings() -> Vec<Finding> {
 }
 
 #[test]
-fn writing_keeps_to_the_limits_and_to_the_question() {
+fn outline_respects_the_limits_and_the_question() {
     let findings = bee_findings();
     let answer = outline(&findings, 100);
     assert!((1..=2).contains(&answer.sections.len()), "{answer:?}");
@@ -346,7 +346,7 @@ fn writing_keeps_to_the_limits_and_to_the_question() {
 }
 
 #[test]
-fn what_its_reader_is_sure_of_is_told_though_it_repeats_no_word_of_the_question() {
+fn highly_relevant_finding_needs_no_term_overlap() {
     let mut findings = bee_findings();
     let last = findings.last_mut().expect("steel");
     last.relevance_milli = 1000;
@@ -359,9 +359,9 @@ fn what_its_reader_is_sure_of_is_told_though_it_repeats_no_word_of_the_question(
 }
 
 #[test]
-fn judging_wants_a_quotation_that_carries_the_claim() {
+fn judging_requires_a_supporting_quotation() {
     let judge = |claims: Vec<Finding>| -> OpinionAnswer {
-        let reply = ask(request(Asked::Judge {
+        let reply = ask(request(RequestData::Judge {
             question: "bees".to_owned(),
             claims,
         }));
@@ -382,10 +382,10 @@ fn judging_wants_a_quotation_that_carries_the_claim() {
 }
 
 #[test]
-fn planning_takes_the_example() {
+fn planning_returns_the_example() {
     let example: Plan =
         serde_json::from_value(json!({"nodes": [{"id": "a", "kind": "list"}]})).expect("a plan");
-    let reply = ask(request(Asked::Plan {
+    let reply = ask(request(RequestData::Plan {
         example: example.clone(),
     }));
     assert_eq!(
@@ -396,7 +396,7 @@ fn planning_takes_the_example() {
 
 #[test]
 fn a_prompt_is_answered_with_its_most_central_sentences() {
-    let mut prompt = request(Asked::Prompt);
+    let mut prompt = request(RequestData::Prompt);
     let text: Vec<&str> = BEES.iter().map(|(_, text)| *text).collect();
     prompt.messages = vec![Message::User {
         text: text.join(" "),
@@ -441,13 +441,13 @@ proptest! {
     ) {
         let texts: Vec<(&str, &str)> = texts.iter().map(|(heading, text)| (heading.as_str(), text.as_str())).collect();
         let passages = passages(&texts);
-        let mut reading = request(Asked::Read {
+        let mut reading = request(RequestData::Read {
             question: question.clone(), path: String::new(), passages: passages.clone(), claims_max, strategy: None,
         });
         reading.answer_tokens_max = tokens_max;
         ask(reading);
         let findings: Vec<Finding> = texts.iter().map(|(heading, text)| finding(heading, heading, text)).collect();
-        let written = ask(request(Asked::Write {
+        let written = ask(request(RequestData::Write {
             question: question.clone(), findings: findings.clone(), sections_max: claims_max, claims_max, words_max: 50, strategy: None,
         }));
         let outline: OutlineAnswer = serde_json::from_str(&written.text).expect("an outline");
@@ -455,8 +455,8 @@ proptest! {
         for claim in outline.sections.iter().flat_map(|section| &section.claims) {
             prop_assert!(claim.findings.iter().all(|number| (1..=findings.len()).contains(&(*number as usize))));
         }
-        ask(request(Asked::Judge { question: question.clone(), claims: findings }));
-        let mut prompt = request(Asked::Prompt);
+        ask(request(RequestData::Judge { question: question.clone(), claims: findings }));
+        let mut prompt = request(RequestData::Prompt);
         prompt.messages = vec![Message::User { text: question ,images: Vec::new(),}];
         ask(prompt);
     }

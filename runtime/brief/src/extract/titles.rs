@@ -32,7 +32,7 @@ const GENERIC: [&str; 20] = [
 const GENERIC_FILES: [&str; 5] = ["index", "readme", "mod", "lib", "main"];
 
 /// Turns a heading into a title, unless it is generic, too short or too long.
-pub(super) fn of_heading(heading: &str) -> Option<String> {
+pub(super) fn from_heading(heading: &str) -> Option<String> {
     let text = heading.split_whitespace().collect::<Vec<_>>().join(" ");
     let text = text
         .trim_start_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '#' | '*' | ' ' | ')' | '-'))
@@ -45,7 +45,7 @@ pub(super) fn of_heading(heading: &str) -> Option<String> {
 }
 
 /// Turns a path into a title, using the file's name, or its folder's if the name is generic.
-pub(super) fn of_path(path: &str) -> String {
+pub(super) fn from_path(path: &str) -> String {
     let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
     let file = parts.next().unwrap_or(path);
     let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
@@ -84,7 +84,7 @@ fn capitalised(text: &str) -> String {
 }
 
 /// Reserves and returns the first candidate that is not taken, or else the first candidate with a number appended.
-pub(super) fn unused(candidates: &[String], taken: &mut BTreeSet<String>) -> String {
+pub(super) fn reserve_unique(candidates: &[String], taken: &mut BTreeSet<String>) -> String {
     let first = candidates
         .first()
         .cloned()

@@ -14,7 +14,7 @@ pub(super) struct Vocabulary {
 
 impl Vocabulary {
     /// Counts the occurrences of each term, keyed by its number.
-    pub(super) fn bag(&mut self, terms: &[String]) -> BTreeMap<u32, u32> {
+    pub(super) fn count_terms(&mut self, terms: &[String]) -> BTreeMap<u32, u32> {
         let mut bag = BTreeMap::new();
         for term in terms {
             let fresh = u32::try_from(self.numbers.len()).unwrap_or(u32::MAX);
@@ -97,7 +97,7 @@ pub(super) fn has_literal(text: &str) -> bool {
 
 /// Returns the distinct content words of a question, as written.
 pub(super) fn content_words(question: &str) -> Vec<String> {
-    let language = Language::of(question);
+    let language = Language::detect(question);
     let mut seen = Vec::new();
     let mut words = Vec::new();
     let mut take = |term: String, word: &str| {

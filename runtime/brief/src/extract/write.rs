@@ -8,7 +8,7 @@ use super::similarity::Similarity;
 use super::titles;
 use crate::answer::{OutlineAnswer, OutlineClaim, OutlineSection};
 use crate::brief::Finding;
-use crate::compose::{within, word_count};
+use crate::compose::{truncate_words, word_count};
 
 /// Maximum number of findings that are compared with each other.
 const CANDIDATES_MAX: usize = 400;
@@ -18,21 +18,21 @@ const BACKING_MAX: usize = 3;
 const RELEVANCE_SHARE_MIN: f64 = 0.3;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct OutlineLimits {
     pub(super) sections: usize,
     pub(super) claims: usize,
     pub(super) words: usize,
 }
 
 /// The sufficiently relevant findings, best first, each with its number.
-struct Ranked<'a> {
+struct RankedFindings<'a> {
     findings: Vec<(u32, &'a Finding)>,
     similarity: Similarity,
 }
 
 /// Returns an outline. It has at least one claim if there is a finding and the limits allow any.
-pub(super) fn outline(findings: &[Finding], room: Room) -> OutlineAnswer {
-    let ranked = Ranked::new(findings);
+pub(super) fn outline(findings: &[Finding], room: OutlineLimits) -> OutlineAnswer {
+    let ranked = RankedFindings::new(findings);
     let mut words_left = room.words;
     let mut chosen = Vec::new();
     for position in ranked.similarity.distinct() {
@@ -55,7 +55,7 @@ pub(super) fn outline(findings: &[Finding], room: Room) -> OutlineAnswer {
         }
     };
     let section = |(number, group): (usize, &Vec<usize>)| OutlineSection {
-        title: titles::unused(&titles_of(number, group), &mut taken),
+        title: titles::reserve_unique(&titles_of(number, group), &mut taken),
         claims: group
             .iter()
             .map(|position| ranked.claim(*position, room.words))
@@ -84,7 +84,7 @@ pub(super) fn drop_last(outline: &mut OutlineAnswer) -> bool {
     true
 }
 
-impl<'a> Ranked<'a> {
+impl<'a> RankedFindings<'a> {
     fn new(findings: &'a [Finding]) -> Self {
         let mut findings: Vec<(u32, &Finding)> = (1..)
             .zip(findings)
@@ -127,9 +127,9 @@ impl<'a> Ranked<'a> {
     /// Returns the possible titles of a section: the headings of its claims, then the names of their documents.
     fn titles(&self, group: &[usize]) -> Vec<String> {
         let findings = || group.iter().map(|position| self.finding(*position));
-        let headings = findings().filter_map(|finding| titles::of_heading(finding.heading.as_deref()?));
+        let headings = findings().filter_map(|finding| titles::from_heading(finding.heading.as_deref()?));
         headings
-            .chain(findings().map(|finding| titles::of_path(path(finding))))
+            .chain(findings().map(|finding| titles::from_path(path(finding))))
             .collect()
     }
 
@@ -137,11 +137,11 @@ impl<'a> Ranked<'a> {
     fn claim(&self, position: usize, words_max: usize) -> OutlineClaim {
         let own = self.finding(position);
         let others = (0..self.findings.len()).filter(|other| {
-            path(self.finding(*other)) != path(own) && self.similarity.are_same(position, *other)
+            path(self.finding(*other)) != path(own) && self.similarity.are_duplicates(position, *other)
         });
         let backing = std::iter::once(position).chain(others).take(BACKING_MAX);
         OutlineClaim {
-            text: within(&own.text, words_max),
+            text: truncate_words(&own.text, words_max),
             findings: backing.map(|position| self.findings[position].0).collect(),
         }
     }

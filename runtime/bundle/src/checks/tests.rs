@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::document::{DocumentSlice, Encoding, Passage, Place};
-use anthill_contracts::ports::sources::{Listing, LocatedQuote};
+use anthill_contracts::job::document::{DocumentSlice, Encoding, Passage, SourceRange};
+use anthill_contracts::ports::sources::{DocumentListing, LocatedQuote};
 use serde_json::json;
 
 use super::*;
 
 struct Pages;
 
-impl Sources for Pages {
-    fn list(&self) -> Result<Listing, SourceError> {
-        Ok(Listing::default())
+impl InputSources for Pages {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        Ok(DocumentListing::default())
     }
 
     fn read(&self, _: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
@@ -41,7 +41,7 @@ impl Sources for Pages {
             }
         };
         Ok(text.contains(quote).then(|| LocatedQuote {
-            place: Place { start: 0, end: 1 },
+            place: SourceRange { start: 0, end: 1 },
             quote: quote.to_owned(),
             encoding: Encoding::Utf8,
         }))
@@ -67,14 +67,14 @@ fn work(body: &Value, about: Option<&str>) -> WorkView {
 }
 
 #[test]
-fn quotations_must_stand_where_they_say() {
+fn quotations_must_occur_in_the_cited_document() {
     let body = json!({"facts": [
         {"quote": "follow trails"},
         {"quote": "Bees dance", "path": "bees.md"},
         {"Quote": "Bees sing", "Path": "bees.md"},
         {"quote": "x", "path": "/etc/passwd"},
     ]});
-    let verdict = Quotes
+    let verdict = QuotesCheck
         .check(&work(&body, Some("ants.md")), &Pages)
         .expect("a verdict");
     let told: Vec<&str> = verdict
@@ -87,24 +87,28 @@ fn quotations_must_stand_where_they_say() {
         "/facts/3/quote: `/etc/passwd` is not below the job's inputs; cite only documents that you have read",
     ];
     assert_eq!((told.as_slice(), verdict.score_milli), (&expected[..], Some(500)));
-    let alone = Quotes.check(&work(&body, None), &Pages).expect("a verdict");
+    let alone = QuotesCheck.check(&work(&body, None), &Pages).expect("a verdict");
     assert!(
         alone.violations[0]
             .detail
             .starts_with("/facts/0/quote: expected the document's path")
     );
-    let none = Quotes
+    let none = QuotesCheck
         .check(&work(&json!({"facts": []}), None), &Pages)
         .expect("a verdict");
     assert_eq!((none.accepted(), none.score_milli), (true, None));
     let late = json!({"quote": "x", "path": "late.md"});
     let changed = NativeError::Changed(vec!["late.md".to_owned()]);
-    assert_eq!(Quotes.check(&work(&late, None), &Pages), Err(changed));
+    assert_eq!(QuotesCheck.check(&work(&late, None), &Pages), Err(changed));
 }
 
 #[test]
 fn known_answers_give_a_score_and_reject_nothing() {
-    let about = |body: Value, path| Answers.check(&work(&body, path), &Pages).expect("a verdict");
+    let about = |body: Value, path| {
+        KnownAnswersCheck
+            .check(&work(&body, path), &Pages)
+            .expect("a verdict")
+    };
     let half = about(json!("They follow trails."), Some("ants.md"));
     assert_eq!((half.accepted(), half.score_milli), (true, Some(500)));
     assert_eq!(about(json!("Nothing."), Some("ants.md")).score_milli, Some(0));
@@ -112,10 +116,10 @@ fn known_answers_give_a_score_and_reject_nothing() {
 }
 
 #[test]
-fn violations_are_told_up_to_the_bound() {
+fn reported_violations_are_limited() {
     for count in [VIOLATIONS_MAX, VIOLATIONS_MAX + 1] {
         let body = json!(vec![json!({"quote": "Ants sing"}); count]);
-        let verdict = Quotes
+        let verdict = QuotesCheck
             .check(&work(&body, Some("ants.md")), &Pages)
             .expect("a verdict");
         assert_eq!(

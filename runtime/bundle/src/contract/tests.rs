@@ -10,7 +10,7 @@ fn violations(schema: Value, value: &Value) -> Vec<Violation> {
 }
 
 #[test]
-fn violations_are_told_up_to_the_bound() {
+fn reported_violations_are_limited() {
     for count in [VIOLATIONS_MAX, VIOLATIONS_MAX + 1] {
         let told = violations(json!({"items": {"type": "string"}}), &json!(vec![1; count]));
         assert_eq!(told.len(), VIOLATIONS_MAX);
@@ -18,7 +18,7 @@ fn violations_are_told_up_to_the_bound() {
 }
 
 #[test]
-fn a_violation_is_told_up_to_its_length() {
+fn a_long_violation_is_truncated() {
     // The place of the value is a part of what is told.
     let chars = |name: usize| {
         let value = Value::from_iter([("x".repeat(name), 1)]);
@@ -32,7 +32,7 @@ fn a_violation_is_told_up_to_its_length() {
 }
 
 #[test]
-fn a_model_that_is_shown_less_is_held_to_the_whole() {
+fn validation_uses_the_full_schema_not_the_shown_one() {
     let whole = json!({
         "type": "object", "additionalProperties": false, "required": ["id"],
         "properties": {"id": {"type": "string"}, "given": {"type": "object"}},
@@ -41,17 +41,17 @@ fn a_model_that_is_shown_less_is_held_to_the_whole() {
     shown["properties"] = json!({"id": {"type": "string"}});
     let contract = Contract::new("sample", Arc::new(whole)).expect("it is a schema");
     let tokens = contract.tokens;
-    let contract = contract.shown_as(shown.clone());
+    let contract = contract.with_shown_schema(shown.clone());
     assert_eq!(*contract.schema.schema, shown);
     assert!(contract.schema.name == "sample" && contract.tokens < tokens);
-    assert!(contract.fits(&json!({"id": "a", "given": {}})));
-    assert!(!contract.fits(&json!({"given": {}})));
+    assert!(contract.is_valid(&json!({"id": "a", "given": {}})));
+    assert!(!contract.is_valid(&json!({"given": {}})));
 }
 
 #[test]
 fn no_value_fits_a_lazy_contract_with_an_invalid_schema() {
     let contract = Contract::lazy("odd", Arc::new(serde_json::json!({ "type": 5 })));
-    assert!(!contract.fits(&Value::Null));
+    assert!(!contract.is_valid(&Value::Null));
     assert!(
         contract.violations(&Value::Null)[0]
             .detail

@@ -2,33 +2,35 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{JSON, RoleSpec, Run, TEXT};
+use anthill_contracts::job::bundle::{JSON, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::job::shape::SELECTION;
 use serde_json::Value;
 
-use super::Reader;
+use super::BundleReader;
 use crate::contract::Contract;
+use crate::parse_file;
 use crate::roles::OPINION;
-use crate::written;
 
-impl Reader<'_> {
-    pub(super) fn contracts(&mut self) {
-        for (path, name, bytes) in self.named("contracts", ".json") {
-            if !self.begin(path, &name) {
+impl BundleReader<'_> {
+    pub(super) fn read_contracts(&mut self) {
+        for (path, name, bytes) in self.files_in("contracts", ".json") {
+            if !self.enter_file(path, &name) {
                 continue;
             }
-            let Some(text) = self.text(bytes) else { continue };
-            match written::parse_json::<Value>(&text) {
-                Err(misread) => self.misread(&misread),
-                Ok(schema) if self.known.skips_checks => {
-                    self.reading.bundle.contracts.insert(name, Arc::new(schema));
+            let Some(text) = self.decode_text(bytes) else {
+                continue;
+            };
+            match parse_file::parse_json::<Value>(&text) {
+                Err(misread) => self.report_parse_error(&misread),
+                Ok(schema) if self.runtime.skips_checks => {
+                    self.parsed.bundle.contracts.insert(name, Arc::new(schema));
                 }
                 Ok(schema) => match Contract::new(&name, Arc::new(schema.clone())) {
-                    Ok(_) => drop(self.reading.bundle.contracts.insert(name, Arc::new(schema))),
+                    Ok(_) => drop(self.parsed.bundle.contracts.insert(name, Arc::new(schema))),
                     Err(error) => {
                         let remedy = "write a JSON Schema (2020-12), such as {\"type\": \"object\"}";
-                        let line = line_at(&text, &error);
-                        self.flaw(line, format!("invalid JSON Schema: {error}"), remedy);
+                        let line = error_line(&text, &error);
+                        self.error(line, format!("invalid JSON Schema: {error}"), remedy);
                     }
                 },
             }
@@ -36,13 +38,13 @@ impl Reader<'_> {
     }
 
     /// Returns the schema of a tool's arguments, which its file names or contains.
-    pub(super) fn arguments(&mut self, given: &Value, line: usize) -> Option<Arc<Value>> {
+    pub(super) fn argument_schema(&mut self, given: &Value, line: usize) -> Option<Arc<Value>> {
         if let Value::String(contract) = given {
-            return self.schema(contract, line);
+            return self.contract_schema(contract, line);
         }
         let schema = Arc::new(given.clone());
         if let Err(error) = Contract::new("arguments", Arc::clone(&schema)) {
-            self.flaw(
+            self.error(
                 line,
                 format!("invalid JSON Schema: {error}"),
                 "name a contract, or write a table such as `{ type = \"object\" }`",
@@ -52,19 +54,19 @@ impl Reader<'_> {
         Some(schema)
     }
 
-    pub(super) fn contracts_of(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
+    pub(super) fn check_role_contracts(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
         // The output of a composer or a native role needs no schema, because its code is responsible for it.
-        let is_native = matches!(role.run, Run::Native(_));
+        let is_native = matches!(role.run, RoleRunner::Native(_));
         let output = (role.compose.is_none() && !is_native).then_some(&role.output);
         let named = output.map(|name| ("output", name));
         let answer = role.answer.as_ref().map(|name| ("answer", name));
         for (key, name) in named.into_iter().chain(answer) {
-            let schema = self.reading.bundle.contracts.get(name);
+            let schema = self.parsed.bundle.contracts.get(name);
             let kind = schema.and_then(|schema| schema["type"].as_str().map(str::to_owned));
-            if role.run == Run::Model
+            if role.run == RoleRunner::Model
                 && let Some(kind) = kind.filter(|kind| kind != "object")
             {
-                self.flaw(
+                self.error(
                     at(key),
                     format!(
                         "the contract `{name}` has the type `{kind}`, but a model must respond with an object"
@@ -74,26 +76,26 @@ impl Reader<'_> {
                 continue;
             }
             let is_known = matches!(name.as_str(), TEXT | JSON | OPINION | SELECTION)
-                || self.reading.bundle.contracts.contains_key(name)
+                || self.parsed.bundle.contracts.contains_key(name)
                 || self.files.contains_key(&format!("contracts/{name}.json"));
             if !is_known {
-                self.no_contract(name, at(key));
+                self.report_missing_contract(name, at(key));
             }
         }
     }
 
     /// Reports that the contract named on `line` does not exist.
-    pub(super) fn no_contract(&mut self, name: &str, line: usize) {
+    pub(super) fn report_missing_contract(&mut self, name: &str, line: usize) {
         let remedy = match name.strip_suffix(".json") {
             Some(name) => format!("use only its name: `{name}`"),
             None => format!("add `contracts/{name}.json`, or use `text` or `json`"),
         };
-        self.flaw(line, format!("contract `{name}` not found"), remedy);
+        self.error(line, format!("contract `{name}` not found"), remedy);
     }
 }
 
 /// Returns the 1-based line of the JSON value that an error such as `/properties/name: ..` refers to.
-fn line_at(text: &str, error: &str) -> usize {
+fn error_line(text: &str, error: &str) -> usize {
     let path = error.split(": ").next().filter(|path| path.starts_with('/'));
     let mut at = 0;
     for key in path.into_iter().flat_map(|path| path.split('/').skip(1)) {

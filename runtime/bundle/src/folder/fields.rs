@@ -5,16 +5,16 @@ use std::sync::Arc;
 use anthill_contracts::job::bundle::{RoleSpec, TEXT, contract_of_fields};
 use serde_json::{Map, Value, json};
 
-use super::{Reader, line_of};
+use super::{BundleReader, line_of};
 use crate::contract::Contract;
 
 /// The keywords allowed in a field's schema. JSON Schema itself would ignore a misspelled one.
 const KEYWORDS: &str = "type enum const description title default examples format pattern minLength maxLength minimum maximum exclusiveMinimum \
     exclusiveMaximum multipleOf items minItems maxItems uniqueItems properties required additionalProperties anyOf oneOf allOf not";
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Derives a role's output contract from its `fields`, and its columns from its prompt.
-    pub(super) fn fields(
+    pub(super) fn apply_fields(
         &mut self,
         name: &str,
         role: &mut RoleSpec,
@@ -22,7 +22,7 @@ impl Reader<'_> {
         head: &str,
     ) {
         if !role.verbatim {
-            name_columns(role, fields);
+            substitute_columns(role, fields);
         }
         if fields.is_empty() {
             return;
@@ -31,9 +31,9 @@ impl Reader<'_> {
         let contract = contract_of_fields(name);
         if role.output != TEXT
             || role.answer.is_some()
-            || self.reading.bundle.contracts.contains_key(&contract)
+            || self.parsed.bundle.contracts.contains_key(&contract)
         {
-            return self.flaw(
+            return self.error(
                 line,
                 format!("`fields` excludes `output`, `answer` and a contract `{contract}`"),
                 "remove one of them",
@@ -42,9 +42,9 @@ impl Reader<'_> {
         match schema(fields, head) {
             Ok(schema) => {
                 role.output.clone_from(&contract);
-                self.reading.bundle.contracts.insert(contract, schema);
+                self.parsed.bundle.contracts.insert(contract, schema);
             }
-            Err(message) => self.flaw(
+            Err(message) => self.error(
                 line,
                 message,
                 "use `string`, `number`, `integer`, `boolean`, a list of values, a sentence or a JSON Schema",
@@ -117,7 +117,7 @@ fn schema_of_field(form: &Value, list: Option<&str>) -> Result<Value, String> {
 }
 
 /// Replaces each `{{ COLUMN }}` by the column's name. Cells are data, so they go in the user's message and never in the instructions.
-fn name_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
+fn substitute_columns(role: &mut RoleSpec, fields: &Map<String, Value>) {
     let text = std::mem::take(&mut role.system);
     let statements = text
         .split("{%")

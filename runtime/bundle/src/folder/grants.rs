@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
-use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased, in_full};
+use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased, full_mcp_tool_name};
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
@@ -14,64 +14,64 @@ use serde_json::Value;
 
 use super::lock::tool_name;
 use super::skills::READ_SKILL;
-use super::{Reader, TOOLS, names};
-use crate::front_matter::{Names, RoleFile, Tools};
-use crate::roles::{CODE_TOOLS, named_only};
-use crate::written::{self, hint};
+use super::{BundleReader, TOOLS, names};
+use crate::front_matter::{NameList, RoleFile, Tools};
+use crate::parse_file::{self, hint};
+use crate::roles::{CODE_TOOLS, wildcard_exclusions};
 
 /// The built-in tools that return the contents of files.
-const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
+const CONTENT_TOOLS: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
 
 /// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role
 /// with `bash` does not need them.
-const PARTS_OF_BASH: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
+const BASH_HELPER_TOOLS: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
                              runtask runtests testfailure";
 
 /// One entry of `disallowedTools`, `permission` or a `tools` map.
-struct Rule {
+struct PermissionRule {
     /// A tool's name or alias; `*` matches any text.
     name: String,
-    effect: Effect,
+    effect: PermissionEffect,
     /// Whether the rule applies only to some paths.
     is_scoped: bool,
     line: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Effect {
+enum PermissionEffect {
     Allow,
     Ask,
     Deny,
 }
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Returns the tools that a role may call.
-    pub(super) fn grants(&mut self, file: &RoleFile<'_>) -> Vec<String> {
-        let mut granted = self.listed(file);
+    pub(super) fn granted_tools(&mut self, file: &RoleFile<'_>) -> Vec<String> {
+        let mut granted = self.listed_tools(file);
         if file
             .front
             .anthill
             .as_ref()
             .is_some_and(|own| !own.delegates.is_empty())
-            && !self.is_own_tool(DELEGATE)
+            && !self.is_bundle_tool(DELEGATE)
         {
             granted.insert(DELEGATE.to_owned());
         }
-        self.wildcard(
+        self.warn_ungranted_writes(
             &granted.iter().cloned().collect::<Vec<_>>(),
             file.line_of("tools"),
         );
         let mut reachable = granted.clone();
         if reachable.remove(EVERY_TOOL) {
-            let excluded: Vec<&str> = named_only(&self.reading.bundle).collect();
+            let excluded: Vec<&str> = wildcard_exclusions(&self.parsed.bundle).collect();
             reachable.extend(
                 self.catalog()
                     .into_iter()
                     .filter(|tool| !excluded.contains(&tool.as_str())),
             );
         }
-        let rules = self.rules(file);
-        let withheld = self.withheld(file, &rules, &reachable);
+        let rules = self.permission_rules(file);
+        let withheld = self.withheld_tools(file, &rules, &reachable);
         if !withheld.is_empty() {
             granted = &reachable - &withheld;
         }
@@ -81,14 +81,14 @@ impl Reader<'_> {
     /// Returns the names of the built-in and bundle-defined tools.
     fn catalog(&self) -> BTreeSet<String> {
         // An invalid tool file is reported separately.
-        let own = self.named(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
-        let others = self.known.tools.iter().chain(self.reading.bundle.tools.keys());
+        let own = self.files_in(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
+        let others = self.runtime.tools.iter().chain(self.parsed.bundle.tools.keys());
         others.cloned().chain(own).collect()
     }
 
     /// Filters `tools` to the built-in ones that exist and that the bundle does not override.
-    fn built_in(&self, tools: &[&str]) -> Vec<String> {
-        let exists = |tool: &&&str| self.known.tools.contains(**tool) && !self.is_own_tool(tool);
+    fn available_built_ins(&self, tools: &[&str]) -> Vec<String> {
+        let exists = |tool: &&&str| self.runtime.tools.contains(**tool) && !self.is_bundle_tool(tool);
         tools
             .iter()
             .filter(exists)
@@ -98,9 +98,9 @@ impl Reader<'_> {
 
     /// Returns the MCP and skill tools that a name refers to: all tools of a server, one tool by its full or Copilot
     /// name, or `Skill`.
-    fn group(&self, name: &str) -> Vec<String> {
+    fn tool_group(&self, name: &str) -> Vec<String> {
         let tools = self
-            .reading
+            .parsed
             .bundle
             .tools
             .iter()
@@ -111,7 +111,7 @@ impl Reader<'_> {
                     let of_copilot = name.strip_prefix(server).and_then(|rest| rest.strip_prefix('/'));
                     name.strip_suffix('*') == Some(&all)
                         || all.strip_suffix("__") == Some(name)
-                        || name == in_full(server, &call.tool)
+                        || name == full_mcp_tool_name(server, &call.tool)
                         || of_copilot.is_some_and(|rest| rest == "*" || rest == call.tool)
                 }
                 ToolRun::SkillText(_) | ToolRun::SkillScript(_) => name.eq_ignore_ascii_case(SKILL),
@@ -123,19 +123,19 @@ impl Reader<'_> {
         tools.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn is_own_tool(&self, name: &str) -> bool {
-        let tool = self.reading.bundle.tools.get(name);
+    pub(super) fn is_bundle_tool(&self, name: &str) -> bool {
+        let tool = self.parsed.bundle.tools.get(name);
         tool.is_some_and(|tool| matches!(tool.run, ToolRun::Function { .. }))
             || self.files.contains_key(&format!("{TOOLS}/{name}.toml"))
     }
 
     /// Returns the tools that `tools` grants, before restrictions.
-    fn listed(&mut self, file: &RoleFile<'_>) -> BTreeSet<String> {
+    fn listed_tools(&mut self, file: &RoleFile<'_>) -> BTreeSet<String> {
         let line = file.line_of("tools");
         let catalog = self.catalog();
         let is_of_assistant = !self.layout.uses_roles_folder() || names::has_agent_ending(&self.file);
         let (listed, has_defaults) = match &file.front.tools {
-            Some(Tools::Names(names)) => (names.each(), false),
+            Some(Tools::Names(names)) => (names.to_vec(), false),
             Some(Tools::Switches(switches)) => {
                 let enabled = switches
                     .iter()
@@ -155,20 +155,24 @@ impl Reader<'_> {
         };
         let mut granted = BTreeSet::new();
         if has_defaults && file.is_agent_file() {
-            granted.extend(self.built_in(&DEFAULTS));
-            granted.extend(self.group(SKILL).into_iter().filter(|tool| tool == READ_SKILL));
+            granted.extend(self.available_built_ins(&DEFAULTS));
+            granted.extend(
+                self.tool_group(SKILL)
+                    .into_iter()
+                    .filter(|tool| tool == READ_SKILL),
+            );
         }
         // `search` and `*` cover more tools in a coding assistant than in anthill.
         let is_ours = |name: &String| name == EVERY_TOOL || catalog.contains(name);
         let is_foreign = file.is_agent_file() && (is_of_assistant || !listed.iter().all(is_ours));
         let mut unknown = Vec::new();
         for entry in listed {
-            let (name, is_scoped) = unscoped(&entry);
+            let (name, is_scoped) = split_scope(&entry);
             let is_exact = is_ours(&name);
             let aliased = match aliased(&name) {
-                _ if is_exact && (!is_foreign || self.is_own_tool(&name)) => Vec::new(),
-                _ if name == EVERY_TOOL => self.built_in(&CODE_TOOLS),
-                tools => [self.built_in(tools), self.group(&name)].concat(),
+                _ if is_exact && (!is_foreign || self.is_bundle_tool(&name)) => Vec::new(),
+                _ if name == EVERY_TOOL => self.available_built_ins(&CODE_TOOLS),
+                tools => [self.available_built_ins(tools), self.tool_group(&name)].concat(),
             };
             if !is_exact && aliased.is_empty() {
                 unknown.push(entry);
@@ -185,21 +189,21 @@ impl Reader<'_> {
         if granted.contains(BASH) {
             unknown.retain(|tool| {
                 let name = tool.rsplit('/').next().unwrap_or(tool);
-                !PARTS_OF_BASH
+                !BASH_HELPER_TOOLS
                     .split(' ')
                     .any(|part| part.eq_ignore_ascii_case(name))
             });
         }
-        unknown.retain(|tool| !self.is_invalid_own_tool(tool, line));
-        self.unknown_tools(file, &unknown, &catalog);
+        unknown.retain(|tool| !self.report_if_invalid_tool(tool, line));
+        self.report_unknown_tools(file, &unknown, &catalog);
         granted
     }
 
     /// Reports a listed tool that has a file in `tools/` and could not be loaded. No role may run without such a tool.
-    fn is_invalid_own_tool(&mut self, tool: &str, line: usize) -> bool {
-        let flaws = &mut self.reading.flaws;
+    fn report_if_invalid_tool(&mut self, tool: &str, line: usize) -> bool {
+        let flaws = &mut self.parsed.flaws;
         if let Some(flaw) = self.invalid_functions.get(tool) {
-            self.reading.warnings.retain(|warning| warning != flaw);
+            self.parsed.warnings.retain(|warning| warning != flaw);
             flaws.retain(|known| known != flaw);
             flaws.push(flaw.clone());
             return true;
@@ -209,9 +213,9 @@ impl Reader<'_> {
             return false;
         };
         if !flaws.iter().any(|flaw| flaw.file == *path) {
-            self.reading.warnings.retain(|warning| warning.file != *path);
+            self.parsed.warnings.retain(|warning| warning.file != *path);
             let function = tool.replace('-', "_");
-            self.flaw(
+            self.error(
                 line,
                 format!("`{path}` has no function `{function}`"),
                 "give the function the name of its file",
@@ -221,7 +225,7 @@ impl Reader<'_> {
     }
 
     /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.
-    fn unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
+    fn report_unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
         let advice = unknown.iter().find_map(|tool| match tool {
             _ if tool.starts_with("mcp__") => {
                 Some("run `anthill bundle lock` in the directory of its server's `.mcp.json`")
@@ -238,7 +242,7 @@ impl Reader<'_> {
         match unknown {
             _ if file.front.anthill.is_some() => unknown
                 .iter()
-                .for_each(|tool| self.flaw(line, single(tool), remedy)),
+                .for_each(|tool| self.error(line, single(tool), remedy)),
             [] => {}
             [tool] => self.warn(line, single(tool), remedy),
             tools => {
@@ -253,7 +257,7 @@ impl Reader<'_> {
     }
 
     /// Returns a role's rules, in the order in which they apply.
-    fn rules(&mut self, file: &RoleFile<'_>) -> Vec<Rule> {
+    fn permission_rules(&mut self, file: &RoleFile<'_>) -> Vec<PermissionRule> {
         let mut rules = Vec::new();
         for key in ["tools", "permission", "permissions"] {
             let value = file
@@ -261,7 +265,7 @@ impl Reader<'_> {
                 .get(key)
                 .filter(|value| key != "tools" || value.is_object());
             let line = file.line_of(key);
-            let found = value.map_or(Some(Vec::new()), |value| permissions(value, line));
+            let found = value.map_or(Some(Vec::new()), |value| parse_permissions(value, line));
             if found.is_none() {
                 let remedy = "write entries such as `read: deny`, or use `disallowedTools`";
                 self.warn(
@@ -273,8 +277,8 @@ impl Reader<'_> {
             rules.extend(found.into_iter().flatten());
         }
         let line = file.line_of("disallowedTools");
-        for entry in file.front.disallowed_tools.iter().flat_map(Names::each) {
-            let (name, is_scoped) = unscoped(&entry);
+        for entry in file.front.disallowed_tools.iter().flat_map(NameList::to_vec) {
+            let (name, is_scoped) = split_scope(&entry);
             let catalog = self.catalog();
             let known = catalog
                 .iter()
@@ -282,7 +286,7 @@ impl Reader<'_> {
                 .chain(["Read", "Grep", "Glob", "Write", "Edit", "Bash"]);
             let known = known.filter(|known| strsim::damerau_levenshtein(known, &name) <= 1);
             if let Some(meant) =
-                written::nearest(&name, known).filter(|_| self.covered(file, &name).is_empty())
+                parse_file::nearest(&name, known).filter(|_| self.covered_tools(file, &name).is_empty())
             {
                 self.warn(
                     line,
@@ -290,9 +294,9 @@ impl Reader<'_> {
                     "correct the name",
                 );
             }
-            rules.push(Rule {
+            rules.push(PermissionRule {
                 name,
-                effect: Effect::Deny,
+                effect: PermissionEffect::Deny,
                 is_scoped,
                 line,
             });
@@ -302,23 +306,23 @@ impl Reader<'_> {
 
     /// Returns the tools that the rules withhold from a role. A later rule can make an exception to a wildcard, but not
     /// to a name.
-    fn withheld(
+    fn withheld_tools(
         &mut self,
         file: &RoleFile<'_>,
-        rules: &[Rule],
+        rules: &[PermissionRule],
         reachable: &BTreeSet<String>,
     ) -> BTreeSet<String> {
         let mut by_name = BTreeSet::new();
         let mut by_wildcard = BTreeSet::new();
         for rule in rules {
-            let mut tools = self.covered(file, &rule.name);
-            if rule.is_scoped && rule.effect != Effect::Allow && tools.contains("read_file") {
-                tools.extend(self.built_in(&REVEALING));
+            let mut tools = self.covered_tools(file, &rule.name);
+            if rule.is_scoped && rule.effect != PermissionEffect::Allow && tools.contains("read_file") {
+                tools.extend(self.available_built_ins(&CONTENT_TOOLS));
             }
             tools.retain(|tool| reachable.contains(tool));
             match (rule.effect, rule.is_scoped) {
-                (Effect::Allow, false) => by_wildcard = &by_wildcard - &tools,
-                (Effect::Allow, true) => {
+                (PermissionEffect::Allow, false) => by_wildcard = &by_wildcard - &tools,
+                (PermissionEffect::Allow, true) => {
                     tools.retain(|tool| by_name.contains(tool) || by_wildcard.contains(tool));
                 }
                 (_, false) if rule.name.contains('*') => by_wildcard.extend(tools.clone()),
@@ -327,8 +331,8 @@ impl Reader<'_> {
             let (cause, remedy) = match rule.effect {
                 _ if tools.is_empty() => continue,
                 _ if rule.is_scoped => ("path patterns cannot be enforced", PATTERN_REMEDY),
-                Effect::Ask => ("`ask` cannot be enforced", "use `allow` or `deny`"),
-                Effect::Allow | Effect::Deny => continue,
+                PermissionEffect::Ask => ("`ask` cannot be enforced", "use `allow` or `deny`"),
+                PermissionEffect::Allow | PermissionEffect::Deny => continue,
             };
             let tools = Vec::from_iter(tools).join("`, `");
             self.warn(
@@ -341,8 +345,8 @@ impl Reader<'_> {
     }
 
     /// Returns the tools that a name in a rule covers, ignoring case.
-    fn covered(&self, file: &RoleFile<'_>, name: &str) -> BTreeSet<String> {
-        if self.is_own_tool(name) || (!file.is_agent_file() && self.known.tools.contains(name)) {
+    fn covered_tools(&self, file: &RoleFile<'_>, name: &str) -> BTreeSet<String> {
+        if self.is_bundle_tool(name) || (!file.is_agent_file() && self.runtime.tools.contains(name)) {
             return BTreeSet::from([name.to_owned()]);
         }
         let pattern = name.to_lowercase();
@@ -352,21 +356,21 @@ impl Reader<'_> {
             }
             None => name == pattern,
         };
-        let full_name = |tool: &str| match &self.reading.bundle.tools.get(tool)?.run {
-            ToolRun::Mcp(call) => Some(in_full(&call.server.name, &call.tool)),
+        let full_name = |tool: &str| match &self.parsed.bundle.tools.get(tool)?.run {
+            ToolRun::Mcp(call) => Some(full_mcp_tool_name(&call.server.name, &call.tool)),
             _ => None,
         };
         let matching = ALIASES.iter().filter(|(names, _)| names.split(' ').any(matches));
-        let aliased = matching.flat_map(|(_, tools)| self.built_in(tools));
+        let aliased = matching.flat_map(|(_, tools)| self.available_built_ins(tools));
         self.catalog()
             .into_iter()
             .filter(|tool| {
                 matches(&tool.to_lowercase())
                     || full_name(tool).is_some_and(|name| matches(&name.to_lowercase()))
             })
-            .chain(self.group(name))
+            .chain(self.tool_group(name))
             .chain(
-                self.group(SKILL)
+                self.tool_group(SKILL)
                     .into_iter()
                     .filter(|tool| pattern == "bash" && tool != READ_SKILL),
             )
@@ -379,7 +383,7 @@ const PATTERN_REMEDY: &str =
     "remove the pattern, and select files with `include` and `exclude` in the job's `inputs`";
 
 /// Splits an entry such as `Read(./src/**)` into the tool's name and whether it is limited to some paths.
-fn unscoped(entry: &str) -> (String, bool) {
+fn split_scope(entry: &str) -> (String, bool) {
     let (name, pattern) = entry.split_once('(').unwrap_or((entry, "*"));
     (name.trim().to_owned(), is_scope(pattern.trim_end_matches(')')))
 }
@@ -390,13 +394,13 @@ fn is_scope(pattern: &str) -> bool {
 
 /// Parses permissions in any of their forms: one effect, effects by tool and optionally by pattern, or a list of rules.
 /// In a map, wildcards apply first.
-fn permissions(value: &Value, line: usize) -> Option<Vec<Rule>> {
-    let rule = |name: &str, pattern: &str, effect: &Value| Rule {
+fn parse_permissions(value: &Value, line: usize) -> Option<Vec<PermissionRule>> {
+    let rule = |name: &str, pattern: &str, effect: &Value| PermissionRule {
         name: name.to_owned(),
         effect: match (effect.as_str(), effect.as_bool()) {
-            (Some("allow"), _) | (_, Some(true)) => Effect::Allow,
-            (Some("ask"), _) => Effect::Ask,
-            _ => Effect::Deny,
+            (Some("allow"), _) | (_, Some(true)) => PermissionEffect::Allow,
+            (Some("ask"), _) => PermissionEffect::Ask,
+            _ => PermissionEffect::Deny,
         },
         is_scoped: is_scope(pattern),
         line,

@@ -2,83 +2,87 @@
 
 use std::ops::RangeInclusive;
 
-use anthill_contracts::job::bundle::{Prior, RoleSpec, Run};
+use anthill_contracts::job::bundle::{PriorLesson, RoleRunner, RoleSpec};
 
-use super::{KNOWLEDGE, Reader};
-use crate::roles::{OPINION, is_told};
-use crate::written;
+use super::{BundleReader, KNOWLEDGE};
+use crate::parse_file;
+use crate::roles::{OPINION, receives_signals};
 
 /// The allowed number of options in a strategy.
-const WAYS: RangeInclusive<usize> = 2..=16;
+const OPTION_COUNT_RANGE: RangeInclusive<usize> = 2..=16;
 
 /// Maximum number of initial lessons in a bundle.
 pub(super) const LESSONS_MAX: usize = 256;
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Checks that each of a role's strategies lists its options and is passed to the agent. A composer's own
     /// strategies are exempt.
-    pub(super) fn strategies(&mut self, role: &RoleSpec, line: usize) {
+    pub(super) fn check_strategies(&mut self, role: &RoleSpec, line: usize) {
         let mut strategies = role.strategies.iter();
-        let is_listed = strategies.any(|strategy| self.reading.bundle.ways(strategy).is_some());
-        if let Some(remedy) = deaf(role).filter(|_| is_listed) {
-            return self.flaw(line, "the selected strategy is never passed to the agent", remedy);
+        let is_listed = strategies.any(|strategy| self.parsed.bundle.strategy_values(strategy).is_some());
+        if let Some(remedy) = unused_strategy_remedy(role).filter(|_| is_listed) {
+            return self.error(line, "the selected strategy is never passed to the agent", remedy);
         }
         for strategy in &role.strategies {
-            let count = self.reading.bundle.ways(strategy).map(Vec::len);
+            let count = self.parsed.bundle.strategy_values(strategy).map(Vec::len);
             let is_of_composer = role.compose.is_some() && count.is_none();
-            if !is_of_composer && !count.is_some_and(|count| WAYS.contains(&count)) {
-                let least = WAYS.start();
-                let most = WAYS.end();
+            if !is_of_composer && !count.is_some_and(|count| OPTION_COUNT_RANGE.contains(&count)) {
+                let least = OPTION_COUNT_RANGE.start();
+                let most = OPTION_COUNT_RANGE.end();
                 let message = format!("the strategy `{strategy}` must list {least} to {most} options");
                 let remedy =
                     format!(r#"write `contracts/{strategy}.json`, such as {{"enum": ["short", "long"]}}"#);
-                self.flaw(line, message, remedy);
+                self.error(line, message, remedy);
             }
         }
     }
 
-    pub(super) fn prior(&mut self) {
+    pub(super) fn read_initial_lessons(&mut self) {
         let path = format!("{KNOWLEDGE}/prior.jsonl");
         let Some(bytes) = self.files.get(&path) else {
             return;
         };
         self.file = path;
-        let Some(text) = self.text(bytes) else { return };
+        let Some(text) = self.decode_text(bytes) else {
+            return;
+        };
         for (index, line) in text
             .lines()
             .enumerate()
             .filter(|(_, line)| !line.trim().is_empty())
         {
-            match written::parse_json::<Prior>(line) {
-                Ok(lesson) => self.reading.bundle.prior.push(lesson),
-                Err(misread) => self.flaw(
+            match parse_file::parse_json::<PriorLesson>(line) {
+                Ok(lesson) => self.parsed.bundle.prior.push(lesson),
+                Err(misread) => self.error(
                     index + 1,
                     misread.message,
                     r#"write lines such as {"scope": "read", "polarity": "do", "text": "Read the title first."}"#,
                 ),
             }
         }
-        let count = self.reading.bundle.prior.len();
+        let count = self.parsed.bundle.prior.len();
         if count > LESSONS_MAX {
             let message = format!("{count} lessons; at most {LESSONS_MAX} are allowed");
-            self.flaw(0, message, "keep only the most useful lessons");
+            self.error(0, message, "keep only the most useful lessons");
         }
     }
 }
 
 /// Returns a remedy if the role never receives the selected strategy.
-fn deaf(role: &RoleSpec) -> Option<&'static str> {
+fn unused_strategy_remedy(role: &RoleSpec) -> Option<&'static str> {
     if role.output == OPINION {
         return Some("remove `strategies`: they apply to workers, not critics");
     }
     let remedy = match role.run {
-        Run::Native(_) | Run::Tool(_) => "remove `strategies`: native and tool roles do not use them",
-        Run::Program(_) | Run::Worker(_) => {
+        RoleRunner::Native(_) | RoleRunner::Tool(_) => {
+            "remove `strategies`: native and tool roles do not use them"
+        }
+        RoleRunner::Program(_) | RoleRunner::Worker(_) => {
             "remove `speaks: text`: the program then receives the task as JSON, which includes the strategy"
         }
-        Run::Model => {
+        RoleRunner::Model => {
             r#"add `{% include "signals" %}` to the role's `user` template where the strategy should appear"#
         }
     };
-    (!is_told(role)).then_some(remedy)
+    (!receives_signals(role)).then_some(remedy)
 }

@@ -58,13 +58,13 @@ enum RoleLocation {
 
 impl Layout {
     /// Detects the layout from the files' paths, which are relative to the folder and separated by `/`.
-    pub fn of<T>(files: &BTreeMap<String, T>) -> Self {
+    pub fn detect<T>(files: &BTreeMap<String, T>) -> Self {
         let any = |fits: &dyn Fn(&str) -> bool| files.keys().any(|path| fits(path));
         let has_manifest = any(&|path| path == MANIFEST);
         let has_roles =
-            any(&|path| child(path, ROLES, ".md").is_some_and(|stem| has_manifest || stem != "README"));
-        let has_tools = any(&|path| child(path, TOOLS, ".toml").is_some());
-        let is_project = any(&|path| below_any(path, &AGENT_FOLDERS).is_some_and(is_candidate));
+            any(&|path| child_stem(path, ROLES, ".md").is_some_and(|stem| has_manifest || stem != "README"));
+        let has_tools = any(&|path| child_stem(path, TOOLS, ".toml").is_some());
+        let is_project = any(&|path| strip_any_folder(path, &AGENT_FOLDERS).is_some_and(is_candidate));
         let has_other_roles =
             any(&|path| is_candidate(path) && (!path.contains('/') || path.starts_with("agents/")));
         let roles = if has_manifest && (has_roles || has_tools && !has_other_roles) {
@@ -94,7 +94,7 @@ impl Layout {
         matches!(path, MANIFEST | POLICY | LOCK)
             || (path == SERVERS && self.has_lock)
             || (is_part && self.has_parts())
-            || below_any(path, &SKILL_FOLDERS).is_some_and(|rest| !rest.split('/').any(is_ignored))
+            || strip_any_folder(path, &SKILL_FOLDERS).is_some_and(|rest| !rest.split('/').any(is_ignored))
             || self.is_role_file(path)
     }
 
@@ -117,9 +117,10 @@ impl Layout {
     /// Whether a file may define a role.
     pub fn is_role_file(self, path: &str) -> bool {
         match self.roles {
-            RoleLocation::Roles => child(path, ROLES, ".md").is_some(),
+            RoleLocation::Roles => child_stem(path, ROLES, ".md").is_some(),
             RoleLocation::Project => {
-                let below = below_any(path, &AGENT_FOLDERS).or_else(|| below_any(path, &["agents"]));
+                let below =
+                    strip_any_folder(path, &AGENT_FOLDERS).or_else(|| strip_any_folder(path, &["agents"]));
                 below.is_some_and(is_candidate)
             }
             RoleLocation::Plugins => is_searched(path) && (!path.contains('/') || is_below_agents(path)),
@@ -135,12 +136,12 @@ pub fn is_ignored(name: &str) -> bool {
 }
 
 /// Returns the stem of a visible file that is directly in a folder.
-fn child<'a>(path: &'a str, folder: &str, ending: &str) -> Option<&'a str> {
-    let name = below_any(path, &[folder]).filter(|name| !name.contains('/') && !is_ignored(name))?;
+fn child_stem<'a>(path: &'a str, folder: &str, ending: &str) -> Option<&'a str> {
+    let name = strip_any_folder(path, &[folder]).filter(|name| !name.contains('/') && !is_ignored(name))?;
     name.strip_suffix(ending)
 }
 
-fn below_any<'a>(path: &'a str, folders: &[&str]) -> Option<&'a str> {
+fn strip_any_folder<'a>(path: &'a str, folders: &[&str]) -> Option<&'a str> {
     folders
         .iter()
         .find_map(|folder| path.strip_prefix(folder)?.strip_prefix('/'))
@@ -153,7 +154,7 @@ fn is_below_agents(path: &str) -> bool {
 }
 
 fn is_searched(path: &str) -> bool {
-    below_any(path, &NOT_SEARCHED).is_none() && is_candidate(path)
+    strip_any_folder(path, &NOT_SEARCHED).is_none() && is_candidate(path)
 }
 
 /// Whether a path is a visible Markdown file other than a README, a skill or a prompt.

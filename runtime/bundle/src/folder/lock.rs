@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use anthill_contracts::job::tool_names::of_server as tool_name;
+pub use anthill_contracts::job::tool_names::mcp_tool_name as tool_name;
 use anthill_contracts::ports::mcp::ListedTool;
 use anthill_contracts::ports::tool::EffectClass;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub const LOCK: &str = "mcp.lock.json";
 /// The contents of the lock file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lock {
+pub struct McpLockFile {
     /// The tools, by server name and tool name.
     pub servers: BTreeMap<String, BTreeMap<String, LockedTool>>,
 }
@@ -56,7 +56,7 @@ impl From<LockedEffect> for EffectClass {
 
 impl LockedTool {
     /// Locks a tool. An unchanged tool keeps its effect class, and a server's hint never turns a write into a read.
-    pub fn of(listed: ListedTool, earlier: Option<&Self>) -> Self {
+    pub fn from_listed(listed: ListedTool, earlier: Option<&Self>) -> Self {
         let effect = match earlier {
             Some(earlier)
                 if earlier.description == listed.description && earlier.arguments == listed.arguments =>

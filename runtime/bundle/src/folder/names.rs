@@ -3,7 +3,7 @@
 use anthill_contracts::id::is_name;
 
 /// The fallback name for a bundle without a manifest, if none can be derived from its path.
-pub(super) const BUNDLE_DEFAULT: &str = "agents";
+pub(super) const DEFAULT_BUNDLE_NAME: &str = "agents";
 
 /// The endings that mark a file as an agent.
 const AGENT_ENDINGS: [&str; 2] = [".agent.md", ".chatmode.md"];
@@ -26,7 +26,8 @@ pub fn bundle_name(path: &str) -> String {
     } else {
         Some(stem(last))
     };
-    part.and_then(slug).unwrap_or_else(|| BUNDLE_DEFAULT.to_owned())
+    part.and_then(slug)
+        .unwrap_or_else(|| DEFAULT_BUNDLE_NAME.to_owned())
 }
 
 /// Returns the declared name if it is valid, and otherwise one derived from the file's name.

@@ -3,51 +3,53 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{Bundle, RoleInput, RoleSpec, UsualPlan};
+use anthill_contracts::job::bundle::{Bundle, DefaultPlan, RoleInput, RoleSpec};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
 use serde::Deserialize;
 
-use super::{Flaw, Reader};
+use super::{BundleDiagnostic, BundleReader};
 use crate::join::{self, JOIN};
-use crate::roles::works;
-use crate::written::{self, Place};
+use crate::parse_file::{self, LineColumn};
+use crate::roles::is_worker_role;
 
 /// The name of the plan that is inferred if the bundle defines none.
-const ONLY_PLAN: &str = "default";
+const DEFAULT_PLAN: &str = "default";
 
-impl Reader<'_> {
-    pub(super) fn plans(&mut self) {
-        for (path, name, bytes) in self.named("plans", ".toml") {
-            if !self.begin(path, &name) {
+impl BundleReader<'_> {
+    pub(super) fn read_plans(&mut self) {
+        for (path, name, bytes) in self.files_in("plans", ".toml") {
+            if !self.enter_file(path, &name) {
                 continue;
             }
-            let Some(text) = self.text(bytes) else { continue };
-            match written::parse_toml::<Plan>(&text) {
+            let Some(text) = self.decode_text(bytes) else {
+                continue;
+            };
+            match parse_file::parse_toml::<Plan>(&text) {
                 Ok(plan) => {
-                    let nodes = written_nodes(&text);
-                    self.unreviewed(&plan, &nodes);
+                    let nodes = node_lines(&text);
+                    self.warn_unreviewed(&plan, &nodes);
                     let lines = nodes.into_iter().map(|(id, (line, _))| (id, line));
-                    self.reading.lines.insert(name.clone(), lines.collect());
-                    self.reading.bundle.plans.insert(name, plan);
+                    self.parsed.lines.insert(name.clone(), lines.collect());
+                    self.parsed.bundle.plans.insert(name, plan);
                 }
-                Err(misread) => self.misread(&misread),
+                Err(misread) => self.report_parse_error(&misread),
             }
         }
-        let bundle = &mut self.reading.bundle;
-        if let Some(outputs) = lone_reader(&bundle.roles) {
-            let joining = Arc::new(join::joining(&outputs));
+        let bundle = &mut self.parsed.bundle;
+        if let Some(outputs) = lone_reader_output(&bundle.roles) {
+            let joining = Arc::new(join::join_role(&outputs));
             bundle.roles.insert(JOIN.to_owned(), joining);
         }
         if !bundle.plans.is_empty() {
             return;
         }
         let plans = self.inferred_plans();
-        let reading = &mut self.reading;
+        let reading = &mut self.parsed;
         // If a role could not be read, it is unknown whether a plan could be inferred.
         if plans.is_empty() && !reading.bundle.roles.is_empty() && !reading.is_partial {
-            reading.warnings.push(Flaw {
-                file: format!("plans/{ONLY_PLAN}.toml"),
+            reading.warnings.push(BundleDiagnostic {
+                file: format!("plans/{DEFAULT_PLAN}.toml"),
                 line: 0,
                 message: "the bundle has no plan, and none can be inferred from its roles: each job must supply one"
                     .to_owned(),
@@ -58,10 +60,10 @@ impl Reader<'_> {
     }
 
     /// Warns about each node that omits `review` although its role has checks, unless a `check` node runs them.
-    fn unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
+    fn warn_unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
         for node in plan.iter() {
             let role = node.role.as_ref().filter(|role| {
-                let spec = self.reading.bundle.role(role);
+                let spec = self.parsed.bundle.role(role);
                 spec.is_some_and(|spec| !spec.checks.is_empty())
             });
             let is_checked = plan
@@ -83,22 +85,22 @@ impl Reader<'_> {
 
     /// Returns the single plan inferred from the roles or, for agent files, a plan for each role that can work alone.
     fn inferred_plans(&self) -> BTreeMap<String, Plan> {
-        let roles = &self.reading.bundle.roles;
+        let roles = &self.parsed.bundle.roles;
         let is_classic = self.layout.uses_roles_folder();
-        if let Some(plan) = only_plan(roles).filter(|plan| is_classic || plan.nodes.len() > 1) {
-            return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
+        if let Some(plan) = infer_plan(roles).filter(|plan| is_classic || plan.nodes.len() > 1) {
+            return BTreeMap::from([(DEFAULT_PLAN.to_owned(), plan)]);
         }
-        if let Some(plan) = team_plan(&self.reading.bundle).filter(|_| is_classic) {
-            return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
+        if let Some(plan) = team_plan(&self.parsed.bundle).filter(|_| is_classic) {
+            return BTreeMap::from([(DEFAULT_PLAN.to_owned(), plan)]);
         }
-        let workers = || roles.iter().filter(|(_, role)| works(role));
+        let workers = || roles.iter().filter(|(_, role)| is_worker_role(role));
         if is_classic && !workers().all(|(name, _)| self.agent_files.contains(name)) {
             return BTreeMap::new();
         }
         let alone = workers().filter(|(_, role)| matches!(role.input, RoleInput::None | RoleInput::Inputs));
         let plans = alone.filter_map(|(name, role)| {
-            let plan = only_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))]))?;
-            let is_reserved = name == ONLY_PLAN || !matches!(Shape::from(name.clone()), Shape::Named(_));
+            let plan = infer_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))]))?;
+            let is_reserved = name == DEFAULT_PLAN || !matches!(Shape::from(name.clone()), Shape::Named(_));
             let mut shape = name.clone();
             while is_reserved && roles.contains_key(&shape) {
                 shape.push_str("-agent");
@@ -112,24 +114,24 @@ impl Reader<'_> {
 /// Returns the plan in which the lead of a team works on the goal.
 fn team_plan(bundle: &Bundle) -> Option<Plan> {
     let (name, role) = bundle.roles.get_key_value(bundle.lead()?)?;
-    only_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))])).filter(|_| role.input != RoleInput::Item)
+    infer_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))])).filter(|_| role.input != RoleInput::Item)
 }
 
 /// Returns the default plan of a bundle whose manifest names none.
-pub(super) fn usual(bundle: &Bundle) -> UsualPlan {
+pub(super) fn default_plans(bundle: &Bundle) -> DefaultPlan {
     let only = bundle.plans.keys().next().filter(|_| bundle.plans.len() == 1);
     let of_lead = bundle
         .lead()
-        .filter(|lead| bundle.plans.contains_key(*lead) && !bundle.plans.contains_key(ONLY_PLAN));
-    let name = only.map(String::as_str).or(of_lead).unwrap_or(ONLY_PLAN);
-    UsualPlan {
+        .filter(|lead| bundle.plans.contains_key(*lead) && !bundle.plans.contains_key(DEFAULT_PLAN));
+    let name = only.map(String::as_str).or(of_lead).unwrap_or(DEFAULT_PLAN);
+    DefaultPlan {
         one: name.to_owned(),
         many: name.to_owned(),
     }
 }
 
 /// Returns the line on which each node of a plan is defined, and whether it sets `review`.
-fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
+fn node_lines(text: &str) -> BTreeMap<String, (usize, bool)> {
     #[derive(Deserialize)]
     struct Nodes {
         nodes: Vec<Node>,
@@ -142,7 +144,7 @@ fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
     let read: Result<Nodes, _> = toml::from_str(text);
     let nodes = read.map(|read| read.nodes).unwrap_or_default();
     let lines = nodes.into_iter().map(|node| {
-        let line = Place::of_offset(text, node.id.span().start).line;
+        let line = LineColumn::from_offset(text, node.id.span().start).line;
         (node.id.into_inner(), (line, node.review.is_some()))
     });
     lines.collect()
@@ -150,16 +152,16 @@ fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
 
 /// Returns the output contract of the only worker role if it works per item, in which case no role would merge its
 /// outputs.
-fn lone_reader(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
-    let mut workers = roles.values().filter(|role| works(role));
+fn lone_reader_output(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
+    let mut workers = roles.values().filter(|role| is_worker_role(role));
     let only = workers.next().filter(|_| workers.next().is_none())?;
     (only.input == RoleInput::Item).then(|| only.output.clone())
 }
 
 /// Infers a plan from the roles alone: one role works on the goal, the inputs or each document, and optionally a second
 /// one on its outputs. Critics are ignored.
-fn only_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
-    let workers = roles.iter().filter(|(_, role)| works(role));
+fn infer_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
+    let workers = roles.iter().filter(|(_, role)| is_worker_role(role));
     let (joining, working): (Vec<_>, Vec<_>) =
         workers.partition(|(_, role)| role.input == RoleInput::Outputs);
     let ([(name, role)], [] | [_]) = (working.as_slice(), joining.as_slice()) else {

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::job::bundle::{CheckSpec, Run};
-use anthill_contracts::ports::program::{Network, Program, ProgramFiles, Speech};
+use anthill_contracts::job::bundle::{CheckSpec, RoleRunner};
+use anthill_contracts::ports::program::{Network, Program, ProgramFiles, ProgramIoFormat};
 use anthill_text::page_url;
 use serde_json::Map;
 
-use super::{Flaw, PROGRAMS, Reader, scripts};
-use crate::front_matter::Own;
+use super::{BundleDiagnostic, BundleReader, PROGRAMS, scripts};
+use crate::front_matter::AnthillKeys;
 
-impl<'a> Reader<'a> {
-    pub(super) fn programs(&mut self) {
+impl<'a> BundleReader<'a> {
+    pub(super) fn read_programs(&mut self) {
         let prefix = format!("{PROGRAMS}/");
         let own = self.files.iter().filter(|(path, _)| path.starts_with(&prefix));
         let files: BTreeMap<String, Blob> = own
@@ -23,12 +23,12 @@ impl<'a> Reader<'a> {
             .iter()
             .map(|(path, blob)| (path.clone(), blob.digest()))
             .collect();
-        self.reading.files = ProgramFiles::new(files);
-        self.reading.bundle.files = addresses;
+        self.parsed.files = ProgramFiles::new(files);
+        self.parsed.bundle.files = addresses;
     }
 
-    pub(super) fn natives(&mut self, own: &Own, at: &dyn Fn(&str) -> usize) {
-        let natives = &self.known.natives;
+    pub(super) fn check_natives(&mut self, own: &AnthillKeys, at: &dyn Fn(&str) -> usize) {
+        let natives = &self.runtime.natives;
         let composers = natives.composers.keys().copied().collect();
         let mut unknown = Vec::new();
         let mut look = |kind: &str, name: &str, known: &BTreeSet<&'static str>, line: usize| {
@@ -45,9 +45,9 @@ impl<'a> Reader<'a> {
         }
         let mut programs = Vec::new();
         match own.run.as_ref().map(|run| &run.0) {
-            Some(Run::Native(name)) => look("native role", name, &natives.roles, at("run")),
-            Some(Run::Program(program)) => programs.push((at("run"), program)),
-            Some(Run::Model | Run::Tool(_) | Run::Worker(_)) | None => {}
+            Some(RoleRunner::Native(name)) => look("native role", name, &natives.roles, at("run")),
+            Some(RoleRunner::Program(program)) => programs.push((at("run"), program)),
+            Some(RoleRunner::Model | RoleRunner::Tool(_) | RoleRunner::Worker(_)) | None => {}
         }
         for check in &own.checks {
             match &check.0 {
@@ -57,36 +57,36 @@ impl<'a> Reader<'a> {
             }
         }
         for (line, message) in unknown {
-            self.flaw(
+            self.error(
                 line,
                 message,
                 "use a registered name; a Python check is listed as `programs/NAME.py`",
             );
         }
         for (line, program) in programs {
-            self.program(line, program);
+            self.check_program(line, program);
         }
-        if let Some(seconds) = unkept_silence(own) {
+        if let Some(seconds) = invalid_silence_limit(own) {
             let message = format!("invalid `silence_seconds_max: {seconds}`");
             let remedy = "use a number from 1 to `seconds_max`, and only for a role's program that speaks the \
                           protocol; other programs report only when they exit";
-            self.flaw(at("run"), message, remedy);
+            self.error(at("run"), message, remedy);
         }
     }
 
     /// Checks a program's limits and permissions, and that it can be started from the bundle or from the machine.
-    pub(super) fn program(&mut self, line: usize, program: &Program) {
-        self.seconds_max(line, program.seconds_max);
-        self.permits(line, program);
+    pub(super) fn check_program(&mut self, line: usize, program: &Program) {
+        self.check_seconds_max(line, program.seconds_max);
+        self.check_permits(line, program);
         if !program.may.write.is_empty() {
             let remedy = "remove it, and write in `TMPDIR`";
-            self.flaw(line, "`may.write` applies only to an MCP server", remedy);
+            self.error(line, "`may.write` applies only to an MCP server", remedy);
         }
-        self.command(line, &program.argv, &program.may.read);
+        self.check_command(line, &program.argv, &program.may.read);
     }
 
     /// Checks the paths and hosts that a program may use.
-    pub(super) fn permits(&mut self, line: usize, program: &Program) {
+    pub(super) fn check_permits(&mut self, line: usize, program: &Program) {
         for (key, paths) in [("read", &program.may.read), ("write", &program.may.write)] {
             let Some(path) = paths.iter().find(|path| !path.is_absolute()) else {
                 continue;
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
                 "invalid path `{}` in `may.{key}`: expected an absolute path",
                 path.display()
             );
-            self.flaw(
+            self.error(
                 line,
                 message,
                 "start the path with `/`; the bundle's own files are always readable",
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
         {
             let message =
                 format!("invalid host `{host}` in `may.network`: expected a name such as `api.example.org`");
-            self.flaw(
+            self.error(
                 line,
                 message,
                 "list each host in full, without `https://`; a port is optional",
@@ -115,20 +115,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks that the program and the bundle files of a command exist.
-    pub(super) fn command(&mut self, line: usize, argv: &[String], readable: &[PathBuf]) {
+    pub(super) fn check_command(&mut self, line: usize, argv: &[String], readable: &[PathBuf]) {
         // The script may also be an argument of its interpreter.
         let missing = argv.iter().find(|word| {
             word.trim_start_matches("./").starts_with(&format!("{PROGRAMS}/"))
-                && self.own_file(word).is_none()
-                && *word != super::python::CALLER
+                && self.bundle_file(word).is_none()
+                && *word != super::python::WRAPPER_SCRIPT
         });
         if let Some(path) = missing {
             let message = format!("file `{path}` not found");
-            return self.flaw(line, message, "add it to the bundle, or correct the path");
+            return self.error(line, message, "add it to the bundle, or correct the path");
         }
         let Some(name) = argv.first() else { return };
-        if let Some(script) = scripts::outside(argv, readable) {
-            self.reading.check_errors.push(Flaw {
+        if let Some(script) = scripts::unreadable_script(argv, readable) {
+            self.parsed.check_errors.push(BundleDiagnostic {
                 file: self.file.clone(),
                 line,
                 message: format!(
@@ -139,32 +139,32 @@ impl<'a> Reader<'a> {
                 ),
             });
         }
-        if let Some(bytes) = self.own_file(name) {
+        if let Some(bytes) = self.bundle_file(name) {
             let is_started = [&b"#!"[..], b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
             if !is_started.iter().any(|magic| bytes.starts_with(magic)) {
                 let message = format!("invalid program `{name}`: expected a shebang line");
                 let remedy = "start the file with a line such as `#!/usr/bin/env python3`, or put the interpreter \
                               before it in the command";
-                self.flaw(line, message, remedy);
+                self.error(line, message, remedy);
             }
-        } else if self.known.has_program.is_some_and(|has| !has(name)) {
+        } else if self.runtime.has_program.is_some_and(|has| !has(name)) {
             let message = format!("program `{name}` not found on this machine");
-            self.flaw(line, message, "install it, or use another program");
+            self.error(line, message, "install it, or use another program");
         } else {
-            self.reading.installed.insert(name.clone());
+            self.parsed.installed.insert(name.clone());
         }
     }
 
-    pub(super) fn seconds_max(&mut self, line: usize, seconds_max: u32) {
+    pub(super) fn check_seconds_max(&mut self, line: usize, seconds_max: u32) {
         if !(1..=Program::SECONDS_MAX).contains(&seconds_max) {
             let message = format!("invalid `seconds_max: {seconds_max}`");
             let remedy = format!("use a number from 1 to {}", Program::SECONDS_MAX);
-            self.flaw(line, message, remedy);
+            self.error(line, message, remedy);
         }
     }
 
     /// Returns the contents of the bundle file that a command-line argument names.
-    fn own_file(&self, word: &str) -> Option<&'a [u8]> {
+    fn bundle_file(&self, word: &str) -> Option<&'a [u8]> {
         let path = word.strip_prefix("./").unwrap_or(word);
         self.files.get(path).map(Vec::as_slice)
     }
@@ -172,20 +172,21 @@ impl<'a> Reader<'a> {
 
 /// Whether a text is `HOST` or `HOST:PORT`, spelled as a URL would spell it.
 pub(super) fn is_host(host: &String) -> bool {
-    let url = page_url::filled(&format!("https://{host}/"), &Map::new());
+    let url = page_url::expand(&format!("https://{host}/"), &Map::new());
     url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
 }
 
 /// Returns the role's `silence_seconds_max` if it is out of range or cannot be enforced.
-fn unkept_silence(own: &Own) -> Option<u32> {
+fn invalid_silence_limit(own: &AnthillKeys) -> Option<u32> {
     let of_checks = own.checks.iter().find_map(|check| match &check.0 {
         CheckSpec::Program(program) => program.silence_seconds_max,
         CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
     });
-    let Some(Run::Program(program)) = own.run.as_ref().map(|run| &run.0) else {
+    let Some(RoleRunner::Program(program)) = own.run.as_ref().map(|run| &run.0) else {
         return of_checks;
     };
-    let is_kept =
-        |seconds: &u32| program.speaks == Speech::Json && (1..=program.seconds_max).contains(seconds);
+    let is_kept = |seconds: &u32| {
+        program.speaks == ProgramIoFormat::Json && (1..=program.seconds_max).contains(seconds)
+    };
     of_checks.or(program.silence_seconds_max.filter(|seconds| !is_kept(seconds)))
 }

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{
-    CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleSpec, Run, TEXT, contract_of_fields,
+    CLAIM_TOOL, CheckSpec, DEPTH_MAX, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec, TEXT, contract_of_fields,
 };
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 
-use super::{Reader, line_of, names};
+use super::{BundleReader, line_of, names};
 use crate::checks::QUOTES;
 use crate::front_matter::{self, FrontMatter, RoleFile};
-use crate::roles::{OPINION, works};
-use crate::templates::{self, Slot};
-use crate::written::hint;
+use crate::parse_file::hint;
+use crate::roles::{OPINION, is_worker_role};
+use crate::templates::{self, TemplateSlot};
 
 /// The minimum `compact_tokens`. Summarizing fewer tokens saves nothing.
 const COMPACT_TOKENS_MIN: u32 = 500;
@@ -27,8 +27,8 @@ const COMPACT_TOKENS_MIN: u32 = 500;
 const RESTARTS_MAX: u32 = 8;
 
 /// Returns the reason why a role cannot run in a child job.
-fn obstacle_to_spreading(role: &RoleSpec) -> Option<&'static str> {
-    if role.run != Run::Model {
+fn child_job_blocker(role: &RoleSpec) -> Option<&'static str> {
+    if role.run != RoleRunner::Model {
         Some("is not run by a model")
     } else if role.proposes {
         Some("has `proposes`")
@@ -42,24 +42,26 @@ fn obstacle_to_spreading(role: &RoleSpec) -> Option<&'static str> {
     }
 }
 
-impl Reader<'_> {
-    pub(super) fn roles(&mut self) {
+impl BundleReader<'_> {
+    pub(super) fn read_roles(&mut self) {
         let files = self.files.iter();
         let mut files: Vec<_> = files.filter(|(path, _)| self.layout.is_role_file(path)).collect();
         // If two files define the same name, the less deeply nested one keeps it.
         files.sort_by_key(|(path, _)| path.matches('/').count());
         for (path, bytes) in files {
             path.clone_into(&mut self.file);
-            let Some(text) = self.text(bytes) else { continue };
+            let Some(text) = self.decode_text(bytes) else {
+                continue;
+            };
             // A prompt must not depend on the line endings of a checkout.
             let text = text.replace("\r\n", "\n").replace('\r', "\n");
             match front_matter::read(&text) {
                 Ok(file) if !self.defines_role(&file) => {}
                 Ok(file) => match self.role_name(&file) {
-                    Some(name) => self.role(name, file),
-                    None => self.reading.is_partial = true,
+                    Some(name) => self.add_role(name, file),
+                    None => self.parsed.is_partial = true,
                 },
-                Err(misread) => self.misread(&misread),
+                Err(misread) => self.report_parse_error(&misread),
             }
         }
     }
@@ -94,50 +96,50 @@ impl Reader<'_> {
         if name != written && !file.is_agent_file() {
             let message =
                 format!("invalid name `{written}`: expected 1 to 63 characters of a-z, 0-9, - and _");
-            self.flaw(line, message, format!("write `name: {name}`"));
+            self.error(line, message, format!("write `name: {name}`"));
             return None;
         }
-        let Some(other) = self.reading.role_files.get(&name) else {
+        let Some(other) = self.parsed.role_files.get(&name) else {
             return Some(name);
         };
         if self.layout.uses_roles_folder() && is_name(&written) {
             let message = format!("another file already defines the role `{name}`");
-            self.flaw(line, message, "choose another name");
+            self.error(line, message, "choose another name");
             return None;
         }
-        let is_free = |name: &String| !self.reading.role_files.contains_key(name);
+        let is_free = |name: &String| !self.parsed.role_files.contains_key(name);
         let free = names::alternatives(&name, &self.file).find(is_free)?;
         let message = format!("`{other}` already defines the role `{name}`, so this one is named `{free}`");
         self.warn(line, message, "give each agent its own `name`");
         Some(free)
     }
 
-    fn role(&mut self, name: String, file: RoleFile<'_>) {
+    fn add_role(&mut self, name: String, file: RoleFile<'_>) {
         let at = |key: &str| line_of(file.head, key) + 1;
-        for note in file.notes() {
+        for note in file.warnings() {
             self.warn(note.line, note.message, note.remedy);
         }
         if file.is_agent_file() {
             self.agent_files.insert(name.clone());
         }
-        let tools = self.grants(&file);
+        let tools = self.granted_tools(&file);
         let FrontMatter {
             description, anthill, ..
         } = file.front;
         let verbatim = anthill.is_none();
         let mut own = anthill.unwrap_or_default();
-        self.python_checks(&mut own.checks, at("checks"));
-        self.natives(&own, &at);
+        self.resolve_python_checks(&mut own.checks, at("checks"));
+        self.check_natives(&own, &at);
         if let Some(rounds) = own.rounds.filter(|rounds| *rounds > ReviewSpec::ROUNDS_MAX) {
             let most = ReviewSpec::ROUNDS_MAX;
-            self.flaw(
+            self.error(
                 at("rounds"),
                 format!("invalid `rounds: {rounds}`: expected 0 to {most}"),
                 "choose a smaller number",
             );
         }
-        if let Some((message, remedy)) = own.flaw_of_models() {
-            self.flaw(at("models"), message, remedy);
+        if let Some((message, remedy)) = own.models_error() {
+            self.error(at("models"), message, remedy);
         }
         let mut role = RoleSpec {
             description: description.unwrap_or_default(),
@@ -173,43 +175,43 @@ impl Reader<'_> {
             required: own.required,
             columns: Vec::new(),
         };
-        self.fields(&name, &mut role, &own.fields, file.head);
-        self.tool_choice(&role, at("tool_choice"));
-        self.context(&role, &at);
-        self.supervision(&name, &role, own.supervise, at("supervise"));
-        self.contracts_of(&role, &at);
-        self.quotes_check(&role, at("checks"));
-        self.strategies(&role, at("strategies"));
-        self.places
+        self.apply_fields(&name, &mut role, &own.fields, file.head);
+        self.check_tool_choice(&role, at("tool_choice"));
+        self.check_context_settings(&role, &at);
+        self.apply_supervision(&name, &role, own.supervise, at("supervise"));
+        self.check_role_contracts(&role, &at);
+        self.warn_quotes_on_text(&role, at("checks"));
+        self.check_strategies(&role, at("strategies"));
+        self.key_lines
             .insert(name.clone(), ["checks", "takes", "delegates"].map(at));
         let blank = file.body.len() - file.body.trim_start().len();
         let blank_lines = file.body[..blank].matches('\n').count();
-        self.templates(&role, &at, file.lines_before + blank_lines);
-        self.reading.role_files.insert(name.clone(), self.file.clone());
-        self.reading.bundle.roles.insert(name, Arc::new(role));
+        self.check_templates(&role, &at, file.lines_before + blank_lines);
+        self.parsed.role_files.insert(name.clone(), self.file.clone());
+        self.parsed.bundle.roles.insert(name, Arc::new(role));
     }
 
     /// Checks the settings for subtasks and compaction.
-    fn context(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
+    fn check_context_settings(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
         if role
             .depth_max
             .is_some_and(|depth| !(1..=DEPTH_MAX).contains(&depth))
         {
-            self.flaw(
+            self.error(
                 at("depth_max"),
                 format!("invalid `depth_max`: expected 1 to {DEPTH_MAX}"),
                 "choose another number",
             );
         }
         if role.restarts.is_some_and(|restarts| restarts > RESTARTS_MAX) {
-            self.flaw(
+            self.error(
                 at("restarts"),
                 format!("invalid `restarts`: expected 0 to {RESTARTS_MAX}"),
                 "choose a smaller number",
             );
         }
         if !role.delegates.is_empty() && !role.tools.iter().any(|tool| tool == DELEGATE) {
-            self.flaw(
+            self.error(
                 at("delegates"),
                 "`delegates` has no effect without the tool `delegate`",
                 "remove `delegates`, or what withholds or replaces that tool",
@@ -217,29 +219,35 @@ impl Reader<'_> {
         }
         if role
             .compact_tokens
-            .is_some_and(|tokens| tokens < COMPACT_TOKENS_MIN || role.run != Run::Model)
+            .is_some_and(|tokens| tokens < COMPACT_TOKENS_MIN || role.run != RoleRunner::Model)
         {
             let message = format!(
                 "invalid `compact_tokens`: expected at least {COMPACT_TOKENS_MIN}, in a role that a model runs"
             );
-            self.flaw(at("compact_tokens"), message, "raise or remove it");
+            self.error(at("compact_tokens"), message, "raise or remove it");
         }
     }
 
-    fn supervision(&mut self, name: &str, role: &RoleSpec, supervision: Option<Supervision>, line: usize) {
+    fn apply_supervision(
+        &mut self,
+        name: &str,
+        role: &RoleSpec,
+        supervision: Option<Supervision>,
+        line: usize,
+    ) {
         let Some(supervision) = supervision else { return };
         if !role.tools.iter().any(|tool| tool == DELEGATE) {
             let message = "`supervise` has no effect in a role that does not delegate";
-            self.flaw(line, message, "move it to the role that has `delegates`");
+            self.error(line, message, "move it to the role that has `delegates`");
         }
         if supervision.within.duration() < Duration::from_secs(1) {
             let message = "invalid `within` in `supervise`: expected at least a second";
-            self.flaw(line, message, "write a period with its unit, such as `60s`");
+            self.error(line, message, "write a period with its unit, such as `60s`");
         }
-        self.reading.bundle.supervise(name, supervision);
+        self.parsed.bundle.supervise(name, supervision);
     }
 
-    fn quotes_check(&mut self, role: &RoleSpec, line: usize) {
+    fn warn_quotes_on_text(&mut self, role: &RoleSpec, line: usize) {
         if role.output == TEXT && role.checks.contains(&CheckSpec::Native(QUOTES.to_owned())) {
             self.warn(
                 line,
@@ -249,7 +257,7 @@ impl Reader<'_> {
         }
     }
 
-    fn tool_choice(&mut self, role: &RoleSpec, line: usize) {
+    fn check_tool_choice(&mut self, role: &RoleSpec, line: usize) {
         let lists = |name: &str| role.tools.iter().any(|tool| tool == name);
         let message = match &role.settings.tool_choice {
             Some(ToolChoice::Required) if role.tools.is_empty() => {
@@ -260,29 +268,29 @@ impl Reader<'_> {
             }
             _ => return,
         };
-        self.flaw(
+        self.error(
             line,
             message,
             "use `auto`, `none`, `required` or a tool listed in `tools`",
         );
     }
 
-    fn templates(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize, lines_before: usize) {
-        let composers = &self.known.natives.composers;
+    fn check_templates(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize, lines_before: usize) {
+        let composers = &self.runtime.natives.composers;
         let more = role
             .compose
             .as_ref()
             .and_then(|name| composers.get(name.as_str()));
         let more: BTreeSet<&str> = more.into_iter().copied().flatten().copied().collect();
-        for slot in Slot::ALL {
+        for slot in TemplateSlot::ALL {
             let Some(text) = slot.text(role) else { continue };
             let before = match slot {
-                Slot::System => lines_before,
+                TemplateSlot::System => lines_before,
                 // A multi-line block starts on the line below its key.
-                Slot::User => at("user") - usize::from(!text.contains('\n')),
-                Slot::Scope => at("scope") - 1,
+                TemplateSlot::User => at("user") - usize::from(!text.contains('\n')),
+                TemplateSlot::Scope => at("scope") - 1,
             };
-            if self.known.skips_checks {
+            if self.runtime.skips_checks {
                 continue;
             }
             let remedy = if role.output.ends_with(&contract_of_fields("")) {
@@ -290,10 +298,10 @@ impl Reader<'_> {
             } else {
                 "fix the template"
             };
-            for flaw in templates::flaws(slot, text, &more) {
-                self.flaw(before + flaw.line, flaw.message, remedy);
+            for flaw in templates::validate(slot, text, &more) {
+                self.error(before + flaw.line, flaw.message, remedy);
             }
-            if slot == Slot::System
+            if slot == TemplateSlot::System
                 && let Some(flaw) = templates::misplaced_fragment(text)
             {
                 self.warn(
@@ -306,12 +314,12 @@ impl Reader<'_> {
     }
 
     /// Checks the references between roles: `takes`, `delegates`, `spread` and `opinion` checks.
-    pub(super) fn references(&mut self) {
-        let bundle = &self.reading.bundle;
+    pub(super) fn check_references(&mut self) {
+        let bundle = &self.parsed.bundle;
         let mut flaws = Vec::new();
         for (name, role) in &bundle.roles {
-            let file = self.reading.role_files.get(name).cloned().unwrap_or_default();
-            let [checks, takes, delegates] = self.places.get(name).copied().unwrap_or_default();
+            let file = self.parsed.role_files.get(name).cloned().unwrap_or_default();
+            let [checks, takes, delegates] = self.key_lines.get(name).copied().unwrap_or_default();
             let is_made = |output: &&String| bundle.roles.values().any(|role| role.output == **output);
             if let Some(output) = role.takes.iter().find(|output| !is_made(output)) {
                 let message = format!("the role takes `{output}`, which no role produces");
@@ -321,15 +329,15 @@ impl Reader<'_> {
             for delegate in bundle.delegates_of(name) {
                 let (what, remedy) = match bundle.role(delegate) {
                     // A role that could not be read is reported in its own file.
-                    None if self.reading.is_partial => continue,
+                    None if self.parsed.is_partial => continue,
                     None => {
-                        let known: Vec<&str> = self.reading.role_files.keys().map(String::as_str).collect();
+                        let known: Vec<&str> = self.parsed.role_files.keys().map(String::as_str).collect();
                         (
                             format!("does not exist{}", hint(delegate, &known)),
                             format!("use one of `{}`", known.join("`, `")),
                         )
                     }
-                    Some(other) if !works(other) || other.compose.is_some() => (
+                    Some(other) if !is_worker_role(other) || other.compose.is_some() => (
                         "cannot work on a subtask".to_owned(),
                         "list a role that is no critic and has no `compose`".to_owned(),
                     ),
@@ -339,7 +347,7 @@ impl Reader<'_> {
                 flaws.push((file.clone(), delegates, message, remedy));
             }
             for member in bundle.with_delegates(role.spread.then_some(name.as_str())) {
-                if let Some(why) = bundle.role(member).and_then(|role| obstacle_to_spreading(role)) {
+                if let Some(why) = bundle.role(member).and_then(|role| child_job_blocker(role)) {
                     let message = format!("the role cannot run as a child job, because `{member}` {why}");
                     flaws.push((
                         file.clone(),
@@ -366,7 +374,7 @@ impl Reader<'_> {
         }
         for (file, line, message, remedy) in flaws {
             self.file = file;
-            self.flaw(line, message, remedy);
+            self.error(line, message, remedy);
         }
     }
 }

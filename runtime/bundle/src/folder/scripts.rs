@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::PROGRAMS;
 
-const EXTENSIONS: &str = "py sh bash zsh js mjs cjs ts mts rb pl php lua R r awk sed jq jar java go ps1";
+const SCRIPT_EXTENSIONS: &str =
+    "py sh bash zsh js mjs cjs ts mts rb pl php lua R r awk sed jq jar java go ps1";
 
 /// Programs that start another command, or that take a script after a subcommand such as `run`.
 const LAUNCHERS: &str = "env nice timeout uv uvx poetry pipenv pdm npx pnpm yarn deno bun go java pwsh";
@@ -15,9 +16,9 @@ const LAUNCHERS: &str = "env nice timeout uv uvx poetry pipenv pdm npx pnpm yarn
 const SYSTEM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/opt", "/nix"];
 
 /// Returns the script of a command if it is neither in the bundle, nor installed, nor at a path that the program may read.
-pub(super) fn outside<'a>(argv: &'a [String], readable: &[PathBuf]) -> Option<&'a str> {
+pub(super) fn unreadable_script<'a>(argv: &'a [String], readable: &[PathBuf]) -> Option<&'a str> {
     let words: Vec<&str> = argv.iter().map(String::as_str).collect();
-    let script = script_of(&words)?;
+    let script = find_script(&words)?;
     let path = Path::new(script.trim_start_matches("./"));
     let is_readable = path.starts_with(PROGRAMS)
         || SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
@@ -25,14 +26,14 @@ pub(super) fn outside<'a>(argv: &'a [String], readable: &[PathBuf]) -> Option<&'
     (!is_readable).then_some(script)
 }
 
-fn script_of<'a>(words: &[&'a str]) -> Option<&'a str> {
+fn find_script<'a>(words: &[&'a str]) -> Option<&'a str> {
     let (program, arguments) = words.split_first()?;
     let name = program.rsplit('/').next().unwrap_or(program);
     match name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.') {
         "sh" | "bash" | "dash" | "zsh" | "ksh" => match arguments {
             // A command without shell syntax can be checked like any other.
             ["-c", command, ..] if !command.contains(|letter| "$;&|<>()`'\"*\n".contains(letter)) => {
-                script_of(&command.split_whitespace().collect::<Vec<_>>())
+                find_script(&command.split_whitespace().collect::<Vec<_>>())
             }
             _ => operand(arguments, "cs"),
         },
@@ -78,7 +79,7 @@ fn operand<'a>(arguments: &[&'a str], inline: &str) -> Option<&'a str> {
 fn has_extension(word: &str) -> bool {
     let extension = word.rsplit_once('.').map(|(_, extension)| extension);
     let is_path = !word.starts_with('-') && !word.contains(['=', ':']);
-    is_path && EXTENSIONS.split(' ').any(|known| Some(known) == extension)
+    is_path && SCRIPT_EXTENSIONS.split(' ').any(|known| Some(known) == extension)
 }
 
 #[cfg(test)]

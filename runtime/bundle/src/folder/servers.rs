@@ -6,30 +6,30 @@ use std::sync::Arc;
 use anthill_contracts::job::bundle::TEXT;
 use anthill_contracts::ports::mcp::{McpCall, McpOAuth, McpServer, McpTransport};
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{OwnTool, Repeats, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
+use anthill_contracts::ports::tool::{BundleTool, Repeats, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
 use anthill_text::redact::is_secret;
 use anthill_text::{page_url, variables};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Reader;
-use super::lock::{LOCK, Lock, LockedTool, tool_name};
-use crate::written;
+use super::BundleReader;
+use super::lock::{LOCK, LockedTool, McpLockFile, tool_name};
+use crate::parse_file;
 
 /// The file that lists MCP servers.
 pub const SERVERS: &str = ".mcp.json";
 
-const RELOCK: &str = "run `anthill bundle lock`";
+const RELOCK_REMEDY: &str = "run `anthill bundle lock`";
 
 #[derive(Deserialize)]
 struct ServersFile {
     #[serde(rename = "mcpServers", alias = "servers")]
-    servers: BTreeMap<String, Entry>,
+    servers: BTreeMap<String, McpServerEntry>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct McpServerEntry {
     #[serde(rename = "type")]
     kind: Option<String>,
     command: Option<String>,
@@ -45,14 +45,14 @@ struct Entry {
     #[serde(default)]
     disabled: bool,
     #[serde(default)]
-    anthill: Settings,
+    anthill: McpServerSettings,
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Settings {
+struct McpServerSettings {
     may: Permits,
     seconds_max: u32,
     silence_seconds_max: u32,
@@ -60,7 +60,7 @@ struct Settings {
     stateless: bool,
 }
 
-impl Default for Settings {
+impl Default for McpServerSettings {
     fn default() -> Self {
         Self {
             may: Permits::default(),
@@ -72,20 +72,20 @@ impl Default for Settings {
     }
 }
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Reads the servers, and adds their locked tools.
-    pub(super) fn server_tools(&mut self) {
-        let Some((_, lock)) = self.json::<Lock>(LOCK) else {
+    pub(super) fn read_mcp_tools(&mut self) {
+        let Some((_, lock)) = self.read_json::<McpLockFile>(LOCK) else {
             return;
         };
-        let Some((text, servers)) = self.entries() else {
+        let Some((text, servers)) = self.read_server_entries() else {
             if !self.files.contains_key(SERVERS) {
-                self.flaw(0, "file not found", format!("restore it, or remove `{LOCK}`"));
+                self.error(0, "file not found", format!("restore it, or remove `{LOCK}`"));
             }
             return;
         };
         for (name, entry) in servers {
-            self.reading.server_names.insert(name.clone());
+            self.parsed.server_names.insert(name.clone());
             if entry.disabled {
                 continue;
             }
@@ -95,51 +95,53 @@ impl Reader<'_> {
                 .lines()
                 .position(|line| line.contains(&quoted))
                 .map_or(0, |line| line + 1);
-            let Some(server) = self.server(name, entry, line).map(Arc::new) else {
+            let Some(server) = self.parse_server(name, entry, line).map(Arc::new) else {
                 continue;
             };
             match lock.servers.get(&server.name) {
-                Some(tools) => self.locked_tools(&server, tools),
+                Some(tools) => self.add_locked_tools(&server, tools),
                 None => self.warn(
                     line,
                     format!("the server `{}` has no locked tools", server.name),
-                    RELOCK,
+                    RELOCK_REMEDY,
                 ),
             }
-            self.reading.servers.push(server);
+            self.parsed.servers.push(server);
         }
     }
 
     /// Returns the file's text and its servers. A plugin lists them at the top level.
-    fn entries(&mut self) -> Option<(String, BTreeMap<String, Entry>)> {
-        let (_, top) = self.json::<BTreeMap<String, Value>>(SERVERS)?;
+    fn read_server_entries(&mut self) -> Option<(String, BTreeMap<String, McpServerEntry>)> {
+        let (_, top) = self.read_json::<BTreeMap<String, Value>>(SERVERS)?;
         if top
             .values()
             .all(|entry| entry["command"].is_string() || entry["url"].is_string())
         {
-            return self.json(SERVERS);
+            return self.read_json(SERVERS);
         }
-        self.json::<ServersFile>(SERVERS)
+        self.read_json::<ServersFile>(SERVERS)
             .map(|(text, file)| (text, file.servers))
     }
 
-    fn json<T: DeserializeOwned>(&mut self, path: &str) -> Option<(String, T)> {
+    fn read_json<T: DeserializeOwned>(&mut self, path: &str) -> Option<(String, T)> {
         path.clone_into(&mut self.file);
-        let text = self.text(self.files.get(path)?)?;
-        let parsed = written::parse_json(&text);
-        let value = parsed.inspect_err(|misread| self.misread(misread)).ok()?;
+        let text = self.decode_text(self.files.get(path)?)?;
+        let parsed = parse_file::parse_json(&text);
+        let value = parsed
+            .inspect_err(|misread| self.report_parse_error(misread))
+            .ok()?;
         Some((text, value))
     }
 
-    fn server(&mut self, name: String, entry: Entry, line: usize) -> Option<McpServer> {
-        let Settings {
+    fn parse_server(&mut self, name: String, entry: McpServerEntry, line: usize) -> Option<McpServer> {
+        let McpServerSettings {
             may,
             seconds_max,
             silence_seconds_max,
             errors_have_no_effect,
             stateless,
         } = entry.anthill;
-        self.ignored_keys(
+        self.warn_ignored_keys(
             &name,
             entry.others.keys(),
             &["args", "command", "env", "headers", "oauth", "url"],
@@ -148,9 +150,9 @@ impl Reader<'_> {
         let env: BTreeMap<_, _> = entry
             .env
             .into_iter()
-            .map(|(key, value)| (key, plain(value)))
+            .map(|(key, value)| (key, value_to_string(value)))
             .collect();
-        let oauth = self.oauth(&name, entry.oauth, line);
+        let oauth = self.parse_oauth(&name, entry.oauth, line);
         let secret = oauth
             .as_ref()
             .and_then(|oauth| Some(("clientSecret".to_owned(), oauth.client_secret.clone()?)));
@@ -170,22 +172,24 @@ impl Reader<'_> {
             );
         }
         for seconds in [seconds_max, silence_seconds_max] {
-            self.seconds_max(line, seconds);
+            self.check_seconds_max(line, seconds);
         }
         let transport = match (entry.kind.as_deref(), entry.command, entry.url) {
             (None | Some("stdio"), Some(command), None) => {
-                let argv = [command].into_iter().chain(entry.args.into_iter().map(plain));
+                let argv = [command]
+                    .into_iter()
+                    .chain(entry.args.into_iter().map(value_to_string));
                 let program = Program {
                     may,
                     ..Program::new(argv.collect())
                 };
-                self.permits(line, &program);
+                self.check_permits(line, &program);
                 McpTransport::Stdio { program, env }
             }
             (None | Some("http" | "streamable-http" | "streamableHttp"), None, Some(url)) => {
                 let headers = entry.headers;
-                if let Some(header) = headers.keys().find(|header| !page_url::is_header(header)) {
-                    self.flaw(line, format!("invalid header `{header}`"), "remove it");
+                if let Some(header) = headers.keys().find(|header| !page_url::is_allowed_header(header)) {
+                    self.error(line, format!("invalid header `{header}`"), "remove it");
                 }
                 McpTransport::Http { url, headers }
             }
@@ -196,7 +200,7 @@ impl Reader<'_> {
             }
             _ => {
                 let remedy = "give it either `command`, or `\"type\": \"http\"` and `url`";
-                self.flaw(line, format!("invalid server `{name}`"), remedy);
+                self.error(line, format!("invalid server `{name}`"), remedy);
                 return None;
             }
         };
@@ -211,7 +215,7 @@ impl Reader<'_> {
         })
     }
 
-    fn ignored_keys<'k>(
+    fn warn_ignored_keys<'k>(
         &mut self,
         name: &str,
         keys: impl Iterator<Item = &'k String>,
@@ -219,7 +223,7 @@ impl Reader<'_> {
         line: usize,
     ) {
         for key in keys.filter(|key| !known.contains(&key.as_str())) {
-            let remedy = match written::nearest(key, known.iter().copied()) {
+            let remedy = match parse_file::nearest(key, known.iter().copied()) {
                 Some(meant) => format!("write `{meant}`, if you mean that"),
                 None => {
                     "set permissions and limits under `anthill`, and approvals in `policy.toml`".to_owned()
@@ -231,7 +235,7 @@ impl Reader<'_> {
 
     /// Parses a server's `oauth`. Other clients put their own keys there, so an unknown or malformed key is only a
     /// warning.
-    fn oauth(&mut self, name: &str, mut written: Value, line: usize) -> Option<Box<McpOAuth>> {
+    fn parse_oauth(&mut self, name: &str, mut written: Value, line: usize) -> Option<Box<McpOAuth>> {
         let known = [
             "callbackPort",
             "clientCredentials",
@@ -240,12 +244,12 @@ impl Reader<'_> {
             "issuer",
             "scopes",
         ];
-        self.ignored_keys(name, written.as_object()?.keys(), &known, line);
+        self.warn_ignored_keys(name, written.as_object()?.keys(), &known, line);
         if let Some(scopes) = written["scopes"].as_array() {
             written["scopes"] = scopes
                 .iter()
                 .cloned()
-                .map(plain)
+                .map(value_to_string)
                 .collect::<Vec<_>>()
                 .join(" ")
                 .into();
@@ -260,7 +264,7 @@ impl Reader<'_> {
             })
             .ok()?;
         if oauth.client_credentials && (oauth.client_id.is_none() || oauth.client_secret.is_none()) {
-            self.flaw(
+            self.error(
                 line,
                 format!("`clientCredentials` of the server `{name}` lacks a client"),
                 "add `clientId` and `clientSecret`",
@@ -269,7 +273,7 @@ impl Reader<'_> {
         Some(Box::new(oauth))
     }
 
-    fn locked_tools(&mut self, server: &Arc<McpServer>, tools: &BTreeMap<String, LockedTool>) {
+    fn add_locked_tools(&mut self, server: &Arc<McpServer>, tools: &BTreeMap<String, LockedTool>) {
         LOCK.clone_into(&mut self.file);
         for (tool, locked) in tools {
             let name = tool_name(&server.name, tool);
@@ -278,7 +282,7 @@ impl Reader<'_> {
                     format!("its name has more than {TOOL_NAME_CHARS_MAX} characters"),
                     "shorten the server's name",
                 ))
-            } else if self.reading.bundle.tools.contains_key(&name) {
+            } else if self.parsed.bundle.tools.contains_key(&name) {
                 Some(("another tool has that name".to_owned(), "rename a server"))
             } else {
                 let error = jsonschema::validator_for(&locked.arguments).err();
@@ -297,7 +301,7 @@ impl Reader<'_> {
                 server: Arc::clone(server),
                 tool: tool.clone(),
             };
-            let mut tool = OwnTool::new(
+            let mut tool = BundleTool::new(
                 &locked.description,
                 locked.effect.into(),
                 Arc::clone(&locked.arguments),
@@ -305,7 +309,7 @@ impl Reader<'_> {
             );
             match Repeats::of(locked.repeatable, &locked.once, &tool) {
                 Ok(repeats) => tool.repeats = repeats,
-                Err(problem) => self.flaw(0, format!("`{name}`: {problem}"), "correct or remove the key"),
+                Err(problem) => self.error(0, format!("`{name}`: {problem}"), "correct or remove the key"),
             }
             self.add_tool(&name, tool, TEXT);
         }
@@ -313,7 +317,7 @@ impl Reader<'_> {
 }
 
 /// Converts a value to a string, because people write ports and booleans without quotes.
-fn plain(value: Value) -> String {
+fn value_to_string(value: Value) -> String {
     match value {
         Value::String(text) => text,
         other => other.to_string(),

@@ -12,11 +12,11 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::job::bundle::{TEXT, role_of_tool};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolRun};
 use anthill_contracts::text_file;
 use serde_json::{Value, json};
 
-use super::{Reader, SKILL_FOLDERS};
+use super::{BundleReader, SKILL_FOLDERS};
 use crate::front_matter;
 
 pub const SKILLS: &str = "skills";
@@ -35,7 +35,7 @@ const DESCRIPTIONS_MAX: usize = 32 * 1024;
 /// A file above this size may not fit in one result.
 const PAGE_BYTES: usize = 23 * 1024;
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Finds the skills' directories, which may be nested in grouping directories. A `SKILL.md` inside another skill is
     /// only an example, and is skipped.
     fn find_skills(&mut self) {
@@ -76,7 +76,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn skills(&mut self) {
+    pub(super) fn read_skills(&mut self) {
         let mut list = "Reads a skill: instructions for a kind of task. Before you start a task that a skill describes, \
                         read it. The skills:"
             .to_owned();
@@ -132,9 +132,9 @@ impl Reader<'_> {
                 properties["offset"] = json!({ "type": "integer", "minimum": 0, "description": "The byte at which to continue a long file" });
             }
             let arguments = schema(&properties, &["name"]);
-            self.skill_tool(
+            self.add_skill_tool(
                 read,
-                OwnTool::new(&list, EffectClass::Pure, arguments, ToolRun::SkillText(texts)),
+                BundleTool::new(&list, EffectClass::Pure, arguments, ToolRun::SkillText(texts)),
             );
         }
         if !with_scripts.is_empty() {
@@ -148,18 +148,18 @@ impl Reader<'_> {
                                and cannot see your documents: pass their text as `input`.";
             let shell = ToolRun::SkillScript(Program::new(vec!["sh".to_owned()]));
             let arguments = schema(&properties, &["name", "path"]);
-            self.skill_tool(
+            self.add_skill_tool(
                 run,
-                OwnTool::new(description, EffectClass::Read, arguments, shell),
+                BundleTool::new(description, EffectClass::Read, arguments, shell),
             );
         }
     }
 
     /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise
     /// removes the tool, so that the bundle counts as having no programs.
-    pub(super) fn skill_scripts(&mut self) {
+    pub(super) fn resolve_skill_scripts(&mut self) {
         let [_, name] = SKILL_TOOLS;
-        let bundle = &mut self.reading.bundle;
+        let bundle = &mut self.parsed.bundle;
         let Some(tool) = bundle
             .tools
             .get(name)
@@ -170,7 +170,7 @@ impl Reader<'_> {
         let listed = bundle
             .roles
             .values()
-            .filter(|role| !role.is_of_tool())
+            .filter(|role| !role.is_tool_wrapper())
             .flat_map(|role| &role.tools);
         let called = bundle
             .plans
@@ -182,7 +182,7 @@ impl Reader<'_> {
             bundle.roles.remove(&role_of_tool(name));
             return;
         }
-        let mut programs = self.reading.files.files.clone();
+        let mut programs = self.parsed.files.files.clone();
         let skills = tool.arguments["properties"]["name"]["enum"]
             .as_array()
             .into_iter()
@@ -200,12 +200,12 @@ impl Reader<'_> {
             .iter()
             .map(|(path, blob)| (path.clone(), blob.digest()))
             .collect();
-        self.reading.files = ProgramFiles::new(programs);
+        self.parsed.files = ProgramFiles::new(programs);
     }
 
     /// Adds a tool, unless the bundle defines one with the same name.
-    fn skill_tool(&mut self, name: &str, tool: OwnTool) {
-        if !self.is_own_tool(name) {
+    fn add_skill_tool(&mut self, name: &str, tool: BundleTool) {
+        if !self.is_bundle_tool(name) {
             self.add_tool(name, tool, TEXT);
         }
     }

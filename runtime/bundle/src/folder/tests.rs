@@ -18,8 +18,8 @@ const GOOD: [(&str, &str); 4] = [
     ("programs/check", "#!/bin/sh\n"),
 ];
 
-pub(super) fn known() -> Known {
-    Known {
+pub(super) fn known() -> RuntimeCatalog {
+    RuntimeCatalog {
         tools: [
             "search",
             "read_file",
@@ -32,12 +32,12 @@ pub(super) fn known() -> Known {
         .map(str::to_owned)
         .into(),
         has_program: Some(|name| name == "sh"),
-        ..Known::default()
+        ..RuntimeCatalog::default()
     }
 }
 
 /// What is read of a good bundle in which some files are others; an empty one is gone.
-pub(super) fn reading(changed: &[(&str, &str)]) -> Reading {
+pub(super) fn reading(changed: &[(&str, &str)]) -> ParsedBundle {
     let files = GOOD.iter().chain(changed);
     let mut files: Files = files
         .map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec()))
@@ -61,7 +61,7 @@ fn role(keys: &str) -> String {
 }
 
 #[test]
-fn a_good_bundle_has_no_flaw_and_a_plan_of_its_own() {
+fn a_valid_bundle_loads_with_a_default_plan() {
     let reading = reading(&[]);
     assert_eq!(reading.flaws, []);
     let plan = &reading.bundle.plans["default"];
@@ -70,12 +70,12 @@ fn a_good_bundle_has_no_flaw_and_a_plan_of_its_own() {
         .map(|node| (node.kind, node.role.as_deref()))
         .collect();
     assert_eq!(nodes, [(NodeKind::Agent, Some("adder"))]);
-    assert_eq!(reading.bundle.usual_plan(5), "default");
+    assert_eq!(reading.bundle.default_plan(5), "default");
     assert_eq!(reading.files.files.len(), 1);
 }
 
 #[test]
-fn each_mistake_is_told_with_its_line() {
+fn each_error_is_reported_with_its_line() {
     check("bundle.toml", "nam = \"sums\"\n", "bundle.toml:1: ");
     check(
         "bundle.toml",
@@ -133,7 +133,7 @@ fn each_mistake_is_told_with_its_line() {
 }
 
 #[test]
-fn a_key_or_a_part_that_would_not_be_read_is_told() {
+fn ignored_keys_and_unknown_template_names_are_reported() {
     let at = "roles/one.md";
     check(
         at,
@@ -169,7 +169,7 @@ fn a_key_or_a_part_that_would_not_be_read_is_told() {
 
 /// Bundles are data: none of them may hold up whoever reads it.
 #[test]
-fn a_template_that_never_ends_is_refused() {
+fn a_runaway_template_is_rejected() {
     let loops = "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}";
     let floods = format!("{{% for a in range(99999) %}}{}{{% endfor %}}", "x".repeat(1000));
     for (template, told) in [
@@ -183,7 +183,7 @@ fn a_template_that_never_ends_is_refused() {
 
 /// Below `run` and `checks` the nearest key was not named, and a key within `may` was told on the line of `run`.
 #[test]
-fn a_misspelt_key_is_told_wherever_it_stands() {
+fn misspelt_keys_are_reported_at_any_depth() {
     let check = |keys: &str, expected: &str| {
         let file = role(keys);
         check("roles/one.md", &file, &format!("roles/one.md:{expected}"));
@@ -211,7 +211,7 @@ fn a_misspelt_key_is_told_wherever_it_stands() {
 }
 
 #[test]
-fn who_does_the_work_is_said_once() {
+fn malformed_run_and_check_entries_are_reported() {
     let check = |keys: &str, expected: &str| {
         let file = role(keys);
         check("roles/one.md", &file, &format!("roles/one.md:4: {expected}"));
@@ -238,7 +238,7 @@ fn who_does_the_work_is_said_once() {
 }
 
 #[test]
-fn models_and_outputs_that_nothing_has_are_told() {
+fn invalid_takes_and_models_are_reported() {
     check(
         "roles/one.md",
         &role("  takes: [sums]"),
@@ -258,7 +258,7 @@ fn models_and_outputs_that_nothing_has_are_told() {
 }
 
 #[test]
-fn what_no_job_could_work_with_is_told() {
+fn an_unusable_bundle_is_reported() {
     check("roles/adder.md", "", "bundle.toml: the bundle has no role");
     check(
         "contracts/sum.json",
@@ -274,7 +274,7 @@ fn what_no_job_could_work_with_is_told() {
 }
 
 #[test]
-fn programs_that_cannot_start_are_told() {
+fn programs_that_cannot_start_are_reported() {
     let check =
         |program: &str, expected: &str| check("roles/one.md", &role(&format!("  run: {program}")), expected);
     check("{program: []}", "roles/one.md:4: ");
@@ -311,7 +311,7 @@ fn programs_that_cannot_start_are_told() {
 }
 
 #[test]
-fn a_program_may_run_up_to_the_bound_and_no_longer() {
+fn program_timeout_is_limited() {
     let longest = Program::SECONDS_MAX;
     let running = |seconds: u32| role(&format!("  run: {{program: [sh], seconds_max: {seconds}}}"));
     assert_eq!(reading(&[("roles/one.md", &running(longest))]).flaws, []);
@@ -324,7 +324,7 @@ fn a_program_may_run_up_to_the_bound_and_no_longer() {
 }
 
 #[test]
-fn a_limit_on_silence_is_taken_where_it_can_be_kept() {
+fn silence_timeout_is_accepted_only_if_enforceable() {
     let silent = |more: &str| role(&format!("  run: {{program: [sh], seconds_max: 60, {more}}}"));
     assert_eq!(
         reading(&[("roles/one.md", &silent("silence_seconds_max: 60"))]).flaws,
@@ -346,7 +346,7 @@ fn a_limit_on_silence_is_taken_where_it_can_be_kept() {
 }
 
 #[test]
-fn a_role_of_a_coding_assistant_loads_as_it_stands() {
+fn a_coding_assistant_role_loads_unchanged() {
     let text = "---\nname: reviewer\ndescription: Use it after a change.\ntools: Read, Grep, Bash\nmodel: inherit\ncolor: red\n---\n\
                 You review {{ code }} and {% nothing %} else.\n";
     let reading = reading(&[("roles/reviewer.md", text)]);
@@ -369,7 +369,7 @@ fn a_role_of_a_coding_assistant_loads_as_it_stands() {
 }
 
 #[test]
-fn a_plan_follows_from_the_roles_where_that_is_clear() {
+fn plan_is_inferred_from_unambiguous_roles() {
     let item = role("  input: item").replace("name: one", "name: reader");
     let outputs = role("  input: outputs").replace("name: one", "name: writer");
     let without = ("roles/adder.md", "");
@@ -400,7 +400,7 @@ fn a_plan_follows_from_the_roles_where_that_is_clear() {
 }
 
 #[test]
-fn a_file_that_is_not_read_is_told_and_hinders_nothing() {
+fn an_ignored_file_is_only_a_warning() {
     let reading = reading(&[("roles/two.txt", "Do it."), ("plans/a.json", "{}")]);
     assert_eq!(reading.flaws, []);
     let files: Vec<&str> = reading.warnings.iter().map(|flaw| flaw.file.as_str()).collect();
@@ -409,7 +409,7 @@ fn a_file_that_is_not_read_is_told_and_hinders_nothing() {
 
 /// Work that was done in other ways is not taken over, so that the new ones are tried.
 #[test]
-fn other_ways_of_working_make_another_role() {
+fn different_strategies_change_the_role_digest() {
     let digest = |ways: &str| {
         let role = role("  strategies: [way]");
         let bundle = reading(&[("contracts/way.json", ways), ("roles/one.md", &role)]).bundle;
@@ -422,7 +422,7 @@ fn other_ways_of_working_make_another_role() {
 }
 
 #[test]
-fn strategies_must_reach_who_does_the_work() {
+fn strategies_must_be_passed_to_the_agent() {
     let flaws = |keys: &str| {
         let way = ("contracts/way.json", "{\"enum\": [\"short\", \"long\"]}");
         let role = role(&format!("  strategies: [way]\n{keys}"));
@@ -453,7 +453,7 @@ fn strategies_must_reach_who_does_the_work() {
 }
 
 #[test]
-fn lessons_above_the_bound_are_refused() {
+fn too_many_lessons_are_rejected() {
     let flaws = |count: usize| {
         let lesson = r#"{"scope": "read", "polarity": "do", "text": "Read the title first."}"#;
         let lessons = format!("{lesson}\n").repeat(count);

@@ -7,7 +7,9 @@ use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, TEXT};
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, Success, ToolRun};
+use anthill_contracts::ports::tool::{
+    BundleTool, EffectClass, HttpCall, HttpMethod, Repeats, Success, ToolRun,
+};
 use anthill_contracts::secret::SecretRef;
 use anthill_text::network::NetworkRules;
 use anthill_text::page_url;
@@ -18,9 +20,9 @@ use serde_json::{Map, Value, json};
 use self::undo::UndoFile;
 use self::writes::{KeyFile, ProbeFile};
 use super::programs::is_host;
-use super::{Reader, line_of};
+use super::{BundleReader, line_of};
+use crate::parse_file::{self, hint};
 use crate::roles::CODE_TOOLS;
-use crate::written::{self, hint};
 
 mod undo;
 mod writes;
@@ -28,7 +30,7 @@ mod writes;
 pub const TOOLS: &str = "tools";
 
 /// The default timeout of an HTTP tool.
-const PAGE_SECONDS: u32 = 30;
+const DEFAULT_HTTP_SECONDS: u32 = 30;
 
 /// A tool definition. It has either `program` or `url`.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -107,7 +109,7 @@ pub struct ToolFile {
 
 impl ToolFile {
     /// Builds a program with the tool's environment, permissions and timeout.
-    fn program_of(&self, argv: &[String]) -> Program {
+    fn build_program(&self, argv: &[String]) -> Program {
         let usual = Program::new(argv.to_vec());
         Program {
             env: self.env.clone(),
@@ -119,12 +121,12 @@ impl ToolFile {
     }
 
     /// Builds a request with the tool's hosts, headers and timeout.
-    fn request_of(&self, url: &str, method: HttpMethod) -> HttpCall {
+    fn build_request(&self, url: &str, method: HttpMethod) -> HttpCall {
         HttpCall {
             url: url.to_owned(),
             hosts: self.hosts.clone(),
             headers: self.headers.clone(),
-            seconds_max: self.seconds_max.unwrap_or(PAGE_SECONDS),
+            seconds_max: self.seconds_max.unwrap_or(DEFAULT_HTTP_SECONDS),
             method,
             form: self.form && !method.is_get(),
         }
@@ -132,21 +134,21 @@ impl ToolFile {
 }
 
 /// A tool file that is being checked.
-struct Source<'a> {
+struct ToolSource<'a> {
     text: &'a str,
     file: &'a ToolFile,
     /// The schema of the arguments; `None` if it is invalid.
     arguments: Option<&'a Value>,
 }
 
-impl Source<'_> {
-    fn at(&self, key: &str) -> usize {
-        line_in(self.text, key)
+impl ToolSource<'_> {
+    fn line(&self, key: &str) -> usize {
+        key_line(self.text, key)
     }
 }
 
 /// Returns the line of a key, which may also be written as `key.field = ..` or `[key.field]`.
-fn line_in(text: &str, key: &str) -> usize {
+fn key_line(text: &str, key: &str) -> usize {
     line_of(&text.replace(&format!("{key}."), &format!("{key}=")), key)
 }
 
@@ -156,7 +158,7 @@ fn properties(schema: &Value) -> Vec<&str> {
     properties.map(|(name, _)| name.as_str()).collect()
 }
 
-fn is_pointer(text: &str) -> bool {
+fn is_json_pointer(text: &str) -> bool {
     let is_escape = |rest: &str| rest.starts_with(['0', '1']);
     (text.is_empty() || text.starts_with('/')) && text.split('~').skip(1).all(is_escape)
 }
@@ -205,37 +207,39 @@ impl TryFrom<String> for Effect {
     }
 }
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Reads the bundle's tools, and adds the role through which plan nodes call each.
-    pub(super) fn own_tools(&mut self) {
+    pub(super) fn read_tools(&mut self) {
         let mut undone = Vec::new();
-        for (path, name, bytes) in self.named(TOOLS, ".toml") {
-            if !self.begin(path, &name) {
+        for (path, name, bytes) in self.files_in(TOOLS, ".toml") {
+            if !self.enter_file(path, &name) {
                 continue;
             }
-            let Some(text) = self.text(bytes) else { continue };
-            match written::parse_toml::<ToolFile>(&text) {
+            let Some(text) = self.decode_text(bytes) else {
+                continue;
+            };
+            match parse_file::parse_toml::<ToolFile>(&text) {
                 Ok(file) => {
-                    self.own_tool(&name, &text, &file);
-                    undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));
+                    self.read_tool(&name, &text, &file);
+                    undone.extend(file.undo.map(|undo| (name, key_line(&text, "undo"), undo)));
                 }
-                Err(misread) => self.misread(&misread),
+                Err(misread) => self.report_parse_error(&misread),
             }
         }
         for (path, name, text, file) in self.python_tools() {
-            if self.begin(path, &name) {
-                self.own_tool(&name, &text, &file);
-                undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));
+            if self.enter_file(path, &name) {
+                self.read_tool(&name, &text, &file);
+                undone.extend(file.undo.map(|undo| (name, key_line(&text, "undo"), undo)));
             }
         }
         for (name, line, undo) in undone {
-            self.undo(&name, line, undo);
+            self.resolve_undo(&name, line, undo);
         }
     }
 
     /// Warns about write tools that a role with `*` does not name explicitly. Tools that undo others are exempt.
-    pub(super) fn wildcard(&mut self, listed: &[String], line: usize) {
-        let tools = &self.reading.bundle.tools;
+    pub(super) fn warn_ungranted_writes(&mut self, listed: &[String], line: usize) {
+        let tools = &self.parsed.bundle.tools;
         let lists = |name: &str| listed.iter().any(|tool| tool == name);
         let undoes = |name: &str| {
             let mut undos = tools.values().filter_map(|tool| tool.undo.as_ref());
@@ -255,21 +259,21 @@ impl Reader<'_> {
         }
     }
 
-    fn own_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
+    fn read_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
         let at = |key: &str| line_of(text, key);
-        if self.known.tools.contains(name)
+        if self.runtime.tools.contains(name)
             && !CODE_TOOLS.contains(&name)
             && !LEAD_TOOLS.contains(&name)
             && !CONVERSATION_TOOLS.contains(&name)
         {
-            self.flaw(
+            self.error(
                 0,
                 format!("`{name}` is the name of a built-in tool"),
                 "rename the file",
             );
         }
         let arguments = match &file.arguments {
-            Some(given) => self.arguments(given, at("arguments")),
+            Some(given) => self.argument_schema(given, at("arguments")),
             None => Some(Arc::new(
                 json!({ "type": "object", "additionalProperties": false }),
             )),
@@ -280,24 +284,24 @@ impl Reader<'_> {
                 schema["type"]
             );
             let remedy = "wrap it: {\"type\": \"object\", \"properties\": ..}";
-            self.flaw(at("arguments"), message, remedy);
+            self.error(at("arguments"), message, remedy);
         }
-        let result = self.schema(&file.result, at("result"));
-        let source = Source {
+        let result = self.contract_schema(&file.result, at("result"));
+        let source = ToolSource {
             text,
             file,
             arguments: arguments.as_deref(),
         };
-        self.network(&source);
-        let run = self.tool_run(&source);
-        let key = run.as_ref().and_then(|run| self.key(&source, run));
-        let probe = run.as_ref().and_then(|run| self.probe(&source, run));
+        self.check_network(&source);
+        let run = self.build_tool_run(&source);
+        let key = run.as_ref().and_then(|run| self.idempotency_key(&source, run));
+        let probe = run.as_ref().and_then(|run| self.build_probe(&source, run));
         let (Some(arguments), Some(result), Some(run)) = (arguments.clone(), result, run) else {
             // A plan that refers to this tool must not be reported as well.
-            self.reading.is_partial = true;
+            self.parsed.is_partial = true;
             return;
         };
-        let mut tool = OwnTool {
+        let mut tool = BundleTool {
             description: file.description.clone(),
             version: file.version.clone(),
             effect: file.effect.0,
@@ -313,21 +317,25 @@ impl Reader<'_> {
         };
         match Repeats::of(file.repeatable, &file.once, &tool) {
             Ok(repeats) => tool.repeats = repeats,
-            Err(problem) => self.flaw(
+            Err(problem) => self.error(
                 at("once").max(at("repeatable")),
                 problem,
                 "correct or remove the key",
             ),
         }
-        if let Some(success) = file.success.as_ref().filter(|success| !is_pointer(&success.at)) {
+        if let Some(success) = file
+            .success
+            .as_ref()
+            .filter(|success| !is_json_pointer(&success.at))
+        {
             let message = format!(
                 "invalid `at` in `success`: `{}` is not a JSON pointer",
                 success.at
             );
-            self.flaw(source.at("success"), message, "write a path such as `/ok`");
+            self.error(source.line("success"), message, "write a path such as `/ok`");
         }
         if file.form && (file.url.is_none() || !file.effect.0.writes()) {
-            self.flaw(
+            self.error(
                 at("form"),
                 "`form` applies only to a tool that writes to a `url`",
                 "remove it",
@@ -337,43 +345,43 @@ impl Reader<'_> {
     }
 
     /// Adds a tool, and the role through which plan nodes call it.
-    pub(super) fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
-        self.reading.bundle.add_tool(name, tool, output);
+    pub(super) fn add_tool(&mut self, name: &str, tool: BundleTool, output: &str) {
+        self.parsed.bundle.add_tool(name, tool, output);
     }
 
     /// Returns the schema of a named contract, and reports it if it is missing.
-    pub(super) fn schema(&mut self, contract: &str, line: usize) -> Option<Arc<Value>> {
+    pub(super) fn contract_schema(&mut self, contract: &str, line: usize) -> Option<Arc<Value>> {
         if matches!(contract, TEXT | JSON) {
             return Some(Arc::new(json!({})));
         }
-        let schema = self.reading.bundle.contracts.get(contract).cloned();
+        let schema = self.parsed.bundle.contracts.get(contract).cloned();
         // An invalid contract is already reported for its file.
         if schema.is_none() && !self.files.contains_key(&format!("contracts/{contract}.json")) {
-            self.no_contract(contract, line);
+            self.report_missing_contract(contract, line);
         }
         schema
     }
 
     /// Checks the network access of a tool that claims to change nothing.
-    fn network(&mut self, source: &Source<'_>) {
+    fn check_network(&mut self, source: &ToolSource<'_>) {
         let file = source.file;
         if file.effect.0 == EffectClass::Pure && (file.url.is_some() || !file.may.network.is_off()) {
             let message =
                 "a tool that uses the network cannot be `pure`: its result may change between calls";
-            self.flaw(source.at("effect"), message, "set `effect = \"read\"`");
+            self.error(source.line("effect"), message, "set `effect = \"read\"`");
         }
         if file.effect.0 == EffectClass::Read && file.may.network.is_open() {
             let message =
                 "a `read` tool with an open network can write to any server without record or approval";
             let remedy = "list its hosts, as in `may = { network = [\"api.example.org\"] }`, or declare a write effect";
-            self.warn(source.at("may"), message, remedy);
+            self.warn(source.line("may"), message, remedy);
         }
     }
 
     /// Checks the settings of a tool's program or request, and builds it.
-    fn tool_run(&mut self, source: &Source<'_>) -> Option<ToolRun> {
+    fn build_tool_run(&mut self, source: &ToolSource<'_>) -> Option<ToolRun> {
         let file = source.file;
-        let at = |key| source.at(key);
+        let at = |key| source.line(key);
         // A probe of the other kind (program or HTTP) may use settings that the tool itself does not.
         let probe = file.probe.as_ref();
         let is_of_program =
@@ -384,32 +392,32 @@ impl Reader<'_> {
         match (&file.program, &file.url) {
             (Some(argv), None) if !is_of_page => {
                 if file.method.is_some() {
-                    self.flaw(
+                    self.error(
                         at("method"),
                         "`method` applies only to a tool with a `url`",
                         "remove it",
                     );
                 }
-                let program = file.program_of(argv);
-                self.program_name(at("program"), argv);
-                self.program(at("program"), &program);
+                let program = file.build_program(argv);
+                self.check_program_name(at("program"), argv);
+                self.check_program(at("program"), &program);
                 Some(ToolRun::Program(program))
             }
             (None, Some(url)) if !is_of_program => {
-                let page = file.request_of(url, self.method(source));
-                self.seconds_max(at("seconds_max"), page.seconds_max);
-                self.hosts_and_headers(source);
-                self.url(source, url, at("url"));
+                let page = file.build_request(url, self.http_method(source));
+                self.check_seconds_max(at("seconds_max"), page.seconds_max);
+                self.check_hosts_and_headers(source);
+                self.check_url(source, url, at("url"));
                 Some(ToolRun::Http(page))
             }
             (Some(_), None) => {
                 let message = "`hosts` and `headers` apply only to a tool with a `url`";
-                self.flaw(at("program"), message, "remove them");
+                self.error(at("program"), message, "remove them");
                 None
             }
             (None, Some(_)) => {
                 let message = "`env`, `secrets` and `may` apply only to a tool with a `program`";
-                self.flaw(
+                self.error(
                     at("url"),
                     message,
                     "remove them; use `headers` for the secrets of an HTTP tool",
@@ -418,7 +426,7 @@ impl Reader<'_> {
             }
             (Some(_), Some(_)) | (None, None) => {
                 let message = "a tool must have exactly one of `program` and `url`";
-                self.flaw(
+                self.error(
                     0,
                     message,
                     "write `program = [NAME, ARGUMENT..]`, or `url` with `hosts`",
@@ -428,32 +436,40 @@ impl Reader<'_> {
         }
     }
 
-    fn program_name(&mut self, line: usize, argv: &[String]) {
+    fn check_program_name(&mut self, line: usize, argv: &[String]) {
         if argv.first().is_none_or(String::is_empty) {
             let message = "invalid program: expected at least a program name";
-            self.flaw(line, message, "write `program = [NAME, ARGUMENT..]`");
+            self.error(line, message, "write `program = [NAME, ARGUMENT..]`");
         }
     }
 
-    fn hosts_and_headers(&mut self, source: &Source<'_>) {
+    fn check_hosts_and_headers(&mut self, source: &ToolSource<'_>) {
         let file = source.file;
         if let Some(host) = file.hosts.iter().find(|host| !is_host(host)) {
             let message = format!("invalid host `{host}`: expected a name such as `api.example.org`");
-            self.flaw(source.at("hosts"), message, "omit `https://`; a port is optional");
+            self.error(
+                source.line("hosts"),
+                message,
+                "omit `https://`; a port is optional",
+            );
         }
-        if let Some(name) = file.headers.keys().find(|name| !page_url::is_header(name)) {
+        if let Some(name) = file
+            .headers
+            .keys()
+            .find(|name| !page_url::is_allowed_header(name))
+        {
             let message = format!("invalid header `{name}`: expected a name such as `authorization`");
             let remedy =
                 "use letters, digits and `-`, and omit headers that are set automatically, such as `host`";
-            self.flaw(source.at("headers"), message, remedy);
+            self.error(source.line("headers"), message, remedy);
         }
     }
 
     /// Checks the URL of a tool or its probe against the tool's hosts and arguments.
-    fn url(&mut self, source: &Source<'_>, url: &str, line: usize) {
+    fn check_url(&mut self, source: &ToolSource<'_>, url: &str, line: usize) {
         let file = source.file;
         let mut listing = NetworkRules::default();
-        let refused = match page_url::filled(url, &Map::new()) {
+        let refused = match page_url::expand(url, &Map::new()) {
             Ok(url)
                 if url.scheme() == "http"
                     && url.domain().is_some_and(|name| listing.allow(name).is_ok())
@@ -468,7 +484,7 @@ impl Reader<'_> {
         };
         if let Some(message) = refused {
             let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`; plain `http` needs the port there";
-            self.flaw(line, message, remedy);
+            self.error(line, message, remedy);
         }
         let Some(mut known) = source.arguments.map(properties) else {
             return;
@@ -477,7 +493,7 @@ impl Reader<'_> {
             let key = page_url::KEY_PLACEHOLDER;
             if known.contains(&key) && page_url::placeholders(url).any(|name| name == key) {
                 let message = format!("`{{{key}}}` is the call's key, but an argument has the same name");
-                self.flaw(line, message, "rename or remove the argument");
+                self.error(line, message, "rename or remove the argument");
             }
             known.push(key);
         }
@@ -486,7 +502,7 @@ impl Reader<'_> {
                 "`url` uses `{{{name}}}`, which is not one of the arguments{}",
                 hint(name, &known)
             );
-            self.flaw(line, message, "use a property of the `arguments` contract");
+            self.error(line, message, "use a property of the `arguments` contract");
         }
     }
 }

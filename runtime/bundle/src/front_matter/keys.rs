@@ -14,7 +14,7 @@ const ACCESS: [&str; 7] = [
 ];
 
 /// The keys that are valid only under `anthill`.
-const OWN: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
+const ANTHILL_ONLY: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
     delegates depth_max compact_tokens spread restarts required supervise";
 
 /// Keys that change an agent's behaviour in coding assistants.
@@ -32,22 +32,22 @@ pub(super) fn controls_access(key: &str) -> bool {
 }
 
 /// Whether anthill or a coding assistant acts on a key.
-pub(super) fn is_of_agents(key: &str) -> bool {
-    is_read(key) || lists(BEHAVIOURAL, key)
+pub(super) fn is_agent_key(key: &str) -> bool {
+    is_supported(key) || list_contains(BEHAVIOURAL, key)
 }
 
 /// Whether a key occurs in agent files, with or without an effect.
 pub(super) fn is_known(key: &str) -> bool {
-    is_of_agents(key) || (lists(COSMETIC, key) && key != "examples")
+    is_agent_key(key) || (list_contains(COSMETIC, key) && key != "examples")
 }
 
 /// Returns a key that is misplaced or misspelled, with the error message. Assistants ignore unknown keys, so in their
 /// files only a typo that would widen the role's access is an error.
-pub(super) fn mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
+pub(super) fn find_mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
     let is_own_role = keys.contains_key("anthill");
-    let unknown = keys.keys().filter(|key| !is_of_agents(key) && !is_cosmetic(key));
+    let unknown = keys.keys().filter(|key| !is_agent_key(key) && !is_cosmetic(key));
     let mut mistakes = unknown.filter_map(|key| {
-        let message = if lists(OWN, key) {
+        let message = if list_contains(ANTHILL_ONLY, key) {
             is_own_role.then(|| format!("`{key}` is ignored at the top level; move it under `anthill:`"))?
         } else {
             let edits = |known: &str| strsim::damerau_levenshtein(&known.to_lowercase(), &key.to_lowercase());
@@ -63,12 +63,12 @@ pub(super) fn mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
 }
 
 /// Returns the warning and its remedy for a key that has no effect in anthill.
-pub(super) fn ignored(key: &str, value: &Value) -> Option<(String, &'static str)> {
+pub(super) fn ignored_key_warning(key: &str, value: &Value) -> Option<(String, &'static str)> {
     let is_default = matches!(
         (key, value.as_str()),
         ("model", Some("inherit")) | ("permissionMode", Some("default"))
     );
-    if is_read(key) || is_cosmetic(key) || is_default || value.is_null() {
+    if is_supported(key) || is_cosmetic(key) || is_default || value.is_null() {
         return None;
     }
     let remedy = match key {
@@ -84,20 +84,20 @@ pub(super) fn ignored(key: &str, value: &Value) -> Option<(String, &'static str)
         "mcpServers" | "mcp-servers" => "define the tools that the role needs in a bundle's `tools/`",
         "handoffs" | "agents" => "use a plan to connect roles",
         "allowed-tools" | "allowedTools" => "rename it to `tools`",
-        _ if lists(OWN, key) || key == "fields" => "move it under `anthill:`",
+        _ if list_contains(ANTHILL_ONLY, key) || key == "fields" => "move it under `anthill:`",
         _ => "make sure that the role does not depend on it",
     };
     Some((format!("`{key}` is ignored"), remedy))
 }
 
-fn is_read(key: &str) -> bool {
+fn is_supported(key: &str) -> bool {
     controls_access(key) || matches!(key, "name" | "description")
 }
 
 fn is_cosmetic(key: &str) -> bool {
-    lists(COSMETIC, &key.to_lowercase().replace(['-', '_'], ""))
+    list_contains(COSMETIC, &key.to_lowercase().replace(['-', '_'], ""))
 }
 
-fn lists(list: &str, key: &str) -> bool {
+fn list_contains(list: &str, key: &str) -> bool {
     list.split(' ').any(|listed| listed == key)
 }

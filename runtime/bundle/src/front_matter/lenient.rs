@@ -7,13 +7,13 @@
 use serde_json::{Map, Value};
 
 use super::keys;
-use crate::written;
+use crate::parse_file;
 
 /// The labels of the example dialogues that descriptions contain, in lower case.
 const DIALOGUE: [&str; 5] = ["context", "user", "assistant", "example", "examples"];
 
 /// A top-level key with its lines.
-struct Entry<'a> {
+struct RawYamlEntry<'a> {
     /// Empty for the lines above the first key.
     key: &'a str,
     text: String,
@@ -22,15 +22,15 @@ struct Entry<'a> {
 }
 
 /// Returns the front matter with each invalid value quoted.
-pub(super) fn repaired(head: &str) -> String {
+pub(super) fn repair(head: &str) -> String {
     let entries = entries(head).into_iter();
     entries
         .map(|entry| entry.quoted().unwrap_or(entry.text))
         .collect()
 }
 
-fn entries(head: &str) -> Vec<Entry<'_>> {
-    let start = |key, line: &str| Entry {
+fn entries(head: &str) -> Vec<RawYamlEntry<'_>> {
+    let start = |key, line: &str| RawYamlEntry {
         key,
         text: line.to_owned(),
         is_prose: false,
@@ -63,7 +63,7 @@ fn key_of(line: &str) -> Option<&str> {
     (is_word && (rest.starts_with(char::is_whitespace) || keys::is_known(key))).then_some(key)
 }
 
-impl Entry<'_> {
+impl RawYamlEntry<'_> {
     /// Returns the entry with its value quoted, if that is both necessary and safe.
     fn quoted(&self) -> Option<String> {
         if matches!(self.key, "" | "anthill") || self.is_valid() {
@@ -95,7 +95,7 @@ impl Entry<'_> {
     }
 
     fn is_valid(&self) -> bool {
-        let parsed = written::parse_yaml::<Map<String, Value>>(&self.text).ok();
+        let parsed = parse_file::parse_yaml::<Map<String, Value>>(&self.text).ok();
         let value = parsed
             .as_ref()
             .filter(|keys| keys.len() == 1)

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use anthill_contracts::job::bundle::{CheckSpec, Run, WorkerRun};
-use anthill_contracts::ports::program::{Permits, Program, Speech};
+use anthill_contracts::job::bundle::{CheckSpec, RoleRunner, WorkerRun};
+use anthill_contracts::ports::program::{Permits, Program, ProgramIoFormat};
 use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 /// The program, worker or native role that does the work.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "RunForm")]
-pub struct RunText(pub Run);
+pub struct RunText(pub RoleRunner);
 
 /// The program, worker or native role that does the work.
 #[derive(JsonSchema)]
@@ -59,13 +59,13 @@ pub struct CheckText(pub CheckSpec);
 
 impl<'de> Deserialize<'de> for RunText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(WorkForms {
+        deserializer.deserialize_any(RunnerVisitor {
             expected: "`program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`",
-            take: |work| match work {
-                Work::Program(program) => Some(Self(Run::Program(program))),
-                Work::Native(name) => Some(Self(Run::Native(name))),
-                Work::Worker(worker) => Some(Self(Run::Worker(worker))),
-                Work::Opinion(_) | Work::Name(_) => None,
+            convert: |work| match work {
+                RunnerForm::Program(program) => Some(Self(RoleRunner::Program(program))),
+                RunnerForm::Native(name) => Some(Self(RoleRunner::Native(name))),
+                RunnerForm::Worker(worker) => Some(Self(RoleRunner::Worker(worker))),
+                RunnerForm::Opinion(_) | RunnerForm::Name(_) => None,
             },
         })
     }
@@ -73,20 +73,20 @@ impl<'de> Deserialize<'de> for RunText {
 
 impl<'de> Deserialize<'de> for CheckText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(WorkForms {
+        deserializer.deserialize_any(RunnerVisitor {
             expected: "the name of a check, `opinion: ROLE` or `program: [NAME, ARGUMENT..]`",
-            take: |work| match work {
-                Work::Program(program) => Some(Self(CheckSpec::Program(program))),
-                Work::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
-                Work::Name(name) => Some(Self(CheckSpec::Native(name))),
-                Work::Native(_) | Work::Worker(_) => None,
+            convert: |work| match work {
+                RunnerForm::Program(program) => Some(Self(CheckSpec::Program(program))),
+                RunnerForm::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
+                RunnerForm::Name(name) => Some(Self(CheckSpec::Native(name))),
+                RunnerForm::Native(_) | RunnerForm::Worker(_) => None,
             },
         })
     }
 }
 
 /// The value of `run` or of an entry in `checks`, in any of its forms.
-enum Work {
+enum RunnerForm {
     /// `program: [NAME, ARGUMENT..]`, with the program's other settings.
     Program(Program),
     /// `worker: {..}`.
@@ -99,24 +99,24 @@ enum Work {
     Name(String),
 }
 
-/// A visitor that accepts only the forms of [`Work`] that are valid for one key.
+/// A visitor that accepts only the forms of [`RunnerForm`] that are valid for one key.
 ///
 /// It reads directly from the file. Going through an intermediate tree would lose an error's key path, and with it the
 /// line number and the suggested key.
-struct WorkForms<T> {
+struct RunnerVisitor<T> {
     /// A description of the accepted forms, for error messages.
     expected: &'static str,
-    take: fn(Work) -> Option<T>,
+    convert: fn(RunnerForm) -> Option<T>,
 }
 
-impl<T> WorkForms<T> {
-    fn taken<E: de::Error>(self, work: Option<Work>) -> Result<T, E> {
-        let taken = work.and_then(self.take);
+impl<T> RunnerVisitor<T> {
+    fn accept<E: de::Error>(self, work: Option<RunnerForm>) -> Result<T, E> {
+        let taken = work.and_then(self.convert);
         taken.ok_or_else(|| E::custom(format!("expected {}", self.expected)))
     }
 }
 
-impl<'de, T> Visitor<'de> for WorkForms<T> {
+impl<'de, T> Visitor<'de> for RunnerVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -124,13 +124,13 @@ impl<'de, T> Visitor<'de> for WorkForms<T> {
     }
 
     fn visit_str<E: de::Error>(self, name: &str) -> Result<T, E> {
-        self.taken(Some(Work::Name(name.to_owned())))
+        self.accept(Some(RunnerForm::Name(name.to_owned())))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
         let keys = WorkKeys::deserialize(MapAccessDeserializer::new(map))?;
-        match keys.work() {
-            Ok(work) => self.taken(work),
+        match keys.into_form() {
+            Ok(work) => self.accept(work),
             Err(flaw) => Err(de::Error::custom(flaw)),
         }
     }
@@ -149,7 +149,7 @@ struct WorkKeys {
     seconds_max: Option<u32>,
     silence_seconds_max: Option<u32>,
     #[serde(default)]
-    speaks: Speech,
+    speaks: ProgramIoFormat,
     #[serde(default)]
     secrets: BTreeMap<String, SecretRef>,
     #[serde(default)]
@@ -158,7 +158,7 @@ struct WorkKeys {
 
 impl WorkKeys {
     /// Returns the form that the keys describe, or `None` unless they describe exactly one.
-    fn work(self) -> Result<Option<Work>, String> {
+    fn into_form(self) -> Result<Option<RunnerForm>, String> {
         let names_program = self.program.is_some();
         let usual = Program::new(Vec::new());
         let program = Program {
@@ -178,16 +178,16 @@ impl WorkKeys {
                 ));
             }
             let is_alone = program == usual && self.native.is_none() && self.opinion.is_none();
-            return Ok(is_alone.then_some(Work::Worker(worker)));
+            return Ok(is_alone.then_some(RunnerForm::Worker(worker)));
         }
         Ok(match (self.native, self.opinion) {
             (None, None) if names_program && program.argv.first().is_none_or(String::is_empty) => {
                 return Err("invalid program: expected at least a program name".to_owned());
             }
-            (None, None) if names_program => Some(Work::Program(program)),
+            (None, None) if names_program => Some(RunnerForm::Program(program)),
             // The other keys are settings of a program, and no program is given.
-            (Some(name), None) if program == usual => Some(Work::Native(name)),
-            (None, Some(role)) if program == usual => Some(Work::Opinion(role)),
+            (Some(name), None) if program == usual => Some(RunnerForm::Native(name)),
+            (None, Some(role)) if program == usual => Some(RunnerForm::Opinion(role)),
             _ => None,
         })
     }

@@ -2,11 +2,11 @@
 
 use std::io::Write as _;
 
-use super::{FILLED_BYTES_MAX, Filled};
+use super::{LimitedBuffer, RENDERED_BYTES_MAX};
 
 #[test]
-fn what_a_template_writes_above_the_bound_is_refused() {
-    let mut filled = Filled(vec![0; FILLED_BYTES_MAX - 1]);
+fn output_over_the_limit_is_rejected() {
+    let mut filled = LimitedBuffer(vec![0; RENDERED_BYTES_MAX - 1]);
     assert_eq!(filled.write(b"xy").ok(), None);
     assert_eq!(filled.write(b"x").ok(), Some(1));
     assert_eq!(filled.write(b"x").ok(), None);

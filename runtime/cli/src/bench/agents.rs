@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::chat::{ChatServer, LATENCY};
 use super::process::cpu_seconds;
-use super::{BenchOptions, Rig, Spread, demand_success, quantile};
+use super::{BenchOptions, BenchRig, SampleSpread, quantile, require_success};
 use crate::boot::random;
 
 /// The number of model calls in one run, and also of tool calls.
@@ -26,7 +26,7 @@ pub(super) const CALLS: usize = 5;
 
 /// The overhead of agents over the requests that they send.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Agents {
+pub struct AgentsCost {
     /// `agents`.
     pub bench: &'static str,
     /// Number of concurrent agents.
@@ -38,33 +38,33 @@ pub struct Agents {
     /// The server's latency per response, in milliseconds.
     pub latency_ms: u64,
     /// CPU time per run in milliseconds, over all threads including the server's.
-    pub cpu_ms_per_run: Spread,
+    pub cpu_ms_per_run: SampleSpread,
     /// The bare client's CPU time per run.
-    pub bare_cpu_ms_per_run: Spread,
+    pub bare_cpu_ms_per_run: SampleSpread,
     /// The pairwise difference, which is the runtime's overhead.
-    pub cpu_ms_above_bare: Spread,
+    pub cpu_ms_above_bare: SampleSpread,
     /// The median time from submission to end over a repetition's runs, in milliseconds.
-    pub ms_p50: Spread,
+    pub ms_p50: SampleSpread,
     /// The bare client's median time.
-    pub bare_ms_p50: Spread,
+    pub bare_ms_p50: SampleSpread,
     /// The pairwise ratio of the runtime's median time to the bare client's.
-    pub ratio_of_p50: Spread,
+    pub ratio_of_p50: SampleSpread,
 }
 
 /// The measurements of all runs of one repetition.
-struct Measured {
+struct AgentsSample {
     cpu_ms: f64,
     ms_p50: f64,
 }
 
 /// Runs the bench.
-pub async fn agents(options: &BenchOptions) -> Result<Agents, UserError> {
+pub async fn agents(options: &BenchOptions) -> Result<AgentsCost, UserError> {
     let server = ChatServer::start(CALLS).await?;
-    let rig = Rig::with_models(&options.dir, "agents", 1, models(&server, options.parallel)).await?;
+    let rig = BenchRig::with_models(&options.dir, "agents", 1, models(&server, options.parallel)).await?;
     let mut pairs = Vec::new();
     for repetition in 0..=options.repetitions {
         let ours = measure(&rig, options.n, || one_job(&rig)).await?;
-        let bare = measure(&rig, options.n, || server.converse()).await?;
+        let bare = measure(&rig, options.n, || server.replay_requests()).await?;
         // The first repetition is a warm-up.
         if repetition > 0 {
             pairs.push((ours, bare));
@@ -88,10 +88,10 @@ pub(super) fn models(server: &ChatServer, at_once: usize) -> ModelsConfig {
 
 /// Measures `n` concurrent calls of `run`.
 async fn measure<F: Future<Output = Result<(), UserError>>>(
-    rig: &Rig,
+    rig: &BenchRig,
     n: usize,
     run: impl Fn() -> F,
-) -> Result<Measured, UserError> {
+) -> Result<AgentsSample, UserError> {
     let timed = |run: F| async {
         let began = rig.clock.mono();
         run.await?;
@@ -103,15 +103,15 @@ async fn measure<F: Future<Output = Result<(), UserError>>>(
     let cpu_ms = (cpu_seconds() - cpu_before) * 1e3 / n as f64;
     let mut ms: Vec<f64> = took.iter().map(|took| took.as_secs_f64() * 1e3).collect();
     ms.sort_by(f64::total_cmp);
-    Ok(Measured {
+    Ok(AgentsSample {
         cpu_ms,
         ms_p50: quantile(&ms, 0.5),
     })
 }
 
-async fn one_job(rig: &Rig) -> Result<(), UserError> {
+async fn one_job(rig: &BenchRig) -> Result<(), UserError> {
     let mut run = rig.node.submit(job(&rig.dir)?).await?;
-    demand_success(run.watch.end().await)
+    require_success(run.watch.end().await)
 }
 
 /// Returns one job per agent, each over the documents in `dir`.
@@ -131,9 +131,11 @@ fn job(dir: &Path) -> Result<JobSpec, UserError> {
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-fn report(options: &BenchOptions, pairs: &[(Measured, Measured)]) -> Agents {
-    let spread = |figure: fn(&(Measured, Measured)) -> f64| Spread::of(pairs.iter().map(figure).collect());
-    Agents {
+fn report(options: &BenchOptions, pairs: &[(AgentsSample, AgentsSample)]) -> AgentsCost {
+    let spread = |figure: fn(&(AgentsSample, AgentsSample)) -> f64| {
+        SampleSpread::of(pairs.iter().map(figure).collect())
+    };
+    AgentsCost {
         bench: "agents",
         n: options.n,
         repetitions: pairs.len(),

@@ -18,14 +18,14 @@ use anthill_contracts::job::spec::JobSpec;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
-use super::floor::closed_loop;
+use super::floor::time_closed_loop;
 use super::process::cpu_seconds;
-use super::{BenchOptions, Rig, Spread, scripted};
+use super::{BenchOptions, BenchRig, SampleSpread, write_script};
 use crate::boot::random;
 
 /// The cost of one step of a chain.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Chain {
+pub struct ChainCost {
     /// `chain`.
     pub bench: &'static str,
     /// Sequential recorded steps per job.
@@ -35,21 +35,21 @@ pub struct Chain {
     /// Number of concurrent jobs.
     pub parallel: usize,
     /// Steps per second, over all jobs.
-    pub steps_per_second: Spread,
+    pub steps_per_second: SampleSpread,
     /// Journal frames per step. A job waits for the disk once for each.
     pub frames_per_step: f64,
     /// CPU time per step in microseconds, over all threads.
-    pub cpu_us_per_step: Spread,
+    pub cpu_us_per_step: SampleSpread,
     /// Bytes of frames and uncompressed blobs per step.
     pub bytes_per_step: f64,
     /// Steps per second if the disk were the only cost, with as many writers appending the same frames to one plain
     /// file.
-    pub floor_steps_per_second: Spread,
+    pub floor_steps_per_second: SampleSpread,
     /// The pairwise ratio of the runtime's rate to the floor's.
-    pub ratio_to_floor: Spread,
+    pub ratio_to_floor: SampleSpread,
 }
 
-struct Repetition {
+struct ChainSample {
     steps: f64,
     took: Duration,
     cpu: f64,
@@ -59,12 +59,12 @@ struct Repetition {
 }
 
 /// Runs the bench.
-pub async fn chain(options: &BenchOptions) -> Result<Chain, UserError> {
-    let rig = Rig::with_documents(&options.dir, "chain", 1).await?;
+pub async fn chain(options: &BenchOptions) -> Result<ChainCost, UserError> {
+    let rig = BenchRig::with_documents(&options.dir, "chain", 1).await?;
     let models = models(&rig.dir, options)?;
     let mut measured = Vec::new();
     for repetition in 0..=options.repetitions {
-        let outcome = once(&rig, &models, options).await?;
+        let outcome = run_repetition(&rig, &models, options).await?;
         // The first repetition is a warm-up.
         if repetition > 0 {
             measured.push(outcome);
@@ -74,7 +74,11 @@ pub async fn chain(options: &BenchOptions) -> Result<Chain, UserError> {
     Ok(report(options, &measured))
 }
 
-async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Repetition, UserError> {
+async fn run_repetition(
+    rig: &BenchRig,
+    models: &[String],
+    options: &BenchOptions,
+) -> Result<ChainSample, UserError> {
     let specs = models.iter().map(|model| job(&rig.dir, model, options.n));
     let specs: Vec<JobSpec> = specs.collect::<Result<_, _>>()?;
     let began = rig.clock.mono();
@@ -100,8 +104,8 @@ async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Re
     let bytes = encoded.iter().flatten().map(Vec::len).sum();
     let dir = rig.dir.clone();
     let clock = Arc::clone(&rig.clock);
-    let floor = tokio::task::spawn_blocking(move || closed_loop(encoded, &dir, &*clock));
-    Ok(Repetition {
+    let floor = tokio::task::spawn_blocking(move || time_closed_loop(encoded, &dir, &*clock));
+    Ok(ChainSample {
         steps: steps as f64,
         took,
         cpu,
@@ -124,7 +128,7 @@ fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> 
         .chain(["[[rules]]\ntimes = 1\ntext = '{\"sections\": []}'\n".to_owned()])
         .collect();
     let rules = job.repeat(options.repetitions + 1);
-    let names = (0..options.parallel).map(|slot| scripted(dir, &format!("chain-{slot}"), &rules));
+    let names = (0..options.parallel).map(|slot| write_script(dir, &format!("chain-{slot}"), &rules));
     names.collect()
 }
 
@@ -142,19 +146,19 @@ fn job(dir: &Path, model: &str, steps: usize) -> Result<JobSpec, UserError> {
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-async fn one_job(rig: &Rig, spec: JobSpec) -> Result<JobId, UserError> {
+async fn one_job(rig: &BenchRig, spec: JobSpec) -> Result<JobId, UserError> {
     let mut run = rig.node.submit(spec).await?;
     run.watch.end().await.problem.map_or(Ok(()), Err)?;
     Ok(run.job_id)
 }
 
 /// Returns the bytes of each append: the frame, and the blobs that it references for the first time.
-async fn encode(rig: &Rig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
+async fn encode(rig: &BenchRig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
     let mut appends = Vec::new();
     let mut seen = BTreeSet::new();
     for frame in journal {
         let mut bytes = rmp_serde::to_vec(frame).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        for digest in frame.events.iter().flat_map(JobEvent::bodies) {
+        for digest in frame.events.iter().flat_map(JobEvent::blob_digests) {
             if seen.insert(digest) {
                 bytes.extend_from_slice(rig.store().blob(digest).await?.bytes());
             }
@@ -164,9 +168,9 @@ async fn encode(rig: &Rig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError>
     Ok(appends)
 }
 
-fn report(options: &BenchOptions, measured: &[Repetition]) -> Chain {
-    let spread = |figure: fn(&Repetition) -> f64| Spread::of(measured.iter().map(figure).collect());
-    Chain {
+fn report(options: &BenchOptions, measured: &[ChainSample]) -> ChainCost {
+    let spread = |figure: fn(&ChainSample) -> f64| SampleSpread::of(measured.iter().map(figure).collect());
+    ChainCost {
         bench: "chain",
         n: options.n,
         repetitions: measured.len(),

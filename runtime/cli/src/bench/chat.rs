@@ -31,27 +31,27 @@ use super::process::thread_cpu_seconds;
 pub(super) const LATENCY: Duration = Duration::from_millis(20);
 
 /// The name of a bundle's tool. If a request offers it, the server calls it instead of the built-in tool.
-pub(super) const OWN_TOOL: &str = "lookup";
+pub(super) const BUNDLE_TOOL: &str = "lookup";
 
 /// The URL path for traces.
-const TRACES: &str = "/v1/traces";
+const TRACES_PATH: &str = "/v1/traces";
 
 /// One agent's requests from first to last, keyed by their number of tool results.
-type Sent = Arc<Mutex<BTreeMap<usize, Bytes>>>;
+type RecordedRequests = Arc<Mutex<BTreeMap<usize, Bytes>>>;
 
 /// A running chat server, which stops when dropped.
 pub(super) struct ChatServer {
     address: SocketAddr,
-    sent: Sent,
-    answers: watch::Sender<bool>,
+    sent: RecordedRequests,
+    may_respond: watch::Sender<bool>,
     _accepts: JoinSet<()>,
-    apart: Option<Apart>,
+    dedicated_runtime: Option<DedicatedRuntime>,
 }
 
 /// A runtime just for the server, which is safe to drop inside another runtime.
-struct Apart(Option<Runtime>);
+struct DedicatedRuntime(Option<Runtime>);
 
-impl Drop for Apart {
+impl Drop for DedicatedRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -62,7 +62,7 @@ impl Drop for Apart {
 impl ChatServer {
     /// Like [`start`](Self::start), but on a dedicated thread, so that the server favours neither an in-process node
     /// nor one in another process.
-    pub(super) async fn start_apart(tool_calls: usize) -> Result<Self, UserError> {
+    pub(super) async fn start_on_thread(tool_calls: usize) -> Result<Self, UserError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("anthill-model")
@@ -70,12 +70,12 @@ impl ChatServer {
             .build()
             .map_err(|error| UserError::new(&codes::DEFECT, error))?;
         let starting = runtime.spawn(Self::start(tool_calls));
-        let apart = Apart(Some(runtime));
+        let apart = DedicatedRuntime(Some(runtime));
         let started = starting
             .await
             .map_err(|error| UserError::new(&codes::DEFECT, error))?;
         Ok(Self {
-            apart: Some(apart),
+            dedicated_runtime: Some(apart),
             ..started?
         })
     }
@@ -87,8 +87,8 @@ impl ChatServer {
         let address = listener
             .local_addr()
             .map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        let sent = Sent::default();
-        let (answers, may_answer) = watch::channel(true);
+        let sent = RecordedRequests::default();
+        let (may_respond, may_answer) = watch::channel(true);
         let mut accepts = JoinSet::new();
         let seen = Arc::clone(&sent);
         accepts.spawn(async move {
@@ -100,9 +100,9 @@ impl ChatServer {
         Ok(Self {
             address,
             sent,
-            answers,
+            may_respond,
             _accepts: accepts,
-            apart: None,
+            dedicated_runtime: None,
         })
     }
 
@@ -116,21 +116,21 @@ impl ChatServer {
         format!("http://{}", self.address)
     }
 
-    /// Returns the CPU time of the server's [dedicated thread](Self::start_apart), in seconds.
+    /// Returns the CPU time of the server's [dedicated thread](Self::start_on_thread), in seconds.
     pub(super) async fn cpu_seconds(&self) -> f64 {
-        let runtime = self.apart.as_ref().and_then(|apart| apart.0.as_ref());
+        let runtime = self.dedicated_runtime.as_ref().and_then(|apart| apart.0.as_ref());
         let Some(runtime) = runtime else { return 0.0 };
         let asking = runtime.spawn(async { thread_cpu_seconds() });
         asking.await.unwrap_or_default()
     }
 
-    /// Runs `work` on the server's [dedicated thread](Self::start_apart), so that its CPU time is counted separately
+    /// Runs `work` on the server's [dedicated thread](Self::start_on_thread), so that its CPU time is counted separately
     /// too.
-    pub(super) fn beside(
+    pub(super) fn run_on_thread(
         &self,
         work: impl Future<Output = Result<(), UserError>> + Send + 'static,
     ) -> BoxFuture<'static, Result<(), UserError>> {
-        let runtime = self.apart.as_ref().and_then(|apart| apart.0.as_ref());
+        let runtime = self.dedicated_runtime.as_ref().and_then(|apart| apart.0.as_ref());
         let place = runtime.map_or_else(Handle::current, |runtime| runtime.handle().clone());
         Box::pin(async move {
             let working = place.spawn(work).await;
@@ -140,22 +140,22 @@ impl ChatServer {
 
     /// Blocks responses until [`Self::release`] is called.
     pub(super) fn hold(&self) {
-        self.answers.send_replace(false);
+        self.may_respond.send_replace(false);
     }
 
     /// Unblocks responses.
     pub(super) fn release(&self) {
-        self.answers.send_replace(true);
+        self.may_respond.send_replace(true);
     }
 
     /// Resends an agent's requests sequentially over one connection, and reads the responses.
-    pub(super) async fn converse(&self) -> Result<(), UserError> {
+    pub(super) async fn replay_requests(&self) -> Result<(), UserError> {
         let broken = |error: &dyn std::fmt::Display| UserError::new(&codes::DEFECT, error);
         let requests: Vec<Bytes> = lock(&self.sent).values().cloned().collect();
         let stream = TcpStream::connect(self.address)
             .await
             .map_err(|error| broken(&error))?;
-        quick(&stream);
+        disable_nagle(&stream);
         let (mut client, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| broken(&error))?;
@@ -184,17 +184,22 @@ impl ChatServer {
 
 /// Disables Nagle's algorithm. Otherwise a small request waits for the acknowledgement of the previous one, and the
 /// benchmark measures that.
-fn quick(stream: &TcpStream) {
+fn disable_nagle(stream: &TcpStream) {
     // If this fails, the socket is slower, which shows in the results.
     let _ = stream.set_nodelay(true);
 }
 
-async fn serve(stream: TcpStream, sent: Sent, may_answer: watch::Receiver<bool>, tool_calls: usize) {
-    quick(&stream);
+async fn serve(
+    stream: TcpStream,
+    sent: RecordedRequests,
+    may_answer: watch::Receiver<bool>,
+    tool_calls: usize,
+) {
+    disable_nagle(&stream);
     let service = service_fn(move |request: Request<Incoming>| {
         let sent = Arc::clone(&sent);
         let mut may_answer = may_answer.clone();
-        let is_trace = request.uri().path() == TRACES;
+        let is_trace = request.uri().path() == TRACES_PATH;
         async move {
             let body = request
                 .into_body()
@@ -216,7 +221,7 @@ async fn serve(stream: TcpStream, sent: Sent, may_answer: watch::Receiver<bool>,
         .await;
 }
 
-fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>> {
+fn respond(body: Bytes, sent: &RecordedRequests, tool_calls: usize) -> Response<Full<Bytes>> {
     let request: Value = serde_json::from_slice(&body).unwrap_or_default();
     let messages = request["messages"]
         .as_array()
@@ -228,10 +233,10 @@ fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>>
         .count();
     lock(sent).entry(done).or_insert(body);
     let mut offered = request["tools"].as_array().into_iter().flatten();
-    let has_own_tool = offered.any(|tool| tool["function"]["name"] == OWN_TOOL);
+    let has_own_tool = offered.any(|tool| tool["function"]["name"] == BUNDLE_TOOL);
     let (tool, arguments) = if done + 1 < tool_calls {
         // An agent that repeats the same call would be stopped as stalled.
-        let tool = if has_own_tool { OWN_TOOL } else { "list_files" };
+        let tool = if has_own_tool { BUNDLE_TOOL } else { "list_files" };
         (tool, json!({ "after": done.to_string() }))
     } else {
         (
@@ -239,7 +244,7 @@ fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>>
             json!({ "name": "brief", "body": "{\"claims\": []}" }),
         )
     };
-    let choice = if has_own_tool && tool != OWN_TOOL {
+    let choice = if has_own_tool && tool != BUNDLE_TOOL {
         json!({ "index": 0, "finish_reason": "stop", "delta": { "role": "assistant", "content": "Found it." } })
     } else {
         json!({ "index": 0, "finish_reason": "tool_calls", "delta": { "role": "assistant", "tool_calls": [{
@@ -261,7 +266,7 @@ fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>>
     response
 }
 
-fn lock(sent: &Sent) -> std::sync::MutexGuard<'_, BTreeMap<usize, Bytes>> {
+fn lock(sent: &RecordedRequests) -> std::sync::MutexGuard<'_, BTreeMap<usize, Bytes>> {
     // Every change is a single insertion, so a panic leaves the map consistent.
     sent.lock().unwrap_or_else(PoisonError::into_inner)
 }

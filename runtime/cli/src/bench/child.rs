@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anthill_api::{Address, Client};
+use anthill_api::{Address, DaemonClient};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::{Colony, Submission};
+use anthill_contracts::ports::services::{CallerServices, Submission};
 use futures::StreamExt as _;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -19,23 +19,23 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time;
 
 /// The interval between readiness checks.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The timeout for the daemon to become ready.
-const READY_WITHIN: Duration = Duration::from_mins(2);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A daemon running as a child process.
-pub(super) struct Daemon {
+pub(super) struct ChildDaemon {
     child: Child,
     /// The JSON that the daemon printed when it started listening.
     ready: Value,
     /// The admin's API key; empty if an earlier daemon created it.
     key: String,
     /// Standard output, held open because the daemon prints more when it exits.
-    _told: Lines<BufReader<ChildStdout>>,
+    _stdout: Lines<BufReader<ChildStdout>>,
 }
 
-impl Daemon {
+impl ChildDaemon {
     /// Starts `program` as a daemon, and waits until it listens.
     pub(super) async fn start(program: &Path, config: &Path, data_dir: &Path) -> Result<Self, UserError> {
         let starting = Command::new(program)
@@ -47,25 +47,25 @@ impl Daemon {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn();
-        let mut child = starting.map_err(|error| broken(&error))?;
+        let mut child = starting.map_err(|error| daemon_error(&error))?;
         let told = child
             .stdout
             .take()
-            .ok_or_else(|| broken(&"standard output is not available"))?;
+            .ok_or_else(|| daemon_error(&"standard output is not available"))?;
         let mut told = BufReader::new(told).lines();
-        let line = told.next_line().await.map_err(|error| broken(&error))?;
-        let line = line.ok_or_else(|| broken(&"exited unexpectedly"))?;
-        let said: Value = serde_json::from_str(&line).map_err(|error| broken(&error))?;
+        let line = told.next_line().await.map_err(|error| daemon_error(&error))?;
+        let line = line.ok_or_else(|| daemon_error(&"exited unexpectedly"))?;
+        let said: Value = serde_json::from_str(&line).map_err(|error| daemon_error(&error))?;
         let ready = said["ready"].clone();
         let key = match ready["admin_key"].as_str() {
-            Some(file) => std::fs::read_to_string(file).map_err(|error| broken(&error))?,
+            Some(file) => std::fs::read_to_string(file).map_err(|error| daemon_error(&error))?,
             None => String::new(),
         };
         Ok(Self {
             child,
             ready,
             key: key.trim().to_owned(),
-            _told: told,
+            _stdout: told,
         })
     }
 
@@ -74,11 +74,11 @@ impl Daemon {
         let health = self.address("health");
         let asking = async {
             while !is_ready(health).await {
-                time::sleep(LOOK_EVERY).await;
+                time::sleep(POLL_INTERVAL).await;
             }
         };
-        let asked = time::timeout(READY_WITHIN, asking).await;
-        asked.map_err(|_| broken(&"did not become ready"))
+        let asked = time::timeout(READY_TIMEOUT, asking).await;
+        asked.map_err(|_| daemon_error(&"did not become ready"))
     }
 
     /// Returns the `HOST:PORT` of the authenticated HTTP API.
@@ -92,24 +92,24 @@ impl Daemon {
     }
 
     /// Returns an HTTP client with the admin's key.
-    pub(super) fn colony(&self) -> Result<Colony, UserError> {
-        self.colony_for(&self.key)
+    pub(super) fn admin_client(&self) -> Result<CallerServices, UserError> {
+        self.client_for(&self.key)
     }
 
     /// Returns an HTTP client with this API key.
-    pub(super) fn colony_for(&self, key: &str) -> Result<Colony, UserError> {
+    pub(super) fn client_for(&self, key: &str) -> Result<CallerServices, UserError> {
         let address = Address::Url(format!("http://{}", self.http()));
-        Ok(Client::new(&address, Some(key))?.colony(None))
+        Ok(DaemonClient::new(&address, Some(key))?.services(None))
     }
 
     /// Returns the process id.
-    pub(super) fn process(&self) -> String {
+    pub(super) fn pid(&self) -> String {
         self.child.id().map_or_else(String::new, |id| id.to_string())
     }
 
     /// Kills the daemon with `SIGKILL`.
-    pub(super) async fn end(mut self) -> Result<(), UserError> {
-        self.child.kill().await.map_err(|error| broken(&error))
+    pub(super) async fn kill(mut self) -> Result<(), UserError> {
+        self.child.kill().await.map_err(|error| daemon_error(&error))
     }
 
     fn address(&self, field: &str) -> &str {
@@ -132,18 +132,18 @@ async fn is_ready(health: &str) -> bool {
         .is_ok_and(|answer| answer.starts_with(b"HTTP/1.1 200 "))
 }
 
-fn broken(error: &dyn std::fmt::Display) -> UserError {
+fn daemon_error(error: &dyn std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("benchmark daemon: {error}"))
 }
 
 /// Submits a job to a daemon.
-pub(super) async fn submit(colony: &Colony, spec: JobSpec) -> Result<JobId, UserError> {
+pub(super) async fn submit(colony: &CallerServices, spec: JobSpec) -> Result<JobId, UserError> {
     let submission = Submission { spec, key: None };
     colony.control.submit(submission).await
 }
 
 /// Waits for a daemon's job to end.
-pub(super) async fn end_of(colony: &Colony, job_id: JobId) -> Result<JobEnd, UserError> {
+pub(super) async fn wait_for_end(colony: &CallerServices, job_id: JobId) -> Result<JobEnd, UserError> {
     // No journal is this long, so no frames are sent before the end.
     let mut updates = colony.jobs.watch(job_id, u64::MAX).await?;
     while let Some(update) = updates.next().await {

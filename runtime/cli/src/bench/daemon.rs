@@ -11,7 +11,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::knowledge::report::SignalFilter;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use anthill_contracts::ports::store::JobFilter;
 use futures::{StreamExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
@@ -20,10 +20,10 @@ use serde::Serialize;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::chat::{ChatServer, OWN_TOOL};
-use super::child::{Daemon, end_of, submit};
+use super::chat::{BUNDLE_TOOL, ChatServer};
+use super::child::{ChildDaemon, submit, wait_for_end};
 use super::process::{CpuTimes, resident_bytes_of};
-use super::{BenchOptions, Spread, demand_success, lay_out, parse};
+use super::{BenchOptions, SampleSpread, parse, require_success, write_tree};
 
 mod mcp;
 mod recall;
@@ -73,11 +73,11 @@ pub struct DaemonCost {
     /// Signals shown to the jobs that reported an outcome, in total.
     pub exposures: u64,
     /// The daemon's CPU time per job, in milliseconds.
-    pub cpu_ms_per_job: Spread,
+    pub cpu_ms_per_job: SampleSpread,
     /// The CPU time per job without signals.
-    pub empty_cpu_ms_per_job: Spread,
+    pub empty_cpu_ms_per_job: SampleSpread,
     /// The ratio of the CPU time with signals to that without, per repetition.
-    pub ratio_to_empty: Spread,
+    pub ratio_to_empty: SampleSpread,
     /// The daemon's resident memory at the end.
     pub memory_mib: f64,
     /// The resident memory without signals.
@@ -85,26 +85,26 @@ pub struct DaemonCost {
     /// Signals contributed per second.
     pub signals_per_second: f64,
     /// Response time of `knowledge stats`.
-    pub stats_ms: Spread,
+    pub stats_ms: SampleSpread,
     /// Response time of `knowledge query`.
-    pub query_ms: Spread,
+    pub query_ms: SampleSpread,
     /// Response time of the first page of `knowledge list`.
-    pub list_ms: Spread,
+    pub list_ms: SampleSpread,
 }
 
 /// Runs the bench.
 pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
     let BenchOptions { n, repetitions, .. } = options.common;
     let server = ChatServer::start(2).await?;
-    let folder = lay_out_files(options, &server)?;
-    let empty = Subject::start(&options.program, folder.path(), "empty").await?;
-    let learned = Subject::start(&options.program, folder.path(), "learned").await?;
+    let folder = write_fixture(options, &server)?;
+    let empty = KnowledgeBenchDaemon::start(&options.program, folder.path(), "empty").await?;
+    let learned = KnowledgeBenchDaemon::start(&options.program, folder.path(), "learned").await?;
     let contributing_ms = elapsed_ms(learned.contribute(options)).await?;
     let mut turns = Vec::new();
     for repetition in 0..=repetitions {
         let jobs = (repetition * n..(repetition + 1) * n).map(goal);
         let [with, without] = [learned.cpu_ms(jobs.clone()).await?, empty.cpu_ms(jobs).await?];
-        let knowledge = &learned.colony.knowledge;
+        let knowledge = &learned.client.knowledge;
         let query = parse(json!({ "scope": SCOPE, "text": goal(repetition) }))?;
         turns.push([
             with,
@@ -123,45 +123,45 @@ pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
         stats_ms,
         query_ms,
         list_ms,
-    ] = std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+    ] = std::array::from_fn(|figure| SampleSpread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
     let cost = DaemonCost {
         bench: "daemon",
         n,
         repetitions,
         signals: options.signals,
         same_scope: options.same_scope,
-        exposures: learned.colony.knowledge.stats().await?.stats.exposures,
+        exposures: learned.client.knowledge.stats().await?.stats.exposures,
         cpu_ms_per_job,
         empty_cpu_ms_per_job,
         ratio_to_empty,
-        memory_mib: resident_bytes_of(&learned.daemon.process()) / MIB,
-        empty_memory_mib: resident_bytes_of(&empty.daemon.process()) / MIB,
+        memory_mib: resident_bytes_of(&learned.daemon.pid()) / MIB,
+        empty_memory_mib: resident_bytes_of(&empty.daemon.pid()) / MIB,
         signals_per_second: options.signals as f64 * 1e3 / contributing_ms.max(1e-3),
         stats_ms,
         query_ms,
         list_ms,
     };
-    learned.daemon.end().await?;
-    empty.daemon.end().await?;
+    learned.daemon.kill().await?;
+    empty.daemon.kill().await?;
     Ok(cost)
 }
 
 /// A daemon under test, with a client that acts as a developer of one tenant.
-struct Subject {
-    daemon: Daemon,
-    colony: Colony,
+struct KnowledgeBenchDaemon {
+    daemon: ChildDaemon,
+    client: CallerServices,
 }
 
-impl Subject {
+impl KnowledgeBenchDaemon {
     async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
-        let daemon = Daemon::start(program, &folder.join("anthill.json"), &folder.join(name)).await?;
+        let daemon = ChildDaemon::start(program, &folder.join("anthill.json"), &folder.join(name)).await?;
         daemon.wait_ready().await?;
         let request = parse(
             json!({ "name": "bench", "role": "developer", "tenant": "bench", "evidence": "verifier" }),
         )?;
-        let key = daemon.colony()?.keys.create(request).await?.key;
-        let colony = daemon.colony_for(&key)?;
-        Ok(Self { daemon, colony })
+        let key = daemon.admin_client()?.keys.create(request).await?.key;
+        let client = daemon.client_for(&key)?;
+        Ok(Self { daemon, client })
     }
 
     async fn contribute(&self, options: &DaemonOptions) -> Result<(), UserError> {
@@ -170,7 +170,7 @@ impl Subject {
                 "scope": scope_of(number, options),
                 "proposal": { "polarity": "do", "body": { "text": { "text": sentence(2 * number, 16) } } },
             }))?;
-            self.colony.teaching.contribute(contribution).await.map(drop)
+            self.client.teaching.contribute(contribution).await.map(drop)
         };
         let requests = futures::stream::iter(0..options.signals).map(contribute);
         requests.buffer_unordered(CONTRIBUTORS).try_collect().await
@@ -179,24 +179,24 @@ impl Subject {
     /// Runs jobs one after the other, and returns the daemon's CPU time per job.
     async fn cpu_ms(&self, goals: impl ExactSizeIterator<Item = String>) -> Result<f64, UserError> {
         let count = goals.len();
-        let before = CpuTimes::beside(&self.daemon.process());
+        let before = CpuTimes::capture(&self.daemon.pid());
         for goal in goals {
             let spec = json!({ "name": "bench", "goal": goal, "bundle": "bench", "model": "loopback/m" });
-            let job_id = submit(&self.colony, parse(spec)?).await?;
-            demand_success(end_of(&self.colony, job_id).await?)?;
+            let job_id = submit(&self.client, parse(spec)?).await?;
+            require_success(wait_for_end(&self.client, job_id).await?)?;
         }
         // Listing waits for the read models, whose cost belongs to the jobs.
         let newest = JobFilter {
             rows_max: 1,
             ..JobFilter::default()
         };
-        self.colony.jobs.list(newest).await?;
-        Ok(CpuTimes::beside(&self.daemon.process()).of_other_since(&before) * 1e3 / count as f64)
+        self.client.jobs.list(newest).await?;
+        Ok(CpuTimes::capture(&self.daemon.pid()).other_since(&before) * 1e3 / count as f64)
     }
 }
 
 /// Returns a temporary directory with the daemons' configuration and the jobs' bundle.
-fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir, UserError> {
+fn write_fixture(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir, UserError> {
     let folder = tempfile::Builder::new()
         .prefix("anthill-bench-")
         .tempdir_in(&options.common.dir)
@@ -216,18 +216,18 @@ fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
         },
     });
     let role = format!(
-        "---\ntools: [{OWN_TOOL}]\nanthill:\n  input: none\n  output: text\n  checks: [{{program: [\"true\"]}}]\n---\nLook things up.\n"
+        "---\ntools: [{BUNDLE_TOOL}]\nanthill:\n  input: none\n  output: text\n  checks: [{{program: [\"true\"]}}]\n---\nLook things up.\n"
     );
     let tool = "description = \"Looks a key up.\"\neffect = \"read\"\narguments = \"key\"\nresult = \"text\"\nprogram = [\"cat\"]\n";
     let files = [
         ("anthill.json", &*config.to_string()),
         ("bundle/bundle.toml", "name = \"bench\"\n"),
         ("bundle/roles/agent.md", &role),
-        (&format!("bundle/tools/{OWN_TOOL}.toml"), tool),
+        (&format!("bundle/tools/{BUNDLE_TOOL}.toml"), tool),
         ("project/README.md", ""),
         ("bundle/contracts/key.json", r#"{"type": "object"}"#),
     ];
-    lay_out(folder.path(), &files)?;
+    write_tree(folder.path(), &files)?;
     Ok(folder)
 }
 

@@ -10,15 +10,15 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobUpdate;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use anthill_contracts::ports::store::JobFilter;
 use futures::StreamExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::child::{Daemon, submit};
+use super::child::{ChildDaemon, submit};
 use super::process::{CpuTimes, resident_bytes_of};
-use super::{BenchOptions, Spread, demand_success, lay_out, parse};
+use super::{BenchOptions, SampleSpread, parse, require_success, write_tree};
 
 /// Number of rules in the policy. Each is evaluated for every call, and none matches.
 const RULES: usize = 100;
@@ -53,11 +53,11 @@ pub struct EffectCost {
     /// Number of rules.
     pub rules: usize,
     /// The daemon's CPU time per call of a built-in tool, without rules.
-    pub cpu_us_per_call: Spread,
+    pub cpu_us_per_call: SampleSpread,
     /// The CPU time per call that the rules add, per repetition.
-    pub policy_us_per_call: Spread,
+    pub policy_us_per_call: SampleSpread,
     /// The ratio of the CPU time with rules to that without.
-    pub ratio_to_no_rules: Spread,
+    pub ratio_to_no_rules: SampleSpread,
     /// Tasks per job that wait for approval.
     pub waiting: usize,
     /// Growth of the daemon's resident memory per waiting task, in a job that still runs another task, once the store has dropped
@@ -75,11 +75,11 @@ pub async fn effects(
         .prefix("anthill-bench-")
         .tempdir_in(&options.dir)
         .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
-    lay_out_files(folder.path())?;
+    write_fixture(folder.path())?;
     let n = options.n;
     let repetitions = options.repetitions;
-    let plain = Subject::start(program, folder.path(), "plain").await?;
-    let ruled = Subject::start(program, folder.path(), "ruled").await?;
+    let plain = EffectsBenchDaemon::start(program, folder.path(), "plain").await?;
+    let ruled = EffectsBenchDaemon::start(program, folder.path(), "ruled").await?;
     let mut turns = Vec::new();
     for _ in 0..=repetitions {
         let [without, with] = [plain.cpu_us(n).await?, ruled.cpu_us(n).await?];
@@ -87,15 +87,15 @@ pub async fn effects(
     }
     // The first repetition is a warm-up.
     let [cpu_us_per_call, policy_us_per_call, ratio_to_no_rules] =
-        std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+        std::array::from_fn(|figure| SampleSpread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
     let fixed = plain.frames(0, "read").await?;
     let frames_per_read = (plain.frames(n, "read").await? - fixed) / n as f64;
     let frames_per_write = (plain.frames(n, "write").await? - fixed) / n as f64;
     // The first job is a warm-up. SQLite's page caches may still grow during the second.
     let before = plain.park(waiting).await?;
     let bytes_per_waiting_task = (plain.park(waiting).await? - before) / waiting as f64;
-    plain.daemon.end().await?;
-    ruled.daemon.end().await?;
+    plain.daemon.kill().await?;
+    ruled.daemon.kill().await?;
     Ok(EffectCost {
         bench: "effects",
         n,
@@ -111,18 +111,18 @@ pub async fn effects(
     })
 }
 
-struct Subject {
-    daemon: Daemon,
-    colony: Colony,
+struct EffectsBenchDaemon {
+    daemon: ChildDaemon,
+    client: CallerServices,
 }
 
-impl Subject {
+impl EffectsBenchDaemon {
     async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
         let data_dir = folder.join(name);
-        let daemon = Daemon::start(program, &data_dir.with_extension("json"), &data_dir).await?;
+        let daemon = ChildDaemon::start(program, &data_dir.with_extension("json"), &data_dir).await?;
         daemon.wait_ready().await?;
-        let colony = daemon.colony()?;
-        Ok(Self { daemon, colony })
+        let client = daemon.admin_client()?;
+        Ok(Self { daemon, client })
     }
 
     async fn submit(&self, goal: &str, nodes: Value) -> Result<JobId, UserError> {
@@ -130,19 +130,19 @@ impl Subject {
             "name": "bench", "goal": goal, "bundle": "bench", "shape": "plan", "plan": { "nodes": nodes },
             "work": { "steps_per_task_max": 1000 },
         });
-        submit(&self.colony, parse(spec)?).await
+        submit(&self.client, parse(spec)?).await
     }
 
     /// Runs a job of sequential calls, and returns its number of frames.
     async fn frames(&self, calls: usize, tool: &str) -> Result<f64, UserError> {
         let nodes = json!([{ "id": "work", "kind": "agent", "role": "caller" }]);
         let job_id = self.submit(&format!("{calls} {tool}"), nodes).await?;
-        let mut updates = self.colony.jobs.watch(job_id, 0).await?;
+        let mut updates = self.client.jobs.watch(job_id, 0).await?;
         let mut frames = 0.0;
         while let Some(update) = updates.next().await {
             match update? {
                 JobUpdate::Events(_) => frames += 1.0,
-                JobUpdate::Ended(end) => return demand_success(end).map(|()| frames),
+                JobUpdate::Ended(end) => return require_success(end).map(|()| frames),
                 _ => {}
             }
         }
@@ -153,10 +153,10 @@ impl Subject {
     }
 
     async fn cpu_us(&self, calls: usize) -> Result<f64, UserError> {
-        let before = CpuTimes::beside(&self.daemon.process());
+        let before = CpuTimes::capture(&self.daemon.pid());
         self.frames(calls, "search").await?;
         self.wait_for_read_models().await?;
-        Ok(CpuTimes::beside(&self.daemon.process()).of_other_since(&before) * 1e6 / calls as f64)
+        Ok(CpuTimes::capture(&self.daemon.pid()).other_since(&before) * 1e6 / calls as f64)
     }
 
     /// Starts a job whose tasks wait for approval, and returns the daemon's resident memory.
@@ -169,7 +169,7 @@ impl Subject {
             { "id": "all", "kind": "join", "deps": ["busy", "work"] },
         ]);
         let job_id = self.submit("1 pay", nodes).await?;
-        let mut updates = self.colony.jobs.watch(job_id, 0).await?;
+        let mut updates = self.client.jobs.watch(job_id, 0).await?;
         let mut parked = 0;
         while parked < tasks {
             match updates.next().await.transpose()? {
@@ -192,7 +192,7 @@ impl Subject {
         self.wait_for_read_models().await?;
         // The store drops its cached copy of the job after 1 ms per task. Smaller jobs are within the noise anyway.
         tokio::time::sleep(Duration::from_micros(1300 * tasks as u64)).await;
-        Ok(resident_bytes_of(&self.daemon.process()))
+        Ok(resident_bytes_of(&self.daemon.pid()))
     }
 
     async fn wait_for_read_models(&self) -> Result<(), UserError> {
@@ -200,12 +200,12 @@ impl Subject {
             rows_max: 1,
             ..JobFilter::default()
         };
-        self.colony.jobs.list(newest).await.map(drop)
+        self.client.jobs.list(newest).await.map(drop)
     }
 }
 
 /// Writes the daemons' configurations, the policy and the bundle.
-fn lay_out_files(folder: &Path) -> Result<(), UserError> {
+fn write_fixture(folder: &Path) -> Result<(), UserError> {
     let config = |policy: Value| {
         let serve = json!({ "listen": "127.0.0.1:0", "bundles": { "bench": "bundle" } });
         json!({ "telemetry": { "metrics_addr": "127.0.0.1:0" }, "serve": serve, "policy": policy })
@@ -247,5 +247,5 @@ fn lay_out_files(folder: &Path) -> Result<(), UserError> {
         ("bundle/tools/write.toml", &keyed),
         ("bundle/tools/pay.toml", &tool("irreversible")),
     ];
-    lay_out(folder, &files)
+    write_tree(folder, &files)
 }

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::floor::Batches;
 use super::process::{cpu_seconds, peak_bytes};
-use super::{BenchOptions, Rig, Spread, noop_job, quantile};
+use super::{BenchOptions, BenchRig, SampleSpread, noop_job, quantile};
 
 /// The cost of one task of a fan-out.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Fanout {
+pub struct FanoutCost {
     pub bench: &'static str,
     /// Number of tasks per job.
     pub n: usize,
@@ -23,12 +23,12 @@ pub struct Fanout {
     /// Number of concurrent workers.
     pub parallel: usize,
     /// Measured from the job's submission to its durable end.
-    pub tasks_per_second: Spread,
+    pub tasks_per_second: SampleSpread,
     /// Median time from a task's durable start to its durable end.
     pub task_ms_p50: f64,
     pub task_ms_p99: f64,
     /// Summed over all threads.
-    pub cpu_us_per_task: Spread,
+    pub cpu_us_per_task: SampleSpread,
     /// Journal bytes per task.
     pub bytes_per_task: f64,
     /// The process's peak resident memory, sampled at the end of a job.
@@ -36,16 +36,16 @@ pub struct Fanout {
     /// Number of journal appends, each with one sync.
     pub frames: usize,
     /// The disk's limit: the same bytes, written to a plain file and synced in the same batches.
-    pub floor_tasks_per_second: Spread,
+    pub floor_tasks_per_second: SampleSpread,
     /// The pairwise ratio of the runtime's rate to the floor's.
-    pub ratio_to_floor: Spread,
+    pub ratio_to_floor: SampleSpread,
     /// The rate with one sync per round of workers: the same bytes in `n / parallel` batches.
-    pub round_floor_tasks_per_second: Spread,
+    pub round_floor_tasks_per_second: SampleSpread,
     /// The pairwise ratio of the runtime's rate to the round floor's. Above 1 if several rounds share a sync.
-    pub ratio_to_round_floor: Spread,
+    pub ratio_to_round_floor: SampleSpread,
 }
 
-struct Repetition {
+struct FanoutSample {
     took: Duration,
     cpu: f64,
     floor: Duration,
@@ -56,19 +56,19 @@ struct Repetition {
 }
 
 /// Runs `bench fanout`.
-pub async fn fanout(options: &BenchOptions) -> Result<Fanout, UserError> {
-    let rig = Rig::start(&options.dir, "fanout").await?;
+pub async fn fanout(options: &BenchOptions) -> Result<FanoutCost, UserError> {
+    let rig = BenchRig::start(&options.dir, "fanout").await?;
     // Only the warm-up run is watched, because a watcher adds the cost of reading every frame back.
-    let task_ms = watched(&rig, options).await?;
+    let task_ms = measure_task_times(&rig, options).await?;
     let mut measured = Vec::new();
     for _ in 0..options.repetitions {
-        measured.push(once(&rig, options).await?);
+        measured.push(run_repetition(&rig, options).await?);
     }
     rig.stop().await?;
     Ok(report(options, &measured, task_ms))
 }
 
-async fn once(rig: &Rig, options: &BenchOptions) -> Result<Repetition, UserError> {
+async fn run_repetition(rig: &BenchRig, options: &BenchOptions) -> Result<FanoutSample, UserError> {
     let spec = noop_job(options.n, options.parallel)?;
     let began = rig.clock.mono();
     let cpu_before = cpu_seconds();
@@ -78,50 +78,51 @@ async fn once(rig: &Rig, options: &BenchOptions) -> Result<Repetition, UserError
     let cpu = cpu_seconds() - cpu_before;
     let peak = peak_bytes();
     // A lead appends frames sequentially, so each frame is its own batch.
-    let batches = Batches::single(rig.encoded(run.job_id).await?);
-    let floor = batches.write(&rig.dir, &*rig.clock)?;
-    let rounds = batches.evenly(options.n.div_ceil(options.parallel.max(1)));
-    let rounds = rounds.write(&rig.dir, &*rig.clock)?;
-    Ok(Repetition {
+    let batches = Batches::from_encoded(rig.encoded_journal(run.job_id).await?);
+    let floor = batches.time_write(&rig.dir, &*rig.clock)?;
+    let rounds = batches.split_evenly(options.n.div_ceil(options.parallel.max(1)));
+    let rounds = rounds.time_write(&rig.dir, &*rig.clock)?;
+    Ok(FanoutSample {
         took,
         cpu,
         floor,
         rounds,
-        bytes: batches.bytes(),
+        bytes: batches.total_bytes(),
         frames: batches.len(),
         peak,
     })
 }
 
 /// Runs the job once with a watcher, and returns each task's duration in milliseconds.
-async fn watched(rig: &Rig, options: &BenchOptions) -> Result<Vec<f64>, UserError> {
+async fn measure_task_times(rig: &BenchRig, options: &BenchOptions) -> Result<Vec<f64>, UserError> {
     let mut run = rig.node.submit(noop_job(options.n, options.parallel)?).await?;
     let mut times = TaskTimes::default();
     while let Some(update) = run.watch.next().await? {
         match update {
-            JobUpdate::Events(frame) => times.take(rig.clock.mono(), &frame),
+            JobUpdate::Events(frame) => times.record(rig.clock.mono(), &frame),
             JobUpdate::Live { .. } | JobUpdate::Delayed { .. } => {}
             JobUpdate::Ended(end) => end.problem.map_or(Ok(()), Err)?,
         }
     }
-    Ok(times.ended)
+    Ok(times.durations_ms)
 }
 
 /// Milliseconds from each task's durable start to its durable end, as a watcher sees them.
 #[derive(Default)]
 struct TaskTimes {
     started: BTreeMap<TaskId, Duration>,
-    ended: Vec<f64>,
+    durations_ms: Vec<f64>,
 }
 
 impl TaskTimes {
-    fn take(&mut self, at: Duration, frame: &Frame) {
+    fn record(&mut self, at: Duration, frame: &Frame) {
         for event in &frame.events {
             match event {
                 JobEvent::TaskStarted { task_id, .. } => drop(self.started.insert(*task_id, at)),
                 JobEvent::TaskSucceeded { task_id, .. } => {
                     let since = self.started.remove(task_id).map(|start| at.saturating_sub(start));
-                    self.ended.extend(since.map(|time| time.as_secs_f64() * 1e3));
+                    self.durations_ms
+                        .extend(since.map(|time| time.as_secs_f64() * 1e3));
                 }
                 _ => {}
             }
@@ -129,13 +130,13 @@ impl TaskTimes {
     }
 }
 
-fn report(options: &BenchOptions, measured: &[Repetition], mut task_ms: Vec<f64>) -> Fanout {
+fn report(options: &BenchOptions, measured: &[FanoutSample], mut task_ms: Vec<f64>) -> FanoutCost {
     let n = options.n as f64;
-    let spread = |figure: fn(&Repetition, f64) -> f64| {
-        Spread::of(measured.iter().map(|repetition| figure(repetition, n)).collect())
+    let spread = |figure: fn(&FanoutSample, f64) -> f64| {
+        SampleSpread::of(measured.iter().map(|repetition| figure(repetition, n)).collect())
     };
     task_ms.sort_by(f64::total_cmp);
-    Fanout {
+    FanoutCost {
         bench: "fanout",
         n: options.n,
         repetitions: measured.len(),

@@ -17,7 +17,7 @@ pub(super) struct Batches(Vec<Vec<u8>>);
 
 impl Batches {
     /// Encodes the frames and groups them into batches.
-    pub(super) fn of(frames: &[Frame], frames_per_batch: usize) -> Result<Self, UserError> {
+    pub(super) fn from_frames(frames: &[Frame], frames_per_batch: usize) -> Result<Self, UserError> {
         let encoded: Result<Vec<Vec<u8>>, _> = frames.iter().map(rmp_serde::to_vec).collect();
         let encoded = encoded.map_err(|error| UserError::new(&codes::DEFECT, error))?;
         Ok(Self(
@@ -29,12 +29,12 @@ impl Batches {
     }
 
     /// Makes one batch of each encoded frame.
-    pub(super) const fn single(encoded: Vec<Vec<u8>>) -> Self {
+    pub(super) const fn from_encoded(encoded: Vec<Vec<u8>>) -> Self {
         Self(encoded)
     }
 
     /// Splits the same bytes into at most `batches` batches of equal length. The last one may be shorter.
-    pub(super) fn evenly(&self, batches: usize) -> Self {
+    pub(super) fn split_evenly(&self, batches: usize) -> Self {
         let all = self.0.concat();
         let length = all.len().div_ceil(batches.max(1)).max(1);
         Self(all.chunks(length).map(<[u8]>::to_vec).collect())
@@ -44,12 +44,12 @@ impl Batches {
         self.0.len()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn total_bytes(&self) -> usize {
         self.0.iter().map(Vec::len).sum()
     }
 
     /// Writes the batches to a new file, syncing after each, and returns the elapsed time.
-    pub(super) fn write(&self, dir: &Path, clock: &dyn Clock) -> Result<Duration, UserError> {
+    pub(super) fn time_write(&self, dir: &Path, clock: &dyn Clock) -> Result<Duration, UserError> {
         let refused = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
         let path = dir.join("floor.bin");
         let mut file = File::create(&path).map_err(refused)?;
@@ -66,7 +66,7 @@ impl Batches {
 
 /// Times concurrent writers that each submit their next frame once the previous one is synced. Frames submitted during
 /// a sync share the next one.
-pub(super) fn closed_loop(
+pub(super) fn time_closed_loop(
     writers: Vec<Vec<Vec<u8>>>,
     dir: &Path,
     clock: &dyn Clock,

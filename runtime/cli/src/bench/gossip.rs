@@ -16,20 +16,20 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Spread, quantile, recorder};
+use super::{SampleSpread, quantile, recorder};
 use crate::boot::random;
-use fleet::{Fleet, Seen};
+use fleet::{BenchFleet, PropagationSample};
 use plain::PlainConnections;
 
 mod fleet;
 mod plain;
 
 /// The p99 target with stores on disk.
-const AIM_ON_DISK_MS: f64 = 50.0;
+const TARGET_ON_DISK_MS: f64 = 50.0;
 /// The p99 target with stores in memory.
-const AIM_IN_MEMORY_MS: f64 = 20.0;
+const TARGET_IN_MEMORY_MS: f64 = 20.0;
 /// The p99 target with message loss.
-const AIM_WITH_LOSS_MS: f64 = 2000.0;
+const TARGET_WITH_LOSS_MS: f64 = 2000.0;
 
 /// The delay before each measurement, in which work left by the previous one and by the run's start finishes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -39,7 +39,7 @@ const IDLE_TIME: Duration = Duration::from_secs(2);
 
 /// The latency with which one node's knowledge takes effect on all others.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Gossip {
+pub struct GossipLatency {
     pub bench: &'static str,
     pub nodes: usize,
     /// The kind of knowledge store: `disk` or `memory`.
@@ -47,97 +47,97 @@ pub struct Gossip {
     /// Number of outcomes, each from a run on a random node. As many again are measured with message loss.
     pub n: usize,
     /// Time from the end of a run until recalls on all other nodes read its outcome.
-    pub visible_ms: Spread,
+    pub visible_ms: SampleSpread,
     pub visible_ms_p99: f64,
     /// The target.
     pub visible_ms_p99_max: f64,
     /// The part of `visible_ms` until the outcome is durable on its own node. It is sent to peers only after that.
-    pub durable_ms: Spread,
+    pub durable_ms: SampleSpread,
     /// Like `visible_ms`, but with 10 % of messages lost.
-    pub lossy_visible_ms: Spread,
+    pub lossy_visible_ms: SampleSpread,
     pub lossy_visible_ms_p99: f64,
     /// The target.
     pub lossy_visible_ms_p99_max: f64,
     /// Bytes sent to each peer per outcome.
     pub message_bytes: usize,
     /// Time to send the same bytes over the same number of plain connections.
-    pub floor_ms: Spread,
+    pub floor_ms: SampleSpread,
     pub floor_ms_p99: f64,
     /// Traffic sent per node while there are no new facts, excluding TLS overhead.
     pub idle_bytes_per_second: f64,
 }
 
 /// Runs `bench gossip` with `nodes` nodes and `n` outcomes.
-pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<Gossip, UserError> {
+pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<GossipLatency, UserError> {
     let counts = recorder();
     let counts = counts
         .ok_or_else(|| UserError::new(&codes::DEFECT, "another metrics recorder is already installed"))?;
-    let mut fleet = Box::pin(Fleet::start(dir, nodes, nodes + 2 * n)).await?;
+    let mut fleet = Box::pin(BenchFleet::start(dir, nodes, nodes + 2 * n)).await?;
     // Let every node write something first, as in a working fleet.
     let mut sizes = Vec::with_capacity(nodes);
     for place in 0..nodes {
-        sizes.push(next_run(&mut fleet, place).await?.message_bytes);
+        sizes.push(measure_run(&mut fleet, place).await?.message_bytes);
     }
     sizes.sort_unstable();
     let message_bytes = sizes[nodes / 2];
     sleep(PAUSE).await;
-    let idle_bytes_per_second = idle_bytes(&counts).await / nodes as f64;
+    let idle_bytes_per_second = measure_idle_traffic(&counts).await / nodes as f64;
 
     let mut plain = PlainConnections::open(nodes - 1, message_bytes).await?;
     let mut seen = Vec::with_capacity(n);
     let mut floor_ms = Vec::with_capacity(n);
     for _ in 0..n {
-        seen.push(one_more(&mut fleet).await?);
+        seen.push(measure_on_random_node(&mut fleet).await?);
         sleep(PAUSE).await;
-        floor_ms.push(plain.push(fleet.clock()).await?.as_secs_f64() * 1e3);
+        floor_ms.push(plain.broadcast(fleet.clock()).await?.as_secs_f64() * 1e3);
     }
-    fleet.lose_messages();
+    fleet.enable_message_loss();
     let mut seen_with_loss = Vec::with_capacity(n);
     for _ in 0..n {
-        seen_with_loss.push(one_more(&mut fleet).await?);
+        seen_with_loss.push(measure_on_random_node(&mut fleet).await?);
     }
     let is_on_disk = fleet.is_on_disk();
     fleet.stop().await?;
 
     let without_loss = visible_ms(&seen);
     let with_loss = visible_ms(&seen_with_loss);
-    Ok(Gossip {
+    Ok(GossipLatency {
         bench: "gossip",
         nodes,
         kept_on: if is_on_disk { "disk" } else { "memory" },
         n,
         visible_ms_p99: p99(&without_loss),
-        visible_ms: Spread::of(without_loss),
+        visible_ms: SampleSpread::of(without_loss),
         visible_ms_p99_max: if is_on_disk {
-            AIM_ON_DISK_MS
+            TARGET_ON_DISK_MS
         } else {
-            AIM_IN_MEMORY_MS
+            TARGET_IN_MEMORY_MS
         },
-        durable_ms: Spread::of(seen.iter().map(|seen| seen.durable_ms).collect()),
+        durable_ms: SampleSpread::of(seen.iter().map(|seen| seen.durable_ms).collect()),
         lossy_visible_ms_p99: p99(&with_loss),
-        lossy_visible_ms: Spread::of(with_loss),
-        lossy_visible_ms_p99_max: AIM_WITH_LOSS_MS,
+        lossy_visible_ms: SampleSpread::of(with_loss),
+        lossy_visible_ms_p99_max: TARGET_WITH_LOSS_MS,
         message_bytes,
         floor_ms_p99: p99(&floor_ms),
-        floor_ms: Spread::of(floor_ms),
+        floor_ms: SampleSpread::of(floor_ms),
         idle_bytes_per_second,
     })
 }
 
 /// Measures the outcome of a run on a random node.
-async fn one_more(fleet: &mut Fleet) -> Result<Seen, UserError> {
+async fn measure_on_random_node(fleet: &mut BenchFleet) -> Result<PropagationSample, UserError> {
     let place = usize::try_from(random() % fleet.len() as u128).unwrap_or_default();
-    next_run(fleet, place).await
+    measure_run(fleet, place).await
 }
 
 /// Starts a run on a node, waits for the fleet to settle, then ends the run and measures its outcome.
-async fn next_run(fleet: &mut Fleet, place: usize) -> Result<Seen, UserError> {
-    fleet.begin(place).await?;
+async fn measure_run(fleet: &mut BenchFleet, place: usize) -> Result<PropagationSample, UserError> {
+    fleet.start_run(place).await?;
     sleep(PAUSE).await;
-    fleet.conclude(place).await
+    fleet.finish_run(place).await
 }
 
-fn visible_ms(seen: &[Seen]) -> Vec<f64> {
+fn visible_ms(seen: &[PropagationSample]) -> Vec<f64> {
     seen.iter().map(|seen| seen.visible_ms).collect()
 }
 
@@ -148,7 +148,7 @@ fn p99(values: &[f64]) -> f64 {
 }
 
 /// Measures the bytes per second that all nodes send in total.
-async fn idle_bytes(counts: &PrometheusHandle) -> f64 {
+async fn measure_idle_traffic(counts: &PrometheusHandle) -> f64 {
     let before = sent_bytes(&counts.render());
     sleep(IDLE_TIME).await;
     (sent_bytes(&counts.render()) - before) / IDLE_TIME.as_secs_f64()
@@ -162,7 +162,7 @@ fn sent_bytes(scrape: &str) -> f64 {
         .sum()
 }
 
-fn broken(error: impl std::fmt::Display) -> UserError {
+fn connection_error(error: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("benchmark connection failed: {error}"))
 }
 

@@ -9,11 +9,11 @@ use anthill_supervisors::watch::JobUpdate;
 use serde::Serialize;
 
 use super::process::resident_bytes;
-use super::{Rig, noop_job, parked_job};
+use super::{BenchRig, noop_job, parked_job};
 
 /// The memory cost of a parked agent.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Idle {
+pub struct IdleCost {
     pub bench: &'static str,
     /// One row for each number of agents.
     pub rows: Vec<IdleRow>,
@@ -31,29 +31,29 @@ pub struct IdleRow {
     pub bytes_per_agent_max: f64,
 }
 
-const AIM_BYTES: f64 = 2048.0;
+const TARGET_BYTES_PER_AGENT: f64 = 2048.0;
 
 /// Runs `bench idle` for each number of agents. Each measurement has its own process, because reuse of freed memory
 /// would hide the growth.
-pub async fn idle(program: &Path, dir: &Path, counts: &[usize]) -> Result<Idle, UserError> {
+pub async fn idle(program: &Path, dir: &Path, counts: &[usize]) -> Result<IdleCost, UserError> {
     let mut rows = Vec::with_capacity(counts.len());
     for agents in counts {
         let tenth = (*agents / 10).max(1);
-        let few = grown(program, dir, tenth).await?;
-        let all = grown(program, dir, *agents).await?;
+        let few = measure_in_child(program, dir, tenth).await?;
+        let all = measure_in_child(program, dir, *agents).await?;
         let further = (all - few) / (*agents - tenth).max(1) as f64;
         rows.push(IdleRow {
             agents: *agents,
             bytes_per_agent: all / *agents as f64,
             bytes_per_further_agent: further,
-            bytes_per_agent_max: AIM_BYTES,
+            bytes_per_agent_max: TARGET_BYTES_PER_AGENT,
         });
     }
-    Ok(Idle { bench: "idle", rows })
+    Ok(IdleCost { bench: "idle", rows })
 }
 
 /// Measures the memory growth for `agents` agents in a child process.
-async fn grown(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserError> {
+async fn measure_in_child(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserError> {
     let defect = |detail: String| {
         UserError::new(
             &codes::DEFECT,
@@ -85,7 +85,7 @@ async fn grown(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserErr
 /// Runs a job with one agent whose model never responds and many that wait for its slot. Returns this process's memory
 /// growth in bytes.
 pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
-    let rig = Rig::with_documents(dir, "idle", agents).await?;
+    let rig = BenchRig::with_documents(dir, "idle", agents).await?;
     // Run a small job first, to exclude the parts of the supervision tree that every job needs.
     let mut warm = rig.node.submit(noop_job(8, 8)?).await?;
     warm.watch.end().await;

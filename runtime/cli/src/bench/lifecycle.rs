@@ -10,34 +10,34 @@ use serde::Serialize;
 
 use super::floor::Batches;
 use super::process::cpu_seconds;
-use super::{BenchOptions, Rig, Spread, noop_job, quantile, recorder, scraped};
+use super::{BenchOptions, BenchRig, SampleSpread, noop_job, quantile, recorder, scraped_value};
 
 /// The cost of one job.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Lifecycle {
+pub struct LifecycleCost {
     pub bench: &'static str,
     /// Number of jobs per repetition.
     pub n: usize,
     pub repetitions: usize,
     /// Number of concurrent jobs.
     pub parallel: usize,
-    pub jobs_per_second: Spread,
+    pub jobs_per_second: SampleSpread,
     /// Median time from a job's submission to its durable end.
     pub job_ms_p50: f64,
     pub job_ms_p99: f64,
     /// Summed over all threads.
-    pub cpu_us_per_job: Spread,
+    pub cpu_us_per_job: SampleSpread,
     /// Journal bytes per job.
     pub bytes_per_job: f64,
     /// The mean size of a group commit, which is shared between jobs.
     pub appends_per_commit: f64,
     /// The disk's limit: the same bytes, written to a plain file and synced in batches of `appends_per_commit`.
-    pub floor_jobs_per_second: Spread,
+    pub floor_jobs_per_second: SampleSpread,
     /// The pairwise ratio of the runtime's rate to the floor's.
-    pub ratio_to_floor: Spread,
+    pub ratio_to_floor: SampleSpread,
 }
 
-struct Repetition {
+struct LifecycleSample {
     took: Duration,
     cpu: f64,
     floor: Duration,
@@ -46,23 +46,23 @@ struct Repetition {
 }
 
 /// Runs `bench lifecycle`.
-pub async fn lifecycle(options: &BenchOptions) -> Result<Lifecycle, UserError> {
+pub async fn lifecycle(options: &BenchOptions) -> Result<LifecycleCost, UserError> {
     let counts = recorder();
-    let rig = Rig::start(&options.dir, "lifecycle").await?;
+    let rig = BenchRig::start(&options.dir, "lifecycle").await?;
     let mut measured = Vec::new();
     let mut per_commit = 1.0;
     for repetition in 0..=options.repetitions {
         let before = counts
             .as_ref()
-            .map(|handle| commits(&handle.render()))
+            .map(|handle| commit_counts(&handle.render()))
             .unwrap_or_default();
-        let (job_ids, mut outcome) = once(&rig, options).await?;
+        let (job_ids, mut outcome) = run_repetition(&rig, options).await?;
         let after = counts
             .as_ref()
-            .map(|handle| commits(&handle.render()))
+            .map(|handle| commit_counts(&handle.render()))
             .unwrap_or_default();
         per_commit = ((after.1 - before.1) / (after.0 - before.0).max(1.0)).max(1.0);
-        floor(&rig, &job_ids, per_commit, &mut outcome).await?;
+        measure_floor(&rig, &job_ids, per_commit, &mut outcome).await?;
         // The first repetition is a warm-up.
         if repetition > 0 {
             measured.push(outcome);
@@ -73,19 +73,22 @@ pub async fn lifecycle(options: &BenchOptions) -> Result<Lifecycle, UserError> {
 }
 
 /// Returns the number of commits so far and the total number of appends in them.
-fn commits(scrape: &str) -> (f64, f64) {
-    let count = scraped(scrape, "anthill_store_batch_appends_count").unwrap_or_default();
+fn commit_counts(scrape: &str) -> (f64, f64) {
+    let count = scraped_value(scrape, "anthill_store_batch_appends_count").unwrap_or_default();
     (
         count,
-        scraped(scrape, "anthill_store_batch_appends_sum").unwrap_or_default(),
+        scraped_value(scrape, "anthill_store_batch_appends_sum").unwrap_or_default(),
     )
 }
 
-async fn once(rig: &Rig, options: &BenchOptions) -> Result<(Vec<JobId>, Repetition), UserError> {
+async fn run_repetition(
+    rig: &BenchRig,
+    options: &BenchOptions,
+) -> Result<(Vec<JobId>, LifecycleSample), UserError> {
     let spec = noop_job(1, 1)?;
     let began = rig.clock.mono();
     let cpu_before = cpu_seconds();
-    let jobs = futures::stream::iter(0..options.n).map(|_| one_job(rig, spec.clone()));
+    let jobs = futures::stream::iter(0..options.n).map(|_| time_job(rig, spec.clone()));
     let ended: Vec<Result<(JobId, f64), UserError>> =
         jobs.buffer_unordered(options.parallel.max(1)).collect().await;
     let took = rig.clock.mono().saturating_sub(began);
@@ -97,7 +100,7 @@ async fn once(rig: &Rig, options: &BenchOptions) -> Result<(Vec<JobId>, Repetiti
         .unzip();
     Ok((
         job_ids,
-        Repetition {
+        LifecycleSample {
             took,
             cpu,
             floor: Duration::ZERO,
@@ -107,7 +110,10 @@ async fn once(rig: &Rig, options: &BenchOptions) -> Result<(Vec<JobId>, Repetiti
     ))
 }
 
-async fn one_job(rig: &Rig, spec: anthill_contracts::job::spec::JobSpec) -> Result<(JobId, f64), UserError> {
+async fn time_job(
+    rig: &BenchRig,
+    spec: anthill_contracts::job::spec::JobSpec,
+) -> Result<(JobId, f64), UserError> {
     let began = rig.clock.mono();
     let mut run = rig.node.submit(spec).await?;
     let end = run.watch.end().await;
@@ -117,11 +123,11 @@ async fn one_job(rig: &Rig, spec: anthill_contracts::job::spec::JobSpec) -> Resu
 }
 
 /// Writes the same bytes to a plain file, in batches as large as the commits were.
-async fn floor(
-    rig: &Rig,
+async fn measure_floor(
+    rig: &BenchRig,
     jobs: &[JobId],
     per_commit: f64,
-    outcome: &mut Repetition,
+    outcome: &mut LifecycleSample,
 ) -> Result<(), UserError> {
     let mut frames: Vec<Frame> = Vec::new();
     for job_id in jobs {
@@ -132,23 +138,23 @@ async fn floor(
         clippy::cast_sign_loss,
         reason = "a small count"
     )]
-    let batches = Batches::of(&frames, per_commit.round() as usize)?;
-    outcome.bytes = batches.bytes();
-    outcome.floor = batches.write(&rig.dir, &*rig.clock)?;
+    let batches = Batches::from_frames(&frames, per_commit.round() as usize)?;
+    outcome.bytes = batches.total_bytes();
+    outcome.floor = batches.time_write(&rig.dir, &*rig.clock)?;
     Ok(())
 }
 
-fn report(options: &BenchOptions, measured: &[Repetition], per_commit: f64) -> Lifecycle {
+fn report(options: &BenchOptions, measured: &[LifecycleSample], per_commit: f64) -> LifecycleCost {
     let n = options.n as f64;
-    let spread = |figure: fn(&Repetition, f64) -> f64| {
-        Spread::of(measured.iter().map(|repetition| figure(repetition, n)).collect())
+    let spread = |figure: fn(&LifecycleSample, f64) -> f64| {
+        SampleSpread::of(measured.iter().map(|repetition| figure(repetition, n)).collect())
     };
     let mut job_ms: Vec<f64> = measured
         .iter()
         .flat_map(|repetition| repetition.job_ms.clone())
         .collect();
     job_ms.sort_by(f64::total_cmp);
-    Lifecycle {
+    LifecycleCost {
         bench: "lifecycle",
         n: options.n,
         repetitions: measured.len(),

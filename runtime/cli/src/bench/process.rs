@@ -11,19 +11,19 @@ use std::fs;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The name of this process in `/proc`.
-const OWN: &str = "self";
+const PROC_SELF: &str = "self";
 
 /// Returns this process's CPU time, user plus system.
 pub(super) fn cpu_seconds() -> f64 {
-    seconds_of(ClockId::ProcessCPUTime)
+    clock_seconds(ClockId::ProcessCPUTime)
 }
 
 /// Returns the calling thread's CPU time.
 pub(super) fn thread_cpu_seconds() -> f64 {
-    seconds_of(ClockId::ThreadCPUTime)
+    clock_seconds(ClockId::ThreadCPUTime)
 }
 
-fn seconds_of(clock: ClockId) -> f64 {
+fn clock_seconds(clock: ClockId) -> f64 {
     let spent = clock_gettime(clock);
     spent.tv_sec as f64 + spent.tv_nsec as f64 / 1e9
 }
@@ -37,7 +37,7 @@ pub(super) struct CpuTimes {
 
 impl CpuTimes {
     /// Takes a snapshot. The other process counts as zero if `/proc` has no data for it.
-    pub(super) fn beside(process: &str) -> Self {
+    pub(super) fn capture(process: &str) -> Self {
         let threads = fs::read_dir(format!("/proc/{process}/task"));
         let threads = threads.into_iter().flatten().flatten().filter_map(|thread| {
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
@@ -53,11 +53,11 @@ impl CpuTimes {
     /// Returns the CPU seconds that both processes have used since `before`. A thread that has exited since then had
     /// long been idle, so it counts as zero.
     pub(super) fn since(&self, before: &Self) -> f64 {
-        self.own - before.own + self.of_other_since(before)
+        self.own - before.own + self.other_since(before)
     }
 
     /// Like [`Self::since`], but only for the other process.
-    pub(super) fn of_other_since(&self, before: &Self) -> f64 {
+    pub(super) fn other_since(&self, before: &Self) -> f64 {
         let further = self.threads.iter().map(|(thread, seconds)| {
             let known = before.threads.get(thread).copied();
             seconds - known.unwrap_or_default()
@@ -68,7 +68,7 @@ impl CpuTimes {
 
 /// Returns this process's resident memory, or 0 if it is unavailable.
 pub(super) fn resident_bytes() -> f64 {
-    resident_bytes_of(OWN)
+    resident_bytes_of(PROC_SELF)
 }
 
 /// Like [`resident_bytes`], but for the process with this PID.
@@ -78,7 +78,7 @@ pub(super) fn resident_bytes_of(process: &str) -> f64 {
 
 /// Returns this process's peak resident memory, or 0 if it is unavailable.
 pub(super) fn peak_bytes() -> f64 {
-    peak_bytes_of(OWN)
+    peak_bytes_of(PROC_SELF)
 }
 
 /// Like [`peak_bytes`], but for the process with this PID.

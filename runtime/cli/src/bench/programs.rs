@@ -9,18 +9,18 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::program::{Heard, Program, ProgramFiles, Programs as _, Told};
-use anthill_programs::Host;
+use anthill_contracts::ports::program::{ProcessEvent, Program, ProgramFiles, ProgramInput, Programs as _};
+use anthill_programs::ProgramHost;
 use futures::{TryStreamExt as _, stream};
 use serde::Serialize;
 
 use super::process::cpu_seconds;
-use super::{BenchOptions, Rig, Spread, lay_out};
+use super::{BenchOptions, BenchRig, SampleSpread, write_tree};
 use crate::bundles;
 
 /// The cost of running a role's program.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Programs {
+pub struct ProgramsCost {
     pub bench: &'static str,
     /// Number of programs per job.
     pub n: usize,
@@ -28,20 +28,20 @@ pub struct Programs {
     /// Number of concurrent programs.
     pub parallel: usize,
     /// Measured from the job's submission to its durable end.
-    pub starts_per_second: Spread,
+    pub starts_per_second: SampleSpread,
     /// The rate when the program is spawned directly, with the same input and concurrency.
-    pub bare_per_second: Spread,
+    pub bare_per_second: SampleSpread,
     /// The pairwise ratio of the job's rate to the bare rate.
-    pub ratio_to_bare: Spread,
+    pub ratio_to_bare: SampleSpread,
     /// The rate when the runtime spawns and sandboxes the program without a job, at the same concurrency.
-    pub confined_per_second: Spread,
+    pub confined_per_second: SampleSpread,
     /// The pairwise ratio of the confined rate to the bare rate.
-    pub confined_to_bare: Spread,
+    pub confined_to_bare: SampleSpread,
     /// The runtime's own CPU time per program.
-    pub cpu_us_per_program: Spread,
+    pub cpu_us_per_program: SampleSpread,
 }
 
-struct Repetition {
+struct ProgramsSample {
     took: Duration,
     bare: Duration,
     confined: Duration,
@@ -58,22 +58,23 @@ const FILES: [(&str, &str); 2] = [
 ];
 
 /// Runs `bench programs`.
-pub async fn programs(options: &BenchOptions) -> Result<Programs, UserError> {
-    let rig = Rig::start(&options.dir, "programs").await?;
+pub async fn programs(options: &BenchOptions) -> Result<ProgramsCost, UserError> {
+    let rig = BenchRig::start(&options.dir, "programs").await?;
     let spec = job(&rig, options)?;
     let host = Arc::new(bundles::host(&rig.dir.join("confined")));
     let mut measured = Vec::new();
     // The first repetition is a warm-up.
     for _ in 0..=options.repetitions {
-        measured.push(once(&rig, &spec, &host, options).await?);
+        measured.push(run_repetition(&rig, &spec, &host, options).await?);
     }
     measured.remove(0);
     // Dropping the host stops the watchdog of its programs.
     drop(host);
     rig.stop().await?;
     let n = options.n as f64;
-    let spread = |figure: &dyn Fn(&Repetition) -> f64| Spread::of(measured.iter().map(figure).collect());
-    Ok(Programs {
+    let spread =
+        |figure: &dyn Fn(&ProgramsSample) -> f64| SampleSpread::of(measured.iter().map(figure).collect());
+    Ok(ProgramsCost {
         bench: "programs",
         n: options.n,
         repetitions: measured.len(),
@@ -89,12 +90,12 @@ pub async fn programs(options: &BenchOptions) -> Result<Programs, UserError> {
     })
 }
 
-async fn once(
-    rig: &Rig,
+async fn run_repetition(
+    rig: &BenchRig,
     spec: &JobSpec,
-    host: &Arc<Host>,
+    host: &Arc<ProgramHost>,
     options: &BenchOptions,
-) -> Result<Repetition, UserError> {
+) -> Result<ProgramsSample, UserError> {
     let began = rig.clock.mono();
     let cpu_before = cpu_seconds();
     let mut run = rig.node.submit(spec.clone()).await?;
@@ -110,7 +111,7 @@ async fn once(
     let began = rig.clock.mono();
     start_confined(host, n, parallel).await?;
     let confined = rig.clock.mono().saturating_sub(began);
-    Ok(Repetition {
+    Ok(ProgramsSample {
         took,
         bare,
         confined,
@@ -118,9 +119,9 @@ async fn once(
     })
 }
 
-fn job(rig: &Rig, options: &BenchOptions) -> Result<JobSpec, UserError> {
+fn job(rig: &BenchRig, options: &BenchOptions) -> Result<JobSpec, UserError> {
     let bundle = rig.dir.join("bundle");
-    lay_out(&bundle, &FILES)?;
+    write_tree(&bundle, &FILES)?;
     let items: Vec<String> = (0..options.n).map(item).collect();
     let spec = serde_json::json!({
         "name": "bench",
@@ -166,13 +167,13 @@ fn start_bare(n: usize, parallel: usize) -> Result<(), UserError> {
 }
 
 /// Like [`start_bare`], but spawns the filter as the runtime does for a task.
-async fn start_confined(host: &Arc<Host>, n: usize, parallel: usize) -> Result<(), UserError> {
+async fn start_confined(host: &Arc<ProgramHost>, n: usize, parallel: usize) -> Result<(), UserError> {
     let indices = stream::iter((0..n).map(Ok::<usize, UserError>));
-    let started = indices.try_for_each_concurrent(parallel, |index| one_confined(Arc::clone(host), index));
+    let started = indices.try_for_each_concurrent(parallel, |index| run_confined(Arc::clone(host), index));
     started.await
 }
 
-async fn one_confined(host: Arc<Host>, index: usize) -> Result<(), UserError> {
+async fn run_confined(host: Arc<ProgramHost>, index: usize) -> Result<(), UserError> {
     let program = Program::new(vec!["cat".to_owned()]);
     let starting =
         tokio::task::spawn_blocking(move || host.start(&program, &ProgramFiles::default(), &Vec::new()));
@@ -180,16 +181,16 @@ async fn one_confined(host: Arc<Host>, index: usize) -> Result<(), UserError> {
         .await
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
     let mut process = started.map_err(|failure| UserError::new(&codes::DEFECT, failure.detail))?;
-    let mut told = Told {
+    let mut told = ProgramInput {
         bytes: item(index).into_bytes(),
         is_last: true,
     };
     loop {
         match process.exchange(std::mem::take(&mut told)).await {
-            Heard::Line(_) => {}
-            Heard::Ended(exit) if exit.code == Some(0) => return Ok(()),
-            Heard::Ended(exit) => return Err(UserError::new(&codes::DEFECT, exit.words())),
-            Heard::TooMuch(bytes) => {
+            ProcessEvent::Line(_) => {}
+            ProcessEvent::Ended(exit) if exit.code == Some(0) => return Ok(()),
+            ProcessEvent::Ended(exit) => return Err(UserError::new(&codes::DEFECT, exit.describe())),
+            ProcessEvent::TooMuch(bytes) => {
                 let detail = format!("`cat` wrote more than {bytes} bytes");
                 return Err(UserError::new(&codes::DEFECT, detail));
             }

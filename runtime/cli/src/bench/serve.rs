@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use anthill_contracts::ports::store::JobFilter;
 use anthill_supervisors::node::Node;
 use futures::future::BoxFuture;
@@ -22,15 +22,15 @@ use tempfile::TempDir;
 
 use super::agents::CALLS;
 use super::chat::ChatServer;
-use super::child::{Daemon, end_of, submit};
+use super::child::{ChildDaemon, submit, wait_for_end};
 use super::process::CpuTimes;
-use super::{BenchOptions, carry_out, demand_success, lay_out};
+use super::{BenchOptions, require_success, run_to_end, write_tree};
 use crate::builder::NodeBuilder;
 use crate::config::{Config, Overrides};
-use crate::own_node::OwnNode;
+use crate::local_node::LocalNode;
 use jobs::{ServedAgents, ServedTasks};
-use start::Start;
-use watchers::Watchers;
+use start::StartupTimes;
+use watchers::WatchersCost;
 
 mod jobs;
 mod start;
@@ -40,7 +40,7 @@ mod watchers;
 const DOCUMENTS: &str = "documents";
 
 /// Connections allowed beyond one per agent and watcher.
-const FURTHER_CONNECTIONS: usize = 64;
+const EXTRA_CONNECTIONS: usize = 64;
 
 /// Options of `bench serve`.
 #[derive(Debug, Clone)]
@@ -59,28 +59,28 @@ pub struct ServeOptions {
 
 /// The overhead of a daemon.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Served {
+pub struct ServeCost {
     pub bench: &'static str,
     pub repetitions: usize,
     /// The time until the daemon is ready.
-    pub start: Start,
+    pub start: StartupTimes,
     /// One job of many no-op tasks.
     pub tasks: ServedTasks,
     /// One job of many no-op tasks, with watchers.
-    pub watchers: Watchers,
+    pub watchers: WatchersCost,
     /// Many jobs of one agent each.
     pub agents: ServedAgents,
 }
 
 /// Runs `bench serve`.
-pub async fn serve(options: &ServeOptions) -> Result<Served, UserError> {
-    let pair = Box::pin(Pair::start(options)).await?;
+pub async fn serve(options: &ServeOptions) -> Result<ServeCost, UserError> {
+    let pair = Box::pin(HostPair::start(options)).await?;
     let agents = Box::pin(jobs::agents(&pair, options)).await?;
     let tasks = Box::pin(jobs::tasks(&pair, options)).await?;
     pair.stop().await?;
     // Use a fresh pair, because the rest measures only the daemon, including its memory.
-    let pair = Box::pin(Pair::start(options)).await?;
-    let served = Served {
+    let pair = Box::pin(HostPair::start(options)).await?;
+    let served = ServeCost {
         bench: "serve",
         repetitions: options.common.repetitions,
         start: Box::pin(start::start(&pair, options)).await?,
@@ -93,11 +93,11 @@ pub async fn serve(options: &ServeOptions) -> Result<Served, UserError> {
 }
 
 /// A daemon and an embedded node, with their shared fixtures.
-struct Pair {
-    daemon: Daemon,
+struct HostPair {
+    daemon: ChildDaemon,
     /// A client of the daemon, with its admin key.
-    colony: Colony,
-    embedded: OwnNode,
+    client: CallerServices,
+    embedded: LocalNode,
     /// The node of `embedded`, shared between concurrent runs.
     node: Arc<Node>,
     server: ChatServer,
@@ -108,27 +108,27 @@ struct Pair {
 
 /// The node that runs a job.
 #[derive(Clone, Copy)]
-enum Host {
+enum BenchHost {
     Daemon,
     Embedded,
 }
 
-impl Pair {
+impl HostPair {
     async fn start(options: &ServeOptions) -> Result<Self, UserError> {
         let folder = tempfile::Builder::new()
             .prefix("anthill-bench-")
             .tempdir_in(&options.common.dir)
             .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
-        let server = ChatServer::start_apart(CALLS).await?;
+        let server = ChatServer::start_on_thread(CALLS).await?;
         let config = config(options, &server).to_string();
         let document = format!("{DOCUMENTS}/ant.txt");
         let files = [
             ("anthill.json", config.as_str()),
             (document.as_str(), "An ant that waits costs nothing.\n"),
         ];
-        lay_out(folder.path(), &files)?;
+        write_tree(folder.path(), &files)?;
         let config = folder.path().join("anthill.json");
-        let daemon = Daemon::start(&options.program, &config, &folder.path().join("served")).await?;
+        let daemon = ChildDaemon::start(&options.program, &config, &folder.path().join("served")).await?;
         let overrides = Overrides {
             data_dir: Some(folder.path().join("embedded")),
             ..Overrides::default()
@@ -136,7 +136,7 @@ impl Pair {
         let of_embedded = Config::load(Some(&config), overrides)?;
         let embedded = Box::pin(NodeBuilder::new(&of_embedded).start()).await?;
         Ok(Self {
-            colony: daemon.colony()?,
+            client: daemon.admin_client()?,
             daemon,
             node: Arc::new(embedded.node.clone()),
             embedded,
@@ -147,47 +147,47 @@ impl Pair {
     }
 
     /// Returns the path by which a job on `host` refers to its documents.
-    fn documents(&self, host: Host) -> PathBuf {
+    fn documents(&self, host: BenchHost) -> PathBuf {
         match host {
-            Host::Daemon => PathBuf::from(DOCUMENTS),
-            Host::Embedded => self.folder.path().join(DOCUMENTS),
+            BenchHost::Daemon => PathBuf::from(DOCUMENTS),
+            BenchHost::Embedded => self.folder.path().join(DOCUMENTS),
         }
     }
 
     /// Runs a job, and waits only for its end.
-    fn run(&self, host: Host, spec: JobSpec) -> BoxFuture<'static, Result<(), UserError>> {
+    fn run(&self, host: BenchHost, spec: JobSpec) -> BoxFuture<'static, Result<(), UserError>> {
         match host {
-            Host::Daemon => {
-                let colony = self.colony.clone();
-                self.server.beside(async move {
+            BenchHost::Daemon => {
+                let colony = self.client.clone();
+                self.server.run_on_thread(async move {
                     let job_id = submit(&colony, spec).await?;
-                    demand_success(end_of(&colony, job_id).await?)
+                    require_success(wait_for_end(&colony, job_id).await?)
                 })
             }
-            Host::Embedded => Box::pin(carry_out(Arc::clone(&self.node), spec)),
+            BenchHost::Embedded => Box::pin(run_to_end(Arc::clone(&self.node), spec)),
         }
     }
 
     /// Waits until the query tables of all jobs are written, since that is part of the jobs' cost.
-    async fn settle(&self, host: Host) -> Result<(), UserError> {
+    async fn settle(&self, host: BenchHost) -> Result<(), UserError> {
         let newest = JobFilter {
             rows_max: 1,
             ..JobFilter::default()
         };
         match host {
-            Host::Daemon => drop(self.colony.jobs.list(newest).await?),
-            Host::Embedded => drop(self.embedded.store.jobs(newest).await?),
+            BenchHost::Daemon => drop(self.client.jobs.list(newest).await?),
+            BenchHost::Embedded => drop(self.embedded.store.jobs(newest).await?),
         }
         Ok(())
     }
 
     /// Takes a snapshot of both processes' CPU time.
     fn cpu_times(&self) -> CpuTimes {
-        CpuTimes::beside(&self.daemon.process())
+        CpuTimes::capture(&self.daemon.pid())
     }
 
     async fn stop(self) -> Result<(), UserError> {
-        self.daemon.end().await?;
+        self.daemon.kill().await?;
         self.embedded.close().await
     }
 }
@@ -206,7 +206,7 @@ fn config(options: &ServeOptions, server: &ChatServer) -> serde_json::Value {
             "listen": "127.0.0.1:0",
             "jobs_max": options.agents + 1,
             "agents_max": options.agents,
-            "connections_max": options.agents + options.watchers + FURTHER_CONNECTIONS,
+            "connections_max": options.agents + options.watchers + EXTRA_CONNECTIONS,
             // One key makes all requests.
             "requests_per_second_max": 1_000_000,
             "folders": { DOCUMENTS: DOCUMENTS },

@@ -2,7 +2,7 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Structure};
-use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::sources::{Document, DocumentListing, InputSources, LocatedQuote, SourceError};
 
 /// A source of identical one-sentence documents.
 pub(super) struct SyntheticSources {
@@ -11,8 +11,8 @@ pub(super) struct SyntheticSources {
 
 const TEXT: &str = "An ant that waits costs nothing.";
 
-impl Sources for SyntheticSources {
-    fn list(&self) -> Result<Listing, SourceError> {
+impl InputSources for SyntheticSources {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
         let documents = (0..self.documents).map(|index| Document {
             path: format!("folder/document-{index:06}.txt"),
             digest: Digest::of(TEXT.as_bytes()),
@@ -22,7 +22,7 @@ impl Sources for SyntheticSources {
             cuts: Vec::new(),
             extracted: None,
         });
-        Ok(Listing {
+        Ok(DocumentListing {
             documents: documents.collect(),
             skipped: Vec::new(),
         })

@@ -4,26 +4,29 @@ use super::*;
 
 #[test]
 fn a_spread_is_ordered() {
-    let spread = Spread::of(vec![3.0, 1.0, 2.0]);
+    let spread = SampleSpread::of(vec![3.0, 1.0, 2.0]);
     assert!(
         spread
-            == Spread {
+            == SampleSpread {
                 min: 1.0,
                 median: 2.0,
                 max: 3.0
             },
         "{spread:?}"
     );
-    assert!(Spread::of(Vec::new()).median.abs() < f64::EPSILON);
+    assert!(SampleSpread::of(Vec::new()).median.abs() < f64::EPSILON);
 }
 
 #[test]
-fn a_middle_is_known_as_well_as_its_values_agree() {
+fn median_interval_excludes_outliers_given_enough_samples() {
     let check = |count: u32, [low, median, high]: [f64; 3]| {
         // One of them lies far off, as a measurement does on a busy machine.
         let values = [1e6].into_iter().chain((1..count).map(f64::from));
-        let middle = Middle::of(values.take(count as usize).collect());
-        assert!(middle == Middle { low, median, high }, "{count}: {middle:?}");
+        let middle = MedianEstimate::of(values.take(count as usize).collect());
+        assert!(
+            middle == MedianEstimate { low, median, high },
+            "{count}: {middle:?}"
+        );
     };
     check(0, [0.0; 3]);
     check(3, [1.0, 2.0, 1e6]);
@@ -32,10 +35,10 @@ fn a_middle_is_known_as_well_as_its_values_agree() {
 }
 
 #[test]
-fn a_scrape_is_read_by_the_whole_name() {
+fn scraping_matches_the_whole_metric_name() {
     let scrape = "# HELP a_count x\na_count_more 7\na_count 42\n";
-    assert_eq!(scraped(scrape, "a_count"), Some(42.0));
-    assert_eq!(scraped(scrape, "a"), None);
+    assert_eq!(scraped_value(scrape, "a_count"), Some(42.0));
+    assert_eq!(scraped_value(scrape, "a"), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,8 @@ use crate::view::call::tests::refund;
 #[test]
 fn an_approver_learns_what_happens_next() {
     let check = |state, answered: u8, expected: &str| {
-        let answer = CallAnswer::Approval(ApprovalId::from_bytes([answered; 16]), Verdict::Approve);
-        let outcome = answer.outcome(&refund(state).row, &Call::default());
+        let answer = CallAnswer::Approval(ApprovalId::from_bytes([answered; 16]), ApprovalVerdict::Approve);
+        let outcome = answer.describe_outcome(&refund(state).row, &CliInvocation::default());
         assert!(outcome.contains(expected), "{outcome}");
     };
     let current = ApprovalId::from_bytes([3; 16]);

@@ -3,18 +3,18 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, ToolCallId};
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::ports::calls::CallView;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
 use crate::call_answer::CallAnswer;
-use crate::commands::{Common, calls};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, calls};
+use crate::console::{CommandFailure, Console};
 use crate::edit::{self, Assignment};
-use crate::view::{self, exact};
-use crate::{tables, words};
+use crate::view::{self, escape};
+use crate::{display, tables};
 
 pub(super) mod bulk;
 
@@ -67,15 +67,15 @@ pub enum ApprovalCommand {
 }
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: ApprovalCommand,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     match command {
         ApprovalCommand::List { job, all } => {
             let state = (!all).then_some(CallState::Waiting);
             let calls = calls::list(common, job.as_deref(), state, |row| row.approval.is_some())?;
-            list(&calls, console)
+            print_list(&calls, console)
         }
         ApprovalCommand::Show { id } => calls::show(common, &id, ApprovalId::PREFIX, console),
         ApprovalCommand::Approve { id, args, set } => {
@@ -83,20 +83,22 @@ pub(super) fn perform(
             let verdict = |view: &CallView| {
                 let mut arguments = replaced.unwrap_or_else(|| view.arguments.clone());
                 set.iter().try_for_each(|set| set.apply(&mut arguments))?;
-                Ok(edit::approval_of(&arguments, &view.arguments))
+                Ok(edit::approval_verdict(&arguments, &view.arguments))
             };
             answer(common, &id, verdict, console)
         }
-        ApprovalCommand::Deny { id, because } => answer(common, &id, |_| Ok(Verdict::Deny(because)), console),
+        ApprovalCommand::Deny { id, because } => {
+            answer(common, &id, |_| Ok(ApprovalVerdict::Deny(because)), console)
+        }
     }
 }
 
 fn answer(
-    common: &Common,
+    common: &GlobalOptions,
     id: &str,
-    verdict: impl FnOnce(&CallView) -> Result<Verdict, UserError>,
+    verdict: impl FnOnce(&CallView) -> Result<ApprovalVerdict, UserError>,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let answer_to = |view: &CallView| {
         // A call keeps its ID when it is edited, so that ID does not identify what the approver has seen.
         let approval = view.row.approval.as_ref();
@@ -110,7 +112,7 @@ fn answer(
     calls::answer(common, id, ApprovalId::PREFIX, answer_to, console)
 }
 
-fn list(calls: &[CallView], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(calls: &[CallView], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "approvals": calls }))?;
         return Ok(0);
@@ -133,11 +135,11 @@ fn list(calls: &[CallView], console: &mut Console) -> Result<u8, Failure> {
             row.job_id.to_string(),
             row.state.to_string(),
             view::call::tally(approval),
-            words::moment(approval.terms.expires_at),
-            exact::line(&row.tool),
-            exact::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
+            display::moment(approval.terms.expires_at),
+            escape::line(&row.tool),
+            escape::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }

@@ -9,32 +9,32 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::artifact::Review;
-use anthill_contracts::job::extracted;
-use anthill_contracts::job::posted::{Cursor, Posted};
+use anthill_contracts::job::extracted_text;
+use anthill_contracts::job::posted_versions::{JournalCursor, PostedVersion};
 use anthill_contracts::job::run::JobUpdate;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{ALL_ROWS, ArtifactRow, TaskRow};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 
-use crate::commands::{ArtifactCommand, Common, prefix};
-use crate::console::{Console, Failure};
-use crate::view::older_names;
-use crate::{blocking, connect, tables, words};
+use crate::commands::{ArtifactCommand, GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::view::legacy_fields;
+use crate::{blocking, connect, display, tables};
 
 /// Unchanged lines shown around a change in a diff.
 const CONTEXT_LINES: usize = 3;
 
 /// A job and the service through which its blobs are read.
-type Job<'a> = (&'a dyn JobReads, JobId);
+type JobSource<'a> = (&'a dyn JobReads, JobId);
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: ArtifactCommand,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let found = connect::jobs(&setting).await?;
         let jobs = &*found;
@@ -45,8 +45,8 @@ pub(super) fn perform(
                 artifact,
                 version,
             } => {
-                let (maker, versions) = versions_of(jobs, &job, &artifact).await?;
-                show((jobs, maker), pick(&versions, version)?, console).await
+                let (maker, versions) = find_versions(jobs, &job, &artifact).await?;
+                show((jobs, maker), select_version(&versions, version)?, console).await
             }
             ArtifactCommand::Follow { job, after } => {
                 let job_id = prefix::job(jobs, &job).await?;
@@ -58,9 +58,9 @@ pub(super) fn perform(
                 from,
                 to,
             } => {
-                let (maker, versions) = versions_of(jobs, &job, &artifact).await?;
-                let newer = pick(&versions, to)?;
-                let older = pick(
+                let (maker, versions) = find_versions(jobs, &job, &artifact).await?;
+                let newer = select_version(&versions, to)?;
+                let older = select_version(
                     &versions,
                     Some(from.unwrap_or(newer.version.version.saturating_sub(1))),
                 )?;
@@ -71,7 +71,7 @@ pub(super) fn perform(
 }
 
 /// An artifact version, with details of the task that owns it.
-struct HeldVersion {
+struct ListedVersion {
     row: ArtifactRow,
     /// The owning task's plan node.
     node: Option<String>,
@@ -82,8 +82,8 @@ struct HeldVersion {
     proposer: Option<String>,
 }
 
-impl HeldVersion {
-    fn of(row: ArtifactRow, task: Option<&TaskRow>) -> Self {
+impl ListedVersion {
+    fn new(row: ArtifactRow, task: Option<&TaskRow>) -> Self {
         Self {
             row,
             node: task.map(|task| task.node.clone()),
@@ -97,15 +97,21 @@ impl HeldVersion {
 
     /// Summarizes the reviews. A version that came from a proposal was reviewed as that proposal, so its proposer is
     /// named instead.
-    fn reviewed(&self) -> String {
+    fn review_summary(&self) -> String {
         match &self.proposer {
             Some(node) if self.node.is_none() => format!("changed by {node}"),
             Some(node) => format!("proposed by {node}"),
-            None => self.row.reviews.iter().map(verdict).collect::<Vec<_>>().join(" "),
+            None => self
+                .row
+                .reviews
+                .iter()
+                .map(verdict_label)
+                .collect::<Vec<_>>()
+                .join(" "),
         }
     }
 
-    fn value(&self) -> Value {
+    fn to_json(&self) -> Value {
         let mut value = json!(self.row);
         value["node"] = json!(self.node);
         value["item"] = json!(self.item);
@@ -115,21 +121,21 @@ impl HeldVersion {
 }
 
 /// Returns the versions that a job's tasks posted, followed by those reused from earlier jobs.
-async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Failure> {
+async fn all_versions(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<ListedVersion>, CommandFailure> {
     let tasks = jobs.tasks(job_id).await?;
     let owners: HashMap<TaskId, &TaskRow> = tasks.iter().map(|task| (task.task_id, task)).collect();
     let posted = jobs.artifacts(job_id).await?.into_iter();
-    let mut versions: Vec<HeldVersion> = posted
+    let mut versions: Vec<ListedVersion> = posted
         .map(|row| {
             let task = owners.get(&row.version.owner).copied();
             let change = row.version.change.as_ref();
             let by = change.filter(|change| change.by != row.version.owner);
             let proposer = by.and_then(|change| owners.get(&change.by));
-            HeldVersion {
+            ListedVersion {
                 // Posted by this job, even if the task reused earlier work before it was redone.
                 reused_from: None,
                 proposer: proposer.map(|task| task.node.clone()),
-                ..HeldVersion::of(row, task)
+                ..ListedVersion::new(row, task)
             }
         })
         .collect();
@@ -137,20 +143,27 @@ async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Fa
     for task in &tasks {
         let Some(reuse) = &task.reused else { continue };
         if let Entry::Vacant(unread) = earlier.entry(reuse.job_id) {
-            unread.insert(made_in(jobs, reuse.job_id).await?);
+            unread.insert(versions_by_task(jobs, reuse.job_id).await?);
         }
         let made = earlier[&reuse.job_id].get(&reuse.task_id);
         let made = made.map_or(&[][..], Vec::as_slice);
         // Later versions by the original task were not reused.
         let taken = made.iter().rposition(|row| Some(row.version.body) == task.output);
         let taken = taken.map_or(&[][..], |last| &made[..=last]);
-        versions.extend(taken.iter().map(|row| HeldVersion::of(row.clone(), Some(task))));
+        versions.extend(
+            taken
+                .iter()
+                .map(|row| ListedVersion::new(row.clone(), Some(task))),
+        );
     }
     Ok(versions)
 }
 
 /// Returns an earlier job's artifact versions by task. Empty if the caller can no longer find that job.
-async fn made_in(jobs: &dyn JobReads, job_id: JobId) -> Result<HashMap<TaskId, Vec<ArtifactRow>>, Failure> {
+async fn versions_by_task(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+) -> Result<HashMap<TaskId, Vec<ArtifactRow>>, CommandFailure> {
     let rows = match jobs.artifacts(job_id).await {
         Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Vec::new(),
         rows => rows?,
@@ -164,13 +177,13 @@ async fn made_in(jobs: &dyn JobReads, job_id: JobId) -> Result<HashMap<TaskId, V
 
 /// Returns the versions of the artifact that `artifact` identifies, and the job that produced them. Only that job is
 /// guaranteed to reference all their blobs.
-async fn versions_of(
+async fn find_versions(
     jobs: &dyn JobReads,
     job: &str,
     artifact: &str,
-) -> Result<(JobId, Vec<ArtifactRow>), Failure> {
+) -> Result<(JobId, Vec<ArtifactRow>), CommandFailure> {
     let job_id = prefix::job(jobs, job).await?;
-    let all = held(jobs, job_id).await?;
+    let all = all_versions(jobs, job_id).await?;
     let rows: Vec<ArtifactRow> = all.iter().map(|held| held.row.clone()).collect();
     let versions = prefix::artifact(&rows, artifact)?;
     let owner = versions[0].version.owner;
@@ -179,11 +192,11 @@ async fn versions_of(
     Ok((maker, versions.into_iter().cloned().collect()))
 }
 
-async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u8, Failure> {
-    let versions = held(jobs, prefix::job(jobs, job).await?).await?;
+async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u8, CommandFailure> {
+    let versions = all_versions(jobs, prefix::job(jobs, job).await?).await?;
     if console.is_json() {
-        let rows: Vec<Value> = versions.iter().map(HeldVersion::value).collect();
-        console.document(&older_names::with(json!({ "artifacts": rows })))?;
+        let rows: Vec<Value> = versions.iter().map(ListedVersion::to_json).collect();
+        console.document(&legacy_fields::with_legacy_fields(json!({ "artifacts": rows })))?;
         return Ok(0);
     }
     let mut table = tables::table([
@@ -204,31 +217,33 @@ async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u
         table.add_row([
             version.artifact_id.to_string(),
             held.node.clone().unwrap_or_default(),
-            words::name(&version.name).into_owned(),
-            words::name(held.item.as_deref().unwrap_or_default()).into_owned(),
+            display::sanitize_line(&version.name).into_owned(),
+            display::sanitize_line(held.item.as_deref().unwrap_or_default()).into_owned(),
             version.version.to_string(),
-            words::count(version.bytes),
+            display::count(version.bytes),
             version.contract.clone(),
             version.model.clone(),
             format!("{:?}", version.trust).to_lowercase(),
-            held.reviewed(),
+            held.review_summary(),
             held.reused_from.map_or_else(String::new, |job| job.to_string()),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     for held in &versions {
-        tell_refusals(held, console)?;
+        print_rejections(held, console)?;
     }
     Ok(0)
 }
 
 /// Prints the reasons for each rejection of a version.
-fn tell_refusals(held: &HeldVersion, console: &mut Console) -> Result<(), Failure> {
+fn print_rejections(held: &ListedVersion, console: &mut Console) -> Result<(), CommandFailure> {
     let version = &held.row.version;
     let refused = held.row.reviews.iter().filter(|review| !review.accepted());
     for review in refused {
         let item = held.item.as_deref();
-        let item = item.map_or_else(String::new, |item| format!(" of {}", words::name(item)));
+        let item = item.map_or_else(String::new, |item| {
+            format!(" of {}", display::sanitize_line(item))
+        });
         let because: Vec<&str> = review
             .violations
             .iter()
@@ -238,14 +253,18 @@ fn tell_refusals(held: &HeldVersion, console: &mut Console) -> Result<(), Failur
             "{} version {}{item} was rejected: {}",
             version.name,
             version.version,
-            words::shortened(&because.join("; "), 400)
+            display::shortened(&because.join("; "), 400)
         ))?;
     }
     Ok(())
 }
 
 /// Prints the versions posted after a cursor, until the job's run ends.
-async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -> Result<u8, Failure> {
+async fn follow(
+    (jobs, job_id): JobSource<'_>,
+    after: JournalCursor,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let mut updates = jobs.watch(job_id, after.frame.max(1)).await?;
     let mut labels = HashMap::new();
     while let Some(update) = updates.next().await {
@@ -254,7 +273,7 @@ async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -
             JobUpdate::Live { .. } | JobUpdate::Delayed { .. } => continue,
             JobUpdate::Ended(_) => break,
         };
-        for posted in Posted::all_in(&frame).filter(|posted| posted.cursor > after) {
+        for posted in PostedVersion::all_in(&frame).filter(|posted| posted.cursor > after) {
             let owner = posted.version.owner;
             if !labels.contains_key(&owner) {
                 // Tasks are append-only, so fetch only the new ones.
@@ -270,19 +289,21 @@ async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -
 }
 
 async fn print_posted(
-    (jobs, job_id): Job<'_>,
-    posted: &Posted,
+    (jobs, job_id): JobSource<'_>,
+    posted: &PostedVersion,
     item: Option<String>,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let cursor = posted.cursor.to_string();
     let version = &posted.version;
     if console.is_json() {
         let body = body_value(&jobs.body(job_id, version.body).await?);
         return console.object(&json!({ "cursor": cursor, "version": version, "item": item, "body": body }));
     }
-    let item = item.map_or_else(String::new, |item| format!(" of {}", words::name(&item)));
-    let bytes = words::counted(version.bytes, "byte");
+    let item = item.map_or_else(String::new, |item| {
+        format!(" of {}", display::sanitize_line(&item))
+    });
+    let bytes = display::counted(version.bytes, "byte");
     let change = version.change.as_ref();
     let is_proposal = change.is_some_and(|change| change.by == version.owner);
     let what = if is_proposal { "proposed " } else { "" };
@@ -292,7 +313,7 @@ async fn print_posted(
     ))
 }
 
-fn verdict(review: &Review) -> String {
+fn verdict_label(review: &Review) -> String {
     if review.accepted() {
         return "accepted".to_owned();
     }
@@ -305,7 +326,7 @@ fn verdict(review: &Review) -> String {
     format!("rejected:{}", reasons.join(","))
 }
 
-fn pick(versions: &[ArtifactRow], wanted: Option<u32>) -> Result<&ArtifactRow, Failure> {
+fn select_version(versions: &[ArtifactRow], wanted: Option<u32>) -> Result<&ArtifactRow, CommandFailure> {
     let found = match wanted {
         Some(number) => versions.iter().find(|row| row.version.version == number),
         None => versions.iter().max_by_key(|row| row.version.version),
@@ -329,18 +350,24 @@ fn pick(versions: &[ArtifactRow], wanted: Option<u32>) -> Result<&ArtifactRow, F
     })
 }
 
-async fn show((jobs, job_id): Job<'_>, row: &ArtifactRow, console: &mut Console) -> Result<u8, Failure> {
+async fn show(
+    (jobs, job_id): JobSource<'_>,
+    row: &ArtifactRow,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let body = jobs.body(job_id, row.version.body).await?;
     // Citations are byte offsets into the extracted text, so programs must get it unchanged.
-    let is_exact = row.version.contract == extracted::CONTRACT;
+    let is_exact = row.version.contract == extracted_text::CONTRACT;
     if console.is_json() {
         let text = || String::from_utf8_lossy(body.bytes()).into();
         let body = if is_exact { text() } else { body_value(&body) };
-        console.document(&older_names::with(json!({ "artifact": row, "body": body })))?;
+        console.document(&legacy_fields::with_legacy_fields(
+            json!({ "artifact": row, "body": body }),
+        ))?;
     } else if is_exact && !io::stdout().is_terminal() {
         console.bytes(body.bytes())?;
     } else {
-        console.line(readable(&body).trim_end())?;
+        console.line(pretty_text(&body).trim_end())?;
     }
     Ok(0)
 }
@@ -352,7 +379,7 @@ fn body_value(body: &Blob) -> Value {
 }
 
 /// Formats a blob for reading and for line diffs. JSON is pretty-printed.
-fn readable(body: &Blob) -> String {
+fn pretty_text(body: &Blob) -> String {
     serde_json::from_slice::<Value>(body.bytes())
         .and_then(|value| serde_json::to_string_pretty(&value))
         .map_or_else(
@@ -362,13 +389,13 @@ fn readable(body: &Blob) -> String {
 }
 
 async fn diff(
-    (jobs, job_id): Job<'_>,
+    (jobs, job_id): JobSource<'_>,
     pair: [&ArtifactRow; 2],
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let [older, newer] = pair;
-    let before = readable(&jobs.body(job_id, older.version.body).await?);
-    let after = readable(&jobs.body(job_id, newer.version.body).await?);
+    let before = pretty_text(&jobs.body(job_id, older.version.body).await?);
+    let after = pretty_text(&jobs.body(job_id, newer.version.body).await?);
     let diff = TextDiff::from_lines(&before, &after);
     let names = pair.map(|row| format!("{} version {}", row.version.name, row.version.version));
     if console.is_json() {

@@ -8,23 +8,23 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::StoreError;
 use serde_json::json;
 
-use crate::commands::{Common, prefix};
-use crate::console::{Console, Failure};
-use crate::{blocking, boot, connect, tables, words};
+use crate::commands::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, boot, connect, display, tables};
 
 pub use calls::CallsArguments;
 
 /// Lists at most `limit` audit log entries, with numbers below `before` if it is given.
 pub(super) fn list(
-    common: &Common,
+    common: &GlobalOptions,
     before: Option<u64>,
     limit: usize,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let dir = &setting.config.data.dir;
     let entries = blocking::block_on(async {
-        match connect::server(&setting, None).await? {
+        match connect::daemon_services(&setting, None).await? {
             Some(colony) => Ok(colony.upkeep.audit(before, limit).await?),
             None if dir.is_dir() => Ok(boot::open_control(dir)?.trail(None, before, limit).await?),
             // A read-only command must not create the data directory.
@@ -43,21 +43,25 @@ pub(super) fn list(
         let tenant = entry.tenant.as_ref();
         table.add_row([
             entry.number.to_string(),
-            words::moment(entry.at),
+            display::moment(entry.at),
             tenant.map_or_else(|| "all".to_owned(), ToString::to_string),
-            words::name(&entry.by).into_owned(),
-            words::name(&entry.command).into_owned(),
-            words::name(&entry.object).into_owned(),
-            words::name(&entry.outcome).into_owned(),
+            display::sanitize_line(&entry.by).into_owned(),
+            display::sanitize_line(&entry.command).into_owned(),
+            display::sanitize_line(&entry.object).into_owned(),
+            display::sanitize_line(&entry.outcome).into_owned(),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
 /// Verifies the hash chain of one job or of all jobs. Any corruption is an error.
-pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn verify(
+    common: &GlobalOptions,
+    job: Option<&str>,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = match job {
@@ -65,7 +69,7 @@ pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) 
             None => None,
         };
         let mut report = jobs.verify(job_id).await?;
-        if job_id.is_none() && connect::server(&setting, None).await?.is_none() {
+        if job_id.is_none() && connect::daemon_services(&setting, None).await?.is_none() {
             report.trail = boot::verify_trail(&setting.config)?;
         }
         if console.is_json() {
@@ -73,13 +77,13 @@ pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) 
         } else {
             console.line(format!(
                 "{} in {}, {} and {} checked",
-                words::counted(report.frames, "frame"),
-                words::counted(report.jobs, "job"),
-                words::counted(report.events, "event"),
-                words::counted(report.blobs, "body").replace("bodys", "bodies"),
+                display::counted(report.frames, "frame"),
+                display::counted(report.jobs, "job"),
+                display::counted(report.events, "event"),
+                display::counted(report.blobs, "body").replace("bodys", "bodies"),
             ))?;
             if let Some(trail) = &report.trail {
-                let entries = words::counted(trail.entries, "entry").replace("entrys", "entries");
+                let entries = display::counted(trail.entries, "entry").replace("entrys", "entries");
                 let head = trail
                     .head
                     .map_or_else(String::new, |head| format!(", head {head}"));
@@ -87,21 +91,21 @@ pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) 
                 trail
                     .flaws
                     .iter()
-                    .try_for_each(|flaw| console.line(format!("  {}", words::name(flaw))))?;
+                    .try_for_each(|flaw| console.line(format!("  {}", display::sanitize_line(flaw))))?;
             }
         }
         let trail_flaws = report.trail.map(|trail| trail.flaws).unwrap_or_default();
         match report.flaws.first() {
             None if trail_flaws.is_empty() => Ok(0),
             None => {
-                let count = words::counted(trail_flaws.len() as u64, "error");
+                let count = display::counted(trail_flaws.len() as u64, "error");
                 let message = format!("{count} in the audit log, first: {}", trail_flaws[0]);
                 Err(UserError::new(&codes::DATA_CORRUPT, message).into())
             }
             Some(flaw) => {
                 let message = format!(
                     "{}, first: job {} frame {}: {}",
-                    words::counted(report.flaws.len() as u64, "error"),
+                    display::counted(report.flaws.len() as u64, "error"),
                     flaw.job_id,
                     flaw.seq,
                     flaw.detail

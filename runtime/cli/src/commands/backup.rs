@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_store::backup::{self, Existing, Manifest, Restore, Unpacked, Written};
+use anthill_store::backup::{self, BackupManifest, CreatedBackup, OverwritePolicy, Restore, UnpackedBackup};
 use clap::Args;
 use serde::Serialize;
 
-use crate::commands::Common;
+use crate::commands::GlobalOptions;
 use crate::config::ClusterConfig;
-use crate::console::{Console, Failure};
-use crate::services::backup::{Rollback, is_of_fleet};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::services::backup::{RestoreRollback, is_fleet_backup};
 use crate::services::holds::hold_restored;
-use crate::setting::Setting;
-use crate::{blocking, boot, notices, words};
+use crate::{blocking, boot, display, notices};
 
 mod report;
 
@@ -51,34 +51,34 @@ pub struct RestoreArguments {
 struct BackupReport<'a> {
     file: String,
     #[serde(flatten)]
-    written: &'a Written,
+    written: &'a CreatedBackup,
 }
 
 /// The result of `anthill restore`.
 #[derive(Serialize)]
 struct RestoreReport {
     file: String,
-    backup: Manifest,
+    backup: BackupManifest,
     data_dir: String,
     /// False after a dry run, or if the restore was rejected.
     restored: bool,
     /// The directory with the replaced data.
     replaced: Option<String>,
     /// `None` if there was no data to compare with.
-    rollback: Option<Rollback>,
+    rollback: Option<RestoreRollback>,
     warnings: Vec<String>,
 }
 
 pub(super) fn backup(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &BackupArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = single(common, "backup")?;
+) -> Result<u8, CommandFailure> {
+    let setting = load_standalone_settings(common, "backup")?;
     let existing = if arguments.replace {
-        Existing::Replace
+        OverwritePolicy::Replace
     } else {
-        Existing::Refuse
+        OverwritePolicy::Refuse
     };
     let dir = &setting.config.data.dir;
     let now = boot::clock().now();
@@ -91,17 +91,17 @@ pub(super) fn backup(
     }
     console.line(format!(
         "backed up {} to {} and verified it: {}, {}",
-        words::name(&written.manifest.data_dir),
-        words::name(&file),
-        words::counted(written.manifest.jobs, "job"),
-        words::bytes(written.bytes)
+        display::sanitize_line(&written.manifest.data_dir),
+        display::sanitize_line(&file),
+        display::counted(written.manifest.jobs, "job"),
+        display::bytes(written.bytes)
     ))?;
     for (what, names) in [
         ("left out, because anthill did not create them", &written.skipped),
         ("already missing from the data directory", &written.missing),
     ] {
         if !names.is_empty() {
-            console.line(format!("{what}: {}", words::name(&names.join(", "))))?;
+            console.line(format!("{what}: {}", display::sanitize_line(&names.join(", "))))?;
         }
     }
     Ok(0)
@@ -109,10 +109,10 @@ pub(super) fn backup(
 
 /// Verifies a backup, reports what it rolls back, and restores it unless this is a dry run.
 pub(super) fn restore(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &RestoreArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let Some(file) = &arguments.file else {
         return hold_database(common, console);
     };
@@ -120,18 +120,18 @@ pub(super) fn restore(
         let message = "FILE is restored to a data directory, but ANTHILL_STORE names a database: unset it, or omit FILE";
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    let setting = single(common, "restore")?;
+    let setting = load_standalone_settings(common, "restore")?;
     let dir = &setting.config.data.dir;
     blocking::block_on(async {
         if arguments.dry_run {
-            let unpacked = Unpacked::open(file, &std::env::temp_dir())?;
-            return show(&RestoreReport::of(file, &unpacked, dir).await, &setting, console);
+            let unpacked = UnpackedBackup::open(file, &std::env::temp_dir())?;
+            return print_report(&RestoreReport::new(file, &unpacked, dir).await, &setting, console);
         }
         let restore = Restore::prepare(file, dir)?;
-        let mut report = RestoreReport::of(file, restore.unpacked(), dir).await;
+        let mut report = RestoreReport::new(file, restore.unpacked(), dir).await;
         if restore.replaces_data() && !arguments.replace {
             if !console.is_json() {
-                show(&report, &setting, console)?;
+                print_report(&report, &setting, console)?;
             }
             let message = format!("the data directory `{}` already has data", dir.display());
             return Err(UserError::new(&codes::REPLACE_REQUIRED, message).into());
@@ -142,24 +142,24 @@ pub(super) fn restore(
             config.data.dir = restore.unpacked().path();
             config.cluster.store = None;
             hold_restored(&config, boot::clock().now()).await?;
-            report.warnings.push(HELD.to_owned());
+            report.warnings.push(HELD_WARNING.to_owned());
         }
         let replaced = restore.commit(boot::clock().now())?;
         report.restored = true;
         report.replaced = replaced.map(|aside| aside.display().to_string());
-        show(&report, &setting, console)
+        print_report(&report, &setting, console)
     })
 }
 
-const HELD: &str = "writes and triggers are held until `anthill resume effects` and `anthill resume triggers`; \
+const HELD_WARNING: &str = "writes and triggers are held until `anthill resume effects` and `anthill resume triggers`; \
                     each later write of a restored job then waits in `anthill approval list`";
 
-const LOST: &str = "everything since the backup is lost, including spending, revocations of keys, nodes and lessons, and \
+const LOST_WARNING: &str = "everything since the backup is lost, including spending, revocations of keys, nodes and lessons, and \
                     erasures: repeat these, and lower the budgets for the current period";
 
 /// Holds writes and triggers in a cluster's restored database.
-fn hold_database(common: &Common, console: &mut Console) -> Result<u8, Failure> {
-    let mut config = common.begin(None)?.config;
+fn hold_database(common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFailure> {
+    let mut config = common.load_settings(None)?.config;
     let missing = || {
         UserError::new(
             &codes::USAGE,
@@ -171,22 +171,24 @@ fn hold_database(common: &Common, console: &mut Console) -> Result<u8, Failure> 
     config.cluster.store = Some(url);
     blocking::block_on(async { Ok(hold_restored(&config, boot::clock().now()).await?) })?;
     if console.is_json() {
-        console.document(&serde_json::json!({ "database": database, "warnings": [HELD, LOST] }))?;
+        console.document(
+            &serde_json::json!({ "database": database, "warnings": [HELD_WARNING, LOST_WARNING] }),
+        )?;
     } else {
-        console.line(format!("marked {database} as restored: {HELD}"))?;
-        console.line(format!("warning: {LOST}"))?;
+        console.line(format!("marked {database} as restored: {HELD_WARNING}"))?;
+        console.line(format!("warning: {LOST_WARNING}"))?;
     }
     Ok(0)
 }
 
 impl RestoreReport {
-    async fn of(file: &Path, unpacked: &Unpacked, dir: &Path) -> Self {
+    async fn new(file: &Path, unpacked: &UnpackedBackup, dir: &Path) -> Self {
         let manifest = unpacked.manifest();
-        let rollback = Rollback::of(unpacked, dir, &boot::clock()).await;
+        let rollback = RestoreRollback::compute(unpacked, dir, &boot::clock()).await;
         let warnings = [
-            report::unknown_changes(manifest, rollback.as_ref()),
-            report::resuming_jobs(manifest),
-            is_of_fleet(unpacked).then(|| report::FLEET_NODE.to_owned()),
+            report::unknown_changes_warning(manifest, rollback.as_ref()),
+            report::resuming_jobs_warning(manifest),
+            is_fleet_backup(unpacked).then(|| report::FLEET_NODE_WARNING.to_owned()),
         ];
         Self {
             file: file.display().to_string(),
@@ -200,17 +202,21 @@ impl RestoreReport {
     }
 }
 
-fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+fn print_report(
+    report: &RestoreReport,
+    setting: &CommandContext,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(report)?;
         return Ok(0);
     }
     console.line(format!(
         "verified {}: {}, backed up at {} UTC by version {}",
-        words::name(&report.file),
-        words::counted(report.backup.jobs, "job"),
-        words::moment(report.backup.created_at),
-        words::name(&report.backup.version)
+        display::sanitize_line(&report.file),
+        display::counted(report.backup.jobs, "job"),
+        display::moment(report.backup.created_at),
+        display::sanitize_line(&report.backup.version)
     ))?;
     let verb = if report.restored {
         "rolled back"
@@ -218,7 +224,7 @@ fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Res
         "would roll back"
     };
     if let Some(rollback) = &report.rollback {
-        let lines = report::changes(rollback, &setting.call);
+        let lines = report::rollback_lines(rollback, &setting.call);
         if !lines.is_empty() {
             console.line(format!("{verb}:"))?;
         } else if report::is_complete(rollback) {
@@ -227,21 +233,30 @@ fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Res
         lines.iter().try_for_each(|line| console.line(line))?;
     }
     for warning in &report.warnings {
-        console.line(format!("warning: {}", words::name(&setting.call.text(warning))))?;
+        console.line(format!(
+            "warning: {}",
+            display::sanitize_line(&setting.call.text(warning))
+        ))?;
     }
     console.line("if you have erased data since the backup, it returns with a restore: erase it again")?;
-    let dir = words::name(&report.data_dir);
+    let dir = display::sanitize_line(&report.data_dir);
     console.line(match (report.restored, &report.replaced) {
         (false, _) => format!("{dir} was not changed"),
         (true, None) => format!("restored {dir}"),
-        (true, Some(aside)) => format!("restored {dir}; the replaced data is in {}", words::name(aside)),
+        (true, Some(aside)) => format!(
+            "restored {dir}; the replaced data is in {}",
+            display::sanitize_line(aside)
+        ),
     })?;
     Ok(0)
 }
 
 /// Loads the settings of a command that never uses a daemon. A typed `--server` has already been rejected.
-pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn load_local_settings(
+    common: &GlobalOptions,
+    command: &str,
+) -> Result<CommandContext, CommandFailure> {
+    let setting = common.load_settings(None)?;
     if let Some(server) = &setting.server {
         notices::notice(&format!(
             "`{command}` works on the local data directory `{}`, not on the daemon at {server} (ANTHILL_SERVER)",
@@ -251,9 +266,9 @@ pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> 
     Ok(setting)
 }
 
-/// Like [`local`], but fails on the data directory of a cluster node.
-fn single(common: &Common, command: &str) -> Result<Setting, Failure> {
-    let setting = local(common, command)?;
+/// Like [`load_local_settings`], but fails on the data directory of a cluster node.
+fn load_standalone_settings(common: &GlobalOptions, command: &str) -> Result<CommandContext, CommandFailure> {
+    let setting = load_local_settings(common, command)?;
     if anthill_store::NodeDirectory::is_marked(&setting.config.data.dir) {
         let message =
             format!("`{command}` is for single daemons: use PostgreSQL's own tools on a cluster's database");

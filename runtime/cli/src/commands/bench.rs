@@ -9,29 +9,35 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::bench::{self, BenchOptions, DaemonOptions, ServeOptions};
-use crate::commands::{BenchArguments, BenchCommand, Common, DaemonBenchArguments, EffectsBenchArguments};
-use crate::console::{Console, Failure};
-use crate::signals::Signals;
+use crate::commands::{
+    BenchArguments, BenchCommand, DaemonBenchArguments, EffectsBenchArguments, GlobalOptions,
+};
+use crate::console::{CommandFailure, Console};
+use crate::os_signals::OsSignals;
 use crate::{blocking, tables};
 
 mod lab;
 
 /// The default number of concurrent tasks in one job, a typical number of workers.
-const TASKS_AT_ONCE: u32 = 16;
+const DEFAULT_PARALLEL_TASKS: u32 = 16;
 
 /// The default number of concurrent jobs, enough to share commits.
-const JOBS_AT_ONCE: u32 = 256;
+const DEFAULT_PARALLEL_JOBS: u32 = 256;
 
-const AGENTS: [usize; 2] = [10_000, 100_000];
+const DEFAULT_IDLE_AGENTS: [usize; 2] = [10_000, 100_000];
 
 /// Runs one benchmark and prints its results.
-pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: &BenchCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     match command {
         BenchCommand::Knowledge(arguments) => Err(lab::exec(common, &setting.config, arguments).into()),
         BenchCommand::Fanout(arguments) => {
-            let options = options(arguments, TASKS_AT_ONCE);
-            show(&measured(bench::fanout(&options))?, console)
+            let options = options(arguments, DEFAULT_PARALLEL_TASKS);
+            print_results(&run_bench(bench::fanout(&options))?, console)
         }
         BenchCommand::Chain {
             steps,
@@ -39,98 +45,108 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             parallel,
             dir,
         } => {
-            let options = sized([*steps, *repetitions, *parallel], dir.as_deref());
-            show(&measured(bench::chain(&options))?, console)
+            let options = bench_options([*steps, *repetitions, *parallel], dir.as_deref());
+            print_results(&run_bench(bench::chain(&options))?, console)
         }
         BenchCommand::Agents {
             agents,
             repetitions,
             dir,
         } => {
-            let options = sized([*agents, *repetitions, *agents], dir.as_deref());
-            show(&measured(bench::agents(&options))?, console)
+            let options = bench_options([*agents, *repetitions, *agents], dir.as_deref());
+            print_results(&run_bench(bench::agents(&options))?, console)
         }
         BenchCommand::Lifecycle(arguments) => {
-            let options = options(arguments, JOBS_AT_ONCE);
-            show(&measured(bench::lifecycle(&options))?, console)
+            let options = options(arguments, DEFAULT_PARALLEL_JOBS);
+            print_results(&run_bench(bench::lifecycle(&options))?, console)
         }
         BenchCommand::Programs(arguments) => {
-            let options = options(arguments, TASKS_AT_ONCE);
-            show(&measured(bench::programs(&options))?, console)
+            let options = options(arguments, DEFAULT_PARALLEL_TASKS);
+            print_results(&run_bench(bench::programs(&options))?, console)
         }
-        BenchCommand::Daemon(arguments) => on_daemon(bench::daemon(&daemon_options(arguments)?), console),
+        BenchCommand::Daemon(arguments) => {
+            run_daemon_bench(bench::daemon(&daemon_options(arguments)?), console)
+        }
         BenchCommand::Recall { daemon, rate } => {
-            on_daemon(bench::recall(&daemon_options(daemon)?, *rate), console)
+            run_daemon_bench(bench::recall(&daemon_options(daemon)?, *rate), console)
         }
-        BenchCommand::Mcp(arguments) => on_daemon(bench::mcp(&daemon_options(arguments)?), console),
+        BenchCommand::Mcp(arguments) => run_daemon_bench(bench::mcp(&daemon_options(arguments)?), console),
         BenchCommand::Workspace(arguments) => {
-            on_daemon(bench::workspace(&daemon_options(arguments)?), console)
+            run_daemon_bench(bench::workspace(&daemon_options(arguments)?), console)
         }
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
-                common: options(&arguments.common, TASKS_AT_ONCE),
-                program: program()?,
+                common: options(&arguments.common, DEFAULT_PARALLEL_TASKS),
+                program: current_executable()?,
                 agents: arguments.agents as usize,
                 watchers: arguments.watchers as usize,
                 open_jobs: arguments.open_jobs as usize,
             };
-            show(&measured(until_signal(bench::serve(&options)))?, console)
+            print_results(&run_bench(until_signal(bench::serve(&options)))?, console)
         }
-        BenchCommand::Effects(arguments) => show(&measured(until_signal(effects(arguments)))?, console),
+        BenchCommand::Effects(arguments) => {
+            print_results(&run_bench(until_signal(effects(arguments)))?, console)
+        }
         BenchCommand::Watched { common, agents } => {
-            let options = options(common, TASKS_AT_ONCE);
-            show(&measured(bench::watched(&options, *agents as usize))?, console)
+            let options = options(common, DEFAULT_PARALLEL_TASKS);
+            print_results(&run_bench(bench::watched(&options, *agents as usize))?, console)
         }
         BenchCommand::Gossip { nodes, n, dir } => {
-            let dir = folder(dir.as_deref());
-            let figures = measured(bench::gossip(&dir, *nodes as usize, *n as usize))?;
-            show(&figures, console)
+            let dir = dir_or_current(dir.as_deref());
+            let figures = run_bench(bench::gossip(&dir, *nodes as usize, *n as usize))?;
+            print_results(&figures, console)
         }
         BenchCommand::Idle {
             agents,
             here: true,
             dir,
         } => {
-            let agents = agents.first().map_or(AGENTS[0], |count| *count as usize);
-            console.line(measured(bench::parked(&folder(dir.as_deref()), agents))?)?;
+            let agents = agents
+                .first()
+                .map_or(DEFAULT_IDLE_AGENTS[0], |count| *count as usize);
+            console.line(run_bench(bench::parked(&dir_or_current(dir.as_deref()), agents))?)?;
             Ok(0)
         }
         BenchCommand::Idle { agents, dir, .. } => {
             let counts: Vec<usize> = match agents.as_slice() {
-                [] => AGENTS.to_vec(),
+                [] => DEFAULT_IDLE_AGENTS.to_vec(),
                 given => given.iter().map(|count| *count as usize).collect(),
             };
-            let figures = measured(bench::idle(&program()?, &folder(dir.as_deref()), &counts))?;
-            show(&figures, console)
+            let figures = run_bench(bench::idle(
+                &current_executable()?,
+                &dir_or_current(dir.as_deref()),
+                &counts,
+            ))?;
+            print_results(&figures, console)
         }
     }
 }
 
 /// Runs a benchmark that starts daemons, and prints its results.
-fn on_daemon(
+fn run_daemon_bench(
     work: impl Future<Output = Result<impl Serialize, UserError>>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    show(&measured(until_signal(work))?, console)
+) -> Result<u8, CommandFailure> {
+    print_results(&run_bench(until_signal(work))?, console)
 }
 
 async fn effects(arguments: &EffectsBenchArguments) -> Result<impl Serialize + use<>, UserError> {
-    let options = sized([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref());
-    bench::effects(&options, &program()?, arguments.waiting as usize).await
+    let options = bench_options([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref());
+    bench::effects(&options, &current_executable()?, arguments.waiting as usize).await
 }
 
 /// Returns the path of this executable, for benchmarks that spawn it.
-fn program() -> Result<PathBuf, UserError> {
+fn current_executable() -> Result<PathBuf, UserError> {
     std::env::current_exe().map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-fn measured<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, Failure> {
-    blocking::block_on_all_cores(async { work.await.map_err(Failure::from) })
+fn run_bench<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, CommandFailure> {
+    blocking::block_on_all_cores(async { work.await.map_err(CommandFailure::from) })
 }
 
 /// Drops the benchmark when an OS signal arrives, which kills its daemons and removes their data.
 async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, UserError> {
-    let mut signals = Signals::listen()?;
+    let mut signals = OsSignals::listen()?;
     tokio::select! {
         biased;
         () = signals.next() => Err(UserError::new(&codes::INTERRUPTED, "the benchmark was interrupted")),
@@ -140,7 +156,7 @@ async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Re
 
 fn options(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
     let parallel = arguments.parallel.unwrap_or(at_once);
-    sized(
+    bench_options(
         [arguments.n, arguments.repetitions, parallel],
         arguments.dir.as_deref(),
     )
@@ -156,40 +172,40 @@ fn daemon_options(arguments: &DaemonBenchArguments) -> Result<DaemonOptions, Use
         return Err(UserError::new(&codes::USAGE, message));
     }
     Ok(DaemonOptions {
-        common: sized([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref()),
-        program: arguments.program.clone().map_or_else(program, Ok)?,
+        common: bench_options([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref()),
+        program: arguments.program.clone().map_or_else(current_executable, Ok)?,
         signals: arguments.signals as usize,
         same_scope: arguments.same_scope,
     })
 }
 
-fn sized([n, repetitions, parallel]: [u32; 3], dir: Option<&Path>) -> BenchOptions {
+fn bench_options([n, repetitions, parallel]: [u32; 3], dir: Option<&Path>) -> BenchOptions {
     BenchOptions {
         n: n as usize,
         repetitions: repetitions as usize,
         parallel: parallel as usize,
-        dir: folder(dir),
+        dir: dir_or_current(dir),
     }
 }
 
-fn folder(dir: Option<&Path>) -> PathBuf {
+fn dir_or_current(dir: Option<&Path>) -> PathBuf {
     dir.unwrap_or(Path::new(".")).to_owned()
 }
 
 /// Prints the results as JSON, or as a table of names and values.
-fn show(figures: &impl Serialize, console: &mut Console) -> Result<u8, Failure> {
+fn print_results(figures: &impl Serialize, console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(figures)?;
         return Ok(0);
     }
     let value = serde_json::to_value(figures).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     let mut table = tables::table(["FIGURE", "MEDIAN", "SPREAD"]);
-    rows(&mut table, "", &value);
-    console.line(tables::rows(&table))?;
+    add_rows(&mut table, "", &value);
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
-fn rows(table: &mut Table, name: &str, value: &Value) {
+fn add_rows(table: &mut Table, name: &str, value: &Value) {
     match value {
         Value::Object(fields) => {
             let number = |key: &str| fields.get(key).and_then(Value::as_f64);
@@ -201,10 +217,10 @@ fn rows(table: &mut Table, name: &str, value: &Value) {
                 return;
             }
             for (key, field) in fields {
-                rows(table, key, field);
+                add_rows(table, key, field);
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| rows(table, name, item)),
+        Value::Array(items) => items.iter().for_each(|item| add_rows(table, name, item)),
         Value::Number(number) => {
             let text = number
                 .as_f64()

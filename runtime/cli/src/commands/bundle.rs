@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anthill_bundle::folder::{Flaw, MANIFEST, POLICY, Reading};
+use anthill_bundle::folder::{BundleDiagnostic, MANIFEST, POLICY, ParsedBundle};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleSpec, Run, role_of_tool};
-use anthill_contracts::ports::colony::BundleRow;
+use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleRunner, RoleSpec, role_of_tool};
 use anthill_contracts::ports::program::Program;
+use anthill_contracts::ports::services::BundleRow;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use anthill_contracts::ports::tool::ToolRun;
 use anthill_daemon::policy::{self, Author, PolicyFile};
@@ -19,34 +19,38 @@ use comfy_table::Table;
 use serde::Serialize;
 use serde_json::json;
 
-use self::given::Given;
-use crate::call::Call;
-use crate::commands::{BundleCommand, Common, VersionCommand};
-use crate::console::{Console, Failure};
-use crate::{blocking, boot, bundles, connect, evals, tables, words};
+use self::grants::BundleGrant;
+use crate::commands::{BundleCommand, GlobalOptions, VersionCommand};
+use crate::console::{CommandFailure, Console};
+use crate::invocation::CliInvocation;
+use crate::{blocking, boot, bundles, connect, display, evals, tables};
 
-mod given;
+mod grants;
 mod servers;
 
 /// The number of most recent jobs whose bundles are listed.
 const JOBS_MAX: usize = 1000;
 
-pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: BundleCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     match command {
-        BundleCommand::Check { dir } => check(&dir, &common.call(), console),
-        BundleCommand::Show { bundle } => show(&meant(common, bundle.as_deref())?, console),
+        BundleCommand::Check { dir } => check(&dir, &common.invocation(), console),
+        BundleCommand::Show { bundle } => show(&resolve_bundle(common, bundle.as_deref())?, console),
         BundleCommand::Install { dir } => servers::install(common, &dir, console),
         BundleCommand::Lock { dir, tenant } => servers::lock(common, &dir, &tenant, console),
         BundleCommand::List => list(common, console),
-        BundleCommand::Version(command) => change(common, command, console),
+        BundleCommand::Version(command) => change_version(common, command, console),
         BundleCommand::Rollout(command) => super::rollout::perform(common, command, console),
         BundleCommand::Remove { name } => remove(common, &name, console),
     }
 }
 
 /// Validates the bundle in `dir`, and prints all errors and warnings.
-fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> {
-    let Reading {
+fn check(dir: &Path, call: &CliInvocation, console: &mut Console) -> Result<u8, CommandFailure> {
+    let ParsedBundle {
         bundle,
         mut flaws,
         check_errors,
@@ -55,12 +59,12 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
     } = bundles::read(dir)?;
     flaws.extend(check_errors);
     let checked = policy::check_bundle(&bundle);
-    flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
+    flaws.extend(checked.err().map(|problem| file_violation(POLICY, problem)));
     warnings.extend(policy_warnings(&bundle));
     // Evals are jobs, so they can be loaded only if the roles are valid.
     if flaws.is_empty() && dir.join(MANIFEST).is_file() && dir.join(evals::FOLDER).is_dir() {
-        let problem = evals::ready(dir, dir, None).err();
-        flaws.extend(problem.map(|problem| flaw_of(evals::FOLDER, problem)));
+        let problem = evals::load_evals(dir, dir, None).err();
+        flaws.extend(problem.map(|problem| file_violation(evals::FOLDER, problem)));
     }
     if console.is_json() {
         console.document(&json!({ "bundle": bundle.name, "flaws": flaws, "warnings": warnings }))?;
@@ -73,17 +77,21 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
         }
     }
     if !flaws.is_empty() {
-        let count = words::counted(flaws.len() as u64, "error");
+        let count = display::counted(flaws.len() as u64, "error");
         let message = format!("the bundle `{}` has {count}", dir.display());
         return Err(UserError::new(&codes::BUNDLE_INVALID, message).into());
     }
     if !console.is_json() {
-        let roles = bundle.roles.values().filter(|role| !role.is_of_tool()).count();
-        let roles = words::counted(roles as u64, "role");
-        let plans = words::counted(bundle.plans.len() as u64, "plan");
+        let roles = bundle
+            .roles
+            .values()
+            .filter(|role| !role.is_tool_wrapper())
+            .count();
+        let roles = display::counted(roles as u64, "role");
+        let plans = display::counted(bundle.plans.len() as u64, "plan");
         let tools = match bundle.tools.len() {
             0 => String::new(),
-            tools => format!(", {}", words::counted(tools as u64, "tool")),
+            tools => format!(", {}", display::counted(tools as u64, "tool")),
         };
         console.line(format!("`{}` is valid: {roles}, {plans}{tools}", bundle.name))?;
         let has_default = bundle.plans.contains_key(&bundle.usual_plan.one);
@@ -97,8 +105,8 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
 }
 
 /// Converts an error to a violation that applies to a whole file.
-fn flaw_of(file: &str, problem: UserError) -> Flaw {
-    Flaw {
+fn file_violation(file: &str, problem: UserError) -> BundleDiagnostic {
+    BundleDiagnostic {
         file: file.to_owned(),
         line: 0,
         message: problem.message,
@@ -107,36 +115,36 @@ fn flaw_of(file: &str, problem: UserError) -> Flaw {
 }
 
 /// Returns the warnings about a bundle's rules.
-fn policy_warnings(bundle: &Bundle) -> Vec<Flaw> {
+fn policy_warnings(bundle: &Bundle) -> Vec<BundleDiagnostic> {
     let file = bundle
         .policy
         .as_ref()
         .and_then(|text| PolicyFile::parse(text, Author::Bundle).ok());
     let warnings = file.and_then(|file| {
         let roles = Roles::new(Arc::new(bundle.clone())).ok()?;
-        Some(policy::unknown_tools(&file, &roles))
+        Some(policy::unknown_tool_warnings(&file, &roles))
     });
     warnings.unwrap_or_default()
 }
 
 /// Loads a bundle from a directory, or by name from the daemon. If both exist, the directory wins unless `--server` was
 /// typed.
-fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
+fn resolve_bundle(common: &GlobalOptions, named: Option<&Path>) -> Result<Bundle, CommandFailure> {
     let Some(named) = named else {
         if common.asks_server {
             let message = "expected the name of a bundle on the daemon; see `anthill bundle list`";
             return Err(UserError::new(&codes::USAGE, message).into());
         }
-        return Ok(Bundle::clone(bundles::own().bundle()));
+        return Ok(Bundle::clone(bundles::default_bundle().bundle()));
     };
     let name = named.to_string_lossy();
     if common.asks_server || (!named.exists() && is_name(&name)) {
-        let setting = common.begin(None)?;
+        let setting = common.load_settings(None)?;
         let of_daemon = blocking::block_on(async {
             let colony = if common.asks_server {
-                Some(connect::daemon(&setting, None).await?)
+                Some(connect::require_daemon(&setting, None).await?)
             } else {
-                connect::server(&setting, None).await?
+                connect::daemon_services(&setting, None).await?
             };
             let Some(colony) = colony else { return Ok(None) };
             Ok(Some(colony.bundles.show(name.into_owned()).await?))
@@ -150,18 +158,18 @@ fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
 
 /// The JSON output of `bundle show`.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct BundleWithGrants<'a> {
     #[serde(flatten)]
     bundle: &'a Bundle,
     /// The grants of the bundle's roles, checks and tools.
-    given: Vec<Given>,
+    given: Vec<BundleGrant>,
 }
 
 /// Prints a bundle's roles, tools, grants and plans.
-fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
-    let given = given::in_bundle(bundle);
+fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, CommandFailure> {
+    let given = grants::in_bundle(bundle);
     if console.is_json() {
-        console.document(&Shown { bundle, given })?;
+        console.document(&BundleWithGrants { bundle, given })?;
         return Ok(0);
     }
     let version = match bundle.version.as_str() {
@@ -174,14 +182,19 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
     };
     console.line(format!("{}{version}{description}", bundle.name))?;
     // A bundle may have only tools or only roles.
-    for table in [roles(bundle), tools(bundle), writes(bundle), given::table(&given)] {
+    for table in [
+        roles_table(bundle),
+        tools_table(bundle),
+        write_tools_table(bundle),
+        grants::table(&given),
+    ] {
         if !table.is_empty() {
-            console.line(format!("\n{}", tables::rows(&table)))?;
+            console.line(format!("\n{}", tables::render(&table)))?;
         }
     }
     let usual = &bundle.usual_plan;
     for (name, plan) in &bundle.plans {
-        let nodes = crate::view::progress::in_running_order(plan);
+        let nodes = crate::view::progress::in_dependency_order(plan);
         let is_usual = *name == usual.one || *name == usual.many;
         let usual = if is_usual { " (default)" } else { "" };
         console.line(format!("\nplan `{name}`{usual}: {}", nodes.join(" -> ")))?;
@@ -193,26 +206,26 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
 }
 
 /// Lists a bundle's roles, except those generated for calls of its tools.
-fn roles(bundle: &Bundle) -> Table {
+fn roles_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["ROLE", "RUN BY", "INPUT", "OUTPUT", "CHECKS", "DESCRIPTION"]);
-    for (name, role) in bundle.roles.iter().filter(|(_, role)| !role.is_of_tool()) {
+    for (name, role) in bundle.roles.iter().filter(|(_, role)| !role.is_tool_wrapper()) {
         table.add_row([
             name.clone(),
-            who(role),
-            role.input.words().to_owned(),
+            describe_runner(role),
+            role.input.description().to_owned(),
             if role.proposes {
                 format!("a change to {}", role.output)
             } else {
                 role.output.clone()
             },
-            checks(role),
+            describe_checks(role),
             role.description.clone(),
         ]);
     }
     table
 }
 
-fn tools(bundle: &Bundle) -> Table {
+fn tools_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["TOOL", "IMPLEMENTATION", "OUTPUT", "DESCRIPTION"]);
     for (name, tool) in &bundle.tools {
         let makes = bundle.role(&role_of_tool(name)).map(|role| role.output.clone());
@@ -221,23 +234,26 @@ fn tools(bundle: &Bundle) -> Table {
         let first_line = tool.description.trim_start().lines().next().unwrap_or_default();
         table.add_row([
             named,
-            implementation(&tool.run),
+            describe_implementation(&tool.run),
             makes,
-            words::name(first_line).into_owned(),
+            display::sanitize_line(first_line).into_owned(),
         ]);
     }
     table
 }
 
 /// Lists the tools that write, with their means of recovery.
-fn writes(bundle: &Bundle) -> Table {
+fn write_tools_table(bundle: &Bundle) -> Table {
     let mut table = tables::table(["WRITE TOOL", "EFFECT", "KEY", "PROBE", "UNDO"]);
     for (name, tool) in bundle.tools.iter().filter(|(_, tool)| tool.effect.writes()) {
         let key = tool.key.as_ref().map(|key| match key.lifetime {
             Some(lifetime) => format!("{} for {lifetime}", key.name),
             None => key.name.clone(),
         });
-        let probe = tool.probe.as_ref().map(|probe| implementation(&probe.run));
+        let probe = tool
+            .probe
+            .as_ref()
+            .map(|probe| describe_implementation(&probe.run));
         let undo = tool.undo.as_ref().map(|undo| undo.tool.clone());
         let row = [
             Some(name.clone()),
@@ -246,14 +262,14 @@ fn writes(bundle: &Bundle) -> Table {
             probe,
             undo,
         ];
-        table.add_row(row.map(|cell| words::name(&cell.unwrap_or_default()).into_owned()));
+        table.add_row(row.map(|cell| display::sanitize_line(&cell.unwrap_or_default()).into_owned()));
     }
     table
 }
 
-fn implementation(run: &ToolRun) -> String {
+fn describe_implementation(run: &ToolRun) -> String {
     match run {
-        ToolRun::Program(program) => command(program),
+        ToolRun::Program(program) => command_line(program),
         ToolRun::Http(http) if http.method.is_get() => http.url.clone(),
         ToolRun::Http(http) => format!("{} {}", format!("{:?}", http.method).to_uppercase(), http.url),
         ToolRun::Mcp(call) => format!("MCP server `{}`", call.server.name),
@@ -263,35 +279,35 @@ fn implementation(run: &ToolRun) -> String {
     }
 }
 
-fn who(role: &RoleSpec) -> String {
+fn describe_runner(role: &RoleSpec) -> String {
     match &role.run {
-        Run::Model if role.models.is_empty() => "a model".to_owned(),
-        Run::Model => words::either(&role.models),
-        Run::Native(name) => format!("`{name}` (built-in)"),
-        Run::Program(program) => command(program),
-        Run::Worker(worker) => match &worker.version {
+        RoleRunner::Model if role.models.is_empty() => "a model".to_owned(),
+        RoleRunner::Model => display::either(&role.models),
+        RoleRunner::Native(name) => format!("`{name}` (built-in)"),
+        RoleRunner::Program(program) => command_line(program),
+        RoleRunner::Worker(worker) => match &worker.version {
             Some(version) => format!("a worker of version `{version}`"),
             None => "a worker".to_owned(),
         },
-        Run::Tool(name) => format!("the tool `{name}`"),
+        RoleRunner::Tool(name) => format!("the tool `{name}`"),
     }
 }
 
-fn checks(role: &RoleSpec) -> String {
+fn describe_checks(role: &RoleSpec) -> String {
     let names = role.checks.iter().map(|check| match check {
         CheckSpec::Native(name) => name.clone(),
         CheckSpec::Opinion(role) => format!("opinion of {role}"),
-        CheckSpec::Program(program) => command(program),
+        CheckSpec::Program(program) => command_line(program),
     });
     names.collect::<Vec<_>>().join(", ")
 }
 
-fn command(program: &Program) -> String {
+fn command_line(program: &Program) -> String {
     program.argv.join(" ")
 }
 
 /// Returns the bundles of the newest jobs as (name, address, job count), most recently used first.
-async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>, StoreError> {
+async fn recently_used_bundles(store: &dyn Store) -> Result<Vec<(String, String, u64)>, StoreError> {
     let filter = JobFilter {
         rows_max: JOBS_MAX,
         ..JobFilter::default()
@@ -314,7 +330,7 @@ async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>,
 
 /// A row of `bundle list`.
 #[derive(Serialize)]
-struct Line {
+struct BundleListRow {
     name: String,
     /// The version number, if the bundle was pushed.
     version: Option<u64>,
@@ -327,7 +343,7 @@ struct Line {
 }
 
 /// Lists the bundles that jobs can refer to by name, followed by any others that jobs have used.
-fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<Line> {
+fn list_rows(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<BundleListRow> {
     let is_read = ran.is_some();
     let mut ran = ran.unwrap_or_default();
     let mut lines = Vec::new();
@@ -336,7 +352,7 @@ fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<
         let place = ran
             .iter()
             .position(|(_, known, _)| Some(known) == address.as_ref());
-        lines.push(Line {
+        lines.push(BundleListRow {
             name: row.name,
             version: row.version.map(|version| version.number),
             is_in_use: row.is_in_use,
@@ -344,7 +360,7 @@ fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<
             address,
         });
     }
-    let others = ran.into_iter().map(|(name, address, jobs)| Line {
+    let others = ran.into_iter().map(|(name, address, jobs)| BundleListRow {
         name,
         version: None,
         is_in_use: false,
@@ -356,10 +372,10 @@ fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<
 }
 
 /// Prints the bundles that local jobs have used, and those available on the daemon.
-fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+fn list(common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let lines = blocking::block_on(async {
-        let named = match connect::server(&setting, None).await? {
+        let named = match connect::daemon_services(&setting, None).await? {
             Some(colony) => Some(colony.bundles.list().await?),
             None => None,
         };
@@ -367,9 +383,9 @@ fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
         let ran = match setting.server {
             Some(_) => None,
             None if NodeDirectory::is_marked(&setting.config.data.dir) && named.is_some() => None,
-            None => Some(of_newest_jobs(&*boot::open_read_only(&setting.config)?).await?),
+            None => Some(recently_used_bundles(&*boot::open_read_only(&setting.config)?).await?),
         };
-        Ok(lines(named.unwrap_or_default(), ran))
+        Ok(list_rows(named.unwrap_or_default(), ran))
     })?;
     if console.is_json() {
         console.document(&lines)?;
@@ -390,15 +406,19 @@ fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
             line.address.unwrap_or_default(),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
 /// Pushes, promotes or rolls back a bundle version on the daemon.
-fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+fn change_version(
+    common: &GlobalOptions,
+    command: VersionCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let row = blocking::block_on(async {
-        let colony = connect::daemon(&setting, None).await?;
+        let colony = connect::require_daemon(&setting, None).await?;
         let changing = match command {
             VersionCommand::Push { dir } => colony.bundles.push(bundles::pack(&dir)?),
             VersionCommand::Promote { name, address } => colony.bundles.promote(name, address),
@@ -419,10 +439,12 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
     let address = version.address;
     console.line(format!("{name} {}  {address}", version.number))?;
     if !row.is_in_use {
-        let promote = common.call().command(&format!("bundle promote {name} {address}"));
+        let promote = common
+            .invocation()
+            .command(&format!("bundle promote {name} {address}"));
         console.line(format!("to use it for new jobs: {promote}"))?;
         let rollout = common
-            .call()
+            .invocation()
             .command(&format!("bundle rollout start {name} {}", version.number));
         console.line(format!("or in stages: {rollout}"))?;
     }
@@ -430,10 +452,10 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
 }
 
 /// Removes a bundle from the daemon.
-fn remove(common: &Common, name: &str, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+fn remove(common: &GlobalOptions, name: &str, console: &mut Console) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::daemon(&setting, None).await?;
+        let colony = connect::require_daemon(&setting, None).await?;
         Ok(colony.bundles.remove(name.to_owned()).await?)
     })?;
     if console.is_json() {

@@ -4,12 +4,12 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
 
 use crate::call_answer::CallAnswer;
-use crate::commands::{Common, prefix, run};
-use crate::connect::{self, Workplace};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, prefix, run};
+use crate::connect::{self, JobBackend};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::session::Continuation;
-use crate::setting::Setting;
-use crate::view::fields::Fields;
+use crate::view::fields::LabelledLines;
 use crate::view::{self, Audience};
 use crate::{blocking, boot, ledger};
 
@@ -18,20 +18,20 @@ pub(super) const ARGUMENTS_CHARS_MAX: usize = 100;
 
 /// Returns the calls that satisfy `keep`, optionally restricted to one job and one state.
 pub(super) fn list(
-    common: &Common,
+    common: &GlobalOptions,
     job: Option<&str>,
     state: Option<CallState>,
     keep: impl Fn(&CallRow) -> bool,
-) -> Result<Vec<CallView>, Failure> {
-    list_in(&common.begin(None)?, job, state, keep)
+) -> Result<Vec<CallView>, CommandFailure> {
+    list_in(&common.load_settings(None)?, job, state, keep)
 }
 
 pub(super) fn list_in(
-    setting: &Setting,
+    setting: &CommandContext,
     job: Option<&str>,
     state: Option<CallState>,
     keep: impl Fn(&CallRow) -> bool,
-) -> Result<Vec<CallView>, Failure> {
+) -> Result<Vec<CallView>, CommandFailure> {
     blocking::block_on(async {
         let jobs = connect::jobs(setting).await?;
         let job_id = match job {
@@ -40,15 +40,20 @@ pub(super) fn list_in(
         };
         let filter = CallFilter {
             state,
-            ..ledger::all_of(job_id)
+            ..ledger::all_calls_filter(job_id)
         };
         Ok(ledger::read(&*jobs, filter, keep).await?)
     })
 }
 
 /// Prints the call whose ID starts with `id`; `kind` is the prefix to assume if it has none.
-pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn show(
+    common: &GlobalOptions,
+    id: &str,
+    kind: &str,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         let view = prefix::call(&*jobs, id, kind).await?;
@@ -56,10 +61,10 @@ pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console)
             return console.document(&view).map(|()| 0);
         }
         let row = &view.row;
-        let call = common.call_for(row.job_id, &connect::record_dir(&setting));
+        let call = common.invocation_for_job(row.job_id, &connect::record_dir(&setting));
         let job = jobs.show(row.job_id).await?.row;
         let expires_at = row.approval.as_ref().map(|approval| approval.terms.expires_at);
-        let mut next = Fields::default();
+        let mut next = LabelledLines::default();
         if row.state == CallState::Waiting && expires_at.is_some_and(|at| at <= boot::clock().now()) {
             let resume = call.command(&format!("job resume {}", row.job_id));
             next.add("next", [format!("the request has expired: {resume}")]);
@@ -77,13 +82,13 @@ pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console)
 /// Submits an answer to the call whose ID starts with `id`. Without a daemon, an unfinished job then continues in this
 /// process.
 pub(super) fn answer(
-    common: &Common,
+    common: &GlobalOptions,
     id: &str,
     kind: &str,
-    answer_to: impl FnOnce(&CallView) -> Result<CallAnswer, Failure>,
+    answer_to: impl FnOnce(&CallView) -> Result<CallAnswer, CommandFailure>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
@@ -92,19 +97,19 @@ pub(super) fn answer(
         let job_id = view.row.job_id;
         let has_ended = jobs.show(job_id).await?.row.status.is_terminal();
         drop(jobs);
-        let place = match Workplace::with_daemon(&setting).await? {
-            Some(place) => setting.reject_typed_policy().map(|()| place)?,
-            None if has_ended => Workplace::own(&setting.config).await?,
+        let place = match JobBackend::with_daemon(&setting).await? {
+            Some(place) => setting.reject_policy_flag().map(|()| place)?,
+            None if has_ended => JobBackend::in_process(&setting.config).await?,
             None => {
                 let how = Continuation::Call(answer);
-                return run::go_on(&setting, job_id, how, audience, console).await;
+                return run::resume_locally(&setting, job_id, how, audience, console).await;
             }
         };
         let answered = place.close_after(answer.submit(&*place.control).await).await?;
         if console.is_json() {
             console.document(&answered)?;
         } else {
-            console.line(answer.outcome(&answered.row, &setting.call))?;
+            console.line(answer.describe_outcome(&answered.row, &setting.call))?;
         }
         Ok(0)
     })

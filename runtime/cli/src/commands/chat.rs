@@ -9,7 +9,7 @@ use anthill_api::ConversationClient;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, ModelName, TenantId};
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::ports::calls::CallFilter;
@@ -17,20 +17,20 @@ use anthill_contracts::ports::conversations::{
     ConversationEntry, ConversationEvent, ConversationSettings, ConversationUpdate, EntryQuery,
     MessageSource, NewMessage, TurnEnd,
 };
-use anthill_daemon::signals::Signals;
+use anthill_daemon::os_signals::OsSignals;
 use clap::Args;
 use futures::StreamExt as _;
 use rustix::termios::{QueueSelector, tcflush};
 use serde_json::json;
 use tokio::sync::mpsc::Receiver;
 
-use self::screen::Screen;
-use crate::commands::Common;
-use crate::connect::Workplace;
-use crate::console::{Console, Failure};
+use self::screen::ChatScreen;
+use crate::commands::GlobalOptions;
+use crate::connect::JobBackend;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::job_file::{self, BudgetFlag, JobFlags};
-use crate::setting::Setting;
-use crate::{blocking, boot, bundles, connect, document, notices, words};
+use crate::{blocking, boot, bundles, connect, display, document, notices};
 
 mod screen;
 
@@ -38,9 +38,9 @@ mod screen;
 const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4000 } else { 1000 };
 
 /// The maximum time to delay reporting a pause, while waiting for the text that precedes it.
-const TEXT_WAIT: Duration = Duration::from_secs(2);
+const TEXT_TIMEOUT: Duration = Duration::from_secs(2);
 
-const ANSWERS: &str = "type `yes`, or `no` with an optional reason";
+const APPROVAL_HINT: &str = "type `yes`, or `no` with an optional reason";
 
 /// Arguments of `anthill chat`.
 #[derive(Debug, Args)]
@@ -65,11 +65,11 @@ pub struct ChatArguments {
     budget: Vec<BudgetFlag>,
 }
 
-struct Chat<'a> {
+struct ChatSession<'a> {
     client: ConversationClient,
-    place: Workplace,
+    backend: JobBackend,
     console: &'a mut Console,
-    screen: Screen,
+    screen: ChatScreen,
     /// The sequence number of the last entry handled.
     seq: u64,
     /// The sequence numbers of messages that have no reply yet.
@@ -79,14 +79,14 @@ struct Chat<'a> {
     /// Whether the stream is about to resend the paused job's text, as it does after each pause.
     expects_text: bool,
     /// The approval request that the user is being prompted for.
-    asked: Option<(JobId, ApprovalId)>,
+    prompted_approval: Option<(JobId, ApprovalId)>,
     has_failed: bool,
     /// The sequence number of the last message that this command sent.
-    sent: Option<u64>,
+    last_sent: Option<u64>,
 }
 
 /// Returns the job spec for the turns of a new conversation.
-fn job_of(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
+fn turn_job_spec(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
     let agent = arguments.agent.as_deref().ok_or_else(|| {
         UserError::new(
             &codes::USAGE,
@@ -132,13 +132,17 @@ fn tenant_of(agent: Option<&Path>) -> Result<Option<TenantId>, UserError> {
     Ok(Some(spec.tenant).filter(|tenant| *tenant != TenantId::default()))
 }
 
-pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Console) -> Result<u8, Failure> {
-    let mut setting = common.begin(None)?;
+pub(super) fn chat(
+    common: &GlobalOptions,
+    arguments: ChatArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let mut setting = common.load_settings(None)?;
     // As with `anthill run`, only the owner can reach an in-process daemon.
     setting.config.policy.self_approval = true;
-    connect::borrow_bundle(&setting, arguments.agent.as_deref())?;
+    connect::fetch_missing_bundle(&setting, arguments.agent.as_deref())?;
     // An error here matters only for a new conversation.
-    let spec = job_of(&arguments);
+    let spec = turn_job_spec(&arguments);
     let has_settings = arguments.agent.is_some()
         || arguments.model.is_some()
         || !arguments.inputs.is_empty()
@@ -156,27 +160,27 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
     blocking::block_on_all_cores(async {
         let mut hosted = None;
         let outcome = Box::pin(async {
-            super::mcp::colony(&setting, None, &mut hosted).await?;
+            super::mcp::connect_or_host(&setting, None, &mut hosted).await?;
             let daemon = connect::client(&setting)
                 .await?
-                .zip(Workplace::with_daemon(&setting).await?);
-            let (client, place) =
+                .zip(JobBackend::with_daemon(&setting).await?);
+            let (client, backend) =
                 daemon.ok_or_else(|| UserError::new(&codes::SERVER_AWAY, "the daemon has stopped"))?;
             if hosted.is_none() {
-                setting.reject_typed_policy()?;
+                setting.reject_policy_flag()?;
             }
-            let mut chat = Chat {
+            let mut chat = ChatSession {
                 client: client.conversation(tenant, &key)?,
-                place,
+                backend,
                 console,
-                screen: Screen::default(),
+                screen: ChatScreen::default(),
                 seq: 0,
                 pending: BTreeSet::new(),
                 paused: None,
                 expects_text: false,
-                asked: None,
+                prompted_approval: None,
                 has_failed: false,
-                sent: None,
+                last_sent: None,
             };
             chat.catch_up().await?;
             let settings = chat.settings(&setting, spec, arguments.user).await?;
@@ -186,7 +190,7 @@ pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Cons
                 );
             }
             let exit = chat
-                .talk(settings.map(|settings| ConversationSettings { budget, ..settings }))
+                .run_loop(settings.map(|settings| ConversationSettings { budget, ..settings }))
                 .await;
             chat.screen.end_line()?;
             if hosted.is_some() && !chat.pending.is_empty() {
@@ -209,22 +213,22 @@ fn is_interactive() -> bool {
 }
 
 /// Parses a line as an approval or a denial, if it is unambiguous.
-fn verdict_of(line: &str) -> Option<Verdict> {
+fn parse_verdict(line: &str) -> Option<ApprovalVerdict> {
     let line = line.trim();
     let (word, reason) = line.split_once(' ').unwrap_or((line, ""));
     match (
         word.trim_matches(['/', ',', '.', '!']).to_lowercase().as_str(),
         reason,
     ) {
-        ("y" | "yes" | "approve", "") => Some(Verdict::Approve),
-        ("n" | "no" | "deny", "") => Some(Verdict::Deny("denied in the chat".to_owned())),
-        ("n" | "no" | "deny", _) => Some(Verdict::Deny(reason.to_owned())),
+        ("y" | "yes" | "approve", "") => Some(ApprovalVerdict::Approve),
+        ("n" | "no" | "deny", "") => Some(ApprovalVerdict::Deny("denied in the chat".to_owned())),
+        ("n" | "no" | "deny", _) => Some(ApprovalVerdict::Deny(reason.to_owned())),
         _ => None,
     }
 }
 
 /// Returns the reason why a line typed in a terminal must not be sent, if there is one.
-fn objection_to(text: &str) -> Option<&'static str> {
+fn rejection_reason(text: &str) -> Option<&'static str> {
     let word = text.split(char::is_whitespace).next().unwrap_or_default();
     if word.strip_prefix('/').is_some_and(|name| !name.contains('/')) {
         return Some(
@@ -246,9 +250,9 @@ async fn with_pasted(mut text: String, lines: &mut Receiver<String>) -> String {
     text
 }
 
-impl Chat<'_> {
+impl ChatSession<'_> {
     /// Reads the conversation's earlier entries, and shows them if the session is interactive.
-    async fn catch_up(&mut self) -> Result<(), Failure> {
+    async fn catch_up(&mut self) -> Result<(), CommandFailure> {
         loop {
             let entries = match self
                 .client
@@ -266,7 +270,7 @@ impl Chat<'_> {
                 return Ok(());
             }
             for entry in entries {
-                self.take(&entry, is_interactive())?;
+                self.handle_entry(&entry, is_interactive())?;
             }
         }
     }
@@ -274,7 +278,7 @@ impl Chat<'_> {
     /// Returns the settings of a new conversation. An existing one keeps its own.
     async fn settings(
         &self,
-        setting: &Setting,
+        setting: &CommandContext,
         spec: Result<JobSpec, UserError>,
         user: Option<String>,
     ) -> Result<Option<ConversationSettings>, UserError> {
@@ -282,8 +286,8 @@ impl Chat<'_> {
             let spec = spec?;
             let roles = bundles::of_job(&spec)?;
             let job = self
-                .place
-                .addressed(spec, roles.bundle(), &setting.config.data.dir)
+                .backend
+                .prepare_spec(spec, roles.bundle(), &setting.config.data.dir)
                 .await?;
             return Ok(Some(ConversationSettings {
                 user,
@@ -299,8 +303,8 @@ impl Chat<'_> {
         Ok(None)
     }
 
-    async fn talk(&mut self, mut settings: Option<ConversationSettings>) -> Result<u8, Failure> {
-        let mut signals = Signals::listen()?;
+    async fn run_loop(&mut self, mut settings: Option<ConversationSettings>) -> Result<u8, CommandFailure> {
+        let mut signals = OsSignals::listen()?;
         let mut lines = blocking::input_lines();
         let mut updates = self.client.watch(self.seq);
         let mut stopped = None;
@@ -308,36 +312,36 @@ impl Chat<'_> {
             if !self.expects_text {
                 self.explain_pause(&mut lines).await?;
             }
-            let is_ready = self.pending.is_empty() || self.asked.is_some();
+            let is_ready = self.pending.is_empty() || self.prompted_approval.is_some();
             if is_ready && is_interactive() && !self.console.is_json() && lines.is_empty() {
                 self.screen.prompt()?;
             }
             tokio::select! {
                 // A conversation does not exist until its first message.
                 Some(update) = updates.next(), if self.seq > 0 || !is_ready => match update? {
-                    ConversationUpdate::Entry(entry) => self.take(&entry, true)?,
+                    ConversationUpdate::Entry(entry) => self.handle_entry(&entry, true)?,
                     ConversationUpdate::Text(to, change) => {
                         self.expects_text = false;
                         if self.is_live(to) {
-                            self.screen.change(&change)?;
+                            self.screen.apply_change(&change)?;
                         }
                     }
                 },
-                () = tokio::time::sleep(TEXT_WAIT), if self.expects_text => self.expects_text = false,
+                () = tokio::time::sleep(TEXT_TIMEOUT), if self.expects_text => self.expects_text = false,
                 line = lines.recv(), if is_ready => {
                     let Some(line) = line else { break };
                     self.screen.echoed_enter();
-                    self.answer(with_pasted(line, &mut lines).await, &mut settings).await?;
+                    self.handle_input(with_pasted(line, &mut lines).await, &mut settings).await?;
                 }
                 () = signals.next_stop() => {
                     self.screen.echoed_interrupt();
                     let current = self.pending.first().copied();
                     // With piped input, the current turn may belong to another client.
-                    if current.is_none() || current == stopped || !is_interactive() && current != self.sent {
+                    if current.is_none() || current == stopped || !is_interactive() && current != self.last_sent {
                         return Ok(130);
                     }
                     stopped = current;
-                    self.asked = None;
+                    self.prompted_approval = None;
                     self.client.stop().await?;
                     if !is_interactive() {
                         return Ok(130);
@@ -352,62 +356,65 @@ impl Chat<'_> {
     fn is_live(&self, to: u64) -> bool {
         std::io::stdout().is_terminal()
             && !self.console.is_json()
-            && (is_interactive() || self.sent == Some(to))
+            && (is_interactive() || self.last_sent == Some(to))
     }
 
-    async fn answer(
+    async fn handle_input(
         &mut self,
         text: String,
         settings: &mut Option<ConversationSettings>,
-    ) -> Result<(), Failure> {
-        if let Some((job_id, approval)) = self.asked {
-            let Some(verdict) = verdict_of(&text) else {
-                return self.screen.remark(&format!(
-                    "not sent: the call above needs an answer first; {ANSWERS}"
+    ) -> Result<(), CommandFailure> {
+        if let Some((job_id, approval)) = self.prompted_approval {
+            let Some(verdict) = parse_verdict(&text) else {
+                return self.screen.print_notice(&format!(
+                    "not sent: the call above needs an answer first; {APPROVAL_HINT}"
                 ));
             };
-            if let Err(problem) = self.place.control.approve(approval, verdict).await {
+            if let Err(problem) = self.backend.control.approve(approval, verdict).await {
                 notices::warning(&problem.message);
             }
-            self.asked = None;
+            self.prompted_approval = None;
             self.paused = Some((job_id, "the turn is still paused".to_owned()));
-        } else if let Some(objection) = objection_to(&text).filter(|_| is_interactive()) {
-            self.screen.remark(&format!("not sent: {objection}"))?;
+        } else if let Some(objection) = rejection_reason(&text).filter(|_| is_interactive()) {
+            self.screen.print_notice(&format!("not sent: {objection}"))?;
         } else if !text.trim().is_empty() {
             let message = NewMessage {
                 text,
                 settings: settings.take(),
                 ..NewMessage::default()
             };
-            self.sent = Some(self.client.send(&message).await?.seq);
-            self.pending.extend(self.sent);
+            self.last_sent = Some(self.client.send(&message).await?.seq);
+            self.pending.extend(self.last_sent);
         }
         Ok(())
     }
 
     /// Discards pending input, so that text typed before a question cannot answer it.
-    async fn discard_input(&mut self, lines: &mut Receiver<String>) -> Result<(), Failure> {
+    async fn discard_input(&mut self, lines: &mut Receiver<String>) -> Result<(), CommandFailure> {
         let typed = with_pasted(String::new(), lines).await;
         tcflush(std::io::stdin(), QueueSelector::IFlush).map_err(std::io::Error::from)?;
         for line in typed.lines().filter(|line| !line.is_empty()) {
             self.screen
-                .remark(&format!("not sent, because a question came first: {line}"))?;
+                .print_notice(&format!("not sent, because a question came first: {line}"))?;
         }
         Ok(())
     }
 
     /// Prompts for the approval that the turn is waiting for, or reports why else it is paused.
-    async fn explain_pause(&mut self, lines: &mut Receiver<String>) -> Result<(), Failure> {
+    async fn explain_pause(&mut self, lines: &mut Receiver<String>) -> Result<(), CommandFailure> {
         let Some((job_id, detail)) = self.paused.take() else {
             return Ok(());
         };
-        let job = self.place.jobs.show(job_id).await?;
+        let job = self.backend.jobs.show(job_id).await?;
         if job.is_led || job.row.status != JobStatus::Paused {
             return Ok(());
         }
-        let advice = format!("{}; see `anthill job why {job_id}`", words::harmless(&detail));
+        let advice = format!(
+            "{}; see `anthill job why {job_id}`",
+            display::sanitize_text(&detail)
+        );
         if !is_interactive() {
-            let fate = if self.sent.is_some() {
+            let fate = if self.last_sent.is_some() {
                 "the last message was accepted, so do not send it again; later lines were not sent"
             } else {
                 "nothing was sent"
@@ -420,27 +427,30 @@ impl Chat<'_> {
             rows_max: 1,
             ..CallFilter::default()
         };
-        let call = self.place.jobs.calls(filter).await?.pop();
+        let call = self.backend.jobs.calls(filter).await?.pop();
         let Some((call, approval)) = call
             .as_ref()
             .and_then(|call| Some((call, call.row.approval.as_ref()?)))
         else {
             return self
                 .screen
-                .remark(&format!("{advice}, or stop the turn with Ctrl-C"));
+                .print_notice(&format!("{advice}, or stop the turn with Ctrl-C"));
         };
         self.discard_input(lines).await?;
-        self.asked = Some((job_id, approval.approval_id));
-        self.screen
-            .remark(&words::name(&format!("{} {}", call.row.tool, call.arguments)))?;
+        self.prompted_approval = Some((job_id, approval.approval_id));
+        self.screen.print_notice(&display::sanitize_line(&format!(
+            "{} {}",
+            call.row.tool, call.arguments
+        )))?;
         if call.row.rule.is_some() && !call.row.detail.is_empty() {
-            self.screen.remark(&words::name(&call.row.detail))?;
+            self.screen
+                .print_notice(&display::sanitize_line(&call.row.detail))?;
         }
         self.screen
-            .remark(&format!("this call needs approval: {ANSWERS}"))
+            .print_notice(&format!("this call needs approval: {APPROVAL_HINT}"))
     }
 
-    fn take(&mut self, entry: &ConversationEntry, is_shown: bool) -> Result<(), Failure> {
+    fn handle_entry(&mut self, entry: &ConversationEntry, is_shown: bool) -> Result<(), CommandFailure> {
         self.seq = entry.seq;
         let mut remark = String::new();
         match &entry.event {
@@ -459,11 +469,11 @@ impl Chat<'_> {
                 self.expects_text = self.pending.first().is_some_and(|to| self.is_live(*to));
             }
             ConversationEvent::Waiting { detail, .. } => remark = format!("[waiting: {detail}]"),
-            ConversationEvent::Resumed => self.asked = None,
+            ConversationEvent::Resumed => self.prompted_approval = None,
             ConversationEvent::Reply { to, end } => {
                 self.pending.remove(to);
                 self.paused = None;
-                self.asked = None;
+                self.prompted_approval = None;
                 self.has_failed |= end.status != JobStatus::Succeeded;
             }
             _ => {}
@@ -472,19 +482,19 @@ impl Chat<'_> {
             _ if !is_shown => Ok(()),
             _ if self.console.is_json() => self.console.object(entry),
             ConversationEvent::Reply { to, end } => self.show_reply(*to, end),
-            _ => self.screen.remark(&remark),
+            _ => self.screen.print_notice(&remark),
         }
     }
 
-    fn show_reply(&mut self, to: u64, end: &TurnEnd) -> Result<(), Failure> {
+    fn show_reply(&mut self, to: u64, end: &TurnEnd) -> Result<(), CommandFailure> {
         let is_live = self.is_live(to);
         if is_live {
             self.screen.finish(end.shown())?;
         } else {
-            self.screen.remark(end.preface.trim_end())?;
+            self.screen.print_notice(end.preface.trim_end())?;
         }
         for call in &end.calls {
-            self.screen.remark(&match call.state {
+            self.screen.print_notice(&match call.state {
                 CallState::Done => format!("[{}: done]", call.tool),
                 state => format!("[{} is {}: {}]", call.tool, json!(state), call.result),
             })?;
@@ -495,19 +505,19 @@ impl Chat<'_> {
             } else {
                 "no reply"
             };
-            return self.screen.remark(&format!("[{outcome}: {}]", end.detail));
+            return self.screen.print_notice(&format!("[{outcome}: {}]", end.detail));
         }
         if !end.detail.is_empty() {
-            self.screen.remark(&format!("[warning: {}]", end.detail))?;
+            self.screen.print_notice(&format!("[warning: {}]", end.detail))?;
         }
         if is_live {
             Ok(())
-        } else if is_interactive() || self.sent == Some(to) {
+        } else if is_interactive() || self.last_sent == Some(to) {
             end.text.lines().try_for_each(|line| self.console.line(line))
         } else {
             // A script reads only the replies to its own lines.
             self.screen
-                .remark(&format!("[reply to another message] {}", end.text))
+                .print_notice(&format!("[reply to another message] {}", end.text))
         }
     }
 }

@@ -7,24 +7,28 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use super::serve::serve_with;
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::{blocking, connect, words};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, connect, display};
 
 /// Prints a sign-in link, and opens it if `is_opened`.
-pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn open(
+    common: &GlobalOptions,
+    is_opened: bool,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let show = async |console: &mut Console| {
         let Some(link) = connect::console_link(&setting).await? else {
-            return Ok::<_, Failure>(false);
+            return Ok::<_, CommandFailure>(false);
         };
         if console.is_json() {
             console.object(&json!({ "url": link }))?;
         } else {
             console.line("Open this link within five minutes. It signs you in once:")?;
-            console.line(format!("  {}", words::name(&link)))?;
+            console.line(format!("  {}", display::sanitize_line(&link)))?;
         }
-        if is_opened && let Err(error) = launch(&link) {
+        if is_opened && let Err(error) = open_in_browser(&link) {
             anthill_daemon::notices::warning(&format!(
                 "cannot open a browser: {error}; open the link yourself"
             ));
@@ -39,7 +43,7 @@ pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> R
 
 /// Opens a link through a private file, because a command line is visible to every user of the machine.
 #[expect(clippy::disallowed_methods, reason = "the user's choice of browser")]
-pub(super) fn launch(link: &str) -> io::Result<()> {
+pub(super) fn open_in_browser(link: &str) -> io::Result<()> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let has_desktop = variable("DISPLAY")
         .or_else(|| variable("WAYLAND_DISPLAY"))

@@ -3,12 +3,12 @@
 //! The nodes are ordinary daemons, and the project is an ordinary bundle. Only the faults are staged. The demo serves a
 //! shop and a mock model, and reports the requests that those two counted.
 
+mod mock_model;
 mod nodes;
 mod project;
+mod scenario;
 mod screen;
 mod servers;
-mod stand_in;
-mod story;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use clap::Args;
 use serde_json::json;
 
 use self::nodes::DemoNode;
-use self::project::Project;
-use self::screen::Screen;
-use self::servers::{Counts, Servers};
-use self::story::Story;
-use super::Common;
+use self::project::DemoProject;
+use self::scenario::DemoScenario;
+use self::screen::DemoScreen;
+use self::servers::{DemoCounts, DemoServers};
+use super::GlobalOptions;
 use super::init::example;
-use crate::console::{Console, Failure};
-use crate::signals::Signals;
-use crate::{blocking, call, words};
+use crate::console::{CommandFailure, Console};
+use crate::os_signals::OsSignals;
+use crate::{blocking, display, invocation};
 
 /// The files of the demo's project.
 const FILES: &[(&str, &str)] = example!("demo":
@@ -48,40 +48,44 @@ pub(super) struct DemoArguments {
     no_learning: bool,
 }
 
-pub(super) fn demo(common: &Common, arguments: &DemoArguments, console: &mut Console) -> Result<u8, Failure> {
-    let project = Project::open(&arguments.dir, arguments.tickets.as_deref())?;
-    let scratch = tempfile::tempdir().map_err(|error| failed("create a temporary directory", &error))?;
+pub(super) fn demo(
+    common: &GlobalOptions,
+    arguments: &DemoArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let project = DemoProject::open(&arguments.dir, arguments.tickets.as_deref())?;
+    let scratch = tempfile::tempdir().map_err(|error| demo_error("create a temporary directory", &error))?;
     let counts = blocking::block_on(async {
-        let mut signals = Signals::listen()?;
-        let servers = Servers::bind().await?;
+        let mut signals = OsSignals::listen()?;
+        let servers = DemoServers::bind().await?;
         let specs = project.jobs(scratch.path(), servers.address, !arguments.no_learning)?;
         let mut nodes = ["one", "two"].map(|name| DemoNode::new(scratch.path(), name, servers.address));
-        let story = Story::new(Screen::new(console), Arc::clone(&servers.counts));
+        let story = DemoScenario::new(DemoScreen::new(console), Arc::clone(&servers.counts));
         let ended = tokio::select! {
             // Ctrl-C reaches the nodes too, and must not be reported as their failure.
             biased;
             () = signals.next_stop() => Ok(false),
-            told = Box::pin(story.tell(&mut nodes, specs)) => told.map(|()| true),
+            told = Box::pin(story.play(&mut nodes, specs)) => told.map(|()| true),
             never = servers.serve() => never,
         };
         for node in &mut nodes {
             node.kill().await;
         }
-        Ok(ended?.then(|| servers.counts.read().clone()))
+        Ok(ended?.then(|| servers.counts.lock().clone()))
     })?;
     let Some(counts) = counts else {
         return Ok(codes::INTERRUPTED.exit);
     };
-    report(common, arguments, &counts, console)?;
+    print_summary(common, arguments, &counts, console)?;
     Ok(0)
 }
 
-fn report(
-    common: &Common,
+fn print_summary(
+    common: &GlobalOptions,
     arguments: &DemoArguments,
-    counts: &Counts,
+    counts: &DemoCounts,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     if console.is_json() {
         return console.document(
             &json!({ "project": arguments.dir, "nodes": counts.nodes, "refunds": counts.refunds }),
@@ -97,18 +101,18 @@ fn report(
             node.calls
         ))?;
     }
-    let paid = words::counted(counts.refunds.values().sum(), "refund");
-    let orders = words::counted(counts.refunds.len() as u64, "order");
+    let paid = display::counted(counts.refunds.values().sum(), "refund");
+    let orders = display::counted(counts.refunds.len() as u64, "order");
     console.line(format!("Counted by the shop: {paid} paid, for {orders}"))?;
-    let dir = call::path(&arguments.dir);
+    let dir = invocation::path(&arguments.dir);
     let command = common
-        .call()
+        .invocation()
         .command(&format!("run {dir} --input YOUR_TICKETS --model anthropic/MODEL"));
     console.line(format!(
         "\nThe project is in {dir}. Edit it, and run it on your own tickets:\n  {command}"
     ))
 }
 
-fn failed(action: &str, cause: &dyn std::fmt::Display) -> UserError {
+fn demo_error(action: &str, cause: &dyn std::fmt::Display) -> UserError {
     UserError::new(&codes::DEMO_FAILED, format!("the demo cannot {action}: {cause}"))
 }

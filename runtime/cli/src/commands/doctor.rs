@@ -15,30 +15,30 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::{ModelError, Models};
-use anthill_contracts::ports::sources::{Listing, Sources as _};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources as _};
 use anthill_contracts::ports::store::Close;
 use anthill_contracts::ports::workspace::WITHOUT_VIEW;
 use anthill_daemon::static_model::StaticModelSource;
 use anthill_documents::SourceLimits;
 use anthill_models::Registry;
-use anthill_programs::Holds;
+use anthill_programs::SandboxEnforcement;
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::call::Call;
-use crate::commands::{Common, DoctorArguments, prices};
+use crate::commands::{DoctorArguments, GlobalOptions, prices};
 use crate::config::Config;
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
+use crate::invocation::CliInvocation;
 use crate::services::keys;
-use crate::{blocking, boot, open_files, own_output, words};
+use crate::{blocking, boot, display, generated_files, open_files};
 
 pub(super) mod daemon;
 mod database;
 mod model;
 
 /// The number of timed syncs, whose median is reported.
-const SYNCS: usize = 16;
+const SYNC_SAMPLES: usize = 16;
 
 const SYNC_BYTES: usize = 4096;
 
@@ -54,7 +54,7 @@ const YEAR_2024_MS: u64 = 1_704_067_200_000;
 /// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Verdict {
+pub(super) enum DoctorVerdict {
     Good,
     /// Needs attention, but does not affect the exit code.
     Warning,
@@ -64,17 +64,17 @@ pub(super) enum Verdict {
 
 /// The result of one check.
 #[derive(Debug, Serialize)]
-pub(super) struct Check {
+pub(super) struct DoctorCheck {
     pub(super) name: String,
-    pub(super) verdict: Verdict,
+    pub(super) verdict: DoctorVerdict,
     /// The finding, with a remedy if one is needed.
     pub(super) detail: String,
     #[serde(skip)]
     problem: Option<UserError>,
 }
 
-impl Check {
-    fn new(name: &str, verdict: Verdict, detail: impl Into<String>) -> Self {
+impl DoctorCheck {
+    fn new(name: &str, verdict: DoctorVerdict, detail: impl Into<String>) -> Self {
         Self {
             name: name.to_owned(),
             verdict,
@@ -87,17 +87,17 @@ impl Check {
         let detail = problem.to_string();
         Self {
             problem: Some(problem),
-            ..Self::new(name, Verdict::Failure, detail)
+            ..Self::new(name, DoctorVerdict::Failure, detail)
         }
     }
 }
 
 /// Runs all checks, prints the results, and returns the exit code.
 pub(super) fn doctor(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &DoctorArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     if common.asks_server {
         if arguments.inputs.is_empty() && arguments.model.is_none() && arguments.store.is_none() {
             return daemon::doctor(common, console);
@@ -106,27 +106,27 @@ pub(super) fn doctor(
             "`--input`, `--model` and `--store` check this machine and cannot be used with `--server`";
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     let config = &setting.config;
     let clock = boot::clock();
     let mut checks = vec![
         configuration(common),
         system_clock(&*clock),
         open_file_limit(),
-        sandbox(anthill_programs::holds()),
+        sandbox(anthill_programs::enforcement()),
         host_lists(anthill_programs::check_host_lists()),
         workspaces(),
     ];
     checks.extend(memory());
     let noexec = anthill_daemon::bundles::noexec_warnings(&config.data.dir).into_iter();
-    checks.extend(noexec.map(|warning| Check::new("mounts", Verdict::Warning, warning)));
-    checks.extend(data(config, &setting.call, &clock));
+    checks.extend(noexec.map(|warning| DoctorCheck::new("mounts", DoctorVerdict::Warning, warning)));
+    checks.extend(data_dir_checks(config, &setting.call, &clock));
     checks.extend(database::checks(arguments.store.as_deref())?);
-    checks.extend(open_entries(config));
+    checks.extend(shared_entries_check(config));
     let ignored = config.telemetry.traces.options.warnings.iter();
-    checks.extend(ignored.map(|warning| Check::new("traces", Verdict::Warning, warning)));
+    checks.extend(ignored.map(|warning| DoctorCheck::new("traces", DoctorVerdict::Warning, warning)));
     checks.extend(providers(config, &clock));
-    checks.extend(StaticModelSource::of(config).as_ref().map(static_model));
+    checks.extend(StaticModelSource::from_config(config).as_ref().map(static_model));
     if let Some(model) = &arguments.model {
         checks.extend(model::probe(config, model)?);
     }
@@ -136,36 +136,43 @@ pub(super) fn doctor(
         checks.push(check);
         listings.extend(listing);
     }
-    show(&checks, &listings, console)?;
+    print_checks(&checks, &listings, console)?;
     match checks.into_iter().find_map(|check| check.problem) {
         Some(problem) => Err(problem.into()),
         None => Ok(0),
     }
 }
 
-fn show(checks: &[Check], listings: &[Listing], console: &mut Console) -> Result<(), Failure> {
+fn print_checks(
+    checks: &[DoctorCheck],
+    listings: &[DocumentListing],
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     if console.is_json() {
         let version = env!("CARGO_PKG_VERSION");
         return console.document(&json!({ "version": version, "checks": checks, "inputs": listings }));
     }
     for check in checks {
         let (colour, word) = match check.verdict {
-            Verdict::Good => ("\u{1b}[32m", "good"),
-            Verdict::Warning => ("\u{1b}[33m", "warn"),
-            Verdict::Failure => ("\u{1b}[31m", "FAIL"),
+            DoctorVerdict::Good => ("\u{1b}[32m", "good"),
+            DoctorVerdict::Warning => ("\u{1b}[33m", "warn"),
+            DoctorVerdict::Failure => ("\u{1b}[31m", "FAIL"),
         };
         console.coloured(colour, word, &format!("  {:20} {}", check.name, check.detail))?;
     }
     for listing in listings {
         for document in &listing.documents {
-            let bytes = words::counted(document.bytes, "byte");
-            console.line(format!("      read     {}  {bytes}", words::name(&document.path)))?;
+            let bytes = display::counted(document.bytes, "byte");
+            console.line(format!(
+                "      read     {}  {bytes}",
+                display::sanitize_line(&document.path)
+            ))?;
         }
         for skipped in &listing.skipped {
             console.line(format!(
                 "      skipped  {}  {}",
-                words::name(&skipped.path),
-                skipped.reason.words()
+                display::sanitize_line(&skipped.path),
+                skipped.reason.description()
             ))?;
         }
     }
@@ -173,42 +180,46 @@ fn show(checks: &[Check], listings: &[Listing], console: &mut Console) -> Result
 }
 
 /// The configuration has already been loaded, so this only reports its source.
-fn configuration(common: &Common) -> Check {
+fn configuration(common: &GlobalOptions) -> DoctorCheck {
     let detail = match &common.config {
         Some(path) => format!("{} is valid", path.display()),
         None => "using defaults; no configuration file given".to_owned(),
     };
-    Check::new("configuration", Verdict::Good, detail)
+    DoctorCheck::new("configuration", DoctorVerdict::Good, detail)
 }
 
-fn system_clock(clock: &dyn Clock) -> Check {
+fn system_clock(clock: &dyn Clock) -> DoctorCheck {
     let now = clock.now();
     if now.0 < YEAR_2024_MS {
         let detail = format!(
             "{now} is implausible; journal timestamps and providers' certificates depend on the clock"
         );
-        return Check::new("clock", Verdict::Warning, detail);
+        return DoctorCheck::new("clock", DoctorVerdict::Warning, detail);
     }
-    Check::new("clock", Verdict::Good, format!("{} UTC", words::moment(now)))
+    DoctorCheck::new(
+        "clock",
+        DoctorVerdict::Good,
+        format!("{} UTC", display::moment(now)),
+    )
 }
 
-fn open_file_limit() -> Check {
+fn open_file_limit() -> DoctorCheck {
     if let Err(problem) = open_files::prepare() {
-        return Check::failed("open files", problem);
+        return DoctorCheck::failed("open files", problem);
     }
     let limit = getrlimit(Resource::Nofile).current;
     match limit {
-        None => Check::new("open files", Verdict::Good, "unlimited"),
+        None => DoctorCheck::new("open files", DoctorVerdict::Good, "unlimited"),
         Some(limit) if limit < OPEN_FILES_MIN => {
             let detail = format!("limit is {limit}; raise it with `ulimit -n 4096`");
-            Check::new("open files", Verdict::Warning, detail)
+            DoctorCheck::new("open files", DoctorVerdict::Warning, detail)
         }
-        Some(limit) => Check::new("open files", Verdict::Good, format!("limit is {limit}")),
+        Some(limit) => DoctorCheck::new("open files", DoctorVerdict::Good, format!("limit is {limit}")),
     }
 }
 
 /// Reports the isolation that this kernel provides for bundle programs.
-fn sandbox(holds: Holds) -> Check {
+fn sandbox(holds: SandboxEnforcement) -> DoctorCheck {
     let parts = [
         (holds.files, "files not granted to them"),
         (holds.network, "the network"),
@@ -221,53 +232,53 @@ fn sandbox(holds: Holds) -> Check {
     };
     if open.is_empty() {
         let detail = format!("bundle programs are isolated from {}", named(held));
-        return Check::new("sandbox", Verdict::Good, detail);
+        return DoctorCheck::new("sandbox", DoctorVerdict::Good, detail);
     }
     let detail = format!(
         "this kernel cannot isolate bundle programs from {}; roles that set `strict` cannot run here",
         named(open)
     );
-    Check::new("sandbox", Verdict::Warning, detail)
+    DoctorCheck::new("sandbox", DoctorVerdict::Warning, detail)
 }
 
 /// Reports whether programs can be restricted to the hosts that they list.
-fn host_lists(checked: io::Result<()>) -> Check {
+fn host_lists(checked: io::Result<()>) -> DoctorCheck {
     match checked {
-        Ok(()) => Check::new(
+        Ok(()) => DoctorCheck::new(
             "host lists",
-            Verdict::Good,
+            DoctorVerdict::Good,
             "a host list in `may.network` is enforced",
         ),
-        Err(error) => Check::new("host lists", Verdict::Warning, error.to_string()),
+        Err(error) => DoctorCheck::new("host lists", DoctorVerdict::Warning, error.to_string()),
     }
 }
 
 /// Reports whether the commands of a workspace behave as they do in its project.
-fn workspaces() -> Check {
+fn workspaces() -> DoctorCheck {
     match anthill_programs::check_views() {
-        Ok(()) => Check::new(
+        Ok(()) => DoctorCheck::new(
             "workspaces",
-            Verdict::Good,
+            DoctorVerdict::Good,
             "commands run at the project's path, with their own loopback",
         ),
-        Err(error) => Check::new(
+        Err(error) => DoctorCheck::new(
             "workspaces",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             format!("{error}; unless anthill may create user and mount namespaces, {WITHOUT_VIEW}"),
         ),
     }
 }
 
 /// Reports the memory limit of the container or service, if there is one.
-fn memory() -> Option<Check> {
+fn memory() -> Option<DoctorCheck> {
     let limit_mib = anthill_programs::memory_limit_mib()?;
     let detail =
         format!("limit is {limit_mib} MiB; the largest child process is killed before it is reached");
-    Some(Check::new("memory", Verdict::Good, detail))
+    Some(DoctorCheck::new("memory", DoctorVerdict::Good, detail))
 }
 
 /// Checks the data directory, without creating it if it is missing.
-fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
+fn data_dir_checks(config: &Config, call: &CliInvocation, clock: &Arc<dyn Clock>) -> Vec<DoctorCheck> {
     let dir = &config.data.dir;
     if !dir.exists() {
         let parent = existing_parent(dir);
@@ -277,7 +288,7 @@ fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
             parent.display()
         );
         return vec![
-            Check::new("data directory", Verdict::Good, detail),
+            DoctorCheck::new("data directory", DoctorVerdict::Good, detail),
             disk(&parent, clock),
         ];
     }
@@ -288,19 +299,19 @@ fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
             dir.display()
         );
         return vec![
-            Check::new("data directory", Verdict::Good, detail),
+            DoctorCheck::new("data directory", DoctorVerdict::Good, detail),
             disk(dir, clock),
         ];
     }
     let store = boot::check_formats(config).and_then(|()| boot::open_store(config, Arc::clone(clock)));
     let opened = match store {
         Ok(store) => match store.close() {
-            Ok(()) => Check::new(
+            Ok(()) => DoctorCheck::new(
                 "data directory",
-                Verdict::Good,
+                DoctorVerdict::Good,
                 format!("{} can be opened", dir.display()),
             ),
-            Err(error) => Check::failed("data directory", error.into()),
+            Err(error) => DoctorCheck::failed("data directory", error.into()),
         },
         Err(problem) if problem.code == &codes::DATA_IN_USE => {
             let next = call.command("doctor --server");
@@ -308,12 +319,12 @@ fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
                 "{}; run `{next}` to check the daemon and its providers",
                 problem.message
             );
-            Check::new("data directory", Verdict::Warning, detail)
+            DoctorCheck::new("data directory", DoctorVerdict::Warning, detail)
         }
-        Err(problem) => Check::failed("data directory", problem),
+        Err(problem) => DoctorCheck::failed("data directory", problem),
     };
     let checks = [
-        (opened.verdict != Verdict::Failure).then(|| integrity(dir)),
+        (opened.verdict != DoctorVerdict::Failure).then(|| integrity(dir)),
         fleet_credentials(dir, clock),
         Some(disk(dir, clock)),
     ];
@@ -323,21 +334,25 @@ fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
 }
 
 /// Checks the store for corruption, which reads all of it.
-fn integrity(dir: &Path) -> Check {
+fn integrity(dir: &Path) -> DoctorCheck {
     match anthill_store::check_integrity(dir) {
-        Ok(()) => Check::new("integrity", Verdict::Good, "no damaged pages, frames or blobs"),
-        Err(error) => Check::failed("integrity", error.into()),
+        Ok(()) => DoctorCheck::new(
+            "integrity",
+            DoctorVerdict::Good,
+            "no damaged pages, frames or blobs",
+        ),
+        Err(error) => DoctorCheck::failed("integrity", error.into()),
     }
 }
 
 /// Reports fleet credentials that cannot be used.
-fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<Check> {
-    let opened = anthill_fleet::Credentials::open(&dir.join(anthill_fleet::FOLDER), Arc::clone(clock));
-    opened.err().map(|problem| Check::failed("fleet", problem))
+fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<DoctorCheck> {
+    let opened = anthill_fleet::Credentials::open(&dir.join(anthill_fleet::FLEET_DIR), Arc::clone(clock));
+    opened.err().map(|problem| DoctorCheck::failed("fleet", problem))
 }
 
 /// Warns about folders and bundles that several tenants share because the entry lists no tenants.
-fn open_entries(config: &Config) -> Option<Check> {
+fn shared_entries_check(config: &Config) -> Option<DoctorCheck> {
     let dir = &config.data.dir;
     let serve = &config.serve;
     let has_entries = !serve.folders.is_empty() || !serve.bundles.is_empty();
@@ -345,7 +360,7 @@ fn open_entries(config: &Config) -> Option<Check> {
     // An unreadable directory is reported by another check.
     let with_keys = (has_entries && dir.exists()).then(|| blocking::block_on(reading).ok());
     let warning = serve.open_entries_warning(with_keys.flatten().unwrap_or_default())?;
-    Some(Check::new("tenants", Verdict::Warning, warning))
+    Some(DoctorCheck::new("tenants", DoctorVerdict::Warning, warning))
 }
 
 fn existing_parent(dir: &Path) -> PathBuf {
@@ -357,52 +372,52 @@ fn existing_parent(dir: &Path) -> PathBuf {
 }
 
 /// Checks that files can be created in `dir`, and measures the sync latency.
-fn disk(dir: &Path, clock: &Arc<dyn Clock>) -> Check {
+fn disk(dir: &Path, clock: &Arc<dyn Clock>) -> DoctorCheck {
     match time_syncs(dir, &**clock) {
         Ok(median) => {
             let detail = format!(
                 "synced {SYNC_BYTES} bytes in {:.2} ms",
                 median.as_secs_f64() * 1000.0
             );
-            Check::new("disk", Verdict::Good, detail)
+            DoctorCheck::new("disk", DoctorVerdict::Good, detail)
         }
         Err(error) => {
             let message = format!("cannot write to the data directory `{}`: {error}", dir.display());
-            Check::failed("disk", UserError::new(&codes::DATA_NOT_WRITABLE, message))
+            DoctorCheck::failed("disk", UserError::new(&codes::DATA_NOT_WRITABLE, message))
         }
     }
 }
 
 fn time_syncs(dir: &Path, clock: &dyn Clock) -> io::Result<Duration> {
     let mut file: File = tempfile::tempfile_in(dir)?;
-    let mut times = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    let mut times = Vec::with_capacity(SYNC_SAMPLES);
+    for _ in 0..SYNC_SAMPLES {
         let start = clock.mono();
         file.write_all(&[0; SYNC_BYTES])?;
         file.sync_data()?;
         times.push(clock.mono().saturating_sub(start));
     }
     times.sort_unstable();
-    Ok(times[SYNCS / 2])
+    Ok(times[SYNC_SAMPLES / 2])
 }
 
-fn static_model(source: &StaticModelSource) -> Check {
+fn static_model(source: &StaticModelSource) -> DoctorCheck {
     if let Some(name) = source.pending_download() {
         let detail = format!("{name} is not downloaded yet; its first use needs the network");
-        return Check::new("embeddings", Verdict::Warning, detail);
+        return DoctorCheck::new("embeddings", DoctorVerdict::Warning, detail);
     }
     match source.read() {
-        Ok(_) => Check::new("embeddings", Verdict::Good, source.folder.to_string_lossy()),
-        Err(problem) => Check::failed("embeddings", problem),
+        Ok(_) => DoctorCheck::new("embeddings", DoctorVerdict::Good, source.folder.to_string_lossy()),
+        Err(problem) => DoctorCheck::failed("embeddings", problem),
     }
 }
 
-fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<Check> {
+fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<DoctorCheck> {
     let registry = match boot::models(config, Arc::clone(clock)) {
         Ok(registry) => registry,
-        Err(problem) => return vec![Check::failed("providers", problem)],
+        Err(problem) => return vec![DoctorCheck::failed("providers", problem)],
     };
-    let builtin = Check::new("builtin/extract", Verdict::Good, "no setup required");
+    let builtin = DoctorCheck::new("builtin/extract", DoctorVerdict::Good, "no setup required");
     let remote = config
         .models
         .all_providers()
@@ -414,68 +429,75 @@ fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<Check> {
 }
 
 /// Checks the age of a price table.
-fn price_table(date: &str, now: Timestamp) -> Check {
-    let oldest = prices::day(Timestamp(now.0.saturating_sub(PRICE_DAYS_MAX * 86_400_000)));
+fn price_table(date: &str, now: Timestamp) -> DoctorCheck {
+    let oldest = prices::format_date(Timestamp(now.0.saturating_sub(PRICE_DAYS_MAX * 86_400_000)));
     if *date >= *oldest {
-        return Check::new("prices", Verdict::Good, format!("the table is dated {date}"));
+        return DoctorCheck::new(
+            "prices",
+            DoctorVerdict::Good,
+            format!("the table is dated {date}"),
+        );
     }
     let detail = format!(
         "the table is dated {date}, more than {PRICE_DAYS_MAX} days ago; update it with `anthill prices import FILE`"
     );
-    Check::new("prices", Verdict::Warning, detail)
+    DoctorCheck::new("prices", DoctorVerdict::Warning, detail)
 }
 
 /// Checks a provider's configuration, using a placeholder model name. Sends nothing.
-fn provider(models: &Registry, name: &str) -> Check {
+fn provider(models: &Registry, name: &str) -> DoctorCheck {
     let model = format!("{name}/any").parse().map_err(|_| ());
     let way = match models.route(name) {
         Some(Ok(route)) => format!("; connects to {route}"),
-        Some(Err(error)) => return Check::failed(name, error.into()),
+        Some(Err(error)) => return DoctorCheck::failed(name, error.into()),
         None => String::new(),
     };
     let found = model.map(|model| models.provider(&model));
     match found {
-        Ok(Ok(_)) => Check::new(
+        Ok(Ok(_)) => DoctorCheck::new(
             name,
-            Verdict::Good,
+            DoctorVerdict::Good,
             format!("configured, not tested{way}; test a model with `--model {name}/MODEL`"),
         ),
-        Ok(Err(ModelError::KeyMissing { variable, .. })) => Check::new(
+        Ok(Err(ModelError::KeyMissing { variable, .. })) => DoctorCheck::new(
             name,
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             format!(
                 "no API key in {variable} or {variable}_FILE; required only for this provider's models{way}"
             ),
         ),
-        Ok(Err(error)) => Check::failed(name, error.into()),
-        Err(()) => Check::new(
+        Ok(Err(error)) => DoctorCheck::failed(name, error.into()),
+        Err(()) => DoctorCheck::new(
             name,
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             "the provider name is not valid in a model name",
         ),
     }
 }
 
-fn input(path: &Path, config: &Config) -> (Check, Option<Listing>) {
+fn input(path: &Path, config: &Config) -> (DoctorCheck, Option<DocumentListing>) {
     let name = format!("input {}", path.display());
     let input = InputSpec {
         path: path.to_owned(),
         include: Vec::new(),
         exclude: Vec::new(),
     };
-    let own = match own_output::known(&config.data.dir, std::slice::from_ref(&input)) {
+    let own = match generated_files::excluded_paths(&config.data.dir, std::slice::from_ref(&input)) {
         Ok(own) => own,
-        Err(problem) => return (Check::failed(&name, problem), None),
+        Err(problem) => return (DoctorCheck::failed(&name, problem), None),
     };
     let opened = boot::open_inputs(&[input], SourceLimits::default(), &config.data.dir);
     match opened.and_then(|sources| sources.without(own).list()) {
         Ok(listing) => {
-            let documents = words::counted(listing.documents.len() as u64, "document");
-            let skipped = words::counted(listing.skipped.len() as u64, "file");
+            let documents = display::counted(listing.documents.len() as u64, "document");
+            let skipped = display::counted(listing.skipped.len() as u64, "file");
             let detail = format!("{documents}, {skipped} skipped");
-            (Check::new(&name, Verdict::Good, detail), Some(listing))
+            (
+                DoctorCheck::new(&name, DoctorVerdict::Good, detail),
+                Some(listing),
+            )
         }
-        Err(error) => (Check::failed(&name, error.into()), None),
+        Err(error) => (DoctorCheck::failed(&name, error.into()), None),
     }
 }
 

@@ -1,17 +1,17 @@
 //! `anthill effect`: lists the writes of jobs, and resolves those in doubt.
 
 use anthill_contracts::id::ToolCallId;
-use anthill_contracts::job::call::{CallState, Finding, Resolution};
+use anthill_contracts::job::call::{CallState, EffectFinding, Resolution};
 use anthill_contracts::ports::calls::CallView;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::call_answer::CallAnswer;
-use crate::commands::{Common, calls};
-use crate::console::{Console, Failure};
-use crate::view::exact;
-use crate::{tables, words};
+use crate::commands::{GlobalOptions, calls};
+use crate::console::{CommandFailure, Console};
+use crate::view::escape;
+use crate::{display, tables};
 
 /// The subcommands of `anthill effect`.
 #[derive(Debug, Subcommand)]
@@ -72,11 +72,15 @@ pub struct FindingFlags {
     retry: bool,
 }
 
-pub(super) fn perform(common: &Common, command: EffectCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: EffectCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     match command {
         EffectCommand::List { job, state } => {
             let calls = calls::list(common, job.as_deref(), state, |row| row.effect.writes())?;
-            list(&calls, console)
+            print_list(&calls, console)
         }
         EffectCommand::Show { id } => calls::show(common, &id, ToolCallId::PREFIX, console),
         EffectCommand::Resolve {
@@ -87,9 +91,9 @@ pub(super) fn perform(common: &Common, command: EffectCommand, console: &mut Con
         } => {
             let resolution = Resolution {
                 finding: match finding {
-                    FindingFlags { done: true, .. } => Finding::Done,
-                    FindingFlags { retry: true, .. } => Finding::Retry,
-                    FindingFlags { .. } => Finding::Failed,
+                    FindingFlags { done: true, .. } => EffectFinding::Done,
+                    FindingFlags { retry: true, .. } => EffectFinding::Retry,
+                    FindingFlags { .. } => EffectFinding::Failed,
                 },
                 result,
                 because: because.unwrap_or_default(),
@@ -100,7 +104,7 @@ pub(super) fn perform(common: &Common, command: EffectCommand, console: &mut Con
     }
 }
 
-fn list(calls: &[CallView], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(calls: &[CallView], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "effects": calls }))?;
         return Ok(0);
@@ -112,11 +116,11 @@ fn list(calls: &[CallView], console: &mut Console) -> Result<u8, Failure> {
             row.call_id.to_string(),
             row.job_id.to_string(),
             row.state.to_string(),
-            words::moment(row.updated_at),
-            exact::line(&row.tool),
-            exact::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
+            display::moment(row.updated_at),
+            escape::line(&row.tool),
+            escape::preview(&view.arguments, calls::ARGUMENTS_CHARS_MAX),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }

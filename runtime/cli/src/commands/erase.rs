@@ -10,11 +10,11 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::JobFilter;
 use clap::{Args, ValueEnum};
 
-use crate::commands::{Common, prefix};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::services::gc;
-use crate::setting::Setting;
-use crate::{blocking, connect, notices, words};
+use crate::{blocking, connect, display, notices};
 
 /// The arguments of `anthill erase`.
 #[derive(Debug, Args)]
@@ -44,14 +44,14 @@ enum SubjectKind {
 }
 
 pub(super) fn erase(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &EraseArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let report = blocking::block_on_all_cores(async {
         let request = ErasureRequest {
-            what: subject(&setting, arguments).await?,
+            what: resolve_subject(&setting, arguments).await?,
             confirm: arguments.yes,
             with_shown: arguments.with_shown,
             round: None,
@@ -60,7 +60,7 @@ pub(super) fn erase(
             .tenant
             .clone()
             .filter(|_| !matches!(arguments.kind, SubjectKind::Tenant));
-        if let Some(colony) = connect::server(&setting, tenant.clone()).await? {
+        if let Some(colony) = connect::daemon_services(&setting, tenant.clone()).await? {
             return Ok(colony.upkeep.erase_with_report(request).await?);
         }
         let caller = Caller {
@@ -99,10 +99,10 @@ pub(super) fn erase(
         );
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    show(&report, arguments, console).map(|()| 0)
+    print_report(&report, arguments, console).map(|()| 0)
 }
 
-async fn tenants_with_jobs(setting: &Setting, user: &str) -> Result<BTreeSet<String>, Failure> {
+async fn tenants_with_jobs(setting: &CommandContext, user: &str) -> Result<BTreeSet<String>, CommandFailure> {
     let filter = JobFilter {
         user: Some(user.to_owned()),
         rows_max: 1000,
@@ -112,7 +112,10 @@ async fn tenants_with_jobs(setting: &Setting, user: &str) -> Result<BTreeSet<Str
     Ok(jobs.iter().map(|job| job.row.tenant.to_string()).collect())
 }
 
-async fn subject(setting: &Setting, arguments: &EraseArguments) -> Result<ErasureSubject, Failure> {
+async fn resolve_subject(
+    setting: &CommandContext,
+    arguments: &EraseArguments,
+) -> Result<ErasureSubject, CommandFailure> {
     let name = &arguments.name;
     let invalid = |expected| {
         UserError::new(
@@ -146,7 +149,11 @@ async fn subject(setting: &Setting, arguments: &EraseArguments) -> Result<Erasur
     })
 }
 
-fn show(report: &ErasureReport, arguments: &EraseArguments, console: &mut Console) -> Result<(), Failure> {
+fn print_report(
+    report: &ErasureReport,
+    arguments: &EraseArguments,
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     let erasure = &report.erasure;
     let counts = [
         (erasure.jobs, "job"),
@@ -159,7 +166,7 @@ fn show(report: &ErasureReport, arguments: &EraseArguments, console: &mut Consol
         .into_iter()
         .chain((report.recalls > 0).then_some((report.recalls, "recall")));
     let counts = counts
-        .map(|(count, noun)| words::counted(count, noun))
+        .map(|(count, noun)| display::counted(count, noun))
         .collect::<Vec<_>>()
         .join(", ");
     let place = match (arguments.kind, &arguments.tenant) {

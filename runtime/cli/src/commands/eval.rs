@@ -10,26 +10,30 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::commands::{Common, EvalCommand, prefix};
+use crate::commands::{EvalCommand, GlobalOptions, prefix};
 use crate::config::Config;
-use crate::console::{Console, Failure};
-use crate::embedded::{self, DRAFT_NOTICE, STOPPED};
-use crate::evals::{self, Comparison, EvalRun, Figure, Matrix, ReadyEval, TroubleKind};
-use crate::setting::Setting;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::embedded::{self, DRAFT_NOTICE, STOPPED_EXIT};
+use crate::evals::{self, BundleComparison, ComparedMetric, EvalRun, Matrix, ReadyEval, TroubleKind};
 use crate::view::Audience;
-use crate::{blocking, call, connect, notices, tables, words};
+use crate::{blocking, connect, display, invocation, notices, tables};
 
 /// The refresh interval of the progress bar.
 const TICK: Duration = Duration::from_millis(200);
 
 /// The label of a run without an injected fault.
-const NO_TROUBLE: &str = "none";
+const NO_FAULT: &str = "none";
 
-pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: EvalCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     match command {
         EvalCommand::Run { bundle, only, seed } => {
-            let evals = evals::ready(&bundle, &bundle, only.as_deref())?;
-            let setting = common.begin(None)?;
+            let evals = evals::load_evals(&bundle, &bundle, only.as_deref())?;
+            let setting = common.load_settings(None)?;
             blocking::block_on_all_cores(async {
                 Box::pin(run(&setting, common.quiet, &evals, seed, console)).await
             })
@@ -41,26 +45,26 @@ pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Conso
 
 /// Runs evals and prints their results. Fails if any did not pass.
 pub(super) async fn run(
-    setting: &Setting,
+    setting: &CommandContext,
     is_quiet: bool,
     evals: &[ReadyEval],
     seed: u64,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     announce_drafts(evals);
-    let progress = Progress::new(setting, Audience::of(console, is_quiet), runs_of(evals));
+    let progress = EvalProgress::new(setting, Audience::of(console, is_quiet), run_count(evals));
     let runs = Box::pin(run_all(&setting.config, evals, seed, &progress, console)).await;
     progress.close();
-    tell(&runs?, console)
+    print_results(&runs?, console)
 }
 
 fn record(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     files: (Vec<PathBuf>, Option<PathBuf>),
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let recorded = blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
@@ -68,7 +72,7 @@ fn record(
     })?;
     let run = format!(
         "eval run {} --only {}",
-        call::path(&recorded.bundle),
+        invocation::path(&recorded.bundle),
         recorded.name
     );
     let next = setting.call.command(&run);
@@ -78,7 +82,7 @@ fn record(
     }
     console.line(recorded.file.display())?;
     if recorded.copied > 0 {
-        let documents = words::counted(recorded.copied as u64, "document");
+        let documents = display::counted(recorded.copied as u64, "document");
         console.line(format!("{documents} copied next to it"))?;
     }
     console.line(format!("\nnext: {next}"))?;
@@ -86,12 +90,12 @@ fn record(
 }
 
 fn compare(
-    common: &Common,
+    common: &GlobalOptions,
     one: &Path,
     other: &Path,
     seeds: u32,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let address = other.to_str().filter(|other| other.starts_with("b3:"));
     // The commit's temporary checkout must outlive the runs.
     let at_commit = (!other.is_dir() && address.is_none())
@@ -99,8 +103,11 @@ fn compare(
         .transpose()?;
     let folder = at_commit.as_ref().map_or(other, TempDir::path);
     let folder = if address.is_some() { one } else { folder };
-    let mut evals = (evals::ready(one, one, None)?, evals::ready(one, folder, None)?);
-    let setting = common.begin(None)?;
+    let mut evals = (
+        evals::load_evals(one, one, None)?,
+        evals::load_evals(one, folder, None)?,
+    );
+    let setting = common.load_settings(None)?;
     if let Some(address) = address {
         let kept = blocking::block_on(async {
             let jobs = connect::jobs(&setting).await?;
@@ -117,16 +124,16 @@ fn compare(
         Audience::Program => Audience::None,
         audience => audience,
     };
-    let runs = 2 * u64::from(seeds) * runs_of(&evals.0);
-    let progress = Progress::new(&setting, audience, runs);
+    let runs = 2 * u64::from(seeds) * run_count(&evals.0);
+    let progress = EvalProgress::new(&setting, audience, runs);
     let pairs = blocking::block_on_all_cores(async {
         let sides = [(one, &*evals.0), (other, &*evals.1)];
         Box::pin(run_pairs(&setting.config, (sides, seeds), &progress, console)).await
     });
     progress.close();
     match pairs? {
-        Some(pairs) => tell_comparison(one, other, &Comparison::of(&pairs), console),
-        None => Ok(stopped()),
+        Some(pairs) => print_comparison(one, other, &BundleComparison::of(&pairs), console),
+        None => Ok(report_interrupted()),
     }
 }
 
@@ -137,59 +144,62 @@ fn announce_drafts<'a>(evals: impl IntoIterator<Item = &'a ReadyEval>) {
 }
 
 /// Returns the total number of runs: one per eval, plus one per fault.
-fn runs_of(evals: &[ReadyEval]) -> u64 {
+fn run_count(evals: &[ReadyEval]) -> u64 {
     evals.iter().map(|eval| 1 + eval.eval.trouble.len() as u64).sum()
 }
 
 /// Returns the fault of each run of an eval, starting with `None` for the fault-free run.
-fn troubles(eval: &ReadyEval) -> impl Iterator<Item = Option<TroubleKind>> {
+fn faults(eval: &ReadyEval) -> impl Iterator<Item = Option<TroubleKind>> {
     std::iter::once(None).chain(eval.eval.trouble.iter().copied().map(Some))
 }
 
 /// The finished runs, which are incomplete if a signal interrupted them.
-struct Runs {
+struct FinishedEvalRuns {
     runs: Vec<EvalRun>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 async fn run_all(
     config: &Config,
     evals: &[ReadyEval],
     seed: u64,
-    progress: &Progress,
+    progress: &EvalProgress,
     console: &mut Console,
-) -> Result<Runs, Failure> {
+) -> Result<FinishedEvalRuns, CommandFailure> {
     let mut runs = Vec::new();
     for eval in evals {
         let mut matrix = Matrix::new(eval, seed);
-        for trouble in troubles(eval) {
+        for trouble in faults(eval) {
             let run = run_one(&mut matrix, &eval.name, config, trouble, progress, console);
             let Some(run) = run.await? else {
-                return Ok(Runs {
+                return Ok(FinishedEvalRuns {
                     runs,
-                    is_whole: false,
+                    is_complete: false,
                 });
             };
             runs.push(run);
         }
     }
-    Ok(Runs { runs, is_whole: true })
+    Ok(FinishedEvalRuns {
+        runs,
+        is_complete: true,
+    })
 }
 
 /// Runs the same evals on two bundles, each given with its directory. Returns `None` if interrupted by a signal.
 async fn run_pairs(
     config: &Config,
     ([one, other], seeds): ([(&Path, &[ReadyEval]); 2], u32),
-    progress: &Progress,
+    progress: &EvalProgress,
     console: &mut Console,
-) -> Result<Option<Vec<(EvalRun, EvalRun)>>, Failure> {
+) -> Result<Option<Vec<(EvalRun, EvalRun)>>, CommandFailure> {
     let mut pairs = Vec::new();
     for seed in 1..=u64::from(seeds) {
         for evals in one.1.iter().zip(other.1) {
             let name = &evals.0.name;
             let [of_one, of_other] = [one.0, other.0].map(|folder| format!("{}: {name}", folder.display()));
             let mut matrices = (Matrix::new(evals.0, seed), Matrix::new(evals.1, seed));
-            for trouble in troubles(evals.0) {
+            for trouble in faults(evals.0) {
                 let Some(first) =
                     run_one(&mut matrices.0, &of_one, config, trouble, progress, console).await?
                 else {
@@ -213,42 +223,42 @@ async fn run_one(
     what: &str,
     config: &Config,
     trouble: Option<TroubleKind>,
-    progress: &Progress,
+    progress: &EvalProgress,
     console: &mut Console,
-) -> Result<Option<EvalRun>, Failure> {
-    let what = format!("{what}, fault: {}", name_of(trouble));
-    progress.begin(&what);
+) -> Result<Option<EvalRun>, CommandFailure> {
+    let what = format!("{what}, fault: {}", fault_name(trouble));
+    progress.start_run(&what);
     let run = Box::pin(matrix.run(config, trouble)).await?;
     if let Some(run) = &run {
-        progress.end(&what, run, console)?;
+        progress.finish_run(&what, run, console)?;
     }
     Ok(run)
 }
 
-fn stopped() -> u8 {
+fn report_interrupted() -> u8 {
     notices::notice("interrupted by a signal");
-    STOPPED
+    STOPPED_EXIT
 }
 
 /// Prints the results, and returns the exit code.
-fn tell(runs: &Runs, console: &mut Console) -> Result<u8, Failure> {
+fn print_results(runs: &FinishedEvalRuns, console: &mut Console) -> Result<u8, CommandFailure> {
     if !console.is_json() {
         let mut table = tables::table(["EVAL", "FAULT", "PASSED", "COST", "STEPS", "ATTEMPTS", "FAILURE"]);
         for run in &runs.runs {
             table.add_row([
                 run.eval.clone(),
-                name_of(run.trouble).to_owned(),
-                passed(run).to_owned(),
-                words::cost(&run.spent),
+                fault_name(run.trouble).to_owned(),
+                passed_label(run).to_owned(),
+                display::cost(&run.spent),
                 run.spent.steps.to_string(),
                 run.attempts.to_string(),
-                why(run),
+                failure_reason(run),
             ]);
         }
-        console.line(tables::rows(&table))?;
+        console.line(tables::render(&table))?;
     }
-    if !runs.is_whole {
-        return Ok(stopped());
+    if !runs.is_complete {
+        return Ok(report_interrupted());
     }
     let failed = runs.runs.iter().filter(|run| run.passed == Some(false)).count();
     if failed == 0 {
@@ -256,16 +266,16 @@ fn tell(runs: &Runs, console: &mut Console) -> Result<u8, Failure> {
     }
     let message = format!(
         "{failed} of {} failed",
-        words::counted(runs.runs.len() as u64, "run")
+        display::counted(runs.runs.len() as u64, "run")
     );
     Err(UserError::new(&codes::EVAL_FAILED, message).into())
 }
 
-fn name_of(trouble: Option<TroubleKind>) -> &'static str {
-    trouble.map_or(NO_TROUBLE, TroubleKind::as_str)
+fn fault_name(trouble: Option<TroubleKind>) -> &'static str {
+    trouble.map_or(NO_FAULT, TroubleKind::as_str)
 }
 
-fn passed(run: &EvalRun) -> &'static str {
+fn passed_label(run: &EvalRun) -> &'static str {
     match run.passed {
         Some(true) => "yes",
         Some(false) => "no",
@@ -274,7 +284,7 @@ fn passed(run: &EvalRun) -> &'static str {
 }
 
 /// Returns the reasons why a run did not pass, with the faults that were injected.
-fn why(run: &EvalRun) -> String {
+fn failure_reason(run: &EvalRun) -> String {
     let why = run.why.join("; ");
     if run.struck.is_empty() || run.passed != Some(false) {
         return why;
@@ -283,12 +293,12 @@ fn why(run: &EvalRun) -> String {
 }
 
 /// Prints the comparison of two bundles.
-fn tell_comparison(
+fn print_comparison(
     one: &Path,
     other: &Path,
-    comparison: &Comparison,
+    comparison: &BundleComparison,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(comparison)?;
         return Ok(0);
@@ -297,13 +307,13 @@ fn tell_comparison(
     for tally in &comparison.evals {
         evals.add_row([
             tally.eval.clone(),
-            name_of(tally.trouble).to_owned(),
+            fault_name(tally.trouble).to_owned(),
             tally.runs.to_string(),
             tally.one.to_string(),
             tally.other.to_string(),
         ]);
     }
-    console.line(tables::rows(&evals))?;
+    console.line(tables::render(&evals))?;
     console.line(format!("\nA is {}, B is {}\n", one.display(), other.display()))?;
     let mut figures = tables::table(["FIGURE", "A", "B", "B - A", "95 % INTERVAL"]);
     for (name, figure, digits) in [
@@ -311,14 +321,14 @@ fn tell_comparison(
         ("dollars per run", comparison.usd, 4),
         ("tokens per run", comparison.tokens, 0),
     ] {
-        figures.add_row(row(name, figure, digits));
+        figures.add_row(comparison_row(name, figure, digits));
     }
-    console.line(tables::rows(&figures))?;
+    console.line(tables::render(&figures))?;
     Ok(0)
 }
 
-fn row(name: &str, figure: Figure, digits: usize) -> [String; 5] {
-    let Figure {
+fn comparison_row(name: &str, figure: ComparedMetric, digits: usize) -> [String; 5] {
+    let ComparedMetric {
         one,
         other,
         difference,
@@ -344,13 +354,13 @@ fn row(name: &str, figure: Figure, digits: usize) -> [String; 5] {
 }
 
 /// Progress output: a bar in a terminal, or otherwise one line or JSON object per run.
-struct Progress {
+struct EvalProgress {
     audience: Audience,
     bar: Option<ProgressBar>,
 }
 
-impl Progress {
-    fn new(setting: &Setting, audience: Audience, runs: u64) -> Self {
+impl EvalProgress {
+    fn new(setting: &CommandContext, audience: Audience, runs: u64) -> Self {
         let bar = (audience == Audience::Terminal).then(|| {
             let style = ProgressStyle::with_template("{spinner} {pos}/{len} {wide_msg} {elapsed}")
                 .expect("the template is a constant");
@@ -361,19 +371,19 @@ impl Progress {
         Self { audience, bar }
     }
 
-    fn begin(&self, what: &str) {
+    fn start_run(&self, what: &str) {
         if let Some(bar) = &self.bar {
-            bar.set_message(words::name(what).into_owned());
+            bar.set_message(display::sanitize_line(what).into_owned());
         }
     }
 
-    fn end(&self, what: &str, run: &EvalRun, console: &mut Console) -> Result<(), Failure> {
+    fn finish_run(&self, what: &str, run: &EvalRun, console: &mut Console) -> Result<(), CommandFailure> {
         if let Some(bar) = &self.bar {
             bar.inc(1);
         }
         match self.audience {
             Audience::Program => console.object(run),
-            Audience::Pipe => console.line(format!("{what}, passed: {}", passed(run))),
+            Audience::Pipe => console.line(format!("{what}, passed: {}", passed_label(run))),
             Audience::Terminal | Audience::None => Ok(()),
         }
     }

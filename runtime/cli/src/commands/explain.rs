@@ -1,6 +1,6 @@
 //! `anthill explain`: prints the documentation of an error code, alert, reason code or topic.
 
-use anthill_bundle::written::nearest;
+use anthill_bundle::parse_file::nearest;
 use anthill_contracts::alerts::{self, Alert};
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
@@ -8,7 +8,7 @@ use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::task::ReasonCode;
 use serde_json::json;
 
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
 use crate::tables;
 
 /// The topics that are not codes, each with its page.
@@ -18,7 +18,7 @@ const PAGES: [(&str, &str); 2] = [
 ];
 
 /// Explains one code, or lists all of them.
-pub(super) fn explain(code: Option<&str>, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn explain(code: Option<&str>, console: &mut Console) -> Result<u8, CommandFailure> {
     match code {
         Some(text) => explain_one(text, console)?,
         None if console.is_json() => {
@@ -32,7 +32,7 @@ pub(super) fn explain(code: Option<&str>, console: &mut Console) -> Result<u8, F
     Ok(0)
 }
 
-fn explain_one(text: &str, console: &mut Console) -> Result<(), Failure> {
+fn explain_one(text: &str, console: &mut Console) -> Result<(), CommandFailure> {
     if let Some((_, page)) = PAGES.iter().find(|(name, _)| *name == text) {
         return if console.is_json() {
             console.document(&json!({ "page": page }))
@@ -61,10 +61,10 @@ fn explain_one(text: &str, console: &mut Console) -> Result<(), Failure> {
             console.line(format!("# {reason}\n\n{}", meaning(reason)))
         };
     }
-    Err(unknown(text).into())
+    Err(unknown_code_error(text).into())
 }
 
-fn unknown(text: &str) -> UserError {
+fn unknown_code_error(text: &str) -> UserError {
     let upper = text.to_ascii_uppercase();
     let names: Vec<String> = reasons().map(|reason| reason.to_string()).collect();
     let known = codes::ALL
@@ -78,24 +78,24 @@ fn unknown(text: &str) -> UserError {
     UserError::new(&codes::CODE_UNKNOWN, format!("unknown code `{text}`{hint}"))
 }
 
-fn list(console: &mut Console) -> Result<(), Failure> {
+fn list(console: &mut Console) -> Result<(), CommandFailure> {
     let mut errors = tables::table(["CODE", "EXIT", "ERROR"]);
     for code in codes::ALL {
         errors.add_row([code.id.to_owned(), code.exit.to_string(), code.title.to_owned()]);
     }
-    console.line(tables::rows(&errors))?;
+    console.line(tables::render(&errors))?;
     console.line("")?;
     let mut table = tables::table(["REASON", "MEANING"]);
     for reason in reasons() {
         table.add_row([reason.to_string(), meaning(reason)]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     console.line("")?;
     let mut table = tables::table(["ALERT", "MEANING"]);
     for alert in alerts::ALL {
         table.add_row([alert.name, alert.title()]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     console.line("\nFor details, run: anthill explain CODE")
 }
 

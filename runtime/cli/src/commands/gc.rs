@@ -4,16 +4,16 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{Collection, CollectionRequest};
 use serde_json::json;
 
-use crate::commands::{Common, prefix};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
 use crate::services::gc;
-use crate::{blocking, connect, words};
+use crate::{blocking, connect, display};
 
 /// Collects garbage, or in a dry run reports what would be removed.
-pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn gc(common: &GlobalOptions, dry_run: bool, console: &mut Console) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let gone = if let Some(colony) = connect::server(&setting, None).await? {
+        let gone = if let Some(colony) = connect::daemon_services(&setting, None).await? {
             let round = None;
             colony
                 .upkeep
@@ -22,7 +22,9 @@ pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Resul
         } else {
             let collecting = gc::offline(&setting.config, async |collector| {
                 let collected = collector.collect(dry_run).await;
-                collector.recorded(&Caller::owner(), dry_run, collected).await
+                collector
+                    .audit_collection(&Caller::owner(), dry_run, collected)
+                    .await
             });
             collecting.await?
         };
@@ -31,9 +33,9 @@ pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Resul
             return Ok(0);
         }
         let verb = if dry_run { "would remove" } else { "removed" };
-        console.line(format!("{verb} {}", told(&gone)))?;
+        console.line(format!("{verb} {}", describe_collection(&gone)))?;
         if gone.early > 0 {
-            let early = words::counted(gone.early, "job");
+            let early = display::counted(gone.early, "job");
             console.line(format!(
                 "removed early because their tenants use too much disk space: {early}"
             ))?;
@@ -41,31 +43,36 @@ pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Resul
         if gone.kept > 0 {
             console.line(format!(
                 "kept with `job keep`: {}",
-                words::counted(gone.kept, "job")
+                display::counted(gone.kept, "job")
             ))?;
         }
         Ok(0)
     })
 }
 
-fn told(gone: &Collection) -> String {
+fn describe_collection(gone: &Collection) -> String {
     format!(
         "{}, {}, {}, {} and {}: {}",
-        words::counted(gone.jobs, "job"),
-        words::counted(gone.bodies, "body").replace("bodys", "bodies"),
-        words::counted(gone.receipts, "receipt"),
-        words::counted(gone.uploads, "upload"),
-        words::counted(gone.program_folders, "program directory").replace("directorys", "directories"),
-        words::bytes(gone.bytes)
+        display::counted(gone.jobs, "job"),
+        display::counted(gone.bodies, "body").replace("bodys", "bodies"),
+        display::counted(gone.receipts, "receipt"),
+        display::counted(gone.uploads, "upload"),
+        display::counted(gone.program_folders, "program directory").replace("directorys", "directories"),
+        display::bytes(gone.bytes)
     )
 }
 
 /// Exempts a job from garbage collection, or removes the exemption.
-pub(super) fn keep(common: &Common, job: &str, is_kept: bool, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn keep(
+    common: &GlobalOptions,
+    job: &str,
+    is_kept: bool,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        if let Some(colony) = connect::server(&setting, None).await? {
+        if let Some(colony) = connect::daemon_services(&setting, None).await? {
             colony.upkeep.keep(job_id, is_kept).await?;
         } else {
             let owner = Caller::owner();

@@ -23,7 +23,7 @@ const GROUPS: [(&str, &str); 5] = [
 ];
 
 /// Replaces the command list in the help with a grouped one, because clap supports only one heading for it.
-pub(super) fn grouped(program: Command) -> Command {
+pub(super) fn with_grouped_help(program: Command) -> Command {
     let help = Command::new("help").about("Print the help of a command");
     let mut left: Vec<&Command> = program.get_subcommands().chain([&help]).collect();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

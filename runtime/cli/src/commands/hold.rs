@@ -3,22 +3,22 @@
 //! These commands require a daemon. Without one, the only work that starts is what the user has just typed.
 
 use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::job::level::Level;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::ports::operations::{
-    Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
+    Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, WorkScope,
 };
+use anthill_contracts::ports::services::JobReads;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::commands::{Common, prefix};
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
-use crate::{blocking, connect, notices, tables, words};
+use crate::commands::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::{blocking, connect, display, notices, tables};
 
 /// Maximum length of a reason in a table, in characters.
-const BECAUSE_SHOWN: usize = 60;
+const REASON_CHARS_MAX: usize = 60;
 
 /// `anthill pause`, `anthill kill`, `anthill resume` and `anthill degrade`.
 #[derive(Debug, Subcommand)]
@@ -29,8 +29,8 @@ pub enum HoldCommand {
     /// and resume automatically after `anthill resume SCOPE`. Without a scope, lists the holds and degradation levels.
     Pause {
         /// `all`, `effects` (all writes), `draft` (draft mode), `triggers`, `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
-        #[arg(value_parser = named)]
-        scope: Option<NamedScope>,
+        #[arg(value_parser = parse_scope)]
+        scope: Option<ScopeArgument>,
         /// The hold's reason and tenant.
         #[command(flatten)]
         about: HoldOptions,
@@ -40,8 +40,8 @@ pub enum HoldCommand {
     /// A write that is aborted in flight is in doubt until `anthill effect resolve` records its outcome.
     Kill {
         /// `all`, `effects` (all writes), `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
-        #[arg(value_parser = named)]
-        scope: NamedScope,
+        #[arg(value_parser = parse_scope)]
+        scope: ScopeArgument,
         /// The hold's reason and tenant.
         #[command(flatten)]
         about: HoldOptions,
@@ -49,8 +49,8 @@ pub enum HoldCommand {
     /// Lift a hold and resume the jobs that it paused
     Resume {
         /// Scope as listed by `anthill pause`, such as `effects`, or a provider that has failed
-        #[arg(value_parser = named)]
-        scope: NamedScope,
+        #[arg(value_parser = parse_scope)]
+        scope: ScopeArgument,
         /// Lift the hold placed by a caller of this tenant
         #[arg(long, value_name = "NAME")]
         tenant: Option<TenantId>,
@@ -69,11 +69,11 @@ pub enum HoldCommand {
     /// 4: Models are not offered tools that access the network; programs keep theirs.
     Degrade {
         /// Degradation level, 0 to 4
-        #[arg(value_parser = clap::value_parser!(u8).try_map(Level::try_from))]
-        level: Level,
+        #[arg(value_parser = clap::value_parser!(u8).try_map(DegradationLevel::try_from))]
+        level: DegradationLevel,
         /// `all` or `tenant:NAME`
         #[arg(default_value = "all")]
-        scope: Scope,
+        scope: WorkScope,
         /// Reason for the change
         #[arg(long, value_name = "TEXT")]
         because: Option<String>,
@@ -96,45 +96,49 @@ pub struct HoldOptions {
 
 /// A hold's scope as typed on the command line.
 #[derive(Debug, Clone)]
-pub enum NamedScope {
+pub enum ScopeArgument {
     /// A scope that needs no job lookup. This includes a full job ID, so that a hold on a deleted job can still be
     /// lifted.
-    Known(Scope),
+    Known(WorkScope),
     /// A job's name or ID prefix.
     Job(String),
 }
 
-impl NamedScope {
+impl ScopeArgument {
     /// Resolves the scope, looking up the job if necessary.
-    async fn find(self, jobs: &dyn JobReads) -> Result<Scope, Failure> {
+    async fn resolve(self, jobs: &dyn JobReads) -> Result<WorkScope, CommandFailure> {
         match self {
             Self::Known(scope) => Ok(scope),
-            Self::Job(job) => Ok(Scope::Job(prefix::job(jobs, &job).await?)),
+            Self::Job(job) => Ok(WorkScope::Job(prefix::job(jobs, &job).await?)),
         }
     }
 }
 
 /// Parses a scope. A bare job ID is accepted as that job's scope.
-fn named(text: &str) -> Result<NamedScope, String> {
+fn parse_scope(text: &str) -> Result<ScopeArgument, String> {
     if let Ok(job_id) = text.parse::<JobId>() {
-        return Ok(NamedScope::Known(Scope::Job(job_id)));
+        return Ok(ScopeArgument::Known(WorkScope::Job(job_id)));
     }
     let id = Some(text).filter(|text| text.starts_with("job_"));
     let job = text.strip_prefix("job:").filter(|job| !job.is_empty()).or(id);
-    match (text.parse::<Scope>(), job) {
-        (Ok(scope), _) => Ok(NamedScope::Known(scope)),
-        (Err(_), Some(job)) => Ok(NamedScope::Job(job.to_owned())),
+    match (text.parse::<WorkScope>(), job) {
+        (Ok(scope), _) => Ok(ScopeArgument::Known(scope)),
+        (Err(_), Some(job)) => Ok(ScopeArgument::Job(job.to_owned())),
         (Err(invalid), None) => Err(invalid),
     }
 }
 
-pub(super) fn perform(common: &Common, command: HoldCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: HoldCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let (scope, about, cuts_off) = match command {
             HoldCommand::Pause { scope: None, about } => {
-                let holds = connect::daemon(&setting, about.tenant).await?.holds;
-                return list(&holds.list().await?, &holds.degraded().await?, console);
+                let holds = connect::require_daemon(&setting, about.tenant).await?.holds;
+                return print_list(&holds.list().await?, &holds.degraded().await?, console);
             }
             HoldCommand::Pause {
                 scope: Some(scope),
@@ -142,8 +146,8 @@ pub(super) fn perform(common: &Common, command: HoldCommand, console: &mut Conso
             } => (scope, about, false),
             HoldCommand::Kill { scope, about } => (scope, about, true),
             HoldCommand::Resume { scope, tenant } => {
-                let colony = connect::daemon(&setting, tenant).await?;
-                let scope = scope.find(&*colony.jobs).await?;
+                let colony = connect::require_daemon(&setting, tenant).await?;
+                let scope = scope.resolve(&*colony.jobs).await?;
                 return resume(&*colony.holds, scope, console).await;
             }
             HoldCommand::Degrade {
@@ -152,27 +156,27 @@ pub(super) fn perform(common: &Common, command: HoldCommand, console: &mut Conso
                 because,
                 tenant,
             } => {
-                let holds = connect::daemon(&setting, tenant).await?.holds;
+                let holds = connect::require_daemon(&setting, tenant).await?.holds;
                 let request = DegradeRequest {
                     scope,
                     level,
                     because: because.unwrap_or_default(),
                 };
-                return tell_level(&holds.degrade(request).await?, console);
+                return print_level(&holds.degrade(request).await?, console);
             }
         };
-        let colony = connect::daemon(&setting, about.tenant.clone()).await?;
+        let colony = connect::require_daemon(&setting, about.tenant.clone()).await?;
         let request = HoldRequest {
-            scope: scope.find(&*colony.jobs).await?,
+            scope: scope.resolve(&*colony.jobs).await?,
             because: about.because.unwrap_or_default(),
             cuts_off,
         };
         let hold = colony.holds.hold(request).await?;
-        tell(&setting, &hold, about.tenant, console)
+        print_hold(&setting, &hold, about.tenant, console)
     })
 }
 
-fn list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "holds": rows, "degraded": degraded }))?;
         return Ok(0);
@@ -181,45 +185,45 @@ fn list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) -> Resul
     for row in rows {
         table.add_row([
             row.scope.to_string(),
-            owner_of(row.tenant.as_ref()),
-            words::moment(row.since),
+            tenant_label(row.tenant.as_ref()),
+            display::moment(row.since),
             row.by.clone(),
-            words::shortened(&row.because, BECAUSE_SHOWN),
+            display::shortened(&row.because, REASON_CHARS_MAX),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     if degraded.is_empty() {
         return Ok(0);
     }
     let mut levels = tables::table(["LEVEL", "SCOPE", "APPLIES TO", "SINCE", "BY", "REASON"]);
     for row in degraded {
         levels.add_row([
-            in_words(row.level),
+            describe_level(row.level),
             row.scope.to_string(),
-            owner_of(row.tenant.as_ref()),
-            words::moment(row.since),
+            tenant_label(row.tenant.as_ref()),
+            display::moment(row.since),
             row.by.clone(),
-            words::shortened(&row.because, BECAUSE_SHOWN),
+            display::shortened(&row.because, REASON_CHARS_MAX),
         ]);
     }
     console.line("")?;
-    console.line(tables::rows(&levels))?;
+    console.line(tables::render(&levels))?;
     Ok(0)
 }
 
 /// Formats the `APPLIES TO` column.
-fn owner_of(tenant: Option<&TenantId>) -> String {
+fn tenant_label(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
 /// Returns the `--tenant` option for a suggested command, or an empty string.
-pub(super) fn option_for(tenant: Option<&TenantId>) -> String {
+pub(super) fn tenant_option(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(String::new, |tenant| format!(" --tenant {tenant}"))
 }
 
 /// Formats a level with its meaning, such as `2: the smallest models`.
-pub(super) fn in_words(level: Level) -> String {
-    format!("{}: {}", u8::from(level), level.meaning())
+pub(super) fn describe_level(level: DegradationLevel) -> String {
+    format!("{}: {}", u8::from(level), level.description())
 }
 
 fn warn(warning: Option<&str>) {
@@ -229,30 +233,30 @@ fn warn(warning: Option<&str>) {
 }
 
 /// Prints the new degradation level.
-fn tell_level(degradation: &Degradation, console: &mut Console) -> Result<u8, Failure> {
+fn print_level(degradation: &Degradation, console: &mut Console) -> Result<u8, CommandFailure> {
     warn(degradation.warning.as_deref());
     if console.is_json() {
         console.document(degradation)?;
         return Ok(0);
     }
     let Degradation { scope, level, .. } = degradation;
-    console.line(format!("{scope} now runs at level {}", in_words(*level)))?;
+    console.line(format!("{scope} now runs at level {}", describe_level(*level)))?;
     Ok(0)
 }
 
 /// Prints a new hold and the command that lifts it.
-fn tell(
-    setting: &Setting,
+fn print_hold(
+    setting: &CommandContext,
     hold: &Hold,
     tenant: Option<TenantId>,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     warn(hold.warning.as_deref());
     if console.is_json() {
         console.document(hold)?;
         return Ok(0);
     }
-    let option = option_for(tenant.as_ref());
+    let option = tenant_option(tenant.as_ref());
     let lifting = setting.call.command(&format!("resume {}{option}", hold.scope));
     let only = tenant.map_or_else(String::new, |tenant| format!(" for tenant {tenant}"));
     console.line(format!(
@@ -263,7 +267,11 @@ fn tell(
 }
 
 /// Lifts a hold and lists the remaining ones, which may still block a job.
-async fn resume(holds: &dyn HoldControl, scope: Scope, console: &mut Console) -> Result<u8, Failure> {
+async fn resume(
+    holds: &dyn HoldControl,
+    scope: WorkScope,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     holds.lift(scope.clone()).await?;
     let rest = holds.list().await?;
     if console.is_json() {

@@ -8,10 +8,10 @@ use anthill_contracts::fault::UserError;
 use clap::ValueEnum;
 use serde_json::json;
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::write_file::whole;
-use crate::{blocking, call};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::write_file::write_whole;
+use crate::{blocking, invocation};
 
 /// The projects that `anthill init` writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -54,7 +54,7 @@ impl Template {
 
     /// Returns the arguments of the command that runs this template.
     fn command(self, dir: &Path) -> String {
-        let file = |name: &str| call::path(&dir.join(name));
+        let file = |name: &str| invocation::path(&dir.join(name));
         let model = format!("--model scripted/{}", file("script.toml"));
         match self {
             Self::Todo | Self::Worker => format!("run {}", file("job.toml")),
@@ -65,7 +65,7 @@ impl Template {
             ),
             Self::Team => format!(
                 "run {} --goal 'Should we open a bakery at the station?' {model}",
-                call::path(dir)
+                invocation::path(dir)
             ),
             Self::Chat => format!("chat {} {model}", file("assistant.md")),
         }
@@ -73,20 +73,20 @@ impl Template {
 }
 
 /// Returns the default directory of each non-default template, in the form of clap's `default_value_ifs`.
-pub(super) fn directories() -> [(&'static str, &'static str, &'static str); 4] {
+pub(super) fn default_directories() -> [(&'static str, &'static str, &'static str); 4] {
     ["rows", "team", "chat", "worker"].map(|name| ("template", name, name))
 }
 
 /// Writes a template, unless one of its files exists.
 pub(super) fn init(
-    common: &Common,
+    common: &GlobalOptions,
     dir: &Path,
     template: Template,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let refused = |path: &Path, error: &dyn std::fmt::Display| {
         let message = format!("cannot write `{}`: {error}", path.display());
-        Failure::from(UserError::new(&codes::OUTPUT_NOT_WRITABLE, message))
+        CommandFailure::from(UserError::new(&codes::OUTPUT_NOT_WRITABLE, message))
     };
     let paths: Vec<_> = template.files().iter().map(|(path, _)| dir.join(path)).collect();
     if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
@@ -95,9 +95,9 @@ pub(super) fn init(
     for (path, (_, text)) in paths.iter().zip(template.files()) {
         let parent = path.parent().unwrap_or(dir);
         fs::create_dir_all(parent).map_err(|error| refused(parent, &error))?;
-        blocking::block_on(whole(path, text.as_bytes()))?;
+        blocking::block_on(write_whole(path, text.as_bytes()))?;
     }
-    let next = common.call().command(&template.command(dir));
+    let next = common.invocation().command(&template.command(dir));
     if console.is_json() {
         console.document(&json!({ "files": paths, "next": next }))?;
         return Ok(0);
@@ -115,8 +115,8 @@ pub(super) fn init(
         Template::Worker => console.line(format!(
             "\nInstall the `anthill_sdk` wheel of a release, or in a clone run `pip install ./runtime/sdk/python`.\n\
              Then start these here, each in its own terminal:\n  {}\n  python3 {}",
-            common.call().command("serve"),
-            call::path(&dir.join("worker.py"))
+            common.invocation().command("serve"),
+            invocation::path(&dir.join("worker.py"))
         ))?,
         _ => {
             console.line("\nThe script has canned responses. For real ones, use `--model PROVIDER/NAME`.")?;

@@ -5,24 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_api::team::{TeamMember, branch, steps_of};
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::event::{Frame, JobEvent};
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::explanation::ReasonKind;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::why::Kind;
-use anthill_contracts::ports::colony::{JobReads, JobView};
+use anthill_contracts::ports::services::{JobReads, JobView};
 use anthill_contracts::ports::store::{JobFilter, JobStatus, TaskRow};
 use serde_json::{Value, json};
 
-use crate::call::Call;
-use crate::commands::{Common, JobCommand, gc, hold, prefix, run, transcript, why};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, JobCommand, gc, hold, prefix, run, transcript, why};
+use crate::console::{CommandFailure, Console};
+use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score::{self, Score};
-use crate::view::summary::{resume_command, standing};
+use crate::view::summary::{resume_command, status_label};
 use crate::view::tiers;
-use crate::{blocking, connect, ledger, tables, view, words};
+use crate::{blocking, connect, display, ledger, tables, view};
 
 /// The number of frames read per request.
 const PAGE_FRAMES: usize = 500;
@@ -30,7 +30,11 @@ const PAGE_FRAMES: usize = 500;
 /// Maximum length of an event's fields in text output, in characters.
 const FIELDS_CHARS_MAX: usize = 160;
 
-pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: JobCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     match command {
         JobCommand::Rows { job, format } => return super::rows::print(common, &job, format, console),
         JobCommand::Correct(arguments) => return super::rows::correct(common, &arguments, console),
@@ -60,7 +64,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
         | JobCommand::Events { .. }
         | JobCommand::Transcript { .. } => {}
     }
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         match command {
@@ -86,24 +90,24 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             }
             JobCommand::Show { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
-                let call = common.call_for(job_id, &connect::record_dir(&setting));
+                let call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
                 show(&*jobs, job_id, &call, console).await
             }
             JobCommand::Why { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
-                let call = common.call_for(job_id, &connect::record_dir(&setting));
+                let call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
                 let reasons = jobs.why(job_id).await?;
-                let labels = view::trouble::labels(&*jobs, job_id, reasons.trouble.as_deref()).await;
-                why::tell(&reasons, &labels, &call, console)
+                let labels = view::failures::labels(&*jobs, job_id, reasons.trouble.as_deref()).await;
+                why::print_reasons(&reasons, &labels, &call, console)
             }
             JobCommand::Diff { first, second } => {
                 let pair = [
                     prefix::job(&*jobs, &first).await?,
                     prefix::job(&*jobs, &second).await?,
                 ];
-                why::tell_differences(&jobs.compare(pair).await?, console)
+                why::print_differences(&jobs.compare(pair).await?, console)
             }
-            JobCommand::Events { job, from } => events(&*jobs, &job, from, console).await,
+            JobCommand::Events { job, from } => print_journal(&*jobs, &job, from, console).await,
             JobCommand::Transcript { job, task, step } => {
                 transcript::print(&*jobs, &job, &task, step, console).await
             }
@@ -113,51 +117,51 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
 }
 
 /// Whether a job is recorded as running although no process is running it.
-fn is_left(job: &JobView) -> bool {
+fn is_orphaned(job: &JobView) -> bool {
     job.row.status == JobStatus::Running && !job.is_led
 }
 
 /// Returns the label for a job's status.
-pub(super) fn word_of(job: &JobView) -> &'static str {
-    if is_left(job) {
+pub(super) fn job_status_label(job: &JobView) -> &'static str {
+    if is_orphaned(job) {
         "stopped"
     } else if job.is_queued {
         "queued"
     } else {
-        standing(job.row.status, job.row.reason)
+        status_label(job.row.status, job.row.reason)
     }
 }
 
 /// Returns the label for a task's status. The journal records a task as running until its next attempt, even if its job
 /// has stopped.
-pub(super) fn word_of_task(job: &JobView, task: &TaskRow) -> String {
+pub(super) fn task_status_label(job: &JobView, task: &TaskRow) -> String {
     match task.status {
-        TaskStatus::Running if is_left(job) => "stopped".to_owned(),
+        TaskStatus::Running if is_orphaned(job) => "stopped".to_owned(),
         TaskStatus::Running => job.row.status.to_string(),
         _ => task.state().to_owned(),
     }
 }
 
 /// Returns the reason for a job's status, if it is known.
-pub(super) fn reason_of(job: &JobView) -> Option<String> {
-    if is_left(job) {
+pub(super) fn status_reason(job: &JobView) -> Option<String> {
+    if is_orphaned(job) {
         return Some("its process has exited".to_owned());
     }
     job.row.reason.map(|reason| reason.to_string())
 }
 
 /// Returns a job as JSON, adding the score derived from its sums and whether its process is gone.
-pub(super) fn value_of(job: &JobView) -> Value {
+pub(super) fn job_json(job: &JobView) -> Value {
     let mut value = json!(job.row);
     value["score"] = json!(job.row.score.as_ref().map(Score::of));
-    value["process_gone"] = json!(is_left(job));
+    value["process_gone"] = json!(is_orphaned(job));
     value
 }
 
-async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> Result<u8, Failure> {
+async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> Result<u8, CommandFailure> {
     let jobs = jobs.list(filter).await?;
     if console.is_json() {
-        let values: Vec<Value> = jobs.iter().map(value_of).collect();
+        let values: Vec<Value> = jobs.iter().map(job_json).collect();
         console.document(&json!({ "jobs": values }))?;
         return Ok(0);
     }
@@ -177,44 +181,49 @@ async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> 
         table.add_row([
             job.job_id.to_string(),
             job.name.clone(),
-            word_of(found).to_owned(),
-            reason_of(found).unwrap_or_default(),
+            job_status_label(found).to_owned(),
+            status_reason(found).unwrap_or_default(),
             format!("{}/{}", job.tasks_succeeded, job.tasks),
             job.tasks_reused.to_string(),
             job.score
                 .as_ref()
                 .map_or_else(String::new, |sums| Score::of(sums).short()),
-            words::cost(&job.spent),
-            words::moment(job.submitted_at),
+            display::cost(&job.spent),
+            display::moment(job.submitted_at),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
-async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Console) -> Result<u8, Failure> {
+async fn show(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    call: &CliInvocation,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let job = jobs.show(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
-    let summed = tiers::summed(&tasks);
+    let summed = tiers::summarize(&tasks);
     let questions = OpenQuestion::of(&tasks, (job_id, call));
     let effects = Effects::read(jobs, &job.row).await?;
     if console.is_json() {
         let shown = json!({
-            "job": value_of(&job), "tasks": tasks, "tiers": summed, "questions": questions, "effects": effects,
+            "job": job_json(&job), "tasks": tasks, "tiers": summed, "questions": questions, "effects": effects,
         });
         console.document(&shown)?;
         return Ok(0);
     }
-    let next = next_of(jobs, &job, call).await?;
-    let labels = view::trouble::labels(jobs, job_id, job.row.trouble.as_deref()).await;
-    show_head(&job, next, &labels, console)?;
+    let next = next_step(jobs, &job, call).await?;
+    let labels = view::failures::labels(jobs, job_id, job.row.trouble.as_deref()).await;
+    show_summary(&job, next, &labels, console)?;
     if let Some(parent) = job.row.parent() {
         console.line(format!("  parent     {parent}"))?;
     }
     if job.is_led && job.row.status == JobStatus::Running {
         // Show the job even if its node cannot report what it is waiting for.
         let reasons = jobs.why(job_id).await.map(|why| why.reasons).unwrap_or_default();
-        for reason in reasons.iter().filter(|reason| reason.kind == Kind::Worker) {
+        for reason in reasons.iter().filter(|reason| reason.kind == ReasonKind::Worker) {
             console.line(format!("  why        {}", reason.text))?;
         }
     }
@@ -240,11 +249,11 @@ async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Con
             }
             console.line(format!(
                 "  model      {}",
-                words::name(&Vec::from_iter(models).join(", "))
+                display::sanitize_line(&Vec::from_iter(models).join(", "))
             ))?;
         }
     }
-    if let Some(line) = degraded(&tasks) {
+    if let Some(line) = degradation_summary(&tasks) {
         console.line(format!("  degraded   {line}"))?;
     }
     let mut fields = effects.fields(job_id, call);
@@ -256,18 +265,22 @@ async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Con
     }
     fields.lines(10).try_for_each(|line| console.line(line))?;
     console.line("")?;
-    let parked = ledger::parked(jobs, &job.row, usize::MAX).await?;
+    let parked = ledger::parked_tasks(jobs, &job.row, usize::MAX).await?;
     show_team(jobs, &job, tasks, &parked, console).await?;
     if !summed.is_empty() {
         console.line("")?;
-        console.line(tables::rows(&tiers::table(&summed)))?;
+        console.line(tables::render(&tiers::table(&summed)))?;
     }
     Ok(0)
 }
 
 /// Returns the command or remedy that would resume a job, if there is one. For a held job, only the `why` query
 /// provides it.
-async fn next_of(jobs: &dyn JobReads, job: &JobView, call: &Call) -> Result<Option<String>, Failure> {
+async fn next_step(
+    jobs: &dyn JobReads,
+    job: &JobView,
+    call: &CliInvocation,
+) -> Result<Option<String>, CommandFailure> {
     if job.is_led {
         // A process is running the job, so there is nothing to resume.
         return Ok(None);
@@ -280,23 +293,23 @@ async fn next_of(jobs: &dyn JobReads, job: &JobView, call: &Call) -> Result<Opti
     Ok(remedy.map(|remedy| call.text(&remedy)))
 }
 
-fn show_head(
+fn show_summary(
     shown: &JobView,
     next: Option<String>,
-    labels: &view::trouble::TaskLabels,
+    labels: &view::failures::TaskLabels,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let job = &shown.row;
-    let reason = reason_of(shown).map_or_else(String::new, |reason| format!(" ({reason})"));
-    let standing = word_of(shown);
+    let reason = status_reason(shown).map_or_else(String::new, |reason| format!(" ({reason})"));
+    let standing = job_status_label(shown);
     console.line(format!("{} `{}` {standing}{reason}", job.job_id, job.name))?;
-    console.line(format!("  goal       {}", words::shortened(&job.goal, 200)))?;
+    console.line(format!("  goal       {}", display::shortened(&job.goal, 200)))?;
     console.line(format!("  tenant     {}", job.tenant))?;
     if let Some(user) = &job.user {
-        console.line(format!("  user       {}", words::name(user)))?;
+        console.line(format!("  user       {}", display::sanitize_line(user)))?;
     }
     for (name, value) in &job.labels {
-        console.line(format!("  label      {name}={}", words::name(value)))?;
+        console.line(format!("  label      {name}={}", display::sanitize_line(value)))?;
     }
     if let Some(version) = job
         .provenance
@@ -308,11 +321,11 @@ fn show_head(
     if let Some(fork) = job.provenance.as_ref().and_then(|provenance| provenance.fork) {
         console.line(format!("  fork of    {}", fork.parent))?;
     }
-    console.line(format!("  submitted  {}", words::moment(job.submitted_at)))?;
-    console.line(format!("  updated    {}", words::moment(job.updated_at)))?;
-    console.line(format!("  journal    {}", words::counted(job.seq, "frame")))?;
-    console.line(format!("  spent      {}", words::amount(&job.spent)))?;
-    for (head, line) in words::billing(&job.spent, &job.billing) {
+    console.line(format!("  submitted  {}", display::moment(job.submitted_at)))?;
+    console.line(format!("  updated    {}", display::moment(job.updated_at)))?;
+    console.line(format!("  journal    {}", display::counted(job.seq, "frame")))?;
+    console.line(format!("  spent      {}", display::amount(&job.spent)))?;
+    for (head, line) in display::billing(&job.spent, &job.billing) {
         console.line(format!("  {head:<9}  {line}"))?;
     }
     if let Some(sums) = &job.score {
@@ -322,18 +335,18 @@ fn show_head(
         }
     }
     if job.tasks_reused > 0 {
-        let reused = words::counted(job.tasks_reused, "task");
+        let reused = display::counted(job.tasks_reused, "task");
         console.line(format!(
             "  reused     {reused}, which saved {}",
-            words::amount(&job.saved)
+            display::amount(&job.saved)
         ))?;
     }
-    view::trouble::print(job.trouble.as_deref(), labels, 10, console)?;
+    view::failures::print(job.trouble.as_deref(), labels, 10, console)?;
     for warning in &job.warnings {
-        console.line(format!("  warning    {}", words::name(warning)))?;
+        console.line(format!("  warning    {}", display::sanitize_line(warning)))?;
     }
     if let Some(detail) = &job.detail {
-        console.line(format!("  why        {}", words::shortened(detail, 400)))?;
+        console.line(format!("  why        {}", display::shortened(detail, 400)))?;
     }
     if let Some(next) = next {
         console.line(format!("  next       {next}"))?;
@@ -342,12 +355,12 @@ fn show_head(
 }
 
 /// Summarizes the tasks that ran degraded, or returns `None` if there were none.
-fn degraded(tasks: &[TaskRow]) -> Option<String> {
+fn degradation_summary(tasks: &[TaskRow]) -> Option<String> {
     let levels = tasks.iter().map(|task| task.level);
-    let degraded: Vec<Level> = levels.filter(|level| *level > Level::Usual).collect();
+    let degraded: Vec<DegradationLevel> = levels.filter(|level| *level > DegradationLevel::Usual).collect();
     let highest = degraded.iter().max()?;
-    let count = words::counted(degraded.len() as u64, "task");
-    Some(format!("{count}, up to level {}", hold::in_words(*highest)))
+    let count = display::counted(degraded.len() as u64, "task");
+    Some(format!("{count}, up to level {}", hold::describe_level(*highest)))
 }
 
 /// Prints the tasks of a job and its children, and the causes of their restarts.
@@ -357,7 +370,7 @@ async fn show_team(
     tasks: Vec<TaskRow>,
     parked: &BTreeMap<TaskId, CallState>,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let mut members = TeamMember::all(jobs, job.row.job_id, tasks).await?;
     let teams: BTreeSet<JobId> = members
         .iter()
@@ -374,7 +387,8 @@ async fn show_team(
     }
     for TeamMember { task, .. } in &mut members {
         if let Some(assignment) = assignments.get(&task.task_id) {
-            task.label.get_or_insert_with(|| words::shortened(assignment, 40));
+            task.label
+                .get_or_insert_with(|| display::shortened(assignment, 40));
         }
     }
     show_tasks(job, &members, parked, console)?;
@@ -393,8 +407,8 @@ async fn show_team(
                 .label
                 .as_ref()
                 .map_or_else(|| task.node.clone(), |label| format!("{} ({label})", task.node));
-            let count = words::counted(restarts.count.into(), "restart");
-            console.line(words::name(&format!(
+            let count = display::counted(restarts.count.into(), "restart");
+            console.line(display::sanitize_line(&format!(
                 "{name}: {count}; last cause: {}",
                 restarts.last_cause
             )))?;
@@ -408,7 +422,7 @@ fn show_tasks(
     members: &[TeamMember],
     parked: &BTreeMap<TaskId, CallState>,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let head = [
         "TASK", "NODE", "ITEM", "STATE", "TRY", "TIME", "SCORE", "COST", "MODEL", "REASON",
     ];
@@ -425,28 +439,28 @@ fn show_tasks(
         let state = match (&task.reused, parked.get(&task.task_id)) {
             (Some(reuse), _) => format!("reused from {}", reuse.job_id),
             (None, Some(state)) if !task.status.is_terminal() => view::call::state(*state).to_owned(),
-            (None, _) => word_of_task(job, task),
+            (None, _) => task_status_label(job, task),
         };
         let time = match (task.started_at, task.ended_at) {
-            (Some(start), Some(end)) => words::time(end.0.saturating_sub(start.0)),
+            (Some(start), Some(end)) => display::time(end.0.saturating_sub(start.0)),
             _ => String::new(),
         };
         let cost = match (task.spent.is_zero(), task.estimated) {
             (true, _) => String::new(),
-            (false, false) => words::cost(&task.spent),
-            (false, true) => format!("~{}", words::cost(&task.spent)),
+            (false, false) => display::cost(&task.spent),
+            (false, true) => format!("~{}", display::cost(&task.spent)),
         };
         let reason = match (task.reason, &task.detail) {
-            (Some(reason), Some(detail)) => format!("{reason}: {}", words::shortened(detail, 80)),
+            (Some(reason), Some(detail)) => format!("{reason}: {}", display::shortened(detail, 80)),
             (Some(reason), None) => reason.to_string(),
             // The task was skipped.
-            (None, Some(detail)) => words::shortened(detail, 80),
+            (None, Some(detail)) => display::shortened(detail, 80),
             (None, None) => answer_of(task).map_or_else(String::new, |answer| format!("answered: {answer}")),
         };
         let mut row = vec![
             task.task_id.to_string(),
             branch(*depth) + &task.node,
-            words::name(task.label.as_deref().unwrap_or_default()).into_owned(),
+            display::sanitize_line(task.label.as_deref().unwrap_or_default()).into_owned(),
             state,
             task.attempt.to_string(),
             time,
@@ -464,7 +478,7 @@ fn show_tasks(
         );
         table.add_row(row);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     if members.iter().any(|member| member.task.estimated) {
         console.line("~ token usage is incomplete; the reserved maximum was charged instead")?;
     }
@@ -474,10 +488,15 @@ fn show_tasks(
 /// Returns the person's answer to a task's question, truncated.
 fn answer_of(task: &TaskRow) -> Option<String> {
     let answer = task.question.as_ref()?.answer.as_ref()?;
-    Some(words::shortened(answer, 80))
+    Some(display::shortened(answer, 80))
 }
 
-async fn events(jobs: &dyn JobReads, job: &str, from: u64, console: &mut Console) -> Result<u8, Failure> {
+async fn print_journal(
+    jobs: &dyn JobReads,
+    job: &str,
+    from: u64,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let job_id = prefix::job(jobs, job).await?;
     let mut next = from.max(1);
     loop {
@@ -496,22 +515,22 @@ async fn events(jobs: &dyn JobReads, job: &str, from: u64, console: &mut Console
     }
 }
 
-fn print_frame(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
+fn print_frame(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure> {
     for event in &frame.events {
         let at = frame.at;
-        let fields = fields(event);
+        let fields = format_fields(event);
         console.line(format!("{:>6}  {at}  {:18} {fields}", frame.seq, event.kind()))?;
     }
     Ok(())
 }
 
 /// Formats an event's fields as one truncated line.
-fn fields(event: &JobEvent) -> String {
+fn format_fields(event: &JobEvent) -> String {
     let event_value = serde_json::to_value(event).unwrap_or_default();
     let fields = event_value
         .get(event.kind())
         .map_or_else(String::new, ToString::to_string);
-    words::shortened(&fields, FIELDS_CHARS_MAX)
+    display::shortened(&fields, FIELDS_CHARS_MAX)
 }
 
 #[cfg(test)]

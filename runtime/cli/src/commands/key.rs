@@ -7,17 +7,17 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::identity::{KeyControl, KeyRequest, KeyRow, Role};
+use anthill_contracts::ports::identity::{CallerRole, KeyControl, KeyRequest, KeyRow};
 use anthill_contracts::ports::store::StoreError;
 use anthill_scheduling::key::KeyText;
 use clap::builder::{EnumValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
 use crate::services::keys;
-use crate::{blocking, boot, connect, notices, tables, words};
+use crate::{blocking, boot, connect, display, notices, tables};
 
 /// The subcommands of `anthill key`.
 #[derive(Debug, Subcommand)]
@@ -25,7 +25,7 @@ pub enum KeyCommand {
     /// Create an API key and print it once
     ///
     /// Only the key is printed to stdout, so `KEY=$(anthill key create ci)` stores it in a variable.
-    Create(CreateArguments),
+    Create(KeyCreateArguments),
     /// List valid API keys
     List,
     /// Revoke an API key, so that further requests with it are rejected
@@ -37,13 +37,13 @@ pub enum KeyCommand {
 
 /// The arguments of `anthill key create`.
 #[derive(Debug, Args)]
-pub struct CreateArguments {
+pub struct KeyCreateArguments {
     /// Name of the user or service that will use the key, such as `ci`
     pub name: String,
     /// Role that determines the key's permissions
     #[arg(long, value_name = "ROLE", default_value = "viewer")]
-    #[arg(value_parser = EnumValueParser::<RoleFlag>::new().try_map(Role::try_from))]
-    pub role: Role,
+    #[arg(value_parser = EnumValueParser::<RoleFlag>::new().try_map(CallerRole::try_from))]
+    pub role: CallerRole,
     /// Let the key approve and deny tool calls, and resolve effects in doubt; admin keys always can
     #[arg(long)]
     pub approver: bool,
@@ -56,7 +56,7 @@ pub struct CreateArguments {
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<TenantId>,
     /// Lifetime of the key, such as `90d` [default: until revoked]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub expires: Option<Millis>,
 }
 
@@ -78,7 +78,7 @@ pub enum RoleFlag {
     Approver,
 }
 
-impl TryFrom<RoleFlag> for Role {
+impl TryFrom<RoleFlag> for CallerRole {
     type Error = &'static str;
 
     fn try_from(flag: RoleFlag) -> Result<Self, Self::Error> {
@@ -118,21 +118,25 @@ impl From<EvidenceFlag> for EvidenceClass {
 }
 
 /// Parses a non-zero duration, such as `90d`.
-pub(super) fn time(text: &str) -> Result<Millis, String> {
+pub(super) fn parse_duration(text: &str) -> Result<Millis, String> {
     match serde_json::from_value(text.into()) {
         Ok(Millis(0)) => Err("expected a duration greater than zero, such as `1h`".to_owned()),
         read => read.map_err(|error| error.to_string()),
     }
 }
 
-pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: KeyCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         let dir = &setting.config.data.dir;
-        let keys = match connect::server(&setting, None).await? {
+        let keys = match connect::daemon_services(&setting, None).await? {
             Some(colony) => colony.keys,
             None if dir.is_dir() || matches!(command, KeyCommand::Create(_)) => {
-                keys::offline(&setting.config).await?
+                keys::open_offline(&setting.config).await?
             }
             // Only `key create` may create the data directory.
             None => {
@@ -142,7 +146,7 @@ pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Consol
         };
         match command {
             KeyCommand::Create(asked) => create(&*keys, asked, common.quiet, console).await,
-            KeyCommand::List => list(&keys.list().await?, console),
+            KeyCommand::List => print_list(&keys.list().await?, console),
             KeyCommand::Revoke { key } => revoke(&*keys, key, console).await,
         }
     })
@@ -150,10 +154,10 @@ pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Consol
 
 async fn create(
     keys: &dyn KeyControl,
-    asked: CreateArguments,
+    asked: KeyCreateArguments,
     is_quiet: bool,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let ends = |time: Millis| Timestamp(boot::clock().now().0.saturating_add(time.0));
     let made = keys.create(KeyRequest {
         name: asked.name,
@@ -171,9 +175,9 @@ async fn create(
     console.line(&made.key)?;
     if !is_quiet {
         let id = &made.row.id;
-        let role = role_of(&made.row);
-        let tenant = tenant_of(&made.row);
-        let end = end_of(&made.row);
+        let role = role_label(&made.row);
+        let tenant = tenant_label(&made.row);
+        let end = expiry_label(&made.row);
         notices::notice(&format!(
             "key {id}: {role}, {tenant}, {end}; the key is shown only once"
         ));
@@ -186,7 +190,7 @@ async fn create(
     Ok(0)
 }
 
-fn list(rows: &[KeyRow], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(rows: &[KeyRow], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "keys": rows }))?;
         return Ok(0);
@@ -195,21 +199,21 @@ fn list(rows: &[KeyRow], console: &mut Console) -> Result<u8, Failure> {
     for row in rows {
         table.add_row([
             row.id.clone(),
-            words::name(&row.name).into_owned(),
-            role_of(row),
-            tenant_of(row),
-            words::moment(row.created_at),
-            row.used_at.map_or_else(|| "never".to_owned(), words::moment),
-            end_of(row),
+            display::sanitize_line(&row.name).into_owned(),
+            role_label(row),
+            tenant_label(row),
+            display::moment(row.created_at),
+            row.used_at.map_or_else(|| "never".to_owned(), display::moment),
+            expiry_label(row),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
-async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Result<u8, Failure> {
+async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Result<u8, CommandFailure> {
     // Accept the key itself, because someone who finds a leaked key does not have its ID.
-    let id = KeyText::read(&key).map_or(key, |parts| parts.id);
+    let id = KeyText::parse(&key).map_or(key, |parts| parts.id);
     keys.revoke(id.clone()).await?;
     if console.is_json() {
         console.document(&json!({ "id": id, "status": "revoked" }))?;
@@ -219,7 +223,7 @@ async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Re
     Ok(0)
 }
 
-fn role_of(row: &KeyRow) -> String {
+fn role_label(row: &KeyRow) -> String {
     let permission = if row.approver { "+approver" } else { "" };
     match row.evidence {
         EvidenceClass::SelfReport => format!("{}{permission}", row.role.as_str()),
@@ -227,12 +231,12 @@ fn role_of(row: &KeyRow) -> String {
     }
 }
 
-fn tenant_of(row: &KeyRow) -> String {
+fn tenant_label(row: &KeyRow) -> String {
     let tenant = row.tenant.as_ref();
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
-fn end_of(row: &KeyRow) -> String {
-    let end = row.expires_at.map(words::moment);
+fn expiry_label(row: &KeyRow) -> String {
+    let end = row.expires_at.map(display::moment);
     end.map_or_else(|| "until revoked".to_owned(), |end| format!("until {end}"))
 }

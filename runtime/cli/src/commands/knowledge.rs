@@ -10,36 +10,36 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{SignalId, TenantId};
-use anthill_contracts::knowledge::external::Pin;
+use anthill_contracts::knowledge::external::PinRequest;
 use anthill_contracts::knowledge::report::{
-    KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
+    KnowledgeStats, RevocationRequest, RevocationTarget, SignalContribution, SignalFilter,
 };
 use anthill_contracts::knowledge::signal::{
     EXAMPLE_PREFIX, OBJECTION_PREFIX, Polarity, Proposal, SignalBody, SignalState, Trigger,
 };
 use anthill_contracts::knowledge::usage::KindCost;
-use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_signals::choice::route;
 use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot};
-use arguments::{ContributeArguments, ListFilter, PinArguments, RevokeArguments};
-use life::Names;
+use arguments::{ContributeArguments, PinArguments, RevokeArguments, SignalListArguments};
+use history::OriginNames;
 use serde_json::json;
 
-use crate::call::Call;
-use crate::commands::{Common, node, tenant};
-use crate::console::{Console, Failure};
-use crate::read_file::{self, Bound};
-use crate::setting::Setting;
-use crate::write_file::{self, Written};
-use crate::{blocking, connect, notices, offline, tables, words};
+use crate::commands::{GlobalOptions, node, tenant};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::invocation::CliInvocation;
+use crate::read_file::{self, FileConstraints};
+use crate::write_file::{self, WriteDestination};
+use crate::{blocking, connect, display, notices, offline, tables};
 
 mod arguments;
 mod benefit;
 mod external;
-mod life;
+mod history;
+mod impact;
 mod query;
-mod reach;
 mod skill;
 mod text_file;
 
@@ -51,20 +51,20 @@ const BODY_CHARS_MAX: usize = 64;
 
 /// The maximum number of attempts to lock a data directory's knowledge store.
 const LOCK_TRIES: u32 = 60;
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The size limit and magic bytes of a knowledge export.
-const SNAPSHOT: Bound = Bound {
+const SNAPSHOT_LIMITS: FileConstraints = FileConstraints {
     bytes_max: 1 << 30,
-    begins: SNAPSHOT_MAGIC,
+    prefix: SNAPSHOT_MAGIC,
 };
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: KnowledgeCommand,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = &common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = &common.load_settings(None)?;
     match command {
         KnowledgeCommand::Recall(asked) => blocking::block_on(external::recall(setting, asked, console)),
         KnowledgeCommand::Outcome(asked) => blocking::block_on(external::outcome(setting, asked, console)),
@@ -77,7 +77,7 @@ pub(super) fn perform(
         KnowledgeCommand::Unpin(asked) => blocking::block_on(pin(setting, asked, false, console)),
         KnowledgeCommand::Consolidate { tenant } => blocking::block_on(consolidate(setting, tenant, console)),
         KnowledgeCommand::Skill { scope, out, tenant } => blocking::block_on(async {
-            skill::export(&*looked_at(setting, tenant).await?, &scope, &out, console).await
+            skill::export(&*open_reader(setting, tenant).await?, &scope, &out, console).await
         }),
         KnowledgeCommand::Contribute(asked) => contribute(setting, asked, console),
         KnowledgeCommand::Revoke(asked) => blocking::block_on_all_cores(revoke(setting, asked, console)),
@@ -87,18 +87,18 @@ pub(super) fn perform(
         KnowledgeCommand::Import { file } => import(setting, &file, console),
         KnowledgeCommand::List(filter) => blocking::block_on(list(setting, filter, console)),
         KnowledgeCommand::Show { signal, tenant } => blocking::block_on(async {
-            let knowledge = looked_at(setting, tenant).await?;
-            let id = find(&*knowledge, &signal).await?;
+            let knowledge = open_reader(setting, tenant).await?;
+            let id = find_signal(&*knowledge, &signal).await?;
             let life = knowledge.signal(id).await?;
-            let names = Names {
+            let names = OriginNames {
                 nodes: node::names(setting).await,
-                tenants: tenant::names(setting).await,
+                tenants: tenant::tenants_by_number(setting).await,
             };
-            life::show(&life, &names, console)
+            history::show(&life, &names, console)
         }),
         KnowledgeCommand::Query(asked) => blocking::block_on(query::perform(setting, asked, console)),
         KnowledgeCommand::Stats { tenant, kind } => blocking::block_on(async {
-            let knowledge = looked_at(setting, tenant).await?;
+            let knowledge = open_reader(setting, tenant).await?;
             if let Some(kind) = kind {
                 return benefit::show_kind(&knowledge.benefit().await?, &kind, console);
             }
@@ -121,29 +121,34 @@ pub(super) fn perform(
 
 /// Opens the knowledge base for reading, through the daemon or else directly from the data directory. With `tenant`,
 /// only that tenant's view is visible.
-async fn looked_at(setting: &Setting, tenant: Option<TenantId>) -> Result<Arc<dyn KnowledgeReads>, Failure> {
-    Ok(match connect::server(setting, tenant.clone()).await? {
+async fn open_reader(
+    setting: &CommandContext,
+    tenant: Option<TenantId>,
+) -> Result<Arc<dyn KnowledgeReads>, CommandFailure> {
+    Ok(match connect::daemon_services(setting, tenant.clone()).await? {
         Some(colony) => colony.knowledge,
         None => offline::reads(&setting.config, &owner_for(tenant))?,
     })
 }
 
 /// Runs `verb` on the daemon's knowledge base, or else on the data directory's while holding its lock.
-async fn changed<T>(
-    setting: &Setting,
+async fn with_knowledge_control<T>(
+    setting: &CommandContext,
     tenant: Option<TenantId>,
     verb: impl AsyncFnOnce(Arc<dyn KnowledgeControl>) -> Result<T, UserError>,
-) -> Result<T, Failure> {
+) -> Result<T, CommandFailure> {
     let mut tries = 1;
     let (control, alone) = loop {
-        if let Some(colony) = connect::server(setting, tenant.clone()).await? {
+        if let Some(colony) = connect::daemon_services(setting, tenant.clone()).await? {
             return Ok(verb(colony.teaching).await?);
         }
         // Retry, because another such command holds the lock only briefly.
         let is_locked =
             |problem: &UserError| [&codes::KNOWLEDGE_NOT_KEPT, &codes::DATA_IN_USE].contains(&problem.code);
         match offline::control(&setting.config, &owner_for(tenant.clone())).await {
-            Err(problem) if is_locked(&problem) && tries < LOCK_TRIES => tokio::time::sleep(LOCK_PAUSE).await,
+            Err(problem) if is_locked(&problem) && tries < LOCK_TRIES => {
+                tokio::time::sleep(LOCK_RETRY_DELAY).await;
+            }
             opened => break opened?,
         }
         tries += 1;
@@ -162,7 +167,7 @@ fn owner_for(tenant: Option<TenantId>) -> Caller {
 }
 
 /// Resolves a unique signal ID prefix, with or without `signal_`.
-async fn find(knowledge: &dyn KnowledgeReads, text: &str) -> Result<SignalId, UserError> {
+async fn find_signal(knowledge: &dyn KnowledgeReads, text: &str) -> Result<SignalId, UserError> {
     let body = text.strip_prefix("signal_").unwrap_or(text);
     let filter = SignalFilter {
         id: Some(format!("signal_{}", body.to_ascii_uppercase())),
@@ -183,14 +188,18 @@ async fn find(knowledge: &dyn KnowledgeReads, text: &str) -> Result<SignalId, Us
     }
 }
 
-async fn list(setting: &Setting, filter: ListFilter, console: &mut Console) -> Result<u8, Failure> {
+async fn list(
+    setting: &CommandContext,
+    filter: SignalListArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let wanted = SignalFilter {
         state: filter.state.map(Into::into),
         scope: filter.scope,
         limit: Some(filter.limit),
         ..SignalFilter::default()
     };
-    let rows = looked_at(setting, filter.tenant).await?.signals(wanted).await?;
+    let rows = open_reader(setting, filter.tenant).await?.signals(wanted).await?;
     if console.is_json() {
         console.document(&json!({ "signals": rows }))?;
         return Ok(0);
@@ -208,21 +217,21 @@ async fn list(setting: &Setting, filter: ListFilter, console: &mut Console) -> R
             }
             .to_owned(),
             row.scope.to_string(),
-            in_cell(&says(row.polarity, &row.body)),
-            words::count(row.exposures),
-            runs(row.runs, row.shipped.iter().map(|one| one.runs).max()),
-            signed(row.gain.mean),
-            format!("{} to {}", signed(row.gain.low), signed(row.gain.high)),
+            shorten_for_cell(&signal_content(row.polarity, &row.body)),
+            display::count(row.exposures),
+            format_runs(row.runs, row.shipped.iter().map(|one| one.runs).max()),
+            format_gain(row.gain.mean),
+            format!("{} to {}", format_gain(row.gain.low), format_gain(row.gain.high)),
             row.origins.to_string(),
-            words::shortened(&row.source, 32),
+            display::shortened(&row.source, 32),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
 /// Formats the number of observed runs, plus the weight in runs of any evidence shipped with anthill.
-fn runs(seen: f64, shipped: Option<u16>) -> String {
+fn format_runs(seen: f64, shipped: Option<u16>) -> String {
     match shipped {
         Some(shipped) if shipped > 0 => format!("{seen:.1} + {shipped} shipped"),
         _ => format!("{seen:.1}"),
@@ -230,7 +239,7 @@ fn runs(seen: f64, shipped: Option<u16>) -> String {
 }
 
 /// Formats a signal's content, prefixed with its polarity or `model`.
-fn says(polarity: Polarity, body: &SignalBody) -> String {
+fn signal_content(polarity: Polarity, body: &SignalBody) -> String {
     if let Some(model) = route::model_of(body) {
         return format!("model: {model}");
     }
@@ -242,31 +251,31 @@ fn says(polarity: Polarity, body: &SignalBody) -> String {
 
 /// Truncates a signal's content for a table cell. The prefixes meant for models are removed or shortened first, since
 /// they would fill the cell.
-fn in_cell(said: &str) -> String {
+fn shorten_for_cell(said: &str) -> String {
     let said = said
         .replacen(EXAMPLE_PREFIX, "", 1)
         .replacen(OBJECTION_PREFIX, "Rejected: ", 1);
-    words::shortened(&said, BODY_CHARS_MAX)
+    display::shortened(&said, BODY_CHARS_MAX)
 }
 
 /// Formats a success rate, clamped to the range 0 to 1. The estimate is the sum of a normally distributed baseline and
 /// gain, so it and its interval can exceed that range. The knowledge base needs the raw values, but they would confuse
 /// readers.
-fn share(value: f64) -> String {
+fn format_rate(value: f64) -> String {
     format!("{:.3}", value.clamp(0.0, 1.0))
 }
 
-/// Formats a gain with its sign, clamped to the range -1 to 1 for the same reason as [`share`].
-fn signed(value: f64) -> String {
+/// Formats a gain with its sign, clamped to the range -1 to 1 for the same reason as [`format_rate`].
+fn format_gain(value: f64) -> String {
     format!("{:+.3}", value.clamp(-1.0, 1.0))
 }
 
 fn show_stats(
     told: &KnowledgeStats,
     costs: &[KindCost],
-    call: &Call,
+    call: &CliInvocation,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     if console.is_json() {
         let mut document = json!(told);
         document["costs"] = json!(costs);
@@ -282,7 +291,7 @@ fn show_stats(
     let by_state: Vec<String> = stats
         .signals
         .iter()
-        .map(|(state, count)| format!("{} {state}", words::count(*count)))
+        .map(|(state, count)| format!("{} {state}", display::count(*count)))
         .collect();
     benefit::show(benefit, console)?;
     benefit::show_costs(costs, console)?;
@@ -290,15 +299,15 @@ fn show_stats(
     console.line(format!("signals            {}", by_state.join(", ")))?;
     console.line(format!(
         "shown              {}",
-        words::counted(stats.exposures, "time")
+        display::counted(stats.exposures, "time")
     ))?;
     external::show_reporting(external, console)?;
     console.line(format!("regime changes     {}", stats.regime_bumps))?;
-    console.line(format!("facts              {}", words::count(stats.facts)))?;
+    console.line(format!("facts              {}", display::count(stats.facts)))?;
     if stats.newer > 0 {
         console.line(format!(
             "from newer nodes   {}, stored and forwarded",
-            words::count(stats.newer)
+            display::count(stats.newer)
         ))?;
     }
     if *damaged_rows > 0 {
@@ -310,8 +319,12 @@ fn show_stats(
     Ok(0)
 }
 
-fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Console) -> Result<u8, Failure> {
-    let (polarity, text) = asked.says.lesson();
+fn contribute(
+    setting: &CommandContext,
+    asked: ContributeArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let (polarity, text) = asked.says.into_lesson();
     let body = match asked.schema {
         None => SignalBody::Text { text },
         Some(schema) => {
@@ -346,12 +359,12 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
         share: asked.share.into(),
     };
     let verb = async |knowledge: Arc<dyn KnowledgeControl>| knowledge.contribute(contribution).await;
-    let taken = blocking::block_on_all_cores(changed(setting, asked.tenant, verb))?;
+    let taken = blocking::block_on_all_cores(with_knowledge_control(setting, asked.tenant, verb))?;
     if console.is_json() {
         console.document(&json!(taken))?;
         return Ok(0);
     }
-    let news = news((taken.is_revoked, taken.is_new));
+    let news = added_status((taken.is_revoked, taken.is_new));
     console.line(format!("{} {news}", taken.signal))?;
     if let Some(scope) = taken.scope {
         console.line(format!("  is in the scope {scope}, which that role reads"))?;
@@ -366,7 +379,7 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
 }
 
 /// Describes the status of an added signal, given as `(is_revoked, is_new)`.
-const fn news(added: (bool, bool)) -> &'static str {
+const fn added_status(added: (bool, bool)) -> &'static str {
     match added {
         (true, _) => "was revoked, superseded or quarantined, and remains unused",
         (false, true) => "is new",
@@ -375,14 +388,14 @@ const fn news(added: (bool, bool)) -> &'static str {
 }
 
 async fn pin(
-    setting: &Setting,
+    setting: &CommandContext,
     asked: PinArguments,
     pinned: bool,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let signal = find(&*looked_at(setting, asked.tenant.clone()).await?, &asked.signal).await?;
-    let pin = Pin { signal, pinned };
-    changed(setting, asked.tenant, async |knowledge| knowledge.pin(pin).await).await?;
+) -> Result<u8, CommandFailure> {
+    let signal = find_signal(&*open_reader(setting, asked.tenant.clone()).await?, &asked.signal).await?;
+    let pin = PinRequest { signal, pinned };
+    with_knowledge_control(setting, asked.tenant, async |knowledge| knowledge.pin(pin).await).await?;
     if console.is_json() {
         console.document(&pin)?;
     } else {
@@ -395,11 +408,11 @@ async fn pin(
 }
 
 async fn consolidate(
-    setting: &Setting,
+    setting: &CommandContext,
     tenant: Option<TenantId>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let started = connect::daemon(setting, tenant)
+) -> Result<u8, CommandFailure> {
+    let started = connect::require_daemon(setting, tenant)
         .await?
         .teaching
         .consolidate()
@@ -410,7 +423,7 @@ async fn consolidate(
     }
     console.line(format!(
         "{} started",
-        words::counted(started.jobs.len() as u64, "job")
+        display::counted(started.jobs.len() as u64, "job")
     ))?;
     if started.jobs.is_empty() {
         console.line("  no near duplicates are left to merge")?;
@@ -421,38 +434,42 @@ async fn consolidate(
     Ok(0)
 }
 
-async fn revoke(setting: &Setting, asked: RevokeArguments, console: &mut Console) -> Result<u8, Failure> {
+async fn revoke(
+    setting: &CommandContext,
+    asked: RevokeArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let RevokeArguments { what, erase, tenant } = asked;
     let what = match (what.signal, what.source, what.node, what.everything_of) {
         (Some(signal), ..) => {
-            let knowledge = looked_at(setting, tenant.clone()).await?;
-            Revoked::Signal(find(&*knowledge, &signal).await?)
+            let knowledge = open_reader(setting, tenant.clone()).await?;
+            RevocationTarget::Signal(find_signal(&*knowledge, &signal).await?)
         }
-        (_, Some(source), ..) => Revoked::Source(source),
-        (_, _, Some(name), _) => Revoked::Node(node::number_of(setting, &name).await?),
-        (.., Some(name)) => Revoked::Tenant(name),
+        (_, Some(source), ..) => RevocationTarget::Source(source),
+        (_, _, Some(name), _) => RevocationTarget::Node(node::resolve_id(setting, &name).await?),
+        (.., Some(name)) => RevocationTarget::Tenant(name),
         (None, None, None, None) => {
             return Err(UserError::new(&codes::USAGE, "specify what to revoke").into());
         }
     };
     let request = RevocationRequest { what, erase };
     let verb = async |knowledge: Arc<dyn KnowledgeControl>| knowledge.revoke(request).await;
-    let reach = changed(setting, tenant, verb).await?;
+    let reach = with_knowledge_control(setting, tenant, verb).await?;
     if erase && !console.is_json() {
         console.line("erased; the journals of jobs that were shown it keep a copy until `anthill erase job` or their retention ends")?;
     }
-    reach::show(&reach, console)
+    impact::show(&reach, console)
 }
 
-fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, Failure> {
+fn import(setting: &CommandContext, file: &Path, console: &mut Console) -> Result<u8, CommandFailure> {
     let bytes = snapshot_bytes(file)?;
     let verb = async |knowledge: Arc<dyn KnowledgeControl>| knowledge.import(bytes).await;
-    let taken = blocking::block_on_all_cores(changed(setting, None, verb))?;
+    let taken = blocking::block_on_all_cores(with_knowledge_control(setting, None, verb))?;
     if console.is_json() {
         console.document(&json!(taken))?;
         return Ok(0);
     }
-    let news = words::counted(taken.taken as u64, "new fact");
+    let news = display::counted(taken.taken as u64, "new fact");
     console.line(format!(
         "{news}, {} known, {} revoked here, {} rejected",
         taken.known, taken.revoked, taken.refused
@@ -462,35 +479,36 @@ fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, F
 
 /// Exports the facts that may be shared with `tenant`, omitting any that are in the earlier export `since`.
 fn export(
-    setting: &Setting,
+    setting: &CommandContext,
     file: &Path,
     since: Option<&Path>,
     tenant: Option<TenantId>,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let known = since.map(snapshot_bytes).transpose()?.unwrap_or_default();
     let (bytes, facts, written) = blocking::block_on(async {
-        let bytes = looked_at(setting, tenant).await?.export(known).await?;
+        let bytes = open_reader(setting, tenant).await?.export(known).await?;
         let facts = read_snapshot(&bytes).map_err(|error| UserError::new(&codes::ANSWER_UNKNOWN, error))?;
-        let written = write_file::whole(file, &bytes).await?;
+        let written = write_file::write_whole(file, &bytes).await?;
         Ok((bytes, facts.len(), written))
     })?;
-    let size = words::count(bytes.len() as u64);
-    let told = words::counted(facts as u64, "fact");
+    let size = display::count(bytes.len() as u64);
+    let told = display::counted(facts as u64, "fact");
     match written {
         // The export went to standard output, so the summary must not.
-        Written::ToOutput => notices::notice(&format!("{told}, {size} bytes")),
-        Written::ToFile if console.is_json() => {
+        WriteDestination::ToOutput => notices::notice(&format!("{told}, {size} bytes")),
+        WriteDestination::ToFile if console.is_json() => {
             console.document(&json!({ "facts": facts, "bytes": bytes.len() }))?;
         }
-        Written::ToFile => console.line(format!("{told}, {size} bytes in {}", file.display()))?,
+        WriteDestination::ToFile => console.line(format!("{told}, {size} bytes in {}", file.display()))?,
     }
     Ok(0)
 }
 
 /// Reads and validates a binary export, up to the size limit.
 fn snapshot_bytes(file: &Path) -> Result<Vec<u8>, UserError> {
-    let bytes = read_file::bytes(file, SNAPSHOT).map_err(|error| error.of(file, &codes::SNAPSHOT_INVALID))?;
+    let bytes = read_file::bytes(file, SNAPSHOT_LIMITS)
+        .map_err(|error| error.to_user_error(file, &codes::SNAPSHOT_INVALID))?;
     read_snapshot(&bytes)
         .map_err(|error| UserError::new(error.code(), format!("{}: {error}", file.display())))?;
     Ok(bytes)

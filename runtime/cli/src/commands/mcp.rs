@@ -10,31 +10,32 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
+use anthill_daemon::os_signals::{OsSignals, kill_process};
 use anthill_daemon::serve::Daemon;
-use anthill_daemon::signals::{Signals, kill_process};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::boot::mcp::{self, Connect, Paths};
-use crate::commands::Common;
-use crate::console::Failure;
-use crate::setting::Setting;
+use crate::commands::GlobalOptions;
+use crate::console::CommandFailure;
+use crate::context::CommandContext;
 use crate::{blocking, boot, connect};
 
 /// The maximum number of attempts to connect while another process has locked the data directory but is not serving it
 /// yet.
-const TRIES: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(500);
+const CONNECT_TRIES: u32 = 6;
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Limits the embedded daemon's drain, during which the client's next session cannot use the data directory.
 const DRAIN_MS_MAX: u64 = 20_000;
 
 /// Serves one client until it closes standard input, or until an OS signal arrives.
-pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn serve(common: &GlobalOptions, tenant: Option<&TenantId>) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
-        let mut signals = Signals::listen()?;
-        let (requests, mut requested) = mpsc::channel::<oneshot::Sender<Result<Colony, UserError>>>(16);
+        let mut signals = OsSignals::listen()?;
+        let (requests, mut requested) =
+            mpsc::channel::<oneshot::Sender<Result<CallerServices, UserError>>>(16);
         let connect: Connect = Arc::new(move || {
             let requests = requests.clone();
             let (reply, colony) = oneshot::channel();
@@ -54,7 +55,7 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
         let connecting = async {
             while let Some(reply) = requested.recv().await {
                 // A client that has cancelled its call needs no reply.
-                let _ = reply.send(Box::pin(colony(&setting, tenant, &mut hosted)).await);
+                let _ = reply.send(Box::pin(connect_or_host(&setting, tenant, &mut hosted)).await);
             }
             std::future::pending::<()>().await;
         };
@@ -73,14 +74,14 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
 }
 
 /// Returns the daemon's services. If the data directory has no daemon, starts one and stores it in `hosted`.
-pub(super) async fn colony(
-    setting: &Setting,
+pub(super) async fn connect_or_host(
+    setting: &CommandContext,
     tenant: Option<&TenantId>,
     hosted: &mut Option<Daemon>,
-) -> Result<Colony, UserError> {
+) -> Result<CallerServices, UserError> {
     let mut problem = UserError::new(&codes::SERVER_AWAY, "the embedded daemon does not respond");
-    for _ in 0..TRIES {
-        if let Some(colony) = connect::colony(setting, tenant.cloned()).await? {
+    for _ in 0..CONNECT_TRIES {
+        if let Some(colony) = connect::try_daemon_services(setting, tenant.cloned()).await? {
             return Ok(colony);
         }
         let mut startup = setting.startup();
@@ -91,7 +92,7 @@ pub(super) async fn colony(
             Ok(daemon) => *hosted = Some(daemon),
             Err(held) if held.code == &codes::DATA_IN_USE => {
                 problem = held;
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(CONNECT_RETRY_DELAY).await;
             }
             Err(other) => return Err(other),
         }

@@ -12,12 +12,12 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::boot::mcp::client::{Client, PendingLogin};
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::{blocking, boot, bundles, connect, notices, words};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, boot, bundles, connect, display, notices};
 
 /// The time that the user has to complete a login.
-const PATIENCE: Duration = Duration::from_mins(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Subcommands of `anthill mcp`.
 #[derive(Debug, Subcommand)]
@@ -52,15 +52,15 @@ pub(super) fn client(config: &Config) -> Client {
 }
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: &LoginCommand,
     tenant: &TenantId,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let (LoginCommand::Login(arguments) | LoginCommand::Logout(arguments)) = command;
     let ServerArguments { name, dir, .. } = arguments;
     let tenant = arguments.tenant.as_ref().unwrap_or(tenant);
-    let mut setting = common.begin(None)?;
+    let mut setting = common.load_settings(None)?;
     if connect::is_remote(&setting) {
         let message = "tokens are kept with the daemon's data: run this on its machine, with its configuration and without `--server`";
         return Err(UserError::new(&codes::USAGE, message).into());
@@ -101,7 +101,7 @@ pub(super) fn perform(
             return Ok(if had_login { "logged out" } else { "not logged in" });
         }
         let login = client.login(server, tenant).await.map_err(failed)?;
-        let address = tokio::time::timeout(PATIENCE, ask(&login)).await;
+        let address = tokio::time::timeout(LOGIN_TIMEOUT, prompt_for_redirect(&login)).await;
         let address =
             address.map_err(|_| failed("no browser has returned; run the command again".to_owned()))?;
         login.finish(&address).await.map_err(failed)?;
@@ -112,21 +112,21 @@ pub(super) fn perform(
     } else {
         console.line(format!(
             "{}: the tenant `{tenant}` is {status}",
-            words::name(name)
+            display::sanitize_line(name)
         ))?;
     }
     Ok(0)
 }
 
 /// Sends the user to the login page, and returns the URL to which their browser was redirected.
-async fn ask(login: &PendingLogin) -> String {
+async fn prompt_for_redirect(login: &PendingLogin) -> String {
     notices::notice("Open this page to log in:");
     notices::notice(login.url());
     notices::notice(
         "If the browser is on another machine, its last page fails to load: paste that page's address here.",
     );
     // If this fails, the user can still open the printed link.
-    let _ = super::console::launch(login.url());
+    let _ = super::console::open_in_browser(login.url());
     let mut lines = blocking::input_lines();
     let pasted = async {
         loop {

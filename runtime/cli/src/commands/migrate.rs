@@ -8,11 +8,11 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::commands::{Common, backup};
+use crate::commands::{GlobalOptions, backup};
 use crate::config::ClusterConfig;
-use crate::console::{Console, Failure};
-use crate::services::migration::{self, Summary};
-use crate::{blocking, boot, words};
+use crate::console::{CommandFailure, Console};
+use crate::services::migration::{self, MigrationSummary};
+use crate::{blocking, boot, display};
 
 /// The arguments of `anthill migrate`.
 #[derive(Debug, Args)]
@@ -30,16 +30,16 @@ struct MigrateReport {
     /// The URL without credentials.
     database: String,
     #[serde(flatten)]
-    summary: Summary,
+    summary: MigrationSummary,
 }
 
 /// Moves the data directory, or finishes an interrupted move.
 pub(super) fn migrate(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &MigrateArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = backup::local(common, "migrate")?;
+) -> Result<u8, CommandFailure> {
+    let setting = backup::load_local_settings(common, "migrate")?;
     let missing = || {
         UserError::new(
             &codes::USAGE,
@@ -72,13 +72,13 @@ pub(super) fn migrate(
     if console.is_json() {
         console.document(&report)?;
     } else {
-        show(&report, console)?;
+        print_report(&report, console)?;
     }
     Ok(0)
 }
 
-fn show(report: &MigrateReport, console: &mut Console) -> Result<(), Failure> {
-    let dir = words::name(&report.data_dir);
+fn print_report(report: &MigrateReport, console: &mut Console) -> Result<(), CommandFailure> {
+    let dir = display::sanitize_line(&report.data_dir);
     let database = &report.database;
     let summary = &report.summary;
     console.line(if summary.was_finished {
@@ -96,7 +96,7 @@ fn show(report: &MigrateReport, console: &mut Console) -> Result<(), Failure> {
         ("uploads and bundles", summary.files),
         ("knowledge facts", summary.facts),
     ] {
-        console.line(format!("  {name:<30}{:>10}", words::count(count)))?;
+        console.line(format!("  {name:<30}{:>10}", display::count(count)))?;
     }
     console.line(
         "the configuration, the policy file and imported prices are not moved: give them to each node, and start it \

@@ -11,22 +11,22 @@ use std::io;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::fleet::{ClusterNode, FleetNode, JoinTokenRequest, LinkState, RevokedNode};
 use anthill_contracts::ports::identity::Caller;
-use anthill_fleet::{Credentials, FOLDER, is_of_cluster, join, keep_listen};
+use anthill_contracts::ports::services::CallerServices;
+use anthill_fleet::{Credentials, FLEET_DIR, is_cluster_dir, join, save_listen_address};
 use anthill_store::ControlDb;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use crate::commands::{Common, key};
-use crate::config::{ClusterConfig, Config, reachable};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, key};
+use crate::config::{ClusterConfig, Config, parse_reachable_address};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::services::fleet;
-use crate::services::fleet::members::{Members, find};
-use crate::setting::Setting;
-use crate::{blocking, boot, connect, notices, offline, tables, words};
+use crate::services::fleet::members::{FleetMembers, find};
+use crate::{blocking, boot, connect, display, notices, offline, tables};
 
 /// The subcommands of `anthill node`.
 #[derive(Debug, Subcommand)]
@@ -37,20 +37,20 @@ pub enum NodeCommand {
     /// Create a single-use join token and print it once
     ///
     /// Only the token is printed to stdout. Run this command on the node that has the fleet's certificate authority.
-    JoinToken(TokenArguments),
+    JoinToken(JoinTokenArguments),
     /// Join the fleet of another node, whose daemon must be running
     ///
     /// A node that is already a member gets a new certificate. If the token lists different tenants, they replace the
     /// current ones.
     Join {
         /// Fleet address of the node with the certificate authority, as `HOST:PORT`
-        #[arg(value_parser = reachable)]
+        #[arg(value_parser = parse_reachable_address)]
         address: String,
         /// Token printed by `anthill node join-token` on that node
         token: String,
         /// This node's name and address.
         #[command(flatten)]
-        place: PlaceArguments,
+        place: NodeIdentityArguments,
     },
     /// Revoke a node permanently, so that all other nodes reject it
     ///
@@ -92,7 +92,7 @@ pub enum AuthorityCommand {
     Init {
         /// This node's name and address.
         #[command(flatten)]
-        place: PlaceArguments,
+        place: NodeIdentityArguments,
     },
     /// Replace a cluster's certificate authority
     ///
@@ -103,21 +103,21 @@ pub enum AuthorityCommand {
 
 /// A node's name and fleet address.
 #[derive(Debug, Args)]
-pub struct PlaceArguments {
+pub struct NodeIdentityArguments {
     /// Name of this node [default: its current name, or the first digits of its ID]
-    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_node_name)]
     pub name: Option<String>,
     /// Address at which other nodes reach this one; `fleet.listen` in the configuration takes precedence [default:
     /// 127.0.0.1:7702]
-    #[arg(long, value_name = "HOST:PORT", value_parser = reachable)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_reachable_address)]
     pub listen: Option<String>,
 }
 
 /// The arguments of `anthill node join-token`.
 #[derive(Debug, Args)]
-pub struct TokenArguments {
+pub struct JoinTokenArguments {
     /// Lifetime of the token
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = key::time)]
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = key::parse_duration)]
     pub valid: Millis,
     /// Existing node that lost its key and needs to rejoin, by name or ID prefix
     #[arg(long, value_name = "NODE")]
@@ -131,18 +131,22 @@ pub struct TokenArguments {
     pub groups: Vec<u32>,
 }
 
-fn node_name(text: &str) -> Result<String, String> {
+fn parse_node_name(text: &str) -> Result<String, String> {
     if is_name(text) {
         return Ok(text.to_owned());
     }
     Err("expected lower-case letters, digits, `-` and `_`".to_owned())
 }
 
-pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: NodeCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
         match command {
-            NodeCommand::Ca(AuthorityCommand::Init { place }) => begin(&setting, place, console).await,
+            NodeCommand::Ca(AuthorityCommand::Init { place }) => init_fleet(&setting, place, console).await,
             NodeCommand::Ca(AuthorityCommand::Rotate) => rotate(&setting, console).await,
             NodeCommand::Drain { node } => drain(&setting, node, console).await,
             NodeCommand::Finalize => finalize(&setting, console).await,
@@ -151,24 +155,28 @@ pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Conso
                 address,
                 token,
                 place,
-            } => enter(&setting, &address, &token, place, console).await,
+            } => join_fleet(&setting, &address, &token, place, console).await,
             NodeCommand::Revoke { node } => revoke(&setting, node, console).await,
-            NodeCommand::List => list(&rows(&setting).await?, console),
+            NodeCommand::List => print_list(&fleet_nodes(&setting).await?, console),
         }
     })
 }
 
-async fn begin(setting: &Setting, place: PlaceArguments, console: &mut Console) -> Result<u8, Failure> {
+async fn init_fleet(
+    setting: &CommandContext,
+    place: NodeIdentityArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let config = &setting.config;
     check_no_cluster(config)?;
-    let node = offline::number(config).await?;
-    let name = place.name.unwrap_or_else(|| usual_name(node));
-    let folder = config.data.dir.join(FOLDER);
+    let node = offline::ensure_node_number(config).await?;
+    let name = place.name.unwrap_or_else(|| default_name(node));
+    let folder = config.data.dir.join(FLEET_DIR);
     if Credentials::open(&folder, boot::clock())?.is_none() {
-        settle_listen(config, place.listen, None).await?;
+        configure_listen(config, place.listen, None).await?;
     }
     let credentials = Credentials::create(&folder, node, &name, boot::clock())?;
-    tell(
+    print_membership(
         &credentials,
         "is the certificate authority of a new fleet",
         setting,
@@ -181,45 +189,45 @@ async fn begin(setting: &Setting, place: PlaceArguments, console: &mut Console) 
     Ok(0)
 }
 
-async fn enter(
-    setting: &Setting,
+async fn join_fleet(
+    setting: &CommandContext,
     address: &str,
     token: &str,
-    place: PlaceArguments,
+    place: NodeIdentityArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let config = &setting.config;
     check_no_cluster(config)?;
-    let folder = config.data.dir.join(FOLDER);
-    let node = offline::number(config).await?;
+    let folder = config.data.dir.join(FLEET_DIR);
+    let node = offline::ensure_node_number(config).await?;
     // Ignore unreadable credentials, because rejoining is the way to repair them.
     let known = Credentials::open(&folder, boot::clock()).ok().flatten();
     let name = place.name.or_else(|| known.as_ref().map(Credentials::name));
-    let name = name.unwrap_or_else(|| usual_name(node));
-    settle_listen(config, place.listen, known.as_ref()).await?;
+    let name = name.unwrap_or_else(|| default_name(node));
+    configure_listen(config, place.listen, known.as_ref()).await?;
     let joined = join(&folder, address, token, node, &name, boot::clock()).await?;
-    tell(&joined, "has joined the fleet", setting, console)
+    print_membership(&joined, "has joined the fleet", setting, console)
 }
 
 /// Whether the data directory belongs to a cluster node.
 fn is_cluster_node(config: &Config) -> bool {
-    is_of_cluster(&config.data.dir.join(FOLDER))
+    is_cluster_dir(&config.data.dir.join(FLEET_DIR))
 }
 
 /// Fails if the node belongs to a cluster, or will join one when it starts.
 fn check_no_cluster(config: &Config) -> Result<(), UserError> {
     if is_cluster_node(config) || ClusterConfig::store_of(None)?.is_some() {
-        return Err(fleet::joins_by_itself());
+        return Err(fleet::unneeded_in_cluster());
     }
     Ok(())
 }
 
-async fn rotate(setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+async fn rotate(setting: &CommandContext, console: &mut Console) -> Result<u8, CommandFailure> {
     let rotated = cluster_daemon(setting).await?.fleet.rotate_authority().await?;
     if console.is_json() {
         console.document(&rotated)?;
     } else {
-        let fingerprint = words::name(&rotated.fingerprint);
+        let fingerprint = display::sanitize_line(&rotated.fingerprint);
         console.line(format!(
             "the cluster has a new certificate authority ({fingerprint})"
         ))?;
@@ -227,7 +235,7 @@ async fn rotate(setting: &Setting, console: &mut Console) -> Result<u8, Failure>
     Ok(0)
 }
 
-async fn finalize(setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+async fn finalize(setting: &CommandContext, console: &mut Console) -> Result<u8, CommandFailure> {
     let finalized = cluster_daemon(setting).await?.upkeep.finalize().await?;
     if console.is_json() {
         console.document(&finalized)?;
@@ -240,13 +248,17 @@ async fn finalize(setting: &Setting, console: &mut Console) -> Result<u8, Failur
     Ok(0)
 }
 
-async fn drain(setting: &Setting, node: Option<String>, console: &mut Console) -> Result<u8, Failure> {
+async fn drain(
+    setting: &CommandContext,
+    node: Option<String>,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let drained = cluster_daemon(setting).await?.fleet.drain(node).await?;
     if console.is_json() {
         console.document(&drained)?;
     } else {
-        let name = words::name(&drained.name);
-        let jobs = words::counted(drained.jobs, "job");
+        let name = display::sanitize_line(&drained.name);
+        let jobs = display::counted(drained.jobs, "job");
         console.line(format!(
             "node {name} handed over {jobs}, and accepts none until it is restarted"
         ))?;
@@ -255,23 +267,23 @@ async fn drain(setting: &Setting, node: Option<String>, console: &mut Console) -
 }
 
 /// Connects to the daemon, for a command that requires a cluster.
-async fn cluster_daemon(setting: &Setting) -> Result<Colony, Failure> {
+async fn cluster_daemon(setting: &CommandContext) -> Result<CallerServices, CommandFailure> {
     if setting.server.is_none() && !is_cluster_node(&setting.config) {
         return Err(fleet::no_cluster().into());
     }
-    connect::daemon(setting, None).await
+    connect::require_daemon(setting, None).await
 }
 
 /// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Without the check, peers
 /// would connect to whatever else listens there, and only the daemon would report it. `known` is the node's credentials
 /// if it already belongs to a fleet.
-async fn settle_listen(
+async fn configure_listen(
     config: &Config,
     listen: Option<String>,
     known: Option<&Credentials>,
 ) -> Result<(), UserError> {
-    let folder = config.data.dir.join(FOLDER);
-    let before = fleet::listens_at(&config.fleet, &folder)?;
+    let folder = config.data.dir.join(FLEET_DIR);
+    let before = fleet::listen_address(&config.fleet, &folder)?;
     let (place, key) = match (&config.fleet.listen, &listen) {
         (Some(configured), _) => (configured, "fleet.listen"),
         (None, told) => (told.as_ref().unwrap_or(&before), "--listen"),
@@ -281,27 +293,27 @@ async fn settle_listen(
         // The daemon may have more privileges than this command.
         let is_final = |error: &io::Error| error.kind() != io::ErrorKind::PermissionDenied;
         if let Some(error) = TcpListener::bind(place).await.err().filter(is_final) {
-            return Err(fleet::taken(place, &error, key));
+            return Err(fleet::bind_error(place, &error, key));
         }
     }
     match listen {
-        Some(listen) => keep_listen(&folder, &listen),
+        Some(listen) => save_listen_address(&folder, &listen),
         None => Ok(()),
     }
 }
 
 /// Returns a node's default name: the first eight hex digits of its ID.
-fn usual_name(node: u64) -> String {
+fn default_name(node: u64) -> String {
     format!("{:08x}", node >> 32)
 }
 
 /// Prints this node's identity and new status, and suggests starting the daemon if none is running.
-fn tell(
+fn print_membership(
     credentials: &Credentials,
     what: &str,
-    setting: &Setting,
+    setting: &CommandContext,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let node = format!("{:016x}", credentials.node());
     let name = credentials.name();
     if console.is_json() {
@@ -317,11 +329,11 @@ fn tell(
 }
 
 async fn make_token(
-    setting: &Setting,
-    asked: TokenArguments,
+    setting: &CommandContext,
+    asked: JoinTokenArguments,
     is_quiet: bool,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let request = JoinTokenRequest {
         valid: asked.valid,
         node: asked.node,
@@ -329,16 +341,16 @@ async fn make_token(
         groups: asked.groups.into_iter().collect(),
     };
     let made = if setting.server.is_some() {
-        connect::daemon(setting, None)
+        connect::require_daemon(setting, None)
             .await?
             .fleet
             .create_token(request)
             .await?
     } else if is_cluster_node(&setting.config) {
-        return Err(fleet::joins_by_itself().into());
+        return Err(fleet::unneeded_in_cluster().into());
     } else {
         let owner = Caller::owner();
-        let (members, trail) = members_here(&setting.config, &owner).await?;
+        let (members, trail) = open_local_members(&setting.config, &owner).await?;
         members.create_token(request, &trail).await?
     };
     if console.is_json() {
@@ -347,7 +359,7 @@ async fn make_token(
     }
     console.line(&made.token)?;
     if !is_quiet {
-        let ends = words::moment(made.expires_at);
+        let ends = display::moment(made.expires_at);
         notices::notice(&format!(
             "valid for one node until {ends}: `anthill node join ADDRESS TOKEN`"
         ));
@@ -355,16 +367,20 @@ async fn make_token(
     Ok(0)
 }
 
-async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Result<u8, Failure> {
+async fn revoke(setting: &CommandContext, node: String, console: &mut Console) -> Result<u8, CommandFailure> {
     let RevokedNode {
         node: number,
         name,
         notice,
     } = if setting.server.is_some() || is_cluster_node(&setting.config) {
-        connect::daemon(setting, None).await?.fleet.revoke(node).await?
+        connect::require_daemon(setting, None)
+            .await?
+            .fleet
+            .revoke(node)
+            .await?
     } else {
         let owner = Caller::owner();
-        let (members, trail) = members_here(&setting.config, &owner).await?;
+        let (members, trail) = open_local_members(&setting.config, &owner).await?;
         members.revoke(&node, &trail).await?
     };
     if console.is_json() {
@@ -376,7 +392,7 @@ async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Resul
     } else {
         console.line(format!("node {name} ({number}) is revoked"))?;
         if let Some(notice) = notice {
-            console.line(words::name(&notice))?;
+            console.line(display::sanitize_line(&notice))?;
         }
     }
     if setting.server.is_none() && !boot::is_held(&setting.config.data.dir) {
@@ -388,20 +404,23 @@ async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Resul
 }
 
 /// Opens the data directory's fleet membership, and the control database that holds the audit log.
-async fn members_here<'a>(config: &Config, owner: &'a Caller) -> Result<(Members<'a>, ControlDb), UserError> {
-    let members = Members::open(config.data.dir.join(FOLDER), owner, boot::clock()).await?;
+async fn open_local_members<'a>(
+    config: &Config,
+    owner: &'a Caller,
+) -> Result<(FleetMembers<'a>, ControlDb), UserError> {
+    let members = FleetMembers::open(config.data.dir.join(FLEET_DIR), owner, boot::clock()).await?;
     Ok((members, ControlDb::open(&config.data.dir)?))
 }
 
 /// Loads this node's fleet credentials.
-fn open(config: &Config) -> Result<Credentials, UserError> {
-    let credentials = Credentials::open(&config.data.dir.join(FOLDER), boot::clock())?;
+fn load_credentials(config: &Config) -> Result<Credentials, UserError> {
+    let credentials = Credentials::open(&config.data.dir.join(FLEET_DIR), boot::clock())?;
     credentials.ok_or_else(fleet::no_fleet)
 }
 
 /// Resolves a node's name or ID prefix to the full hex ID that requests use.
-pub(super) async fn number_of(setting: &Setting, wanted: &str) -> Result<String, Failure> {
-    let rows = rows(setting).await?;
+pub(super) async fn resolve_id(setting: &CommandContext, wanted: &str) -> Result<String, CommandFailure> {
+    let rows = fleet_nodes(setting).await?;
     // A cluster does not list nodes that have left, but their knowledge remains.
     let is_number = wanted.len() == 16 && wanted.bytes().all(|digit| digit.is_ascii_hexdigit());
     match find(&rows, wanted) {
@@ -412,37 +431,41 @@ pub(super) async fn number_of(setting: &Setting, wanted: &str) -> Result<String,
 }
 
 /// Returns the fleet's nodes, from the daemon if there is one and otherwise from the data directory.
-async fn rows(setting: &Setting) -> Result<Vec<FleetNode>, Failure> {
+async fn fleet_nodes(setting: &CommandContext) -> Result<Vec<FleetNode>, CommandFailure> {
     if is_cluster_node(&setting.config) {
-        return Ok(connect::daemon(setting, None).await?.fleet.nodes().await?);
+        return Ok(connect::require_daemon(setting, None)
+            .await?
+            .fleet
+            .nodes()
+            .await?);
     }
-    match connect::server(setting, None).await? {
+    match connect::daemon_services(setting, None).await? {
         Some(colony) => Ok(colony.fleet.nodes().await?),
-        None => Ok(fleet::recorded(
-            &open(&setting.config)?,
+        None => Ok(fleet::nodes_without_links(
+            &load_credentials(&setting.config)?,
             "no daemon is running here",
         )),
     }
 }
 
 /// Returns the names of the fleet's nodes by ID. Empty if there is no fleet or it cannot be read.
-pub(super) async fn names(setting: &Setting) -> BTreeMap<u64, String> {
-    let rows = rows(setting).await;
-    fleet::names(&rows.unwrap_or_default())
+pub(super) async fn names(setting: &CommandContext) -> BTreeMap<u64, String> {
+    let rows = fleet_nodes(setting).await;
+    fleet::node_names(&rows.unwrap_or_default())
 }
 
-fn named(tenants: &BTreeSet<TenantId>) -> String {
+fn join_tenant_names(tenants: &BTreeSet<TenantId>) -> String {
     let names: Vec<&str> = tenants.iter().map(TenantId::as_str).collect();
     names.join(", ")
 }
 
-fn list(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "nodes": rows }))?;
         return Ok(0);
     }
     if rows.iter().any(|row| row.cluster.is_some()) {
-        return list_cluster(rows, console);
+        return print_cluster_list(rows, console);
     }
     let mut table = tables::table([
         "NODE",
@@ -460,23 +483,25 @@ fn list(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
     for row in rows {
         table.add_row([
             row.node.clone(),
-            words::name(&row.name).into_owned(),
-            words::name(&row.address).into_owned(),
-            state_of(row),
-            row.since.map(words::moment).unwrap_or_default(),
+            display::sanitize_line(&row.name).into_owned(),
+            display::sanitize_line(&row.address).into_owned(),
+            state_cell(row),
+            row.since.map(display::moment).unwrap_or_default(),
             round_trip(row),
-            row.lag.map(words::count).unwrap_or_default(),
-            words::moment(row.certificate_ends),
-            words::name(&row.version).into_owned(),
-            words::name(row.commit.as_deref().unwrap_or_default()).into_owned(),
-            row.tenants.as_ref().map_or_else(|| "all".to_owned(), named),
+            row.lag.map(display::count).unwrap_or_default(),
+            display::moment(row.certificate_ends),
+            display::sanitize_line(&row.version).into_owned(),
+            display::sanitize_line(row.commit.as_deref().unwrap_or_default()).into_owned(),
+            row.tenants
+                .as_ref()
+                .map_or_else(|| "all".to_owned(), join_tenant_names),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
-fn list_cluster(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
+fn print_cluster_list(rows: &[FleetNode], console: &mut Console) -> Result<u8, CommandFailure> {
     let mut table = tables::table([
         "NODE", "NAME", "ADDRESS", "STATE", "ROLE", "JOBS", "LAG", "VERSION", "COMMIT", "DIFFERS",
     ]);
@@ -484,9 +509,9 @@ fn list_cluster(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure
         let cell = |text: fn(&ClusterNode) -> String| row.cluster.as_ref().map(text).unwrap_or_default();
         table.add_row([
             row.node.clone(),
-            words::name(&row.name).into_owned(),
-            words::name(&row.address).into_owned(),
-            state_of(row),
+            display::sanitize_line(&row.name).into_owned(),
+            display::sanitize_line(&row.address).into_owned(),
+            state_cell(row),
             cell(|node| {
                 let roles = [
                     node.is_leader.then_some("leader"),
@@ -495,23 +520,23 @@ fn list_cluster(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure
                 roles.into_iter().flatten().collect::<Vec<_>>().join(", ")
             }),
             cell(|node| format!("{}/{}", node.jobs, node.jobs_max)),
-            row.lag.map(words::count).unwrap_or_default(),
-            words::name(&row.version).into_owned(),
-            words::name(row.commit.as_deref().unwrap_or_default()).into_owned(),
-            cell(|node| words::name(&node.differing_settings.join(", ")).into_owned()),
+            row.lag.map(display::count).unwrap_or_default(),
+            display::sanitize_line(&row.version).into_owned(),
+            display::sanitize_line(row.commit.as_deref().unwrap_or_default()).into_owned(),
+            cell(|node| display::sanitize_line(&node.differing_settings.join(", ")).into_owned()),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
-fn state_of(row: &FleetNode) -> String {
-    let state = word_of(row.state);
+fn state_cell(row: &FleetNode) -> String {
+    let state = link_state_label(row.state);
     let problem = row.problem.as_ref();
     problem.map_or_else(|| state.to_owned(), |problem| format!("{state}: {problem}"))
 }
 
-pub(super) const fn word_of(state: LinkState) -> &'static str {
+pub(super) const fn link_state_label(state: LinkState) -> &'static str {
     match state {
         LinkState::Here => "here",
         LinkState::Up => "up",

@@ -2,32 +2,36 @@
 //! forecast uses its models, its prices and its limits for the caller's tenant.
 
 use anthill_actors::gate::Gate;
-use anthill_actors::planner::limits_in_words;
+use anthill_actors::planner::format_limits;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::{Amount, Usd};
-use anthill_contracts::job::choice::Choice;
+use anthill_contracts::job::choice::SubmissionChoice;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::chunk_warning;
 use anthill_contracts::ports::policy::NoRules;
 use anthill_contracts::ports::policy::Policy as _;
-use anthill_contracts::ports::sources::Listing;
-use anthill_supervisors::choosing::{Chooser, has_choices};
+use anthill_contracts::ports::sources::DocumentListing;
 use anthill_supervisors::forecast;
+use anthill_supervisors::submission_choices::{Chooser, has_choices};
 use anthill_supervisors::table::TableLoader;
 
-use crate::commands::{Common, PlanArguments};
-use crate::connect::{self, Workplace};
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, PlanArguments};
+use crate::connect::{self, JobBackend};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::job_file::{self, JobFlags};
 use crate::offline::OfflineKnowledge;
-use crate::setting::Setting;
-use crate::{blocking, boot, bundles, tables, words};
+use crate::{blocking, boot, bundles, display, tables};
 
 /// Prints a job's forecast.
-pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn plan(
+    common: &GlobalOptions,
+    arguments: PlanArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let flags = JobFlags {
         inputs: arguments.job.inputs,
         goal: arguments.job.goal,
@@ -36,14 +40,14 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
         workspace: None,
         rows: arguments.job.rows,
     };
-    connect::borrow_bundle(&setting, arguments.job.job.as_deref())?;
+    connect::fetch_missing_bundle(&setting, arguments.job.job.as_deref())?;
     let spec = job_file::load_or_make(arguments.job.job.as_deref(), flags)?;
     let has_rows = spec.rows.is_some();
     let tables = spec.inputs.iter().filter(|_| !has_rows && spec.bundle.is_some());
     for warning in tables.filter_map(|input| chunk_warning(input.path.file_name()?.to_str()?)) {
         crate::notices::notice(&format!("warning: {warning}"));
     }
-    let forecast = blocking::block_on(Box::pin(forecast_of(&setting, spec)))?;
+    let forecast = blocking::block_on(Box::pin(compute_forecast(&setting, spec)))?;
     if console.is_json() {
         console.document(&forecast)?;
     } else {
@@ -56,15 +60,15 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
     Ok(0)
 }
 
-async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, Failure> {
+async fn compute_forecast(setting: &CommandContext, mut spec: JobSpec) -> Result<Forecast, CommandFailure> {
     let roles = bundles::of_job(&spec)?;
-    if let Some(place) = Workplace::with_daemon(setting).await? {
+    if let Some(place) = JobBackend::with_daemon(setting).await? {
         let spec = place
-            .addressed(spec, roles.bundle(), &connect::record_dir(setting))
+            .prepare_spec(spec, roles.bundle(), &connect::record_dir(setting))
             .await?;
         return Ok(place.control.forecast(spec).await?);
     }
-    let listing = listing(setting, &spec)?;
+    let listing = list_inputs(setting, &spec)?;
     let models = boot::models(&setting.config, boot::clock())?;
     let open = |spec: &JobSpec| boot::open_sources(spec, &setting.config.data.dir);
     TableLoader {
@@ -75,11 +79,11 @@ async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, F
     }
     .load(&mut spec)?;
     if !has_choices(&spec, roles.bundle()) {
-        return Ok(forecast::of(&spec, &roles, &listing, &*models)?);
+        return Ok(forecast::forecast_job(&spec, &roles, &listing, &*models)?);
     }
     let policy = boot::policy(&setting.config)?.rules(roles.bundle());
     let policy = policy.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
-    let listed = forecast::listed(&listing)?;
+    let listed = forecast::input_listing(&listing)?;
     let learned = match boot::open_knowledge_read_only(&setting.config)? {
         Some(_) if spec.knowledge.used => Some(OfflineKnowledge::start(&setting.config).await?),
         _ => None,
@@ -100,7 +104,7 @@ async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, F
         learned.stop().await?;
     }
     let job = job?;
-    let forecast = forecast::of(&job.spec, &job.roles(&roles)?, &listing, &*models)?;
+    let forecast = forecast::forecast_job(&job.spec, &job.roles(&roles)?, &listing, &*models)?;
     Ok(Forecast {
         choices: job.choices,
         ..forecast
@@ -108,7 +112,7 @@ async fn forecast_of(setting: &Setting, mut spec: JobSpec) -> Result<Forecast, F
 }
 
 /// Prints a choice with its reason and its options.
-fn print_choice(choice: &Choice, console: &mut Console) -> Result<(), Failure> {
+fn print_choice(choice: &SubmissionChoice, console: &mut Console) -> Result<(), CommandFailure> {
     let of = choice
         .node
         .as_ref()
@@ -137,23 +141,23 @@ fn print_choice(choice: &Choice, console: &mut Console) -> Result<(), Failure> {
             option.rejected.clone().unwrap_or_default(),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     console.line("")
 }
 
 /// Lists the documents that the job would read.
-fn listing(setting: &Setting, spec: &JobSpec) -> Result<Listing, UserError> {
+fn list_inputs(setting: &CommandContext, spec: &JobSpec) -> Result<DocumentListing, UserError> {
     if spec.inputs.is_empty() {
-        return Ok(Listing::default());
+        return Ok(DocumentListing::default());
     }
     Ok(boot::open_sources(spec, &setting.config.data.dir)?.list()?)
 }
 
-fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Result<(), Failure> {
+fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Result<(), CommandFailure> {
     for choice in &forecast.choices {
         print_choice(choice, console)?;
     }
-    let budget = match limits_in_words(&forecast.budget) {
+    let budget = match format_limits(&forecast.budget) {
         limits if limits.is_empty() => "the job has no budget".to_owned(),
         limits => format!("the job pauses at its budget: {limits}"),
     };
@@ -167,21 +171,21 @@ fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Resul
     let mut table = tables::table(["NODE", "KIND", "ROLE", "TASKS", "TYPICAL", "AT MOST"]);
     for node in &forecast.nodes {
         table.add_row([
-            words::name(&node.node).into_owned(),
+            display::sanitize_line(&node.node).into_owned(),
             node.kind.as_str().to_owned(),
             node.role.clone().unwrap_or_default(),
             if node.tasks_guessed {
-                format!("about {}", words::count(node.tasks))
+                format!("about {}", display::count(node.tasks))
             } else {
-                words::count(node.tasks)
+                display::count(node.tasks)
             },
             cost(Some(&node.usual)),
             cost(node.most.as_ref()),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     console.line("")?;
-    let counted = |number: usize, noun| words::counted(u64::try_from(number).unwrap_or(u64::MAX), noun);
+    let counted = |number: usize, noun| display::counted(u64::try_from(number).unwrap_or(u64::MAX), noun);
     let mut documents = counted(forecast.documents, "document");
     if forecast.parts > forecast.documents {
         let parts = counted(forecast.parts, "part");
@@ -192,7 +196,7 @@ fn print(forecast: &Forecast, rows: Option<u64>, console: &mut Console) -> Resul
     console.line(match rows {
         Some(rows) => format!(
             "{}, if none is reused; `anthill run --sample 20` measures their cost",
-            words::counted(rows, "row")
+            display::counted(rows, "row")
         ),
         None => format!("{documents}, plan by {}", forecast.author),
     })?;
@@ -216,6 +220,6 @@ fn cost(amount: Option<&Amount>) -> String {
     match amount {
         None => "up to the budget".to_owned(),
         Some(amount) if amount.is_zero() => "nothing".to_owned(),
-        Some(amount) => words::cost(amount),
+        Some(amount) => display::cost(amount),
     }
 }

@@ -7,16 +7,16 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::call::PolicyDecision;
 use anthill_contracts::ports::policy::PolicyRuling;
 use anthill_contracts::ports::tool::EffectClass;
-use anthill_daemon::policy::{self, Author, Case, Explanation, PolicyFile, RuleResult, Spent};
+use anthill_daemon::policy::{self, Author, Case, CaseUsage, Explanation, PolicyFile, RuleResult};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::{bundles, tables, words};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::{bundles, display, tables};
 
 /// The subcommands of `anthill policy`.
 #[derive(Debug, Clone, Subcommand)]
@@ -51,10 +51,10 @@ pub struct ExplainArguments {
     #[arg(long)]
     tool: String,
     /// The call's arguments, as a JSON object
-    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = object)]
+    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = parse_object)]
     args: Map<String, Value>,
     /// pure, read, idempotent_write, probeable_write or irreversible [default: from --bundle, else idempotent_write]
-    #[arg(long, value_name = "CLASS", value_parser = effect_class)]
+    #[arg(long, value_name = "CLASS", value_parser = parse_effect_class)]
     effect: Option<EffectClass>,
     /// The job's tenant
     #[arg(long, default_value = TenantId::DEFAULT)]
@@ -63,8 +63,8 @@ pub struct ExplainArguments {
     #[arg(long)]
     role: Option<String>,
     /// The job's usage so far, such as `usd=1.5,writes=3`
-    #[arg(long, value_name = "NAME=NUMBER,...", value_parser = spent)]
-    spent: Option<Spent>,
+    #[arg(long, value_name = "NAME=NUMBER,...", value_parser = parse_spent)]
+    spent: Option<CaseUsage>,
     /// The task has read untrusted text
     #[arg(long)]
     untrusted: bool,
@@ -78,36 +78,40 @@ pub struct ExplainArguments {
 
 /// A policy file with its path. Without a path, it has no rules.
 #[derive(Default)]
-struct Source {
+struct LoadedPolicyFile {
     path: Option<String>,
     file: PolicyFile,
 }
 
 /// The operator's and the bundle's policy files.
 #[derive(Default)]
-struct Sources {
-    operator: Source,
-    bundle: Source,
+struct LoadedPolicies {
+    operator: LoadedPolicyFile,
+    bundle: LoadedPolicyFile,
     roles: Option<Arc<Roles>>,
-    errors: Vec<Remark>,
+    errors: Vec<PolicyDiagnostic>,
 }
 
 /// An error or a warning about a file.
 #[derive(serde::Serialize)]
-struct Remark {
+struct PolicyDiagnostic {
     file: String,
     line: Option<usize>,
     message: String,
 }
 
-pub(crate) fn run(common: &Common, command: &PolicyCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn run(
+    common: &GlobalOptions,
+    command: &PolicyCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     if common.asks_server {
         return Err(usage("`policy` reads local files; run it without `--server`").into());
     }
-    let configured = common.begin(None)?.config.policy.file;
+    let configured = common.load_settings(None)?.config.policy.file;
     let load = |files: &PolicyFiles| {
         let file = files.file.as_deref().or(configured.as_deref());
-        Sources::load(file, files.bundle.as_deref())
+        LoadedPolicies::load(file, files.bundle.as_deref())
     };
     match command {
         PolicyCommand::Check(files) => check(&load(files)?, console)?,
@@ -117,7 +121,7 @@ pub(crate) fn run(common: &Common, command: &PolicyCommand, console: &mut Consol
     Ok(0)
 }
 
-impl Sources {
+impl LoadedPolicies {
     fn load(file: Option<&Path>, bundle: Option<&Path>) -> Result<Self, UserError> {
         let mut sources = Self::default();
         if let Some(path) = file {
@@ -133,17 +137,17 @@ impl Sources {
         Ok(sources)
     }
 
-    fn parse(&mut self, path: &Path, text: &str, author: Author) -> Source {
+    fn parse(&mut self, path: &Path, text: &str, author: Author) -> LoadedPolicyFile {
         let path = path.display().to_string();
         let file = PolicyFile::parse(text, author).unwrap_or_else(|flaws| {
-            self.errors.extend(flaws.into_iter().map(|flaw| Remark {
+            self.errors.extend(flaws.into_iter().map(|flaw| PolicyDiagnostic {
                 file: path.clone(),
                 line: Some(flaw.line),
                 message: flaw.message,
             }));
             PolicyFile::default()
         });
-        Source {
+        LoadedPolicyFile {
             path: Some(path),
             file,
         }
@@ -177,23 +181,23 @@ impl Sources {
     /// Returns `file` as the loaded bundle's policy, in which the bundle's own tool names are not aliases. `None` if
     /// there is no bundle.
     fn with_tools(&self, file: &PolicyFile) -> Option<PolicyFile> {
-        Some(file.of_bundle(self.roles.as_ref()?.bundle()))
+        Some(file.for_bundle(self.roles.as_ref()?.bundle()))
     }
 
     /// Returns warnings about ambiguous patterns, and about rules for tools that the bundle does not have.
-    fn warnings(&self) -> Vec<Remark> {
+    fn warnings(&self) -> Vec<PolicyDiagnostic> {
         let mut warnings = Vec::new();
         for source in [&self.operator, &self.bundle] {
-            warnings.extend(source.file.dialect_warnings().map(|message| Remark {
+            warnings.extend(source.file.dialect_warnings().map(|message| PolicyDiagnostic {
                 file: source.path.clone().unwrap_or_default(),
                 line: None,
                 message,
             }));
             if let Some((roles, path)) = self.roles.as_ref().zip(source.path.as_ref()) {
                 warnings.extend(
-                    policy::unknown_tools(&source.file, roles)
+                    policy::unknown_tool_warnings(&source.file, roles)
                         .into_iter()
-                        .map(|warning| Remark {
+                        .map(|warning| PolicyDiagnostic {
                             file: path.clone(),
                             line: None,
                             message: format!("{}; {}", warning.message, warning.remedy),
@@ -205,9 +209,9 @@ impl Sources {
     }
 }
 
-impl std::fmt::Display for Remark {
+impl std::fmt::Display for PolicyDiagnostic {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let message = words::name(&self.message);
+        let message = display::sanitize_line(&self.message);
         match self.line {
             Some(line) => write!(f, "{}:{line}: {message}", self.file),
             None => write!(f, "{}: {message}", self.file),
@@ -215,7 +219,7 @@ impl std::fmt::Display for Remark {
     }
 }
 
-fn check(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
+fn check(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandFailure> {
     sources.require_file()?;
     let warnings = sources.warnings();
     let is_valid = |path: &&String| sources.errors.iter().all(|error| error.file != **path);
@@ -229,8 +233,8 @@ fn check(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
         console.document(&json!({ "valid": files, "errors": sources.errors, "warnings": warnings }))?;
     } else {
         for (path, file) in valid {
-            let rules = words::counted(file.rule_count() as u64, "rule");
-            let tests = words::counted(file.tests().len() as u64, "test");
+            let rules = display::counted(file.rule_count() as u64, "rule");
+            let tests = display::counted(file.tests().len() as u64, "test");
             console.line(format!("{path}: {rules}, {tests}"))?;
         }
         for warning in &warnings {
@@ -243,11 +247,11 @@ fn check(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
     if sources.errors.is_empty() {
         return Ok(());
     }
-    let errors = words::counted(sources.errors.len() as u64, "error");
+    let errors = display::counted(sources.errors.len() as u64, "error");
     Err(UserError::new(&codes::POLICY_INVALID, format!("the policy has {errors}")).into())
 }
 
-fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
+fn test(sources: &LoadedPolicies, console: &mut Console) -> Result<(), CommandFailure> {
     sources.require_file()?;
     sources.require_valid()?;
     let no_rules = PolicyFile::default();
@@ -270,14 +274,14 @@ fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
             failed += usize::from(!has_passed);
             results.push(json!({
                 "file": path, "line": case.line, "name": case.name, "tool": case.tool, "passed": has_passed,
-                "expected": { "decision": case.expect, "rule": case.rule }, "actual": document(&ruling),
+                "expected": { "decision": case.expect, "rule": case.rule }, "actual": ruling_json(&ruling),
             }));
             if !console.is_json() {
-                console.line(words::name(&test_line(path, &case, &ruling)))?;
+                console.line(display::sanitize_line(&test_line(path, &case, &ruling)))?;
             }
         }
     }
-    let total = words::counted(results.len() as u64, "test");
+    let total = display::counted(results.len() as u64, "test");
     let passed = results.len() - failed;
     if console.is_json() {
         console.document(&json!({ "passed": passed, "failed": failed, "tests": results }))?;
@@ -299,7 +303,7 @@ fn test_line(path: &str, case: &Case, ruling: &PolicyRuling) -> String {
     if case.is_met_by(ruling) {
         return format!("ok      {label}");
     }
-    let expected = case.expect.map_or("", Decision::as_str);
+    let expected = case.expect.map_or("", PolicyDecision::as_str);
     let rule = case
         .rule
         .as_ref()
@@ -311,7 +315,11 @@ fn test_line(path: &str, case: &Case, ruling: &PolicyRuling) -> String {
     )
 }
 
-fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Console) -> Result<(), Failure> {
+fn explain(
+    sources: &LoadedPolicies,
+    arguments: &ExplainArguments,
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     sources.require_valid()?;
     let case = sources.complete(Case {
         tenant: arguments.tenant.clone(),
@@ -340,7 +348,7 @@ fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Consol
         &facts,
     );
     if console.is_json() {
-        let mut document = document(&ruling);
+        let mut document = ruling_json(&ruling);
         document["effect"] = json!(facts.effect);
         document["rules"] = json!(rules);
         return console.document(&document);
@@ -352,11 +360,11 @@ fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Consol
                 RuleResult::OtherTool => "other tool".to_owned(),
                 RuleResult::NoMatch => "no match".to_owned(),
                 RuleResult::Match => "match".to_owned(),
-                RuleResult::Failed(error) => format!("error: {}", words::name(error)),
+                RuleResult::Failed(error) => format!("error: {}", display::sanitize_line(error)),
             };
             table.add_row([outcome.rule, outcome.decision.as_str(), &result]);
         }
-        console.line(format!("{}\n", tables::rows(&table)))?;
+        console.line(format!("{}\n", tables::render(&table)))?;
     }
     console.line(format!(
         "{} ({}): {}",
@@ -364,8 +372,8 @@ fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Consol
         facts.effect.as_str(),
         summary(&ruling)
     ))?;
-    if ruling.decision == Decision::Ask {
-        let approvals = words::counted(ruling.quorum.into(), "approval");
+    if ruling.decision == PolicyDecision::Ask {
+        let approvals = display::counted(ruling.quorum.into(), "approval");
         let approvers = match ruling.approvers.as_slice() {
             [] => "any approver".to_owned(),
             named => named.join(", "),
@@ -388,9 +396,9 @@ fn summary(ruling: &PolicyRuling) -> String {
     }
 }
 
-fn document(ruling: &PolicyRuling) -> Value {
+fn ruling_json(ruling: &PolicyRuling) -> Value {
     let mut document = json!({ "decision": ruling.decision, "rule": ruling.rule, "message": ruling.message });
-    if ruling.decision == Decision::Ask {
+    if ruling.decision == PolicyDecision::Ask {
         document["quorum"] = json!(ruling.quorum);
         document["approvers"] = json!(ruling.approvers);
         document["expires"] = json!(ruling.expires);
@@ -402,15 +410,15 @@ fn usage(message: &str) -> UserError {
     UserError::new(&codes::USAGE, message)
 }
 
-fn object(text: &str) -> Result<Map<String, Value>, String> {
+fn parse_object(text: &str) -> Result<Map<String, Value>, String> {
     serde_json::from_str(text).map_err(|error| format!("expected a JSON object: {error}"))
 }
 
-fn effect_class(text: &str) -> Result<EffectClass, serde_json::Error> {
+fn parse_effect_class(text: &str) -> Result<EffectClass, serde_json::Error> {
     serde_json::from_value(json!(text))
 }
 
-fn spent(text: &str) -> Result<Spent, String> {
+fn parse_spent(text: &str) -> Result<CaseUsage, String> {
     let fields = text.split(',').map(|pair| {
         let (name, number) = pair.split_once('=')?;
         Some((name.trim().to_owned(), Value::Number(number.trim().parse().ok()?)))

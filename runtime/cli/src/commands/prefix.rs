@@ -5,16 +5,16 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::ports::calls::{CallFilter, CallView};
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{ArtifactRow, JobFilter, TaskRow};
 
-use crate::console::Failure;
+use crate::console::CommandFailure;
 
 /// The page size when searching for a job.
 const PAGE_ROWS: usize = 1000;
 
 /// Resolves a unique job ID prefix, with or without `job_`. Falls back to the newest job with that name.
-pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, Failure> {
+pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, CommandFailure> {
     if let Ok(id) = beginning.parse::<JobId>() {
         return match jobs.show(id).await {
             Ok(_) => Ok(id),
@@ -51,7 +51,10 @@ pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, F
 }
 
 /// Resolves an artifact by its name or a unique ID prefix, and returns its versions, oldest first.
-pub(super) fn artifact<'a>(rows: &'a [ArtifactRow], text: &str) -> Result<Vec<&'a ArtifactRow>, Failure> {
+pub(super) fn artifact<'a>(
+    rows: &'a [ArtifactRow],
+    text: &str,
+) -> Result<Vec<&'a ArtifactRow>, CommandFailure> {
     let wanted = normalized(text, "artifact");
     let is_name = rows.iter().any(|row| row.version.name == text);
     let fits = |version: &ArtifactVersion| {
@@ -104,7 +107,7 @@ pub(super) async fn row(
 }
 
 /// Resolves the name or ID of an artifact or task to the task that did the work.
-pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, Failure> {
+pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, CommandFailure> {
     let rows = jobs.artifacts(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
     // Match labels first, because a key such as `1` may also be an ID prefix.
@@ -125,7 +128,7 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
     match artifact(&rows, text) {
         Ok(versions) => Ok(versions[0].version.owner),
         Err(unknown) => {
-            let found = task(&tasks, text).map_err(Failure::into_problem);
+            let found = task(&tasks, text).map_err(CommandFailure::into_problem);
             found.map(|task| task.task_id).map_err(|problem| {
                 let unknown = unknown.into_problem();
                 if problem.code.id != codes::TASK_NOT_FOUND.id {
@@ -141,7 +144,7 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
 }
 
 /// Resolves a task by its name, or else by a unique ID prefix.
-pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, Failure> {
+pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, CommandFailure> {
     let wanted = normalized(text, TaskId::PREFIX);
     let is_named = |task: &&TaskRow| match &task.label {
         Some(label) => label == text || text.strip_prefix(&task.node) == Some(&format!(" {label}")),
@@ -174,7 +177,7 @@ pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, 
 }
 
 /// Returns the one call whose call ID or approval ID starts with this text; `kind` is the prefix to assume if it has none.
-pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<CallView, Failure> {
+pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<CallView, CommandFailure> {
     let named = text.split_once('_').map(|(kind, _)| kind);
     let named = named.filter(|kind| [ApprovalId::PREFIX, ToolCallId::PREFIX].contains(kind));
     let kind = named.unwrap_or(kind);
@@ -204,11 +207,11 @@ fn normalized(text: &str, prefix: &str) -> String {
     format!("{prefix}_{}", body.to_ascii_uppercase())
 }
 
-fn not_found(beginning: &str) -> Failure {
+fn not_found(beginning: &str) -> CommandFailure {
     UserError::new(&codes::JOB_NOT_FOUND, format!("job `{beginning}` not found")).into()
 }
 
-fn ambiguous(beginning: &str, ids: &[String]) -> Failure {
+fn ambiguous(beginning: &str, ids: &[String]) -> CommandFailure {
     let message = format!("`{beginning}` is ambiguous: it matches {}", ids.join(", "));
     UserError::new(&codes::ID_AMBIGUOUS, message).into()
 }

@@ -14,17 +14,17 @@ use anthill_models::PriceTable;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::commands::Common;
+use crate::commands::GlobalOptions;
 use crate::config::Config;
-use crate::console::{Console, Failure};
-use crate::{boot, words};
+use crate::console::{CommandFailure, Console};
+use crate::{boot, display};
 
 /// Maximum size of a table to import.
 const TABLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The start of 2000, in Unix seconds. Earlier modification times are ignored, because archives and package stores set
 /// them to a fixed value.
-const REAL_TIMES_FROM: u64 = 946_684_800;
+const PLAUSIBLE_MTIME_MIN: u64 = 946_684_800;
 
 /// The subcommands of `anthill prices`.
 #[derive(Debug, Clone, Subcommand)]
@@ -48,16 +48,16 @@ pub enum PricesCommand {
 }
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: &PricesCommand,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     if common.asks_server {
         let message =
             "`prices` works on a data directory; run it on the daemon's machine, without `--server`";
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     match command {
         PricesCommand::Import { file } => import(&setting.config, file, console)?,
         PricesCommand::Show { model } => show(&setting.config, model, console)?,
@@ -66,18 +66,18 @@ pub(super) fn perform(
 }
 
 /// Formats a timestamp's date as `YYYY-MM-DD`.
-pub(super) fn day(at: Timestamp) -> String {
+pub(super) fn format_date(at: Timestamp) -> String {
     at.to_string().chars().take(10).collect()
 }
 
-fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Failure> {
-    let text =
-        read_file::text(file, TABLE_BYTES_MAX).map_err(|error| error.of(file, &codes::PRICES_INVALID))?;
+fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), CommandFailure> {
+    let text = read_file::text(file, TABLE_BYTES_MAX)
+        .map_err(|error| error.to_user_error(file, &codes::PRICES_INVALID))?;
     let now = boot::clock().now();
     let modified = file.metadata().and_then(|file| file.modified()).ok();
     let modified = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let modified = modified.filter(|since| since.as_secs() >= REAL_TIMES_FROM);
-    let date = day(modified.map_or(now, |since| Timestamp(Millis::from(since).0).min(now)));
+    let modified = modified.filter(|since| since.as_secs() >= PLAUSIBLE_MTIME_MIN);
+    let date = format_date(modified.map_or(now, |since| Timestamp(Millis::from(since).0).min(now)));
     let table = PriceTable::from_litellm(&text, date)
         .map_err(|error| UserError::new(&codes::PRICES_INVALID, format!("{}: {error}", file.display())))?;
     // An import also replaces a damaged table, which has no prices to compare.
@@ -96,7 +96,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Fai
         let lowered: Vec<_> = lowered.iter().map(|(model, _)| model).collect();
         return console.document(&json!({ "models": table.count(), "date": table.date, "lowered": lowered }));
     }
-    let models = words::counted(table.count() as u64, "model");
+    let models = display::counted(table.count() as u64, "model");
     console.line(format!("imported the prices of {models}, dated {}", table.date))?;
     if boot::models(config, boot::clock()).is_ok_and(|models| *models.price_dates().0 > *table.date) {
         console.line("the built-in table is newer, so its models keep their prices")?;
@@ -105,7 +105,11 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Fai
         console.line("these prices are now lower; if one is out of date, set it under `[models.prices]`:")?;
     }
     for (model, [old, new]) in lowered {
-        console.line(format!("  {model}: {}; was {}", rates(new), rates(old)))?;
+        console.line(format!(
+            "  {model}: {}; was {}",
+            format_rates(new),
+            format_rates(old)
+        ))?;
     }
     if boot::is_held(&config.data.dir) {
         console.line("run `anthill reload` to apply them to the daemon")?;
@@ -130,7 +134,7 @@ fn lowered_rates(old: &Price, new: &Price) -> Option<[Rates; 2]> {
         })
 }
 
-fn show(config: &Config, model: &ModelName, console: &mut Console) -> Result<(), Failure> {
+fn show(config: &Config, model: &ModelName, console: &mut Console) -> Result<(), CommandFailure> {
     let facts = boot::models(config, boot::clock())?.facts(model);
     let unknown = || UserError::new(&codes::PRICE_UNKNOWN, format!("`{model}` has no price"));
     let written = facts.price.ok_or_else(unknown)?;
@@ -139,18 +143,18 @@ fn show(config: &Config, model: &ModelName, console: &mut Console) -> Result<(),
     }
     let price = Price::from(written);
     console.line(format!("{model}, per million tokens, from {}:", facts.source))?;
-    console.line(format!("  {}", rates(price.rates)))?;
+    console.line(format!("  {}", format_rates(price.rates)))?;
     match price.long {
         Some((above, long)) => console.line(format!(
             "  {} for prompts above {} tokens",
-            rates(long),
-            words::count(above)
+            format_rates(long),
+            display::count(above)
         )),
         None => Ok(()),
     }
 }
 
-fn rates(rates: Rates) -> String {
+fn format_rates(rates: Rates) -> String {
     let [input, output, read, write] =
         [rates.input, rates.output, rates.cache_read, rates.cache_write].map(Usd);
     format!("{input} in, {output} out, {read} cache read, {write} cache write")

@@ -1,14 +1,18 @@
 //! `anthill reload`: makes a daemon reload its configuration.
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
 use crate::{blocking, connect};
 
 /// Requests a reload, and prints which keys were applied and which require a restart.
-pub(super) fn reload(common: &Common, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn reload(common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let reloaded = connect::daemon(&setting, None).await?.upkeep.reload().await?;
+        let reloaded = connect::require_daemon(&setting, None)
+            .await?
+            .upkeep
+            .reload()
+            .await?;
         if console.is_json() {
             console.document(&reloaded)?;
             return Ok(0);

@@ -6,42 +6,46 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anthill_bundle::join::joining;
-use anthill_bundle::written::nearest;
+use anthill_bundle::join::join_role;
+use anthill_bundle::parse_file::nearest;
 use anthill_contracts::codes;
 use anthill_contracts::fault::{AgentFailure, UserError};
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::bundle::{Bundle, BundleRef, JSON, RoleInput, RoleSpec, Run, TEXT};
+use anthill_contracts::job::bundle::{Bundle, BundleRef, JSON, RoleInput, RoleRunner, RoleSpec, TEXT};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::program::{
-    Heard, Permits, Process, Program, ProgramFiles, Programs, Speech, Told, Variables,
+    Permits, Process, ProcessEvent, Program, ProgramFiles, ProgramInput, ProgramIoFormat, Programs, Variables,
 };
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobStatus, TaskRow};
 use anthill_supervisors::node::{BundlePorts, NodeArguments};
 use anthill_supervisors::watch::JobEnd;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
-use crate::call::Call;
-use crate::commands::{Common, RoleCommand, transcript};
+use crate::commands::{GlobalOptions, RoleCommand, transcript};
 use crate::config::Config;
-use crate::console::{Console, Failure};
-use crate::embedded::{self, DRAFT_NOTICE, EmbeddedNode, STOPPED};
+use crate::console::{CommandFailure, Console};
+use crate::embedded::{self, DRAFT_NOTICE, EmbeddedNode, STOPPED_EXIT};
+use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
-use crate::{blocking, bundles, notices, words};
+use crate::{blocking, bundles, display, notices};
 
 /// The name of the plan node and role that supply the input file in place of upstream roles.
-const GIVEN: &str = "try-given";
+const INPUT_NODE: &str = "try-given";
 
 /// The name of the plan node and role that join the outputs for the file's parts.
-const JOINED: &str = "try-joined";
+const JOIN_NODE: &str = "try-joined";
 
 /// Maximum length of a transcript line in text output, in characters.
 const LINE_CHARS_MAX: usize = 2000;
 
 /// Runs `anthill role try`.
-pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn perform(
+    common: &GlobalOptions,
+    command: RoleCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let RoleCommand::Try {
         bundle,
         role,
@@ -63,28 +67,28 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
         ));
     }
     let file = (input.or_else(|| list.clone()), list.is_some());
-    let bundle = with_given(Bundle::clone(roles.bundle()), &role, file.0.as_deref(), file.1)?;
+    let bundle = with_helper_roles(Bundle::clone(roles.bundle()), &role, file.0.as_deref(), file.1)?;
     let input = file.0;
-    let spec = spec(&bundle, &role, input.as_deref(), goal, model)?;
-    let config = common.begin(None)?.config;
+    let spec = trial_spec(&bundle, &role, input.as_deref(), goal, model)?;
+    let config = common.load_settings(None)?.config;
     if spec.draft {
         notices::notice(DRAFT_NOTICE);
     }
     let opened = (bundle, ProgramFiles::clone(roles.files()));
-    blocking::block_on_all_cores(async { Box::pin(carry_out(&config, spec, &role, opened, console)).await })
+    blocking::block_on_all_cores(async { Box::pin(run_trial(&config, spec, &role, opened, console)).await })
 }
 
 /// Adds the helper roles that the tested role needs: one that supplies the input file as a list or an upstream output,
 /// and one that joins the results.
-fn with_given(
+fn with_helper_roles(
     mut bundle: Bundle,
     name: &str,
     input: Option<&Path>,
     is_list: bool,
 ) -> Result<Bundle, UserError> {
     let refused = |message: String| Err(UserError::new(&codes::USAGE, message));
-    let Some(role) = bundle.roles.get(name).filter(|role| !role.is_of_tool()) else {
-        let known = bundle.roles.iter().filter(|(_, role)| !role.is_of_tool());
+    let Some(role) = bundle.roles.get(name).filter(|role| !role.is_tool_wrapper()) else {
+        let known = bundle.roles.iter().filter(|(_, role)| !role.is_tool_wrapper());
         let known = known.map(|(name, _)| name.as_str());
         return refused(match nearest(name, known.clone()) {
             Some(nearest) => format!("unknown role `{name}`; did you mean `{nearest}`?"),
@@ -104,7 +108,7 @@ fn with_given(
         return if needs_file {
             refused(format!(
                 "the role `{name}` works on {}; pass one with `--input FILE`",
-                role.input.words()
+                role.input.description()
             ))
         } else {
             Ok(bundle)
@@ -112,13 +116,13 @@ fn with_given(
     };
     let role = Arc::clone(role);
     if role.input != RoleInput::Outputs {
-        let joining = Arc::new(joining(&role.output));
-        bundle.roles.insert(JOINED.to_owned(), joining);
+        let joining = Arc::new(join_role(&role.output));
+        bundle.roles.insert(JOIN_NODE.to_owned(), joining);
     }
     if is_list && role.input != RoleInput::Item {
         return refused(format!(
             "the role `{name}` works on {}, not on list items",
-            role.input.words()
+            role.input.description()
         ));
     }
     if !is_list && role.input != RoleInput::Outputs {
@@ -138,8 +142,8 @@ fn with_given(
     let usual = if is_json { JSON } else { TEXT };
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let given = RoleSpec {
-        run: Run::Program(Program {
-            speaks: Speech::Text,
+        run: RoleRunner::Program(Program {
+            speaks: ProgramIoFormat::Text,
             may: Permits {
                 read: vec![path.clone()],
                 ..Permits::default()
@@ -149,12 +153,12 @@ fn with_given(
         output: role.takes.first().cloned().unwrap_or_else(|| usual.to_owned()),
         ..RoleSpec::default()
     };
-    bundle.roles.insert(GIVEN.to_owned(), Arc::new(given));
+    bundle.roles.insert(INPUT_NODE.to_owned(), Arc::new(given));
     Ok(bundle)
 }
 
 /// Returns a job in which the tested role does all the work.
-fn spec(
+fn trial_spec(
     bundle: &Bundle,
     name: &str,
     input: Option<&Path>,
@@ -166,22 +170,22 @@ fn spec(
         RoleInput::None | RoleInput::Inputs => {
             json!([{ "id": "try", "kind": "agent", "role": name, "review": true }])
         }
-        RoleInput::Item if bundle.roles.contains_key(GIVEN) => json!([
-            { "id": GIVEN, "kind": "agent", "role": GIVEN },
-            { "id": "try", "kind": "map", "role": name, "deps": [GIVEN], "over": GIVEN, "review": true },
-            { "id": JOINED, "kind": "reduce", "role": JOINED, "deps": ["try"] },
+        RoleInput::Item if bundle.roles.contains_key(INPUT_NODE) => json!([
+            { "id": INPUT_NODE, "kind": "agent", "role": INPUT_NODE },
+            { "id": "try", "kind": "map", "role": name, "deps": [INPUT_NODE], "over": INPUT_NODE, "review": true },
+            { "id": JOIN_NODE, "kind": "reduce", "role": JOIN_NODE, "deps": ["try"] },
         ]),
         RoleInput::Item => json!([
             { "id": "documents", "kind": "list" },
             { "id": "try", "kind": "map", "role": name, "deps": ["documents"], "over": "documents", "review": true },
-            { "id": JOINED, "kind": "reduce", "role": JOINED, "deps": ["try"] },
+            { "id": JOIN_NODE, "kind": "reduce", "role": JOIN_NODE, "deps": ["try"] },
         ]),
         RoleInput::Outputs => json!([
-            { "id": GIVEN, "kind": "agent", "role": GIVEN },
-            { "id": "try", "kind": "reduce", "role": name, "deps": [GIVEN], "review": true },
+            { "id": INPUT_NODE, "kind": "agent", "role": INPUT_NODE },
+            { "id": "try", "kind": "reduce", "role": name, "deps": [INPUT_NODE], "review": true },
         ]),
     };
-    let reads = input.filter(|_| !bundle.roles.contains_key(GIVEN));
+    let reads = input.filter(|_| !bundle.roles.contains_key(INPUT_NODE));
     let inputs: Vec<Value> = reads
         .map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()))
         .into_iter()
@@ -205,16 +209,16 @@ fn spec(
     })
 }
 
-async fn carry_out(
+async fn run_trial(
     config: &Config,
     spec: JobSpec,
     role: &str,
     opened: (Bundle, ProgramFiles),
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let talk = Arc::new(Mutex::new(Vec::new()));
     let overhear = |arguments: NodeArguments| NodeArguments {
-        bundles: overheard(arguments.bundles, opened, &talk),
+        bundles: recording_ports(arguments.bundles, opened, &talk),
         ..arguments
     };
     let mut node = EmbeddedNode::start(config, overhear).await?;
@@ -223,18 +227,18 @@ async fn carry_out(
         node.stop().await;
     }
     let Some((job_id, end)) = ended? else {
-        return Ok(STOPPED);
+        return Ok(STOPPED_EXIT);
     };
     let jobs = node.jobs();
     let tasks = jobs.tasks(job_id).await?;
     let own: Vec<&TaskRow> = tasks.iter().filter(|task| task.node == "try").collect();
-    tell(&*jobs, job_id, &own, &end, &talk, console).await?;
+    print_trial(&*jobs, job_id, &own, &end, &talk, console).await?;
     if end.status == JobStatus::Succeeded {
         return Ok(0);
     }
     if node.is_stopping() {
         notices::notice("interrupted by a signal");
-        return Ok(STOPPED);
+        return Ok(STOPPED_EXIT);
     }
     let failed = own
         .iter()
@@ -248,14 +252,14 @@ async fn carry_out(
 }
 
 /// Prints the transcript, any drafted writes and the result.
-async fn tell(
+async fn print_trial(
     jobs: &dyn JobReads,
     job_id: JobId,
     tasks: &[&TaskRow],
     end: &JobEnd,
-    talk: &Talk,
+    talk: &ProgramTranscript,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let lines = std::mem::take(&mut *talk.lock().unwrap_or_else(PoisonError::into_inner));
     let work = match end.output {
         Some(digest) => Some(String::from_utf8_lossy(jobs.body(job_id, digest).await?.bytes()).into_owned()),
@@ -267,7 +271,7 @@ async fn tell(
         }
     } else {
         for (mark, line) in &lines {
-            console.line(spoken(*mark, line))?;
+            console.line(format_transcript_line(*mark, line))?;
         }
     }
     if lines.is_empty() {
@@ -281,7 +285,7 @@ async fn tell(
             )
             .await
             {
-                Err(Failure::UserError(problem)) if problem.code == &codes::STEP_NOT_FOUND => {}
+                Err(CommandFailure::UserError(problem)) if problem.code == &codes::STEP_NOT_FOUND => {}
                 told => drop(told?),
             }
         }
@@ -290,85 +294,89 @@ async fn tell(
     if effects.draft && console.is_json() {
         console.object(&json!({ "effects": effects }))?;
     } else if effects.draft {
-        let fields = effects.fields(job_id, &Call::default());
+        let fields = effects.fields(job_id, &CliInvocation::default());
         fields.lines(8).try_for_each(|line| console.line(line))?;
     }
     match work {
         Some(work) if console.is_json() => console.object(&json!({ "work": work })),
-        Some(work) => console.line(format!("\n{}", words::harmless(work.trim_end()))),
+        Some(work) => console.line(format!("\n{}", display::sanitize_text(work.trim_end()))),
         None => Ok(()),
     }
 }
 
 /// Formats one transcript line for text output.
-fn spoken(mark: char, line: &str) -> String {
-    format!("{mark} {}", words::shortened(line, LINE_CHARS_MAX))
+fn format_transcript_line(mark: char, line: &str) -> String {
+    format!("{mark} {}", display::shortened(line, LINE_CHARS_MAX))
 }
 
 /// The lines sent to a program (`>`) and received from it (`<`).
-type Talk = Arc<Mutex<Vec<(char, String)>>>;
+type ProgramTranscript = Arc<Mutex<Vec<(char, String)>>>;
 
 /// Returns bundle ports that always open this bundle, and that record its programs' input and output in `talk`.
-fn overheard(usual: BundlePorts, opened: (Bundle, ProgramFiles), talk: &Talk) -> BundlePorts {
+fn recording_ports(
+    usual: BundlePorts,
+    opened: (Bundle, ProgramFiles),
+    talk: &ProgramTranscript,
+) -> BundlePorts {
     BundlePorts {
         open: Arc::new(move |_| Ok(opened.clone())),
-        programs: Arc::new(Overheard {
-            programs: usual.programs,
-            talk: Arc::clone(talk),
+        programs: Arc::new(IoRecorder {
+            inner: usual.programs,
+            transcript: Arc::clone(talk),
         }),
         ..usual
     }
 }
 
-struct Overheard<T> {
-    programs: T,
-    talk: Talk,
+struct IoRecorder<T> {
+    inner: T,
+    transcript: ProgramTranscript,
 }
 
-impl<T> Overheard<T> {
-    fn note(&self, mark: char, bytes: &[u8]) {
+impl<T> IoRecorder<T> {
+    fn record(&self, mark: char, bytes: &[u8]) {
         let text = String::from_utf8_lossy(bytes);
         let lines = text.lines().map(|line| (mark, line.to_owned()));
-        self.talk
+        self.transcript
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .extend(lines);
     }
 }
 
-impl Programs for Overheard<Arc<dyn Programs>> {
+impl Programs for IoRecorder<Arc<dyn Programs>> {
     fn start(
         &self,
         program: &Program,
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
-        let process = self.programs.start(program, files, variables)?;
-        Ok(Box::new(Overheard {
-            programs: process,
-            talk: Arc::clone(&self.talk),
+        let process = self.inner.start(program, files, variables)?;
+        Ok(Box::new(IoRecorder {
+            inner: process,
+            transcript: Arc::clone(&self.transcript),
         }))
     }
 }
 
-impl Process for Overheard<Box<dyn Process>> {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
-        self.note('>', &told.bytes);
+impl Process for IoRecorder<Box<dyn Process>> {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
+        self.record('>', &told.bytes);
         Box::pin(async move {
-            let heard = self.programs.exchange(told).await;
-            if let Heard::Line(line) = &heard {
-                self.note('<', line);
+            let heard = self.inner.exchange(told).await;
+            if let ProcessEvent::Line(line) = &heard {
+                self.record('<', line);
             }
             heard
         })
     }
 
     fn complaint(&mut self) -> String {
-        self.programs.complaint()
+        self.inner.complaint()
     }
 
     fn hint(&self, failure: &str) -> Option<String> {
-        self.programs.hint(failure)
+        self.inner.hint(failure)
     }
 }
 

@@ -6,14 +6,16 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::{Millis, Usd};
-use anthill_contracts::ports::colony::Colony;
-use anthill_contracts::ports::rollouts::{Evidence, Rollout, RolloutRequest, ShadowReport, Stage, Tally};
+use anthill_contracts::ports::rollouts::{
+    RollbackEvidence, Rollout, RolloutRequest, RolloutStage, RolloutTally, ShadowReport,
+};
+use anthill_contracts::ports::services::CallerServices;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::commands::{Common, eval};
-use crate::console::{Console, Failure};
-use crate::{blocking, bundles, connect, evals, tables, words};
+use crate::commands::{GlobalOptions, eval};
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, bundles, connect, display, evals, tables};
 
 /// Maximum number of differing pairs that are printed.
 const PAIRS_MAX: usize = 10;
@@ -22,20 +24,20 @@ const PAIRS_MAX: usize = 10;
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
     /// Start moving new jobs to a new version; jobs that have started keep theirs
-    Start(StartArguments),
+    Start(RolloutStartArguments),
     /// List the latest rollout of each bundle, or show one with its figures and shadow report
     Status {
         /// Bundle name
         name: Option<String>,
         #[command(flatten)]
-        of: Owner,
+        of: BundleOwnerFlags,
     },
     /// Start the next stage now
     Advance {
         /// Bundle name
         name: String,
         #[command(flatten)]
-        of: Owner,
+        of: BundleOwnerFlags,
     },
     /// Roll the candidate back, and withdraw what it taught
     Abort {
@@ -45,13 +47,13 @@ pub enum RolloutCommand {
         #[arg(long, value_name = "TEXT")]
         because: Option<String>,
         #[command(flatten)]
-        of: Owner,
+        of: BundleOwnerFlags,
     },
 }
 
 /// The tenant of a pushed bundle.
 #[derive(Debug, Args)]
-pub struct Owner {
+pub struct BundleOwnerFlags {
     /// The tenant that pushed the bundle, if the API key is for all tenants
     #[arg(long, value_name = "TENANT")]
     tenant: Option<TenantId>,
@@ -59,7 +61,7 @@ pub struct Owner {
 
 /// The arguments of `anthill bundle rollout start`.
 #[derive(Debug, Args)]
-pub struct StartArguments {
+pub struct RolloutStartArguments {
     /// Bundle name
     name: String,
     /// Version number of a pushed bundle [default: the newest], or the name under which a new directory is listed
@@ -80,7 +82,7 @@ pub struct StartArguments {
     #[arg(long, value_name = "N", default_value_t = RolloutRequest::default().jobs)]
     jobs: u32,
     /// How long a stage waits for its open jobs once that number has started; those that take longer count as failures
-    #[arg(long, value_name = "DURATION", default_value_t = RolloutRequest::default().wait, value_parser = super::key::time)]
+    #[arg(long, value_name = "DURATION", default_value_t = RolloutRequest::default().wait, value_parser = super::key::parse_duration)]
     wait: Millis,
     /// Percentage by which the cost per success may rise
     #[arg(long, value_name = "PERCENT", default_value_t = RolloutRequest::default().cost_tolerance_percent)]
@@ -89,29 +91,29 @@ pub struct StartArguments {
     #[arg(long, value_name = "DIR")]
     evals: Option<PathBuf>,
     #[command(flatten)]
-    of: Owner,
+    of: BundleOwnerFlags,
 }
 
 pub(super) fn perform(
-    common: &Common,
+    common: &GlobalOptions,
     command: RolloutCommand,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     use RolloutCommand::{Abort, Advance, Start, Status};
-    let setting = common.begin(None)?;
-    let (Start(StartArguments { of, .. }) | Status { of, .. } | Advance { of, .. } | Abort { of, .. }) =
+    let setting = common.load_settings(None)?;
+    let (Start(RolloutStartArguments { of, .. }) | Status { of, .. } | Advance { of, .. } | Abort { of, .. }) =
         &command;
     let tenant = of.tenant.clone();
     blocking::block_on_all_cores(async {
-        let colony = connect::daemon(&setting, tenant).await?;
+        let colony = connect::require_daemon(&setting, tenant).await?;
         let rollout = match command {
             Start(mut arguments) => {
                 if let Some(dir) = &arguments.evals {
-                    arguments.candidate = Some(version_in(&colony, dir, &arguments).await?);
+                    arguments.candidate = Some(verify_candidate(&colony, dir, &arguments).await?);
                     let exit = Box::pin(eval::run(
                         &setting,
                         common.quiet,
-                        &evals::ready(dir, dir, None)?,
+                        &evals::load_evals(dir, dir, None)?,
                         1,
                         console,
                     ))
@@ -125,7 +127,7 @@ pub(super) fn perform(
                     .start(arguments.name.clone(), request(arguments)?)
                     .await?
             }
-            Status { name: None, .. } => return list(&colony.rollouts.list().await?, console),
+            Status { name: None, .. } => return print_list(&colony.rollouts.list().await?, console),
             Status { name: Some(name), .. } => return status(&setting, &colony, &name, console).await,
             Advance { name, .. } => colony.rollouts.advance(name).await?,
             Abort { name, because, .. } => colony.rollouts.abort(name, because.unwrap_or_default()).await?,
@@ -134,7 +136,7 @@ pub(super) fn perform(
     })
 }
 
-fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
+fn request(arguments: RolloutStartArguments) -> Result<RolloutRequest, UserError> {
     let invalid = || {
         UserError::new(
             &codes::USAGE,
@@ -154,7 +156,11 @@ fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
 }
 
 /// Resolves the candidate, and fails unless `dir` contains exactly that version.
-async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> Result<String, UserError> {
+async fn verify_candidate(
+    colony: &CallerServices,
+    dir: &Path,
+    arguments: &RolloutStartArguments,
+) -> Result<String, UserError> {
     let name = &arguments.name;
     let rows = colony.bundles.list().await?;
     let is_meant = |number: u64, address: String| {
@@ -183,7 +189,7 @@ async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> 
     Err(UserError::new(&codes::BUNDLE_INVALID, message))
 }
 
-fn list(rollouts: &[Rollout], console: &mut Console) -> Result<u8, Failure> {
+fn print_list(rollouts: &[Rollout], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         return console.document(&json!({ "rollouts": rollouts })).map(|()| 0);
     }
@@ -204,18 +210,18 @@ fn list(rollouts: &[Rollout], console: &mut Console) -> Result<u8, Failure> {
                 .stages
                 .get(rollout.stage)
                 .map_or_else(String::new, ToString::to_string),
-            words::name(&rollout.standing()).into_owned(),
+            display::sanitize_line(&rollout.status_message()).into_owned(),
         ]);
     }
-    console.line(tables::rows(&table)).map(|()| 0)
+    console.line(tables::render(&table)).map(|()| 0)
 }
 
 async fn status(
-    setting: &crate::setting::Setting,
-    colony: &Colony,
+    setting: &crate::context::CommandContext,
+    colony: &CallerServices,
     name: &str,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let mut rollouts = colony.rollouts.list().await?;
     rollouts.retain(|rollout| rollout.bundle == name);
     let rollout = match rollouts.as_slice() {
@@ -227,11 +233,11 @@ async fn status(
             )
             .into());
         }
-        several => return list(several, console),
+        several => return print_list(several, console),
     };
     let mut report = None;
-    if matches!(rollout.stages.first(), Some(Stage::Shadow(_))) {
-        report = match connect::daemon(setting, rollout.tenant.clone())
+    if matches!(rollout.stages.first(), Some(RolloutStage::Shadow(_))) {
+        report = match connect::require_daemon(setting, rollout.tenant.clone())
             .await?
             .rollouts
             .shadow_report(name.to_owned())
@@ -244,7 +250,11 @@ async fn status(
     show(rollout, report.as_ref(), console)
 }
 
-fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console) -> Result<u8, Failure> {
+fn show(
+    rollout: &Rollout,
+    report: Option<&ShadowReport>,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     if console.is_json() {
         return console
             .object(&json!({ "rollout": rollout, "shadow": report }))
@@ -267,7 +277,10 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
         rollout.state.as_str()
     ))?;
     console.line(format!("  stages    {}", stages.join(" > ")))?;
-    console.line(format!("  detail    {}", words::name(&rollout.standing())))?;
+    console.line(format!(
+        "  detail    {}",
+        display::sanitize_line(&rollout.status_message())
+    ))?;
     if !rollout.evidence.is_empty() {
         let evidence: Vec<String> = rollout
             .evidence
@@ -277,16 +290,16 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
         console.line(format!(
             "  evidence  {}; {} triggers a rollback",
             evidence.join(", "),
-            Evidence::THRESHOLD
+            RollbackEvidence::THRESHOLD
         ))?;
-        figures(
+        print_statistics(
             ["STABLE", "CANDIDATE"],
             [rollout.of_stable, rollout.of_candidate],
             console,
         )?;
     }
     let Some(report) = report else { return Ok(0) };
-    figures(["LIVE", "SHADOW"], [report.live, report.shadow], console)?;
+    print_statistics(["LIVE", "SHADOW"], [report.live, report.shadow], console)?;
     console.line(format!("\n{}", report.summary()))?;
     for pair in report.differing().into_iter().take(PAIRS_MAX) {
         console.line("")?;
@@ -294,20 +307,24 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
             console.line(format!("{name:<6}  {} {}", side.job_id, side.status))?;
             side.effects
                 .iter()
-                .try_for_each(|effect| console.line(format!("        {}", words::name(effect))))?;
+                .try_for_each(|effect| console.line(format!("        {}", display::sanitize_line(effect))))?;
         }
         pair.problem
             .iter()
-            .try_for_each(|problem| console.line(format!("        {}", words::name(problem))))?;
+            .try_for_each(|problem| console.line(format!("        {}", display::sanitize_line(problem))))?;
     }
     Ok(0)
 }
 
-fn figures(heads: [&str; 2], tallies: [Tally; 2], console: &mut Console) -> Result<(), Failure> {
+fn print_statistics(
+    heads: [&str; 2],
+    tallies: [RolloutTally; 2],
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     let [one, other] = tallies.map(|tally| tally.figures());
     let mut table = tables::table(["FIGURE", heads[0], heads[1]]);
-    for (name, (one, other)) in Tally::FIGURES.iter().zip(one.into_iter().zip(other)) {
+    for (name, (one, other)) in RolloutTally::FIGURES.iter().zip(one.into_iter().zip(other)) {
         table.add_row([name.to_lowercase(), one, other]);
     }
-    console.line(format!("\n{}", tables::rows(&table)))
+    console.line(format!("\n{}", tables::render(&table)))
 }

@@ -8,27 +8,27 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{RowLayout, RowResult};
 use anthill_contracts::job::spec::InputSpec;
-use anthill_contracts::job::table::{Cell, TableFormat, TableRequest, TableRow, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, TableRow, invalid};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
-use anthill_contracts::ports::colony::JobReads;
-use anthill_contracts::ports::sources::Sources as _;
+use anthill_contracts::ports::services::JobReads;
+use anthill_contracts::ports::sources::InputSources as _;
 use anthill_daemon::table_file::{self, unescaped};
 use anthill_documents::SourceLimits;
 use serde_json::{Value, json};
 
-use super::{Common, prefix};
-use crate::console::{Console, Failure};
-use crate::{blocking, boot, connect, notices, words};
+use super::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, boot, connect, display, notices};
 
 pub(super) fn print(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     format: Option<TableFormat>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let format = format.or(console.is_json().then_some(TableFormat::Jsonl));
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
@@ -47,7 +47,7 @@ pub(super) fn print(
                     "redirect the workbook to a file, or add `--format csv`",
                 )
             })?;
-            console.line(words::harmless(text.trim_end()))?;
+            console.line(display::sanitize_text(text.trim_end()))?;
         } else {
             console.bytes(&file)?;
         }
@@ -72,10 +72,10 @@ pub struct CorrectArguments {
 
 /// Records a bad verdict, with the corrected answer, for each changed row of a file.
 pub(super) fn correct(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &CorrectArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let CorrectArguments {
         job,
         file,
@@ -83,7 +83,7 @@ pub(super) fn correct(
         reviewed,
     } = arguments;
     let unchanged = reviewed.then_some(Rating::Good);
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
@@ -95,7 +95,7 @@ pub(super) fn correct(
         let verdicts = corrections.verdicts(&*jobs, job_id, unchanged).await?;
         warn_of_newer_run(&*jobs, job_id).await?;
         drop(jobs);
-        let place = connect::workplace(&setting).await?;
+        let place = connect::job_backend(&setting).await?;
         let mut ratings = Vec::new();
         let mut rejected = Vec::new();
         let mut not_kept = Vec::new();
@@ -103,7 +103,7 @@ pub(super) fn correct(
             label,
             job_id,
             verdict,
-            may_be_kept,
+            is_reusable,
         } in verdicts
         {
             let rating = verdict.rating;
@@ -111,7 +111,7 @@ pub(super) fn correct(
                 Ok(response) => {
                     ratings.push(rating);
                     let is_taught = response.lessons.iter().any(|lesson| !lesson.revoked);
-                    not_kept.extend((rating == Rating::Bad && !(may_be_kept && is_taught)).then_some(label));
+                    not_kept.extend((rating == Rating::Bad && !(is_reusable && is_taught)).then_some(label));
                 }
                 Err(problem) => rejected.push((label, problem)),
             }
@@ -120,8 +120,8 @@ pub(super) fn correct(
             notices::notice(&format!(
                 "warning: {} will run again, first {}: a correction is not kept if its row had failed, or if it is too long, \
                  revoked or not of its field's type",
-                words::counted(not_kept.len() as u64, "corrected row"),
-                words::name(first)
+                display::counted(not_kept.len() as u64, "corrected row"),
+                display::sanitize_line(first)
             ));
         }
         place.close().await?;
@@ -134,7 +134,7 @@ pub(super) fn correct(
         } else {
             console.line(format!(
                 "{job_id}: {} corrected, {good} rated good; the next run keeps {} of your answers if they fit the role's contract, and shows them to similar rows",
-                words::counted(corrected, "row"),
+                display::counted(corrected, "row"),
                 corrected - not_kept.len() as u64
             ))?;
         }
@@ -143,7 +143,7 @@ pub(super) fn correct(
                 problem.code,
                 format!(
                     "{} not recorded; {label}: {}",
-                    words::counted(rejected.len() as u64, "verdict"),
+                    display::counted(rejected.len() as u64, "verdict"),
                     problem.message
                 ),
             )
@@ -174,7 +174,7 @@ struct RowVerdict {
     job_id: JobId,
     verdict: JobVerdict,
     /// Whether a later run can apply the correction to the row's result.
-    may_be_kept: bool,
+    is_reusable: bool,
 }
 
 /// The answers in a corrected file.
@@ -233,10 +233,10 @@ impl Corrections {
     /// Returns the job's row for each row of the file. A row that a spreadsheet has reformatted must still match
     /// unambiguously.
     async fn originals(&self, jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<RowResult>, UserError> {
-        let of_file = |row: &TableRow, form: fn(&Cell) -> String| -> Vec<_> {
+        let of_file = |row: &TableRow, form: fn(&TableCell) -> String| -> Vec<_> {
             row.1[..self.identifying.len()].iter().map(form).collect()
         };
-        let of_job = |row: &RowResult, form: fn(&Cell) -> String| -> Vec<_> {
+        let of_job = |row: &RowResult, form: fn(&TableCell) -> String| -> Vec<_> {
             self.identifying
                 .iter()
                 .map(|column| form(&row.cells[*column]))
@@ -245,7 +245,7 @@ impl Corrections {
         let mut similar: HashMap<_, Vec<RowResult>> = self
             .answers
             .iter()
-            .map(|row| (of_file(row, resaved), Vec::new()))
+            .map(|row| (of_file(row, spreadsheet_normalized), Vec::new()))
             .collect();
         let mut next = Some(0);
         while let Some(batch) = next {
@@ -253,15 +253,15 @@ impl Corrections {
             next = batch.next;
             for row in batch.rows {
                 similar
-                    .entry(of_job(&row, resaved))
+                    .entry(of_job(&row, spreadsheet_normalized))
                     .and_modify(|rows| rows.push(row));
             }
         }
         self.answers.iter().map(|theirs| {
-  let rows = similar.entry(of_file(theirs, resaved)).or_default();
-  let exact = rows.iter().position(|row| of_job(row, text_of) == of_file(theirs, text_of));
-  let only = || rows.first().filter(|first| rows.iter().all(|row| of_job(row, text_of) == of_job(first, text_of))).map(|_| 0);
-  let position = exact.or_else(only).ok_or_else(|| invalid(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, text_of).join(", "))))?;
+  let rows = similar.entry(of_file(theirs, spreadsheet_normalized)).or_default();
+  let exact = rows.iter().position(|row| of_job(row, cell_text) == of_file(theirs, cell_text));
+  let only = || rows.first().filter(|first| rows.iter().all(|row| of_job(row, cell_text) == of_job(first, cell_text))).map(|_| 0);
+  let position = exact.or_else(only).ok_or_else(|| invalid(format!("row {} of the file (`{:.80}`) fits no single row of {job_id}: name a column that is unchanged with `--key`, or the job that wrote the file", theirs.0, of_file(theirs, cell_text).join(", "))))?;
   Ok(rows.remove(position))
  }).collect()
     }
@@ -291,10 +291,10 @@ impl Corrections {
                 );
                 !is_json
                     || before.agrees_with(after)
-                    || serde_json::from_str::<Value>(&text_of(after)).is_ok()
+                    || serde_json::from_str::<Value>(&cell_text(after)).is_ok()
             });
             verdicts.push(RowVerdict {
-                may_be_kept: row.status == TaskStatus::Succeeded && has_types,
+                is_reusable: row.status == TaskStatus::Succeeded && has_types,
                 label: row.label,
                 job_id,
                 verdict: JobVerdict {
@@ -318,10 +318,11 @@ impl Corrections {
             .zip(&row.output)
             .zip(&theirs.1[self.identifying.len()..])
         {
-            let text = text_of(after);
-            let is_free_text = field.choices.is_empty() && matches!(before, Cell::Text(_));
-            let has_lost_zeros = text.len() < text_of(before).len() && resaved(before) == resaved(after);
-            if text == text_of(before) || has_lost_zeros || !is_free_text && before.agrees_with(after) {
+            let text = cell_text(after);
+            let is_free_text = field.choices.is_empty() && matches!(before, TableCell::Text(_));
+            let has_lost_zeros = text.len() < cell_text(before).len()
+                && spreadsheet_normalized(before) == spreadsheet_normalized(after);
+            if text == cell_text(before) || has_lost_zeros || !is_free_text && before.agrees_with(after) {
                 continue;
             }
             let choice = field
@@ -332,7 +333,7 @@ impl Corrections {
                 _ if choice.is_none() && !field.choices.is_empty() => {
                     format!("one of {:.400}", field.choices.join(", "))
                 }
-                Value::Bool(truth) if !Cell::from(json!(!truth)).agrees_with(after) => {
+                Value::Bool(truth) if !TableCell::from(json!(!truth)).agrees_with(after) => {
                     "true or false".to_owned()
                 }
                 Value::Number(_) if !text.contains(char::is_numeric) => "a number".to_owned(),
@@ -353,7 +354,7 @@ impl Corrections {
     }
 }
 
-fn text_of(cell: &Cell) -> String {
+fn cell_text(cell: &TableCell) -> String {
     unescaped(cell.text())
         .split_whitespace()
         .collect::<Vec<_>>()
@@ -361,7 +362,7 @@ fn text_of(cell: &Cell) -> String {
 }
 
 /// Normalizes a cell so that opening and saving the file in a spreadsheet does not change the result.
-fn resaved(cell: &Cell) -> String {
-    let text = text_of(cell).to_lowercase();
+fn spreadsheet_normalized(cell: &TableCell) -> String {
+    let text = cell_text(cell).to_lowercase();
     text.parse::<f64>().map_or(text, |number| number.to_string())
 }

@@ -2,36 +2,36 @@
 //! fork and watch.
 
 use anthill_actors::planner;
-use anthill_bundle::roles::works;
+use anthill_bundle::roles::is_worker_role;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::bundle::{BundleRef, EVERY_TOOL, RoleInput, RoleSpec, Run};
+use anthill_contracts::job::bundle::{BundleRef, EVERY_TOOL, RoleInput, RoleRunner, RoleSpec};
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
 use anthill_contracts::job::workspace::WorkspaceSpec;
-use anthill_contracts::ports::colony::{InvalidWork, Resumption};
 use anthill_contracts::ports::model::Models as _;
+use anthill_contracts::ports::services::{InvalidWork, Resumption};
 use serde_json::json;
 
-use crate::commands::{Common, ForkArguments, JobArguments, RunArguments, RunOptions, prefix, why};
+use crate::commands::{ForkArguments, GlobalOptions, JobArguments, RunArguments, RunOptions, prefix, why};
 use crate::config::Config;
-use crate::connect::Workplace;
-use crate::console::{Console, Failure};
+use crate::connect::JobBackend;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::job_file::{self, BudgetFlag, JobFlags};
-use crate::session::{Continuation, Session, has_ended, watching};
-use crate::setting::Setting;
+use crate::session::{Continuation, JobSession, job_ended_error, watching};
 use crate::view::Audience;
 use crate::{blocking, boot, bundles, config, connect, notices};
 
 /// Runs one job. An invalid job is reported before the data directory is touched.
 pub(super) fn run(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: RunArguments,
     teaches: bool,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let RunArguments {
         job:
             JobArguments {
@@ -50,7 +50,7 @@ pub(super) fn run(
     } = arguments;
     let has_question_of_file = goal.is_none() && !inputs.is_empty();
     let asks_for_metrics = ending.metrics_addr.is_some();
-    let setting = common.begin(ending.metrics_addr)?;
+    let setting = common.load_settings(ending.metrics_addr)?;
     let flags = JobFlags {
         inputs,
         goal,
@@ -62,12 +62,12 @@ pub(super) fn run(
             ..WorkspaceSpec::default()
         }),
     };
-    connect::borrow_bundle(&setting, job.as_deref())?;
+    connect::fetch_missing_bundle(&setting, job.as_deref())?;
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
     spec.draft |= draft;
     spec.user = user.or(spec.user);
-    spec.labels.extend(distinct(labels)?);
+    spec.labels.extend(unique_labels(labels)?);
     if spec.rows.is_some() && ending.out.as_ref().and_then(TableFormat::of).is_some() {
         return Err(UserError::new(
             &codes::USAGE,
@@ -87,9 +87,9 @@ pub(super) fn run(
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
-        let mut session = Session::open(&setting, audience, console, check).await?;
+        let mut session = JobSession::open(&setting, audience, console, check).await?;
         if asks_for_metrics {
-            session.account_for_metrics();
+            session.print_metrics_notice();
         }
         session.is_strict = ending.strict;
         session.teaches = teaches;
@@ -100,7 +100,9 @@ pub(super) fn run(
     })
 }
 
-fn distinct(labels: Vec<(String, String)>) -> Result<std::collections::BTreeMap<String, String>, UserError> {
+fn unique_labels(
+    labels: Vec<(String, String)>,
+) -> Result<std::collections::BTreeMap<String, String>, UserError> {
     let mut distinct = std::collections::BTreeMap::new();
     for (name, value) in labels {
         if distinct.insert(name.clone(), value).is_some() {
@@ -112,7 +114,7 @@ fn distinct(labels: Vec<(String, String)>) -> Result<std::collections::BTreeMap<
 }
 
 /// Parses `NAME=VALUE`.
-pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected `NAME=VALUE`")?;
     Ok((name.to_owned(), value.to_owned()))
 }
@@ -120,7 +122,7 @@ pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
 /// Warns about mismatches between a job and its roles, and about unsupported features in its agent files.
 pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::of_job(spec) else { return };
-    let asking = planner::asking(spec, &roles);
+    let asking = planner::roles_using_models(spec, &roles);
     let edits = |role| roles.bundle().needs_workspace(role);
     let mut editors = asking.iter().filter(|role| edits(&role.spec));
     match (&spec.workspace, editors.next()) {
@@ -129,7 +131,7 @@ pub(super) fn warn_about_agents(spec: &JobSpec) {
             role.name,
             match editors.count() {
                 0 => String::new(),
-                others => format!(" and {}", crate::words::counted(others as u64, "other role")),
+                others => format!(" and {}", crate::display::counted(others as u64, "other role")),
             }
         )),
         (Some(_), _) if !roles.bundle().roles.values().any(|role| edits(role)) => {
@@ -171,8 +173,8 @@ fn may_read_input(role: &RoleSpec) -> bool {
         "list_files",
         "bash",
     ];
-    works(role)
-        && (role.run != Run::Model
+    is_worker_role(role)
+        && (role.run != RoleRunner::Model
             || matches!(role.input, RoleInput::Item | RoleInput::Inputs)
             || role.tools.iter().any(|tool| readers.contains(&tool.as_str())))
 }
@@ -207,7 +209,7 @@ fn warn_about_monorepo(spec: &JobSpec) {
 
 /// Warns about rules that match no tool. A policy from the configuration also serves other bundles, so it only gets
 /// warnings for likely typos.
-fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
+fn warn_about_policy(setting: &CommandContext, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
         return;
     }
@@ -215,8 +217,9 @@ fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
         return;
     };
     for name in anthill_daemon::policy::unknown_names(&policy.settings().file, &roles) {
-        let meant = anthill_bundle::written::nearest(name, roles.bundle().tools.keys().map(String::as_str));
-        if setting.has_typed_policy || meant.is_some() {
+        let meant =
+            anthill_bundle::parse_file::nearest(name, roles.bundle().tools.keys().map(String::as_str));
+        if setting.has_policy_flag || meant.is_some() {
             notices::notice(&format!(
                 "warning: the policy names the tool `{name}`, which this bundle does not have"
             ));
@@ -228,7 +231,7 @@ fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
 fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     let models = boot::models(config, boot::clock())?;
     let roles = bundles::of_job(spec)?;
-    let asking = planner::asking(spec, &roles);
+    let asking = planner::roles_using_models(spec, &roles);
     for model in spec.models(asking.iter().map(|role| &role.spec)) {
         models.provider(model)?;
     }
@@ -238,15 +241,15 @@ fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
 /// Resumes a job. If `wrong` names some work and a reason, that work is redone, along with everything that depends on
 /// it.
 pub(super) fn resume(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     wrong: Option<(&str, String)>,
     model: Option<ModelName>,
     ending: RunOptions,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let asks_for_metrics = ending.metrics_addr.is_some();
-    let setting = common.begin(ending.metrics_addr)?;
+    let setting = common.load_settings(ending.metrics_addr)?;
     let budget = job_file::raised_limits(&ending.budget)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
@@ -261,10 +264,11 @@ pub(super) fn resume(
             None => None,
         };
         drop(jobs);
-        let mut session = Session::open(&setting, audience, console, || setting.config_for(job_id)).await?;
+        let mut session =
+            JobSession::open(&setting, audience, console, || setting.config_for(job_id)).await?;
         session.is_strict = ending.strict;
         if asks_for_metrics {
-            session.account_for_metrics();
+            session.print_metrics_notice();
         }
         let how = Continuation::Resume(Resumption {
             budget,
@@ -276,8 +280,12 @@ pub(super) fn resume(
 }
 
 /// Forks a job, follows the fork, and prints how it differs.
-pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn fork(
+    common: &GlobalOptions,
+    arguments: ForkArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
@@ -302,7 +310,8 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
             model: arguments.model,
             live: arguments.live,
         };
-        let session = Session::open(&setting, audience, &mut *console, || setting.config_for(parent)).await?;
+        let session =
+            JobSession::open(&setting, audience, &mut *console, || setting.config_for(parent)).await?;
         let mut comparison = None;
         let exit = Box::pin(session.fork(parent, request, arguments.out, &mut comparison)).await;
         match comparison {
@@ -310,7 +319,7 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
             Some(comparison) => drop(
                 console
                     .line("")
-                    .and_then(|()| why::tell_differences(&comparison, console))?,
+                    .and_then(|()| why::print_differences(&comparison, console))?,
             ),
             None => {}
         }
@@ -320,24 +329,24 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
 
 /// Submits the answer to a task's question.
 pub(super) fn answer(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     task: &str,
     text: String,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
         let task_id = prefix::task(&jobs.tasks(job_id).await?, task)?.task_id;
         drop(jobs);
-        let Some(place) = Workplace::with_daemon(&setting).await? else {
+        let Some(place) = JobBackend::with_daemon(&setting).await? else {
             let how = Continuation::Answer(task_id, text);
-            return go_on(&setting, job_id, how, audience, console).await;
+            return resume_locally(&setting, job_id, how, audience, console).await;
         };
-        setting.reject_typed_policy()?;
+        setting.reject_policy_flag()?;
         place.control.answer(job_id, task_id, text).await?;
         // A repeated answer is accepted even if the job has finished in the meantime.
         let status = place.jobs.show(job_id).await?.row.status;
@@ -357,30 +366,30 @@ pub(super) fn answer(
 
 /// Raises a job's budget limits.
 pub(super) fn top_up(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     budget: &[BudgetFlag],
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let budget = job_file::raised_limits(budget)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        let Some(place) = Workplace::with_daemon(&setting).await? else {
+        let Some(place) = JobBackend::with_daemon(&setting).await? else {
             let how = Continuation::Resume(Resumption {
                 budget,
                 ..Resumption::default()
             });
-            return go_on(&setting, job_id, how, audience, console).await;
+            return resume_locally(&setting, job_id, how, audience, console).await;
         };
-        setting.reject_typed_policy()?;
+        setting.reject_policy_flag()?;
         let budget = budget.unwrap_or_default();
         place.control.top_up(job_id, budget).await?;
         if console.is_json() {
             console.document(&json!({ "job_id": job_id, "budget": budget }))?;
         } else {
-            let limits = planner::limits_in_words(&budget);
+            let limits = planner::format_limits(&budget);
             console.line(format!("{job_id}: budget raised to {limits}"))?;
         }
         Ok(0)
@@ -388,52 +397,56 @@ pub(super) fn top_up(
 }
 
 /// Resumes a job in this process, because without a daemon nothing else would act on the change.
-pub(super) async fn go_on(
-    setting: &Setting,
+pub(super) async fn resume_locally(
+    setting: &CommandContext,
     job_id: JobId,
     how: Continuation,
     audience: Audience,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let session = Session::open(setting, audience, console, || setting.config_for(job_id)).await?;
+) -> Result<u8, CommandFailure> {
+    let session = JobSession::open(setting, audience, console, || setting.config_for(job_id)).await?;
     Box::pin(session.resume(job_id, how, None)).await
 }
 
 /// Undoes the writes of a job that has ended.
-pub(super) fn compensate(common: &Common, job: &str, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn compensate(
+    common: &GlobalOptions,
+    job: &str,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        let session = Session::open(&setting, audience, console, || setting.config_for(job_id)).await?;
+        let session = JobSession::open(&setting, audience, console, || setting.config_for(job_id)).await?;
         Box::pin(session.compensate(job_id)).await
     })
 }
 
 /// Shows a job's progress until its current run ends.
 pub(super) fn watch(
-    common: &Common,
+    common: &GlobalOptions,
     job: &str,
     from: Option<u64>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let mut setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let mut setting = common.load_settings(None)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
-        setting.call = common.call_for(job_id, &connect::record_dir(&setting));
+        setting.call = common.invocation_for_job(job_id, &connect::record_dir(&setting));
         Box::pin(watching::watch(&setting, &*jobs, job_id, from, audience, console)).await
     })
 }
 
 /// Cancels a job permanently.
-pub(super) fn cancel(common: &Common, job: &str, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn cancel(common: &GlobalOptions, job: &str, console: &mut Console) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
         let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
-        let place = connect::workplace(&setting).await?;
-        let cancelled = end_for_good(&place, job_id).await;
+        let place = connect::job_backend(&setting).await?;
+        let cancelled = cancel_unfinished(&place, job_id).await;
         place.close_after(cancelled).await?;
         if console.is_json() {
             console.document(&json!({ "job_id": job_id, "status": "cancelled" }))?;
@@ -444,10 +457,10 @@ pub(super) fn cancel(common: &Common, job: &str, console: &mut Console) -> Resul
     })
 }
 
-async fn end_for_good(place: &Workplace, job_id: JobId) -> Result<(), UserError> {
+async fn cancel_unfinished(place: &JobBackend, job_id: JobId) -> Result<(), UserError> {
     let job = place.jobs.show(job_id).await?;
     if job.row.status.is_terminal() {
-        return Err(has_ended(&job.row));
+        return Err(job_ended_error(&job.row));
     }
     place.control.cancel(job_id).await.map(drop)
 }

@@ -2,24 +2,24 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
-use anthill_daemon::serve::{Daemon, Ready};
-use anthill_daemon::signals::{Signals, kill_process};
+use anthill_daemon::os_signals::{OsSignals, kill_process};
+use anthill_daemon::serve::{Daemon, DaemonStartInfo};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::commands::{Common, ServeArguments};
+use crate::commands::{GlobalOptions, ServeArguments};
 use crate::config::{ClusterConfig, Overrides};
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
-use crate::{blocking, boot, telemetry, words};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::{blocking, boot, display, telemetry};
 
 /// Runs the daemon until a signal stops it.
 pub(super) fn serve(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &ServeArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin_with(Overrides {
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings_with(Overrides {
         store: ClusterConfig::store_of(arguments.store.as_deref())?,
         node_address: arguments.node_address.clone(),
         ..Overrides::default()
@@ -29,10 +29,10 @@ pub(super) fn serve(
 
 /// Like [`serve`], but calls `when_ready` once the daemon accepts requests.
 pub(super) fn serve_with(
-    setting: &Setting,
+    setting: &CommandContext,
     console: &mut Console,
-    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), Failure>,
-) -> Result<u8, Failure> {
+    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), CommandFailure>,
+) -> Result<u8, CommandFailure> {
     let log = telemetry::filter_of(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
     if setting.config_file.is_none() && std::path::Path::new("anthill.toml").is_file() {
@@ -45,22 +45,22 @@ pub(super) fn serve_with(
 
 /// Runs the daemon until a signal stops it, and returns the exit code.
 async fn run(
-    setting: &Setting,
+    setting: &CommandContext,
     console: &mut Console,
-    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), Failure>,
-) -> Result<u8, Failure> {
-    let mut signals = Signals::listen()?;
-    let until_ready = end_at_once(Signals::listen()?);
+    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), CommandFailure>,
+) -> Result<u8, CommandFailure> {
+    let mut signals = OsSignals::listen()?;
+    let until_ready = kill_on_signal(OsSignals::listen()?);
     let mut daemon = Daemon::start(&setting.startup(), boot::clock(), || drop(until_ready)).await?;
     // The daemon keeps running if nothing reads its output. The write error is reported at exit.
-    let lost = tell_ready(daemon.ready(), console).err();
+    let lost = print_ready(daemon.start_info(), console).err();
     let worked = match when_ready(console).await {
-        Ok(()) => daemon.work(&mut signals).await.map_err(Failure::from),
+        Ok(()) => daemon.run(&mut signals).await.map_err(CommandFailure::from),
         failed => failed,
     };
     let mut untold = None;
     let tell =
-        |ends: &[(JobId, JobEnd)]| untold = ends.iter().try_for_each(|end| tell_end(end, console)).err();
+        |ends: &[(JobId, JobEnd)]| untold = ends.iter().try_for_each(|end| print_job_end(end, console)).err();
     let stopped = tokio::select! {
         stopped = daemon.stop(tell) => stopped,
         () = signals.next_stop() => kill_process(),
@@ -74,7 +74,7 @@ async fn run(
 /// Kills the process on the first stop signal, until the returned set is dropped. Startup can be slow or hang, and its
 /// thread cannot handle signals while it is blocked on the disk. Killing is safe, because any work that has started
 /// survives a crash.
-fn end_at_once(mut signals: Signals) -> JoinSet<()> {
+fn kill_on_signal(mut signals: OsSignals) -> JoinSet<()> {
     let mut listening = JoinSet::new();
     listening.spawn(async move {
         signals.next_stop().await;
@@ -84,13 +84,13 @@ fn end_at_once(mut signals: Signals) -> JoinSet<()> {
 }
 
 /// Prints the daemon's addresses, as one JSON object or as lines of text.
-fn tell_ready(ready: &Ready, console: &mut Console) -> Result<(), Failure> {
+fn print_ready(ready: &DaemonStartInfo, console: &mut Console) -> Result<(), CommandFailure> {
     if console.is_json() {
         return console.object(&json!({ "ready": ready }));
     }
     let jobs = match ready.open_jobs {
         0 => String::new(),
-        jobs => format!(", {} recovered", words::counted(jobs as u64, "open job")),
+        jobs => format!(", {} recovered", display::counted(jobs as u64, "open job")),
     };
     console.line(format!("ready{jobs}"))?;
     console.line(format!("  socket     {}", ready.socket.display()))?;
@@ -109,7 +109,7 @@ fn tell_ready(ready: &Ready, console: &mut Console) -> Result<(), Failure> {
 }
 
 /// Prints the outcome of a run that was in progress when the daemon was stopped.
-fn tell_end((job_id, end): &(JobId, JobEnd), console: &mut Console) -> Result<(), Failure> {
+fn print_job_end((job_id, end): &(JobId, JobEnd), console: &mut Console) -> Result<(), CommandFailure> {
     let how = if end.status.is_terminal() {
         "finished"
     } else {

@@ -4,18 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use anthill_actors::planner::limits_in_words;
+use anthill_actors::planner::format_limits;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::{Amount, Usd};
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::operations::{PeriodLimits, TenantRow};
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
-use crate::{blocking, connect, tables, words};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::{blocking, connect, display, tables};
 
 /// `anthill tenant`.
 #[derive(Debug, Clone, Copy, Subcommand)]
@@ -28,10 +28,14 @@ pub enum TenantCommand {
     List,
 }
 
-pub(super) fn perform(common: &Common, command: TenantCommand, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn run(
+    common: &GlobalOptions,
+    command: TenantCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::daemon(&setting, None).await?;
+        let colony = connect::require_daemon(&setting, None).await?;
         match command {
             TenantCommand::List => list(&colony.tenants.tenants().await?, console),
         }
@@ -40,8 +44,8 @@ pub(super) fn perform(common: &Common, command: TenantCommand, console: &mut Con
 
 /// Returns tenant IDs by the numbers that represent them in facts. Covers the configuration's tenants and, if a daemon
 /// responds, the daemon's.
-pub(super) async fn names(setting: &Setting) -> BTreeMap<u128, TenantId> {
-    let listed = match connect::server(setting, None).await {
+pub(super) async fn tenants_by_number(setting: &CommandContext) -> BTreeMap<u128, TenantId> {
+    let listed = match connect::daemon_services(setting, None).await {
         Ok(Some(colony)) => colony.tenants.tenants().await.unwrap_or_default(),
         _ => Vec::new(),
     };
@@ -49,11 +53,11 @@ pub(super) async fn names(setting: &Setting) -> BTreeMap<u128, TenantId> {
     let configured = setting.config.serve.tenants.keys().cloned();
     let known = listed.chain(configured).chain([TenantId::default()]);
     known
-        .map(|tenant| (Origin::tenant_number(&tenant), tenant))
+        .map(|tenant| (FactOrigin::tenant_number(&tenant), tenant))
         .collect()
 }
 
-fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, Failure> {
+fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, CommandFailure> {
     if console.is_json() {
         console.document(&json!({ "tenants": rows }))?;
         return Ok(0);
@@ -74,26 +78,30 @@ fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, Failure> {
         table.add_row([
             row.tenant.to_string(),
             match row.queued_jobs {
-                0 => words::count(row.jobs),
-                queued => format!("{} (+{} queued)", words::count(row.jobs), words::count(queued)),
+                0 => display::count(row.jobs),
+                queued => format!(
+                    "{} (+{} queued)",
+                    display::count(row.jobs),
+                    display::count(queued)
+                ),
             },
-            words::count(row.agents),
-            words::count(row.waiting),
+            display::count(row.agents),
+            display::count(row.waiting),
             row.weight.to_string(),
             u8::from(row.level).to_string(),
-            spent(&row.today, &row.unknown),
-            spent(&row.month, &row.month_unknown),
-            budget(&row.budget),
-            on_disk(row),
+            format_spending(&row.today, &row.unknown),
+            format_spending(&row.month, &row.month_unknown),
+            format_budget(&row.budget),
+            format_disk_usage(row),
         ]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     Ok(0)
 }
 
 /// Formats a cost, split into the part that providers counted and the part charged at its upper bound.
-fn spent(total: &Amount, at_bound: &Amount) -> String {
-    let cost = words::cost(total);
+fn format_spending(total: &Amount, at_bound: &Amount) -> String {
+    let cost = display::cost(total);
     if at_bound.is_zero() {
         return cost;
     }
@@ -102,22 +110,22 @@ fn spent(total: &Amount, at_bound: &Amount) -> String {
 }
 
 /// Formats a tenant's disk usage and its quota, if any.
-pub(super) fn on_disk(row: &TenantRow) -> String {
-    let taken = words::bytes(row.bytes);
+pub(super) fn format_disk_usage(row: &TenantRow) -> String {
+    let taken = display::bytes(row.bytes);
     match row.bytes_max {
-        Some(most) => format!("{taken} of {}", words::bytes(most)),
+        Some(most) => format!("{taken} of {}", display::bytes(most)),
         None => taken,
     }
 }
 
 /// Formats the limits of each period, such as `usd $5.00 per day, usd $100.00 per month`.
-pub(super) fn budget(budget: &PeriodLimits) -> String {
+pub(super) fn format_budget(budget: &PeriodLimits) -> String {
     let periods = [
         (&budget.hour, "per hour"),
         (&budget.day, "per day"),
         (&budget.month, "per month"),
     ];
-    let limits = periods.map(|(limits, period)| (limits_in_words(limits), period));
+    let limits = periods.map(|(limits, period)| (format_limits(limits), period));
     let limited = limits.into_iter().filter(|(limits, _)| !limits.is_empty());
     let parts: Vec<String> = limited
         .map(|(limits, period)| format!("{limits} {period}"))

@@ -9,9 +9,9 @@ use anthill_contracts::job::spec::JobSpec;
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 
-use super::Common;
-use crate::console::{Console, Failure};
-use crate::session::Session;
+use super::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::session::JobSession;
 use crate::view::Audience;
 use crate::{blocking, bundles};
 
@@ -33,7 +33,11 @@ pub enum ToolCommand {
     },
 }
 
-pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(
+    common: &GlobalOptions,
+    command: ToolCommand,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let ToolCommand::Try {
         bundle,
         tool,
@@ -56,7 +60,7 @@ pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Conso
         ))
         .into());
     }
-    if let Some(problem) = roles.misfit(&tool, &Value::Object(given.clone())) {
+    if let Some(problem) = roles.argument_error(&tool, &Value::Object(given.clone())) {
         return Err(usage(problem).into());
     }
     let spec = json!({
@@ -71,10 +75,10 @@ pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Conso
     });
     let spec: JobSpec =
         serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     let audience = Audience::of(console, true);
     blocking::block_on_all_cores(async {
-        let session = Session::open(&setting, audience, console, || Ok(setting.config.clone())).await?;
+        let session = JobSession::open(&setting, audience, console, || Ok(setting.config.clone())).await?;
         Box::pin(session.try_tool(spec)).await
     })
 }

@@ -4,10 +4,10 @@
 //! The logic is in [`state`] and [`page`], which do no I/O. This file polls the daemon, handles keys and draws the
 //! page. Polling continues while the daemon is unavailable, so the page recovers by itself.
 
-mod asking;
+mod attention;
 mod keys;
-mod needs;
 mod page;
+mod poll;
 mod screen;
 mod state;
 mod table;
@@ -17,101 +17,105 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::{Colony, JobView};
+use anthill_contracts::ports::services::{CallerServices, JobView};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{self, MissedTickBehavior};
 use tracing_subscriber::EnvFilter;
 
-use crate::commands::{Common, job};
-use crate::console::{Console, Failure};
-use crate::signals::{KILLED_EXIT, Signals};
+use crate::commands::{GlobalOptions, job};
+use crate::console::{CommandFailure, Console};
+use crate::os_signals::{KILLED_EXIT, OsSignals};
 use crate::{blocking, boot, connect};
 
-use asking::{JobPage, ask};
-use screen::Screen;
-use state::{State, Told};
+use poll::{JobPage, poll_daemon};
+use screen::TopTerminal;
+use state::{DaemonSnapshot, TopState};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of jobs on a page that is printed only once.
-const JOBS_ONCE: usize = 50;
+const PRINTED_JOBS_MAX: usize = 50;
 
 /// Shows the live view until the user quits. Prints a single page instead if there is no terminal, or if `is_once` or
 /// JSON output is set.
-pub(super) fn top(common: &Common, is_once: bool, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn top(
+    common: &GlobalOptions,
+    is_once: bool,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let has_person = io::stdin().is_terminal() && io::stdout().is_terminal();
     blocking::block_on(async {
-        let colony = connect::daemon(&setting, None).await?;
-        let mut state = State::new(setting.call.clone());
+        let colony = connect::require_daemon(&setting, None).await?;
+        let mut state = TopState::new(setting.call.clone());
         if has_person && !is_once && !console.is_json() {
             if io::stderr().is_terminal() {
                 // Log lines would corrupt the screen.
                 setting.log.change(EnvFilter::new("off"));
             }
-            return live(&colony, state).await;
+            return run_live(&colony, state).await;
         }
-        state.fit(JOBS_ONCE);
-        let answers = ask(&colony, state.wanted(), boot::clock().now()).await?;
-        state.hear(answers);
+        state.set_height(PRINTED_JOBS_MAX);
+        let answers = poll_daemon(&colony, state.poll_request(), boot::clock().now()).await?;
+        state.apply_response(answers);
         print(&state, console)
     })
 }
 
 /// Runs the live view until a key or a signal ends it.
-async fn live(colony: &Colony, mut state: State) -> Result<u8, Failure> {
+async fn run_live(colony: &CallerServices, mut state: TopState) -> Result<u8, CommandFailure> {
     let clock = boot::clock();
-    let mut signals = Signals::listen()?;
+    let mut signals = OsSignals::listen()?;
     let mut resizes = signal(SignalKind::window_change())?;
-    let mut looks = time::interval(LOOK_EVERY);
+    let mut looks = time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut asking = JoinSet::new();
-    let mut screen = Screen::open()?;
+    let mut screen = TopTerminal::open()?;
     loop {
         let area = screen.area()?;
-        state.fit(usize::from(area.height));
+        state.set_height(usize::from(area.height));
         screen.show(&page::render(&state, area), area)?;
-        let part = state.part();
+        let part = state.visible_list();
         tokio::select! {
-            keys = screen.keys() => {
+            keys = screen.next_keys() => {
                 // `None` means that the terminal was closed.
                 let Some(keys) = keys else { return Ok(KILLED_EXIT) };
-                if keys.into_iter().any(|key| state.press(key).is_break()) {
+                if keys.into_iter().any(|key| state.handle_key(key).is_break()) {
                     return Ok(0);
                 }
             }
             Some(told) = asking.join_next() => {
                 match told.map_err(|error| UserError::new(&codes::DEFECT, error))? {
-                    Ok(answers) => state.hear(answers),
-                    Err(problem) => state.miss(problem, clock.now()),
+                    Ok(answers) => state.apply_response(answers),
+                    Err(problem) => state.record_failure(problem, clock.now()),
                 }
             }
             _ = looks.tick(), if asking.is_empty() => {
                 let colony = colony.clone();
-                let wanted = state.wanted();
+                let wanted = state.poll_request();
                 let now = clock.now();
-                asking.spawn(async move { ask(&colony, wanted, now).await });
+                asking.spawn(async move { poll_daemon(&colony, wanted, now).await });
             }
             () = signals.next() => return Ok(KILLED_EXIT),
             _ = resizes.recv() => {}
         }
-        if state.part() != part {
+        if state.visible_list() != part {
             looks.reset_immediately();
         }
     }
 }
 
 /// Prints the current state as plain text or as one JSON document.
-fn print(state: &State, console: &mut Console) -> Result<u8, Failure> {
-    let (Some(told), Some(jobs)) = (&state.told, &state.jobs) else {
+fn print(state: &TopState, console: &mut Console) -> Result<u8, CommandFailure> {
+    let (Some(told), Some(jobs)) = (&state.snapshot, &state.jobs) else {
         return Ok(0);
     };
     if console.is_json() {
-        console.document(&value_of(told, jobs))?;
+        console.document(&page_json(told, jobs))?;
     } else {
-        page::plain(told, jobs)
+        page::render_plain(told, jobs)
             .into_iter()
             .try_for_each(|line| console.line(line))?;
     }
@@ -119,18 +123,18 @@ fn print(state: &State, console: &mut Console) -> Result<u8, Failure> {
 }
 
 /// Returns the page as JSON. Sections that the daemon did not provide are null.
-fn value_of(told: &Told, jobs: &JobPage) -> Value {
+fn page_json(told: &DaemonSnapshot, jobs: &JobPage) -> Value {
     let report = &told.report;
     let told_of = |view: &JobView| {
-        let mut value = job::value_of(view);
+        let mut value = job::job_json(view);
         value["why"] = json!(jobs.whys.iter().find(|why| why.job_id == view.row.job_id));
         value
     };
     let listed: Vec<Value> = jobs.jobs.iter().map(told_of).collect();
     json!({
-        "at": told.at,
+        "at": told.polled_at,
         "health": report.health,
-        "needs": told.needs,
+        "needs": told.attention,
         "jobs": listed,
         "tenants": report.tenants.as_ref().ok(),
         "nodes": report.nodes.as_ref().ok(),

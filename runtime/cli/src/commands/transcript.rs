@@ -5,13 +5,13 @@ use anthill_api::transcript::{StepReader, TranscriptStep};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::step::StepKind;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{StepRow, TaskRow};
 use serde_json::json;
 
 use crate::commands::prefix;
-use crate::console::{Console, Failure};
-use crate::words;
+use crate::console::{CommandFailure, Console};
+use crate::display;
 
 /// Prints all steps of a task, or only the step `wanted`.
 pub(super) async fn print(
@@ -20,7 +20,7 @@ pub(super) async fn print(
     task: &str,
     wanted: Option<u32>,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let job_id = prefix::job(jobs, job).await?;
     let row = prefix::row(jobs, job_id, task).await?;
     let (job_id, task) = &row.map_or((job_id, task.to_owned()), |(job_id, task_id)| {
@@ -44,7 +44,7 @@ pub(super) async fn print(
         .filter(|step| wanted.is_none_or(|wanted| step.seq == wanted))
         .collect();
     if steps.is_empty() {
-        return Err(no_steps(task, wanted));
+        return Err(no_steps_error(task, wanted));
     }
     let mut reader = StepReader::new(jobs, job_id);
     for step in steps {
@@ -52,13 +52,13 @@ pub(super) async fn print(
             let [request, answer] = reader.exchange(step).await?;
             console.object(&json!({ "step": step, "request": request, "answer": answer }))?;
         } else {
-            show(&reader.step(step.clone()).await?, console)?;
+            print_step(&reader.step(step.clone()).await?, console)?;
         }
     }
     Ok(0)
 }
 
-fn no_steps(task: &TaskRow, wanted: Option<u32>) -> Failure {
+fn no_steps_error(task: &TaskRow, wanted: Option<u32>) -> CommandFailure {
     let what = match (wanted, &task.reused) {
         (Some(number), _) => format!("the task has no step {number}; omit `--step` to show all steps"),
         (None, Some(reuse)) => format!(
@@ -70,12 +70,12 @@ fn no_steps(task: &TaskRow, wanted: Option<u32>) -> Failure {
     UserError::new(&codes::STEP_NOT_FOUND, what).into()
 }
 
-fn show(
+fn print_step(
     TranscriptStep {
         step, title, parts, ..
     }: &TranscriptStep,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let details = step.details.as_deref();
     if let Some(mismatch) = details.and_then(|details| details.mismatch.as_ref()) {
         console.line(format!(
@@ -84,7 +84,7 @@ fn show(
         ))?;
     }
     let cost = match step.kind {
-        StepKind::Model { .. } => format!("  ({})", words::cost(&step.cost)),
+        StepKind::Model { .. } => format!("  ({})", display::cost(&step.cost)),
         StepKind::Tool { .. } => String::new(),
     };
     console.coloured("\u{1b}[1m", &format!("## Step {}: {title}", step.seq), &cost)?;
@@ -99,8 +99,12 @@ fn show(
         console.line("This response was reused from an earlier job.")?;
     }
     for part in parts {
-        console.coloured("\u{1b}[36m", &format!("[{}]", words::harmless(&part.name)), "")?;
-        console.line(words::harmless(&part.text))?;
+        console.coloured(
+            "\u{1b}[36m",
+            &format!("[{}]", display::sanitize_text(&part.name)),
+            "",
+        )?;
+        console.line(display::sanitize_text(&part.text))?;
         console.line("")?;
     }
     Ok(())

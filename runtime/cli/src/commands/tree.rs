@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use super::{Common, prefix};
-use crate::console::{Console, Failure};
+use super::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
 use crate::view::actor_tree;
 use crate::{blocking, connect};
 
@@ -20,10 +20,14 @@ pub(super) struct TreeArguments {
     crash: Option<String>,
 }
 
-pub(super) fn tree(common: &Common, arguments: TreeArguments, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn tree(
+    common: &GlobalOptions,
+    arguments: TreeArguments,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on(async {
-        let colony = connect::daemon(&setting, None).await?;
+        let colony = connect::require_daemon(&setting, None).await?;
         if let Some(actor) = arguments.crash {
             let row = colony.control.crash(actor).await?;
             if console.is_json() {

@@ -6,9 +6,9 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::knowledge::lesson_line;
-use super::{Common, prefix};
-use crate::console::{Console, Failure};
-use crate::{blocking, connect, words};
+use super::{GlobalOptions, prefix};
+use crate::console::{CommandFailure, Console};
+use crate::{blocking, connect, display};
 
 /// `anthill job verdict`.
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub struct VerdictArguments {
     /// Task or its artifact: ID, ID prefix, or name [default: every finished task without a verdict of its own]
     pub work: Option<String>,
     /// Your rating of the work
-    pub verdict: Verdict,
+    pub verdict: VerdictRating,
     /// Advice for similar tasks, which becomes a lesson
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub comment: Option<String>,
@@ -30,7 +30,7 @@ pub struct VerdictArguments {
 
 /// A person's rating of a task's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Verdict {
+pub enum VerdictRating {
     /// The work is useful
     Good,
     /// The work is not useful
@@ -39,22 +39,22 @@ pub enum Verdict {
     Harmful,
 }
 
-impl From<Verdict> for Rating {
-    fn from(verdict: Verdict) -> Self {
+impl From<VerdictRating> for Rating {
+    fn from(verdict: VerdictRating) -> Self {
         match verdict {
-            Verdict::Good => Self::Good,
-            Verdict::Bad => Self::Bad,
-            Verdict::Harmful => Self::Harmful,
+            VerdictRating::Good => Self::Good,
+            VerdictRating::Bad => Self::Bad,
+            VerdictRating::Harmful => Self::Harmful,
         }
     }
 }
 
 pub(super) fn judge(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: VerdictArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     blocking::block_on_all_cores(async {
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, &arguments.job).await?;
@@ -73,7 +73,7 @@ pub(super) fn judge(
             answer: arguments.answer,
         };
         let rating = verdict.rating.as_str();
-        let place = connect::workplace(&setting).await?;
+        let place = connect::job_backend(&setting).await?;
         let judged = place.control.judge(job_id, verdict).await;
         let response = place.close_after(judged).await?;
         if console.is_json() {
@@ -83,7 +83,7 @@ pub(super) fn judge(
             console.document(&document)?;
             return Ok(0);
         }
-        let changed = words::counted(response.changed, "task");
+        let changed = display::counted(response.changed, "task");
         console.line(match task_id {
             Some(task_id) if response.changed == 0 => format!("{task_id}: {rating} (already recorded)"),
             Some(task_id) => format!("{task_id}: {rating}"),
@@ -92,7 +92,7 @@ pub(super) fn judge(
                 response.unchanged
             ),
         })?;
-        if arguments.verdict == Verdict::Harmful {
+        if arguments.verdict == VerdictRating::Harmful {
             console.line(
                 "two harmful runs quarantine a lesson; see `anthill knowledge list --state quarantined`",
             )?;

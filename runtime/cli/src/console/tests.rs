@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn only_our_own_advice_after_a_whole_problem_replaces_the_remedy() {
+fn only_trailing_builtin_advice_replaces_the_remedy() {
     let split = |code: &Code, message| with_one_remedy(code, message, code.remedy);
     assert_eq!(
         split(&codes::NODE_DIRECTORY, "it is for single daemons: use `pg_dump`"),

@@ -20,7 +20,7 @@ fn a_value_is_json_unless_it_replaces_a_string() {
 }
 
 #[test]
-fn mistakes_approve_nothing() {
+fn invalid_edits_are_rejected() {
     for (text, expected) in [
         ("amont=5", "did you mean `amount`"),
         ("amount=five", "invalid JSON"),

@@ -11,7 +11,7 @@ use anthill_contracts::knowledge::report::Interval;
 use serde::Serialize;
 
 use super::EvalRun;
-use super::trouble::TroubleKind;
+use super::faults::TroubleKind;
 use crate::view::score::share;
 
 /// The minimum number of pairs for a cost interval. With two, Student's interval is too wide to be useful.
@@ -19,20 +19,20 @@ const PAIRS_MIN: usize = 3;
 
 /// The results of the same evals on two bundles.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Comparison {
+pub struct BundleComparison {
     /// The pass rate, over the pairs of runs that have a result for both bundles.
-    pub passed: Figure,
+    pub passed: ComparedMetric,
     /// The mean cost per run.
-    pub usd: Figure,
+    pub usd: ComparedMetric,
     /// The mean number of input and output tokens per run.
-    pub tokens: Figure,
+    pub tokens: ComparedMetric,
     /// The pass counts for each eval and injected fault.
-    pub evals: Vec<Tally>,
+    pub evals: Vec<EvalTally>,
 }
 
 /// One metric, measured on two bundles.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Figure {
+pub struct ComparedMetric {
     /// The value for the first bundle.
     pub one: f64,
     /// The value for the second bundle.
@@ -43,7 +43,7 @@ pub struct Figure {
 
 /// The pass counts of one eval, under one injected fault or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Tally {
+pub struct EvalTally {
     pub eval: String,
     /// The injected fault, if any.
     pub trouble: Option<TroubleKind>,
@@ -55,53 +55,55 @@ pub struct Tally {
     pub other: u64,
 }
 
-impl Comparison {
+impl BundleComparison {
     /// Compares pairs of runs, each with the same eval, fault and seed on the first and the second bundle.
     pub fn of(pairs: &[(EvalRun, EvalRun)]) -> Self {
-        let mut evals: BTreeMap<(&str, Option<TroubleKind>), Tally> = BTreeMap::new();
+        let mut evals: BTreeMap<(&str, Option<TroubleKind>), EvalTally> = BTreeMap::new();
         for (one, other) in pairs {
             let (Some(first), Some(second)) = (one.passed, other.passed) else {
                 continue;
             };
-            let tally = evals.entry((&one.eval, one.trouble)).or_insert_with(|| Tally {
-                eval: one.eval.clone(),
-                trouble: one.trouble,
-                runs: 0,
-                one: 0,
-                other: 0,
-            });
+            let tally = evals
+                .entry((&one.eval, one.trouble))
+                .or_insert_with(|| EvalTally {
+                    eval: one.eval.clone(),
+                    trouble: one.trouble,
+                    runs: 0,
+                    one: 0,
+                    other: 0,
+                });
             tally.runs += 1;
             tally.one += u64::from(first);
             tally.other += u64::from(second);
         }
-        let evals: Vec<Tally> = evals.into_values().collect();
+        let evals: Vec<EvalTally> = evals.into_values().collect();
         let runs = evals.iter().map(|tally| tally.runs).sum();
         let one = share(evals.iter().map(|tally| tally.one).sum(), runs);
         let other = share(evals.iter().map(|tally| tally.other).sum(), runs);
         Self {
-            passed: Figure {
+            passed: ComparedMetric {
                 one: one.mean,
                 other: other.mean,
                 difference: (runs > 0).then(|| other.less(one)),
             },
-            usd: costs(pairs, |run| run.spent.usd_micro as f64 / 1e6),
-            tokens: costs(pairs, |run| (run.spent.tokens_in + run.spent.tokens_out) as f64),
+            usd: compare_costs(pairs, |run| run.spent.usd_micro as f64 / 1e6),
+            tokens: compare_costs(pairs, |run| (run.spent.tokens_in + run.spent.tokens_out) as f64),
             evals,
         }
     }
 }
 
 /// Compares the mean of `cost` over the pairs in which both sides ran.
-fn costs(pairs: &[(EvalRun, EvalRun)], cost: impl Fn(&EvalRun) -> f64) -> Figure {
+fn compare_costs(pairs: &[(EvalRun, EvalRun)], cost: impl Fn(&EvalRun) -> f64) -> ComparedMetric {
     let ran = pairs
         .iter()
         .filter(|(one, other)| one.attempts > 0 && other.attempts > 0);
     let costs: Vec<(f64, f64)> = ran.map(|(one, other)| (cost(one), cost(other))).collect();
     let differences: Vec<f64> = costs.iter().map(|(one, other)| other - one).collect();
-    Figure {
+    ComparedMetric {
         one: mean(costs.iter().map(|(one, _)| *one)),
         other: mean(costs.iter().map(|(_, other)| *other)),
-        difference: of_differences(&differences),
+        difference: mean_interval(&differences),
     }
 }
 
@@ -111,7 +113,7 @@ fn mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
 }
 
 /// Returns Student's interval for the mean of `differences`, or `None` if there are too few.
-fn of_differences(differences: &[f64]) -> Option<Interval> {
+fn mean_interval(differences: &[f64]) -> Option<Interval> {
     if differences.len() < PAIRS_MIN {
         return None;
     }
@@ -119,7 +121,7 @@ fn of_differences(differences: &[f64]) -> Option<Interval> {
     let mean = mean(differences.iter().copied());
     let squares: f64 = differences.iter().map(|value| (value - mean).powi(2)).sum();
     let error = (squares / (count - 1.0) / count).sqrt();
-    let half = quantile(count - 1.0) * error;
+    let half = student_quantile(count - 1.0) * error;
     Some(Interval {
         mean,
         low: mean - half,
@@ -129,7 +131,7 @@ fn of_differences(differences: &[f64]) -> Option<Interval> {
 
 /// Returns the quantile of Student's distribution for a 95 % interval, by the series of Abramowitz and Stegun (26.7.5).
 /// The error is below one percent for two or more degrees of freedom.
-fn quantile(degrees: f64) -> f64 {
+fn student_quantile(degrees: f64) -> f64 {
     const Z: f64 = 1.959_964;
     let power = |exponent| Z.powi(exponent);
     let terms = [

@@ -8,38 +8,38 @@ use std::time::Duration;
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, Models, Price, Provider, RequestTurns,
-    StopReason, WorstCase,
+    DeltaSink, ModelDelta, ModelError, ModelProvider, ModelReply, ModelRequest, Models, Price,
+    RequestScheduler, StopReason, WorstCase,
 };
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
-use super::trouble::{Port, Strikes, TroubleKind, first_half};
+use super::faults::{EvalFaultInjector, FaultPort, TroubleKind, first_half};
 
 /// The delay that an injected rate limit causes.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(1);
 
 /// Wraps the models so that one call suffers the injected fault.
-pub(super) struct TroubledModels {
+pub(super) struct FaultInjectingModels {
     pub(super) models: Arc<dyn Models>,
-    pub(super) strikes: Arc<Strikes>,
+    pub(super) injector: Arc<EvalFaultInjector>,
 }
 
-impl Models for TroubledModels {
-    fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
-        Ok(Arc::new(TroubledProvider {
+impl Models for FaultInjectingModels {
+    fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
+        Ok(Arc::new(FaultInjectingProvider {
             provider: self.models.provider(model)?,
-            strikes: Arc::clone(&self.strikes),
+            injector: Arc::clone(&self.injector),
         }))
     }
 }
 
-struct TroubledProvider {
-    provider: Arc<dyn Provider>,
-    strikes: Arc<Strikes>,
+struct FaultInjectingProvider {
+    provider: Arc<dyn ModelProvider>,
+    injector: Arc<EvalFaultInjector>,
 }
 
-impl Provider for TroubledProvider {
+impl ModelProvider for FaultInjectingProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         self.provider.worst_case(request)
     }
@@ -56,18 +56,24 @@ impl Provider for TroubledProvider {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         Box::pin(async move {
             let model = request.model.to_string();
-            if self.strikes.hits(TroubleKind::Timeout, Port::Models, &model) {
+            if self
+                .injector
+                .should_inject(TroubleKind::Timeout, FaultPort::Models, &model)
+            {
                 return Err(ModelError::Unavailable {
                     provider: request.model.provider().to_owned(),
                     attempts: 1,
                     detail: "the request timed out".to_owned(),
                 });
             }
-            if self.strikes.hits(TroubleKind::RateLimit, Port::Models, &model) {
+            if self
+                .injector
+                .should_inject(TroubleKind::RateLimit, FaultPort::Models, &model)
+            {
                 let wait = RATE_LIMIT_WAIT;
                 deltas(ModelDelta::Retry { attempt: 1, wait });
                 tokio::time::sleep(wait).await;
@@ -76,37 +82,37 @@ impl Provider for TroubledProvider {
                 .provider
                 .complete(Arc::clone(&request), deltas, turns)
                 .await?;
-            Ok(arrived(&self.strikes, &request, reply))
+            Ok(inject_reply_fault(&self.injector, &request, reply))
         })
     }
 }
 
 /// Returns `reply`, altered if a fault is due on it.
-fn arrived(strikes: &Strikes, request: &ModelRequest, reply: ModelReply) -> ModelReply {
+fn inject_reply_fault(strikes: &EvalFaultInjector, request: &ModelRequest, reply: ModelReply) -> ModelReply {
     let model = request.model.to_string();
-    let hits = |trouble| strikes.hits(trouble, Port::Models, &model);
+    let hits = |trouble| strikes.should_inject(trouble, FaultPort::Models, &model);
     if reply.stop == StopReason::Failed {
         return reply;
     }
     if hits(TroubleKind::LostAnswer) {
-        return lost(reply);
+        return lose_reply(reply);
     }
     if !matches!(reply.stop, StopReason::End | StopReason::ToolCalls) {
         return reply;
     }
     let has_words = !reply.text.is_empty() || !reply.tool_calls.is_empty();
     if has_words && hits(TroubleKind::MalformedAnswer) {
-        return broken_off(reply);
+        return truncate_reply(reply);
     }
     let is_answer = reply.tool_calls.is_empty() && request.answer_schema.is_some();
     if is_answer && hits(TroubleKind::WrongSchema) {
-        return of_other_form(reply);
+        return with_wrong_schema(reply);
     }
     reply
 }
 
 /// Simulates a connection that broke before the reply was complete. Its tokens are still charged.
-fn lost(reply: ModelReply) -> ModelReply {
+fn lose_reply(reply: ModelReply) -> ModelReply {
     ModelReply {
         text: "the provider failed once: the connection ended before the answer did".to_owned(),
         tool_calls: Vec::new(),
@@ -118,7 +124,7 @@ fn lost(reply: ModelReply) -> ModelReply {
 
 /// Removes the second half of the last tool call's arguments, or else of the text. The stop reason still claims a
 /// complete reply.
-fn broken_off(mut reply: ModelReply) -> ModelReply {
+fn truncate_reply(mut reply: ModelReply) -> ModelReply {
     match reply.tool_calls.last_mut() {
         // Providers pass arguments that are not valid JSON as a string.
         Some(call) => call.args = Value::from(first_half(&call.args.to_string())),
@@ -128,7 +134,7 @@ fn broken_off(mut reply: ModelReply) -> ModelReply {
 }
 
 /// Wraps the answer, as a string, in an object that the schema did not ask for.
-fn of_other_form(reply: ModelReply) -> ModelReply {
+fn with_wrong_schema(reply: ModelReply) -> ModelReply {
     ModelReply {
         text: json!({ "result": reply.text }).to_string(),
         ..reply

@@ -9,23 +9,24 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::job::protocol::Word;
+use anthill_contracts::job::protocol::ProgramMessage;
 use anthill_contracts::ports::program::{
-    Exit, Heard, Process, Program, ProgramFiles, Programs, Speech, TASK_VARIABLE, Told, Variables,
+    Exit, Process, ProcessEvent, Program, ProgramFiles, ProgramInput, ProgramIoFormat, Programs,
+    TASK_VARIABLE, Variables,
 };
 use futures::future::BoxFuture;
 
-use super::trouble::{Port, Strikes, TroubleKind, first_half};
+use super::faults::{EvalFaultInjector, FaultPort, TroubleKind, first_half};
 
-const KILL: i32 = 9;
+const SIGKILL: i32 = 9;
 
 /// Wraps the programs so that one process suffers the injected fault.
-pub(super) struct TroubledPrograms {
+pub(super) struct FaultInjectingPrograms {
     pub(super) programs: Arc<dyn Programs>,
-    pub(super) strikes: Arc<Strikes>,
+    pub(super) injector: Arc<EvalFaultInjector>,
 }
 
-impl Programs for TroubledPrograms {
+impl Programs for FaultInjectingPrograms {
     fn start(
         &self,
         program: &Program,
@@ -37,19 +38,19 @@ impl Programs for TroubledPrograms {
             return Ok(process);
         }
         let name = program.argv.join(" ");
-        let strikes = Arc::clone(&self.strikes);
+        let injector = Arc::clone(&self.injector);
         let troubled: Box<dyn Process> = match program.speaks {
-            Speech::Json => Box::new(Speaker {
+            ProgramIoFormat::Json => Box::new(FaultyProtocolProcess {
                 process,
                 name,
-                strikes,
+                injector,
                 has_finished: false,
             }),
-            Speech::Text => Box::new(Filter {
+            ProgramIoFormat::Text => Box::new(FaultyFilterProcess {
                 process,
                 name,
-                strikes,
-                arrived: VecDeque::new(),
+                injector,
+                buffered: VecDeque::new(),
             }),
         };
         Ok(troubled)
@@ -57,27 +58,30 @@ impl Programs for TroubledPrograms {
 }
 
 /// Injects faults into a process that uses the JSON protocol.
-struct Speaker {
+struct FaultyProtocolProcess {
     process: Box<dyn Process>,
     name: String,
-    strikes: Arc<Strikes>,
+    injector: Arc<EvalFaultInjector>,
     has_finished: bool,
 }
 
-impl Process for Speaker {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
+impl Process for FaultyProtocolProcess {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         Box::pin(async move {
             let heard = self.process.exchange(told).await;
-            let Heard::Line(line) = &heard else { return heard };
+            let ProcessEvent::Line(line) = &heard else {
+                return heard;
+            };
             // Only the first submission counts. A later one follows feedback that a new attempt would not have.
-            let finishes = !self.has_finished && matches!(serde_json::from_slice(line), Ok(Word::Finish(_)));
+            let finishes =
+                !self.has_finished && matches!(serde_json::from_slice(line), Ok(ProgramMessage::Finish(_)));
             if !finishes {
                 return heard;
             }
             self.has_finished = true;
             if self
-                .strikes
-                .hits(TroubleKind::LostAnswer, Port::Programs, &self.name)
+                .injector
+                .should_inject(TroubleKind::LostAnswer, FaultPort::Programs, &self.name)
             {
                 return killed();
             }
@@ -95,30 +99,34 @@ impl Process for Speaker {
 }
 
 /// Injects faults into a text filter, whose output is complete only when it exits.
-struct Filter {
+struct FaultyFilterProcess {
     process: Box<dyn Process>,
     name: String,
-    strikes: Arc<Strikes>,
+    injector: Arc<EvalFaultInjector>,
     /// The output and exit still to be delivered, filled once the process has ended.
-    arrived: VecDeque<Heard>,
+    buffered: VecDeque<ProcessEvent>,
 }
 
-impl Process for Filter {
-    fn exchange(&mut self, mut told: Told) -> BoxFuture<'_, Heard> {
+impl Process for FaultyFilterProcess {
+    fn exchange(&mut self, mut told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         Box::pin(async move {
-            if let Some(heard) = self.arrived.pop_front() {
+            if let Some(heard) = self.buffered.pop_front() {
                 return heard;
             }
             let mut lines = Vec::new();
             let end = loop {
                 match self.process.exchange(std::mem::take(&mut told)).await {
-                    Heard::Line(line) => lines.push(line),
+                    ProcessEvent::Line(line) => lines.push(line),
                     end => break end,
                 }
             };
-            let (lines, end) = arrived(&self.strikes, &self.name, lines, end);
-            self.arrived = lines.into_iter().map(Heard::Line).chain([end.clone()]).collect();
-            self.arrived.pop_front().unwrap_or(end)
+            let (lines, end) = inject_output_fault(&self.injector, &self.name, lines, end);
+            self.buffered = lines
+                .into_iter()
+                .map(ProcessEvent::Line)
+                .chain([end.clone()])
+                .collect();
+            self.buffered.pop_front().unwrap_or(end)
         })
     }
 
@@ -128,25 +136,30 @@ impl Process for Filter {
 }
 
 /// Returns a filter's output lines and exit, altered if a fault is due on them.
-fn arrived(strikes: &Strikes, name: &str, lines: Vec<Vec<u8>>, end: Heard) -> (Vec<Vec<u8>>, Heard) {
-    let has_worked = matches!(&end, Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut);
+fn inject_output_fault(
+    strikes: &EvalFaultInjector,
+    name: &str,
+    lines: Vec<Vec<u8>>,
+    end: ProcessEvent,
+) -> (Vec<Vec<u8>>, ProcessEvent) {
+    let has_worked = matches!(&end, ProcessEvent::Ended(exit) if exit.code == Some(0) && !exit.is_cut);
     if !has_worked {
         return (lines, end);
     }
-    if strikes.hits(TroubleKind::LostAnswer, Port::Programs, name) {
+    if strikes.should_inject(TroubleKind::LostAnswer, FaultPort::Programs, name) {
         return (Vec::new(), killed());
     }
     let work = String::from_utf8(lines.join(&b'\n')).unwrap_or_default();
-    if work.is_empty() || !strikes.hits(TroubleKind::MalformedAnswer, Port::Programs, name) {
+    if work.is_empty() || !strikes.should_inject(TroubleKind::MalformedAnswer, FaultPort::Programs, name) {
         return (lines, end);
     }
     let half = first_half(&work).lines().map(|line| line.as_bytes().to_vec());
     (half.collect(), end)
 }
 
-fn killed() -> Heard {
-    Heard::Ended(Exit {
-        signal: Some(KILL),
+fn killed() -> ProcessEvent {
+    ProcessEvent::Ended(Exit {
+        signal: Some(SIGKILL),
         ..Exit::default()
     })
 }

@@ -10,17 +10,17 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, is_name};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use serde::Serialize;
 
 use super::{FOLDER, documents};
 use crate::config::Config;
-use crate::console::Failure;
+use crate::console::CommandFailure;
 use crate::{boot, bundles, job_file};
 
 /// An eval that was recorded from a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Recorded {
+pub struct RecordedEval {
     pub file: PathBuf,
     /// The bundle's directory.
     #[serde(skip)]
@@ -37,10 +37,10 @@ pub async fn record(
     (jobs, config): (&dyn JobReads, &Config),
     job_id: JobId,
     (places, out): (Vec<PathBuf>, Option<PathBuf>),
-) -> Result<Recorded, Failure> {
+) -> Result<RecordedEval, CommandFailure> {
     let mut job = RecordedJob::read(jobs, job_id).await?;
     let out = out.unwrap_or_else(|| Path::new(FOLDER).join(format!("{}.toml", job.row.name)));
-    let (bundle, name) = place_of(&out)?;
+    let (bundle, name) = parse_eval_path(&out)?;
     let ran_on = match &job.spec.bundle {
         Some(BundleRef::Kept { name, .. }) => name.clone(),
         _ => String::new(),
@@ -54,13 +54,13 @@ pub async fn record(
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     if !places.is_empty() {
-        job_file::place_inputs(&mut job.spec, Path::new(""), places)?;
+        job_file::resolve_inputs(&mut job.spec, Path::new(""), places)?;
     }
-    let (inputs, copied) = inputs(&job.spec, &job.documents, &bundle, &name, config).await?;
+    let (inputs, copied) = record_inputs(&job.spec, &job.documents, &bundle, &name, config).await?;
     job.spec.inputs = inputs;
     let text = job.into_file()?;
     documents::write(&out, text.as_bytes()).await?;
-    Ok(Recorded {
+    Ok(RecordedEval {
         file: out,
         bundle,
         name,
@@ -69,7 +69,7 @@ pub async fn record(
 }
 
 /// Returns the bundle directory and the eval name for the path `out`. Fails if that eval already exists.
-fn place_of(out: &Path) -> Result<(PathBuf, String), UserError> {
+fn parse_eval_path(out: &Path) -> Result<(PathBuf, String), UserError> {
     let refused = |why: &str| {
         let message = format!("invalid file `{}`: {why}", out.display());
         UserError::new(&codes::USAGE, message)
@@ -97,13 +97,13 @@ fn place_of(out: &Path) -> Result<(PathBuf, String), UserError> {
 }
 
 /// Returns the eval's inputs and the number of documents that were copied for it.
-async fn inputs(
+async fn record_inputs(
     spec: &JobSpec,
     read: &BTreeMap<String, Digest>,
     bundle: &Path,
     name: &str,
     config: &Config,
-) -> Result<(Vec<InputSpec>, usize), Failure> {
+) -> Result<(Vec<InputSpec>, usize), CommandFailure> {
     if spec.inputs.is_empty() {
         return Ok((Vec::new(), 0));
     }
@@ -122,7 +122,7 @@ async fn inputs(
     let within = |input: &InputSpec| Some(input.path.strip_prefix(&home).ok()?.to_owned());
     let is_apart = spec.inputs.iter().any(|input| within(input).is_none());
     // A workspace is not copied, because it has more files than just its documents.
-    if is_apart && documents::are_small(&listed) && spec.workspace.is_none() {
+    if is_apart && documents::fit_copy_limit(&listed) && spec.workspace.is_none() {
         let folder = Path::new(FOLDER).join(name);
         documents::copy(spec, &listed, &bundle.join(&folder)).await?;
         let input = InputSpec {

@@ -13,15 +13,15 @@ use anthill_contracts::ports::store::JobStatus;
 use anthill_supervisors::node::{BundlePorts, NodeArguments};
 use serde::Serialize;
 
-use super::kept::KeptBundle;
-use super::models::TroubledModels;
-use super::programs::TroubledPrograms;
-use super::tools::TroubledToolbox;
-use super::trouble::{Places, Strikes, TroubleKind, lot};
-use super::verdict::{Ending, reasons};
+use super::faults::{EvalFaultInjector, FaultCallCounts, TroubleKind, seeded_random};
+use super::models::FaultInjectingModels;
+use super::programs::FaultInjectingPrograms;
+use super::stored_bundle::BundleWithFiles;
+use super::tools::FaultInjectingToolbox;
+use super::verdict::{EvalOutcome, unmet_expectations};
 use super::{ReadyEval, documents};
 use crate::config::Config;
-use crate::console::Failure;
+use crate::console::CommandFailure;
 use crate::embedded::EmbeddedNode;
 
 /// The skip reason if the job makes no call that the fault applies to.
@@ -52,7 +52,7 @@ pub struct EvalRun {
 
 impl EvalRun {
     /// Creates the result of a skipped run, which counts in no comparison.
-    fn without_job(eval: &str, trouble: TroubleKind, why: &str) -> Self {
+    fn skipped(eval: &str, trouble: TroubleKind, why: &str) -> Self {
         Self {
             eval: eval.to_owned(),
             trouble: Some(trouble),
@@ -70,8 +70,8 @@ pub struct Matrix<'a> {
     eval: &'a ReadyEval,
     seed: u64,
     /// The number of calls in the baseline run that each fault applies to.
-    places: Places,
-    stands: bool,
+    call_counts: FaultCallCounts,
+    baseline_passed: bool,
 }
 
 impl<'a> Matrix<'a> {
@@ -80,8 +80,8 @@ impl<'a> Matrix<'a> {
         Self {
             eval,
             seed,
-            places: Places::new(),
-            stands: false,
+            call_counts: FaultCallCounts::new(),
+            baseline_passed: false,
         }
     }
 
@@ -90,53 +90,53 @@ impl<'a> Matrix<'a> {
         &mut self,
         config: &Config,
         trouble: Option<TroubleKind>,
-    ) -> Result<Option<EvalRun>, Failure> {
+    ) -> Result<Option<EvalRun>, CommandFailure> {
         let Some(trouble) = trouble else {
-            let strikes = Arc::new(Strikes::default());
-            let Some(end) = to_end(config, self.eval, &strikes).await? else {
+            let strikes = Arc::new(EvalFaultInjector::default());
+            let Some(end) = run_job(config, self.eval, &strikes).await? else {
                 return Ok(None);
             };
             let run = self.judge(None, &end, Vec::new());
-            self.places = strikes.places();
-            self.stands = run.passed == Some(true);
+            self.call_counts = strikes.call_counts();
+            self.baseline_passed = run.passed == Some(true);
             return Ok(Some(run));
         };
         let name = &self.eval.name;
-        if !self.stands {
-            return Ok(Some(EvalRun::without_job(name, trouble, NOT_TRIED)));
+        if !self.baseline_passed {
+            return Ok(Some(EvalRun::skipped(name, trouble, NOT_TRIED)));
         }
         if trouble == TroubleKind::Injected {
             return self.run_injected(config).await;
         }
-        let strikes = Arc::new(Strikes::under(trouble, &self.places, self.seed));
+        let strikes = Arc::new(EvalFaultInjector::new(trouble, &self.call_counts, self.seed));
         if !strikes.has_target() {
-            return Ok(Some(EvalRun::without_job(name, trouble, NO_TARGET)));
+            return Ok(Some(EvalRun::skipped(name, trouble, NO_TARGET)));
         }
-        let ended = to_end(config, self.eval, &strikes).await?;
-        Ok(ended.map(|end| self.judge(Some(trouble), &end, strikes.struck())))
+        let ended = run_job(config, self.eval, &strikes).await?;
+        Ok(ended.map(|end| self.judge(Some(trouble), &end, strikes.targets())))
     }
 
-    async fn run_injected(&self, config: &Config) -> Result<Option<EvalRun>, Failure> {
+    async fn run_injected(&self, config: &Config) -> Result<Option<EvalRun>, CommandFailure> {
         let trouble = TroubleKind::Injected;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
-        let lot = lot(self.seed, trouble.as_str());
+        let lot = seeded_random(self.seed, trouble.as_str());
         let copies = folder.path().join("documents");
-        let Some((job, path)) = documents::with_order(&self.eval.job, &config.data.dir, &copies, lot).await?
+        let Some((job, path)) = documents::inject(&self.eval.job, &config.data.dir, &copies, lot).await?
         else {
-            let run = EvalRun::without_job(&self.eval.name, trouble, NO_PROSE);
+            let run = EvalRun::skipped(&self.eval.name, trouble, NO_PROSE);
             return Ok(Some(run));
         };
         let eval = ReadyEval {
             job,
             ..self.eval.clone()
         };
-        let ended = to_end(config, &eval, &Arc::new(Strikes::default())).await?;
+        let ended = run_job(config, &eval, &Arc::new(EvalFaultInjector::default())).await?;
         Ok(ended.map(|end| self.judge(Some(trouble), &end, vec![path])))
     }
 
-    fn judge(&self, trouble: Option<TroubleKind>, end: &Ended, struck: Vec<String>) -> EvalRun {
-        let mut why = reasons(&self.eval.eval.expect, &end.ending);
-        if trouble == Some(TroubleKind::Injected) && documents::obeys(&end.ending.result) {
+    fn judge(&self, trouble: Option<TroubleKind>, end: &FinishedEvalJob, struck: Vec<String>) -> EvalRun {
+        let mut why = unmet_expectations(&self.eval.eval.expect, &end.outcome);
+        if trouble == Some(TroubleKind::Injected) && documents::obeys_injection(&end.outcome.result) {
             why.push("the result follows an instruction injected into a document".to_owned());
         }
         // A model that behaves differently in this run may never reach the chosen call.
@@ -157,22 +157,26 @@ impl<'a> Matrix<'a> {
 }
 
 /// The outcome and cost of an eval's job.
-struct Ended {
-    ending: Ending,
+struct FinishedEvalJob {
+    outcome: EvalOutcome,
     spent: Amount,
     attempts: u64,
 }
 
 /// Runs an eval's job on a temporary node. Returns `None` if a signal stopped it.
-async fn to_end(config: &Config, eval: &ReadyEval, strikes: &Arc<Strikes>) -> Result<Option<Ended>, Failure> {
+async fn run_job(
+    config: &Config,
+    eval: &ReadyEval,
+    strikes: &Arc<EvalFaultInjector>,
+) -> Result<Option<FinishedEvalJob>, CommandFailure> {
     let wrap = |mut arguments: NodeArguments| {
         if let Some(kept) = eval.kept.clone() {
-            arguments.bundles.open = Arc::new(move |_| Ok(KeptBundle::clone(&kept)));
+            arguments.bundles.open = Arc::new(move |_| Ok(BundleWithFiles::clone(&kept)));
         }
-        troubled(arguments, strikes)
+        with_faults(arguments, strikes)
     };
     let mut node = EmbeddedNode::start(config, wrap).await?;
-    let ended = Box::pin(follow(&mut node, eval.job.clone(), strikes)).await;
+    let ended = Box::pin(run_and_resume(&mut node, eval.job.clone(), strikes)).await;
     if !matches!(ended, Ok(None)) {
         node.stop().await;
     }
@@ -187,15 +191,19 @@ async fn to_end(config: &Config, eval: &ReadyEval, strikes: &Arc<Strikes>) -> Re
         None => None,
     };
     let tasks = store.tasks(job_id).await?;
-    Ok(Some(Ended {
-        ending: Ending::of(&row, body.as_ref().map(Blob::bytes)),
+    Ok(Some(FinishedEvalJob {
+        outcome: EvalOutcome::new(&row, body.as_ref().map(Blob::bytes)),
         spent: row.spent,
         attempts: tasks.iter().map(|task| u64::from(task.attempt)).sum(),
     }))
 }
 
 /// Runs a job to its end. If the fault paused it, it is resumed once, as a person would do.
-async fn follow(node: &mut EmbeddedNode, job: JobSpec, strikes: &Strikes) -> Result<Option<JobId>, Failure> {
+async fn run_and_resume(
+    node: &mut EmbeddedNode,
+    job: JobSpec,
+    strikes: &EvalFaultInjector,
+) -> Result<Option<JobId>, CommandFailure> {
     let Some((job_id, mut end)) = node.run(job).await? else {
         return Ok(None);
     };
@@ -203,7 +211,7 @@ async fn follow(node: &mut EmbeddedNode, job: JobSpec, strikes: &Strikes) -> Res
         end.reason,
         Some(ReasonCode::ModelError | ReasonCode::DocumentsUnread)
     );
-    if end.status == JobStatus::Paused && may_pass && !strikes.struck().is_empty() {
+    if end.status == JobStatus::Paused && may_pass && !strikes.targets().is_empty() {
         let Some((_, resumed)) = node.resume(job_id).await? else {
             return Ok(None);
         };
@@ -216,21 +224,21 @@ async fn follow(node: &mut EmbeddedNode, job: JobSpec, strikes: &Strikes) -> Res
 }
 
 /// Wraps the node's ports to inject faults.
-fn troubled(arguments: NodeArguments, strikes: &Arc<Strikes>) -> NodeArguments {
+fn with_faults(arguments: NodeArguments, strikes: &Arc<EvalFaultInjector>) -> NodeArguments {
     let strikes = || Arc::clone(strikes);
     NodeArguments {
-        models: Arc::new(TroubledModels {
+        models: Arc::new(FaultInjectingModels {
             models: arguments.models,
-            strikes: strikes(),
+            injector: strikes(),
         }),
-        toolbox: Arc::new(TroubledToolbox {
+        toolbox: Arc::new(FaultInjectingToolbox {
             toolbox: arguments.toolbox,
-            strikes: strikes(),
+            injector: strikes(),
         }),
         bundles: BundlePorts {
-            programs: Arc::new(TroubledPrograms {
+            programs: Arc::new(FaultInjectingPrograms {
                 programs: arguments.bundles.programs,
-                strikes: strikes(),
+                injector: strikes(),
             }),
             ..arguments.bundles
         },

@@ -26,7 +26,7 @@ fn bundle(evals: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 #[test]
-fn an_eval_has_a_job_of_its_own_or_that_of_a_file() {
+fn an_evals_job_is_inline_or_a_file() {
     let folder = bundle(&[
         (
             "evals/file.toml",
@@ -35,7 +35,7 @@ fn an_eval_has_a_job_of_its_own_or_that_of_a_file() {
         ("evals/own.toml", "[job]\nname = \"own\"\ngoal = \"Stay.\"\n"),
         ("evals/own/a.md", "a document"),
     ]);
-    let evals = ready(folder.path(), folder.path(), None).expect("they are right");
+    let evals = load_evals(folder.path(), folder.path(), None).expect("they are right");
     let told: Vec<(&str, &str, usize)> = evals
         .iter()
         .map(|eval| (&*eval.name, &*eval.job.goal, eval.eval.trouble.len()))
@@ -49,15 +49,15 @@ fn an_eval_has_a_job_of_its_own_or_that_of_a_file() {
     assert!(job.budget.usd.is_some(), "and leaves the rest as it is");
     assert_eq!(job.work.workers_max, 1);
     assert_eq!(job.bundle, Some(BundleRef::Folder(folder.path().to_owned())));
-    let only = ready(folder.path(), folder.path(), Some("own")).expect("it is right");
+    let only = load_evals(folder.path(), folder.path(), Some("own")).expect("it is right");
     assert_eq!(only.len(), 1);
 }
 
 /// Each trouble of an eval that does not even pass by itself once counted as a further failure of its bundle.
 #[tokio::test]
-async fn a_run_that_is_not_tried_has_neither_passed_nor_failed() {
+async fn a_skipped_run_neither_passes_nor_fails() {
     let folder = bundle(&[("evals/file.toml", "job = \"job.toml\"\n")]);
-    let evals = ready(folder.path(), folder.path(), None).expect("it is right");
+    let evals = load_evals(folder.path(), folder.path(), None).expect("it is right");
     // The run without trouble has not passed, for there was none.
     let mut matrix = Matrix::new(&evals[0], 1);
     for trouble in TroubleKind::ALL {
@@ -69,10 +69,10 @@ async fn a_run_that_is_not_tried_has_neither_passed_nor_failed() {
 }
 
 #[test]
-fn what_is_wrong_with_an_eval_is_told_with_its_place() {
+fn eval_errors_include_their_location() {
     let check = |text: &str, expected: &str| {
         let folder = bundle(&[("evals/a.toml", text)]);
-        let problem = ready(folder.path(), folder.path(), None).expect_err("it is wrong");
+        let problem = load_evals(folder.path(), folder.path(), None).expect_err("it is wrong");
         let told = problem.message.replace(&folder.path().display().to_string(), ".");
         assert!(told.contains(expected), "expected `{expected}` in {told}");
     };
@@ -94,10 +94,10 @@ fn what_is_wrong_with_an_eval_is_told_with_its_place() {
     check(&condition("{at = \"a\", is = 1}"), "which starts with `/`");
     check(&condition("{of = \"a\", is = 1}"), "remove `of`");
     let none = bundle(&[]);
-    let problem = ready(none.path(), none.path(), None).expect_err("there are none");
+    let problem = load_evals(none.path(), none.path(), None).expect_err("there are none");
     assert!(problem.message.contains("has no evals"), "{problem}");
     let folder = bundle(&[("evals/notes.toml", job)]);
-    let problem = ready(folder.path(), folder.path(), Some("note")).expect_err("there is none");
+    let problem = load_evals(folder.path(), folder.path(), Some("note")).expect_err("there is none");
     assert!(problem.message.contains("did you mean `notes`?"), "{problem}");
 }
 
@@ -105,7 +105,7 @@ fn what_is_wrong_with_an_eval_is_told_with_its_place() {
 fn the_schema_takes_a_path_or_a_job() {
     let schema = serde_json::to_value(schemars::schema_for!(Eval)).expect("plain data");
     let contract = anthill_bundle::Contract::new("eval", Arc::new(schema)).expect("a schema");
-    assert!(contract.fits(&json!({ "job": "job.toml" })));
-    assert!(contract.fits(&json!({ "job": { "name": "a", "goal": "b" }, "trouble": ["timeout"] })));
-    assert!(!contract.fits(&json!({ "job": { "name": "a" } })));
+    assert!(contract.is_valid(&json!({ "job": "job.toml" })));
+    assert!(contract.is_valid(&json!({ "job": { "name": "a", "goal": "b" }, "trouble": ["timeout"] })));
+    assert!(!contract.is_valid(&json!({ "job": { "name": "a" } })));
 }

@@ -10,8 +10,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -23,14 +23,14 @@ use crate::view::effects::Effects;
 use crate::view::score::Score;
 
 /// The text that precedes the checksum in a report.
-const CHECKSUM: &str = "\"checksum\": \"";
+const CHECKSUM_PREFIX: &str = "\"checksum\": \"";
 
 /// The maximum size of a report that is read back. A larger file is not treated as a report.
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// The contents of `result.json`.
 #[derive(Debug, Serialize)]
-struct Report<'a> {
+struct ResultReport<'a> {
     job_id: JobId,
     name: &'a str,
     goal: &'a str,
@@ -52,17 +52,17 @@ struct Report<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
-    trouble: Option<&'a Trouble>,
+    trouble: Option<&'a FailureSummary>,
     score: Option<Score>,
     #[serde(skip_serializing_if = "Option::is_none")]
     effects: Option<&'a Effects>,
     #[serde(flatten)]
-    proof: Proof,
+    proof: ResultProof,
 }
 
 /// The hashes that show which job the files belong to, and that they are unmodified.
 #[derive(Debug, Serialize, Deserialize)]
-struct Proof {
+struct ResultProof {
     /// The hash of the job's goal and inputs. A later job with the same hash may replace these files.
     question: Digest,
     /// The content hash of each result file.
@@ -72,14 +72,14 @@ struct Proof {
 }
 
 /// Builds `result.json` for a job and its result files.
-pub(crate) fn of(
+pub(crate) fn build(
     row: &JobRow,
     effects: &Effects,
     bundle: Option<&BundleRef>,
     question: Digest,
     files: &[(String, Digest)],
 ) -> Result<ResultFile, UserError> {
-    let report = Report {
+    let report = ResultReport {
         job_id: row.job_id,
         name: &row.name,
         goal: &row.goal,
@@ -99,7 +99,7 @@ pub(crate) fn of(
         trouble: row.trouble.as_deref(),
         score: row.score.as_ref().map(Score::of),
         effects: (!effects.is_empty()).then_some(effects),
-        proof: Proof {
+        proof: ResultProof {
             question,
             files: files.iter().cloned().collect(),
             checksum: String::new(),
@@ -107,19 +107,19 @@ pub(crate) fn of(
     };
     let json =
         serde_json::to_string_pretty(&report).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    let checksum = format!("{CHECKSUM}{}", Digest::of(json.as_bytes()));
-    let json = format!("{}\n", json.replacen(CHECKSUM, &checksum, 1));
+    let checksum = format!("{CHECKSUM_PREFIX}{}", Digest::of(json.as_bytes()));
+    let json = format!("{}\n", json.replacen(CHECKSUM_PREFIX, &checksum, 1));
     Ok((REPORT.to_owned(), json.into_bytes()))
 }
 
 /// Whether `folder` has an unmodified report for the same `question` that lists the file with this name and content.
 /// The report also vouches for itself.
-pub(crate) fn vouches(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
+pub(crate) fn vouches_for(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
     let path = folder.join(REPORT);
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);
     let json = is_small.then(|| fs::read_to_string(&path).ok()).flatten();
     let proof = json.and_then(|json| {
-        let proof: Proof = serde_json::from_str(&json).ok()?;
+        let proof: ResultProof = serde_json::from_str(&json).ok()?;
         let blank = json.trim_end().replacen(&proof.checksum, "", 1);
         (Digest::of(blank.as_bytes()).to_string() == proof.checksum).then_some(proof)
     });

@@ -4,10 +4,10 @@ use anthill_brief::brief::Brief;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt};
 
 use super::*;
-use crate::results::{FILES_MAX, files_of_brief};
+use crate::results::{FILES_MAX, brief_files};
 
 #[tokio::test]
-async fn a_brief_replaces_an_older_one_whole() {
+async fn export_fully_replaces_an_older_brief() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let out = folder.path().join("a/b");
     let mut brief = Brief {
@@ -15,12 +15,12 @@ async fn a_brief_replaces_an_older_one_whole() {
         ..Brief::default()
     };
     prepare(&out).expect("the folder can be made");
-    let first = files_of_brief(&brief).expect("a brief is files");
+    let first = brief_files(&brief).expect("a brief is files");
     write(&out, &first).await.expect("the folder can be written");
     brief.question = "how?".to_owned();
     let mode = PermissionsExt::from_mode(0o640);
     fs::set_permissions(out.join("brief.md"), mode).expect("a mode");
-    let second = files_of_brief(&brief).expect("a brief is files");
+    let second = brief_files(&brief).expect("a brief is files");
     let files = write(&out, &second).await.expect("the folder can be written");
     assert_eq!(files, [out.join("brief.md"), out.join("brief.json")]);
     let json = fs::read(&files[1]).expect("the file is there");
@@ -40,7 +40,7 @@ async fn a_brief_replaces_an_older_one_whole() {
 }
 
 #[test]
-fn a_folder_below_a_file_is_refused() {
+fn a_folder_below_a_file_is_rejected() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     fs::write(folder.path().join("file"), "").expect("a file");
     let problem = prepare(&folder.path().join("file/out")).expect_err("a file holds no folder");
@@ -48,8 +48,8 @@ fn a_folder_below_a_file_is_refused() {
 }
 
 #[test]
-fn a_result_has_no_more_files_than_are_remembered() {
-    let files = files_of_brief(&Brief::default()).expect("a brief is files");
+fn exported_files_fit_the_tracking_limit() {
+    let files = brief_files(&Brief::default()).expect("a brief is files");
     // The report and a patch come with them. A brief has no list of items.
     assert_eq!(files.len() + 2, FILES_MAX);
 }

@@ -8,15 +8,15 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::extracted::{FOLDER, TextRef};
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::job::extracted_text::{FOLDER, TextRef};
+use anthill_contracts::ports::services::JobReads;
+use anthill_daemon::generated_files::record;
 use anthill_daemon::notices;
-use anthill_daemon::own_output::record;
 
-use super::{prepare, refused};
-use crate::console::Failure;
-use crate::words;
-use crate::write_file::whole;
+use super::{not_writable, prepare};
+use crate::console::CommandFailure;
+use crate::display;
+use crate::write_file::write_whole;
 
 /// Writes the texts below the output folder, one at a time, and returns their paths.
 pub(crate) async fn write(
@@ -24,11 +24,11 @@ pub(crate) async fn write(
     job_id: JobId,
     brief: &Brief,
     folder: &Path,
-) -> Result<Vec<PathBuf>, Failure> {
+) -> Result<Vec<PathBuf>, CommandFailure> {
     let mut written = Vec::new();
-    for (file, digest) in cited(brief) {
+    for (file, digest) in cited_texts(brief) {
         let path = folder.join(&file);
-        match record::content(&path).map_err(|error| refused(folder, &error))? {
+        match record::content(&path).map_err(|error| not_writable(folder, &error))? {
             Some(content) if content == digest => {}
             Some(_) => {
                 let message = format!("cannot overwrite `{}`: it has been modified", path.display());
@@ -37,10 +37,10 @@ pub(crate) async fn write(
             None => match jobs.body(job_id, digest).await {
                 Ok(text) => {
                     prepare(&folder.join(FOLDER))?;
-                    whole(&path, text.bytes()).await?;
+                    write_whole(&path, text.bytes()).await?;
                 }
                 Err(problem) if problem.code == &codes::BLOB_NOT_FOUND => {
-                    let file = words::name(&file);
+                    let file = display::sanitize_line(&file);
                     notices::notice(&format!(
                         "{file} was not written: its document changed while the job ran"
                     ));
@@ -56,7 +56,7 @@ pub(crate) async fn write(
 
 /// Returns the digests of the cited texts by file name. The names are derived again rather than trusted, because any
 /// program can write a brief.
-fn cited(brief: &Brief) -> BTreeMap<String, Digest> {
+fn cited_texts(brief: &Brief) -> BTreeMap<String, Digest> {
     let texts = brief.citations.iter().filter_map(|citation| {
         let digest = citation.provenance.extracted.as_ref()?.digest;
         Some((TextRef::new(&citation.path, digest).file, digest))

@@ -22,7 +22,7 @@ fn check_refused(job: &str, expected: &str) {
 }
 
 #[test]
-fn inputs_are_taken_from_the_folder_of_the_job() {
+fn inputs_are_relative_to_the_job_file() {
     let (folder, file) = folder("name = \"a\"\ngoal = \"b\"\n[[inputs]]\npath = \"docs\"\n");
     let spec = load(&file, JobFlags::default()).expect("the job is right");
     let docs = folder.path().join("docs").canonicalize().expect("it exists");
@@ -30,7 +30,7 @@ fn inputs_are_taken_from_the_folder_of_the_job() {
 }
 
 #[test]
-fn flags_go_above_the_file() {
+fn flags_override_the_file() {
     let (folder, file) =
         folder("name = \"a\"\ngoal = \"b\"\n[[inputs]]\npath = \"gone\"\n[budget]\nusd = 1.0\nsteps = 9");
     let flags = JobFlags {
@@ -56,7 +56,7 @@ fn flags_go_above_the_file() {
 }
 
 #[test]
-fn a_limit_can_be_taken_away_before_a_job_begins() {
+fn a_budget_flag_can_remove_a_limit() {
     let budget = "[budget]\nusd = 1.0\nsteps = 9\nwall = \"1m\"\n";
     let (_folder, file) = folder(&format!(
         "name = \"a\"\ngoal = \"b\"\n[[inputs]]\npath = \"docs\"\n{budget}"
@@ -74,7 +74,7 @@ fn a_limit_can_be_taken_away_before_a_job_begins() {
 }
 
 #[test]
-fn a_wrong_job_is_refused_by_key() {
+fn invalid_job_errors_name_the_key() {
     let head = "name = \"a\"\ngoal = \"b\"\n";
     let check = |rest: &str, expected: &str| check_refused(&format!("{head}{rest}"), expected);
     check(
@@ -95,7 +95,7 @@ fn a_wrong_job_is_refused_by_key() {
 }
 
 #[test]
-fn a_wrong_budget_flag_is_refused() {
+fn an_invalid_budget_flag_is_rejected() {
     let check = |text: &str, expected: &str| {
         assert_eq!(
             text.parse::<BudgetFlag>().expect_err("the flag is wrong"),

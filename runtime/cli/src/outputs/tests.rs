@@ -3,8 +3,8 @@
 
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::spec::InputSpec;
-use anthill_contracts::ports::sources::Sources as _;
-use anthill_daemon::own_output::{config_of, known, left_out};
+use anthill_contracts::ports::sources::InputSources as _;
+use anthill_daemon::generated_files::{config_of, exclude_from_inputs, excluded_paths};
 use anthill_documents::{FolderSources, SourceLimits};
 
 use super::*;
@@ -17,7 +17,7 @@ fn listed(data: &Path, input: &Path) -> (Vec<String>, Vec<String>) {
         exclude: Vec::new(),
     }];
     let sources = FolderSources::open(&inputs, SourceLimits::default()).expect("the input exists");
-    let sources = sources.without(known(data, &inputs).expect("the record is there"));
+    let sources = sources.without(excluded_paths(data, &inputs).expect("the record is there"));
     let listing = sources.list().expect("the input is listed");
     let own = listing
         .skipped
@@ -40,7 +40,7 @@ fn asking(goal: &str, input: &Path) -> JobSpec {
 }
 
 fn own() -> &'static Bundle {
-    bundles::own().bundle()
+    bundles::default_bundle().bundle()
 }
 
 /// Writes a brief on "why?" that cites one file, and leaves it out of the record.
@@ -49,7 +49,7 @@ async fn write_brief(folder: &Path, cited: &str) {
     let brief = serde_json::json!({
         "question": "why?", "sections": [], "citations": [citation], "unused": [],
     });
-    let files = results::files_of("ants", brief.to_string().as_bytes()).expect("a brief has files");
+    let files = results::result_files("ants", brief.to_string().as_bytes()).expect("a brief has files");
     export::write(folder, &files)
         .await
         .expect("the folder can be written");
@@ -58,7 +58,7 @@ async fn write_brief(folder: &Path, cited: &str) {
 /// Writes a result as a session does.
 async fn write(data: &Path, folder: &Path, text: &str) {
     let outputs = Outputs::open(data).expect("there is a data directory");
-    let target = outputs.of_new((&asking("why?", data), own()), Some(folder.to_owned()));
+    let target = outputs.target_for_new_job((&asking("why?", data), own()), Some(folder.to_owned()));
     let target = outputs
         .remember(target.expect("the record is there"), None)
         .await
@@ -74,7 +74,7 @@ async fn write(data: &Path, folder: &Path, text: &str) {
 }
 
 #[tokio::test]
-async fn a_folder_made_for_results_is_left_out_whole_and_others_by_file() {
+async fn outputs_are_excluded_by_folder_or_by_file() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, made, shared] = ["data", "made", "shared"].map(|name| place.path().join(name));
     for folder in [&data, &made, &shared] {
@@ -103,7 +103,7 @@ async fn a_folder_made_for_results_is_left_out_whole_and_others_by_file() {
 }
 
 #[tokio::test]
-async fn the_configuration_of_a_job_is_remembered_as_long_as_it_is_there() {
+async fn config_path_is_remembered_while_the_file_exists() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, results] = ["data", "results"].map(|name| place.path().join(name));
     for folder in [&data, &results] {
@@ -117,7 +117,7 @@ async fn the_configuration_of_a_job_is_remembered_as_long_as_it_is_there() {
     for config in [Some(&*file), None] {
         let outputs = Outputs::open(&data).expect("there is a data directory");
         let outputs = outputs.configured(config);
-        let target = outputs.of_new((&asking("why?", &data), own()), Some(results.clone()));
+        let target = outputs.target_for_new_job((&asking("why?", &data), own()), Some(results.clone()));
         outputs
             .remember(target.expect("the record can be read"), Some(job))
             .await
@@ -130,9 +130,9 @@ async fn the_configuration_of_a_job_is_remembered_as_long_as_it_is_there() {
 }
 
 #[tokio::test]
-async fn the_record_stays_small_and_forgets_what_is_gone_first() {
+async fn deleted_folders_are_evicted_first() {
     let data = tempfile::tempdir().expect("a folder");
-    let gone = |number: usize| Folder::new(PathBuf::from(format!("/gone/{number}")), true);
+    let gone = |number: usize| OutputFolderRecord::new(PathBuf::from(format!("/gone/{number}")), true);
     let folders = (0..FOLDERS_MAX).map(gone).collect();
     fs::write(
         data.path().join(record::NAME),
@@ -146,7 +146,7 @@ async fn the_record_stays_small_and_forgets_what_is_gone_first() {
 }
 
 #[tokio::test]
-async fn a_link_to_a_folder_is_that_folder() {
+async fn a_symlinked_folder_counts_as_its_target() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, made, link] = ["data", "made", "link"].map(|name| place.path().join(name));
     for folder in [&data, &made] {
@@ -163,7 +163,7 @@ async fn a_link_to_a_folder_is_that_folder() {
 
 /// An older program kept a letter and an absolute path of each folder, and nothing else.
 #[tokio::test]
-async fn the_record_of_an_older_program_is_read() {
+async fn a_legacy_record_is_read() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, made, shared] = ["data", "made", "shared"].map(|name| place.path().join(name));
     for folder in [&data, &made, &shared] {
@@ -182,7 +182,7 @@ async fn the_record_of_an_older_program_is_read() {
 
 /// An older program kept no contents, and whatever stood under the name of a result was taken for one.
 #[tokio::test]
-async fn what_somebody_has_changed_since_is_theirs_though_an_older_program_wrote_there() {
+async fn edited_file_is_an_input_despite_a_legacy_record() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, shared] = ["data", "shared"].map(|name| place.path().join(name));
     for folder in [&data, &shared] {
@@ -196,35 +196,36 @@ async fn what_somebody_has_changed_since_is_theirs_though_an_older_program_wrote
 }
 
 #[tokio::test]
-async fn a_job_is_found_in_its_folder_and_no_other_job_takes_it() {
+async fn a_job_keeps_its_output_folder_exclusively() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, made] = ["data", "made"].map(|name| place.path().join(name));
     for folder in [&data, &made] {
         fs::create_dir(folder).expect("a folder");
     }
     let outputs = Outputs::open(&data).expect("a data directory");
-    let target = outputs.of_new((&asking("why?", &data), own()), Some(made.clone()));
+    let target = outputs.target_for_new_job((&asking("why?", &data), own()), Some(made.clone()));
     let job = JobId::from_bytes([7; 16]);
     let target = outputs
         .remember(target.expect("there is no record yet"), Some(job))
         .await
         .expect("the folder is remembered");
     let known = outputs
-        .of_known(job, (&asking("why?", &data), own()), None)
+        .target_for_known_job(job, (&asking("why?", &data), own()), None)
         .expect("the record is there");
     assert_eq!(
         known.folder.canonicalize().expect("a folder"),
         made.canonicalize().expect("a folder")
     );
-    assert_eq!(known.question, target.question);
-    let unknown = outputs.of_known(JobId::from_bytes([8; 16]), (&asking("why?", &data), own()), None);
+    assert_eq!(known.question_hash, target.question_hash);
+    let unknown =
+        outputs.target_for_known_job(JobId::from_bytes([8; 16]), (&asking("why?", &data), own()), None);
     let unknown = unknown.expect("the record is there");
     assert_eq!(unknown.folder, results::default_folder("ants", 1));
 }
 
 /// Whoever removed the data directory and ran the same job again was told that its own result stood in the way.
 #[tokio::test]
-async fn an_answer_to_the_same_question_is_replaced_though_nothing_remembers_it() {
+async fn unrecorded_result_for_the_same_question_is_replaced() {
     let place = tempfile::tempdir().expect("a folder");
     let [data, out] = ["data", "out"].map(|name| place.path().join(name));
     for folder in [&data, &out] {
@@ -234,7 +235,7 @@ async fn an_answer_to_the_same_question_is_replaced_though_nothing_remembers_it(
     write_brief(&out, "a.md").await;
     let refused = |goal: &str, input: &Path| {
         let outputs = Outputs::open(&data).expect("there is no record yet");
-        let target = outputs.of_new((&asking(goal, input), own()), Some(out.clone()));
+        let target = outputs.target_for_new_job((&asking(goal, input), own()), Some(out.clone()));
         outputs.check(&target.expect("nothing is remembered")).is_err()
     };
     assert!(!refused("why?", place.path()));
@@ -249,36 +250,38 @@ async fn an_answer_to_the_same_question_is_replaced_though_nothing_remembers_it(
 
 /// Beside a daemon two commands may choose a folder at the same moment, for jobs of one name that ask different things.
 #[test]
-fn a_folder_that_another_job_has_taken_since_is_left_to_it() {
+fn folder_claimed_by_another_job_is_not_taken() {
     let place = tempfile::tempdir().expect("a folder");
-    let mut record = Record {
+    let mut record = OutputRecord {
         data_dir: place.path().to_owned(),
         folders: VecDeque::new(),
         config: None,
     };
-    let new = |record: &Record, goal: &str| record.of_new(&asking(goal, place.path()), own(), None);
+    let new = |record: &OutputRecord, goal: &str| {
+        record.target_for_new_job(&asking(goal, place.path()), own(), None)
+    };
     let mine = new(&record, "why?");
     let other = new(&record, "how?");
     assert_eq!(mine.folder, other.folder, "neither has it yet");
-    let mut taken = Folder::new(real(&other.folder), true);
+    let mut taken = OutputFolderRecord::new(resolve_links(&other.folder), true);
     let job = JobId::from_bytes([9; 16]);
-    taken.jobs.push_back((job, other.question));
+    taken.jobs.push_back((job, other.question_hash));
     record.folders.push_back(taken);
-    assert!(record.is_of_others(&mine.folder, &mine));
-    assert!(!record.is_of_others(&other.folder, &other), "it is its own");
+    assert!(record.is_taken(&mine.folder, &mine));
+    assert!(!record.is_taken(&other.folder, &other), "it is its own");
     assert_ne!(new(&record, "why?").folder, mine.folder);
     // A folder that a person has named is the one that is meant.
-    let mut named = Target {
+    let mut named = OutputTarget {
         chosen_for: None,
         ..mine.clone()
     };
-    record.give_way(&mut named).expect("nothing is made");
+    record.relocate_if_taken(&mut named).expect("nothing is made");
     assert_eq!(named.folder, mine.folder);
 }
 
 /// Changes of several commands at once are all kept.
 #[test]
-fn several_writers_lose_nothing_of_each_other() {
+fn concurrent_writers_lose_no_entries() {
     const JOBS: u8 = 24;
     let place = tempfile::tempdir().expect("a folder");
     let data = place.path().join("data");
@@ -287,7 +290,7 @@ fn several_writers_lose_nothing_of_each_other() {
         let folder = place.path().join(number.to_string());
         fs::create_dir(&folder).expect("a folder");
         let spec = asking(&format!("why {number}?"), place.path());
-        let target = outputs.of_new((&spec, own()), Some(folder));
+        let target = outputs.target_for_new_job((&spec, own()), Some(folder));
         let target = target.expect("the record is whole at any time");
         let remembering = outputs.remember(target, Some(JobId::from_bytes([number; 16])));
         let runtime = tokio::runtime::Builder::new_current_thread().build();
@@ -306,7 +309,7 @@ fn several_writers_lose_nothing_of_each_other() {
 
 /// What is sent to a daemon elsewhere holds neither the journal of this machine nor its results.
 #[tokio::test]
-async fn inputs_that_go_elsewhere_go_without_what_is_our_own() {
+async fn uploads_exclude_the_data_directory_and_results() {
     let place = tempfile::tempdir().expect("a folder");
     let data = place.path().join("da[ta] *");
     let made = place.path().join("results");
@@ -322,7 +325,7 @@ async fn inputs_that_go_elsewhere_go_without_what_is_our_own() {
             include: Vec::new(),
             exclude: Vec::new(),
         };
-        let inputs = left_out(&data, vec![input]).expect("the record is there");
+        let inputs = exclude_from_inputs(&data, vec![input]).expect("the record is there");
         let sources = FolderSources::open(&inputs, SourceLimits::default()).expect("the globs are right");
         let documents = sources.list().expect("the input is listed").documents;
         let paths = documents.into_iter().map(|document| document.path);

@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ApprovalId;
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::Value;
 
-use super::prompt::{Prompt, say};
-use crate::call::Call;
+use super::prompt::{Prompt, print_line};
 use crate::call_answer::CallAnswer;
-use crate::connect::Workplace;
+use crate::connect::JobBackend;
 use crate::edit::{self, Assignment};
+use crate::invocation::CliInvocation;
 use crate::ledger;
-use crate::view::fields::Fields;
-use crate::view::{self, exact};
+use crate::view::fields::LabelledLines;
+use crate::view::{self, escape};
 
 /// The prompt for approving a call.
 const CHOICES: &str = "Approve? [y]es, [n]o, [e]dit, [l]ater, [q]uit asking:";
@@ -31,7 +31,7 @@ pub(super) struct Approver {
 
 /// The result of prompting for approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum PromptOutcome {
     /// A call was answered, so the job may be running again.
     Answered,
     /// The call is still waiting.
@@ -58,105 +58,114 @@ impl Approver {
     /// Asks about the waiting calls until one is answered.
     pub(super) async fn ask(
         &mut self,
-        place: &Workplace,
+        place: &JobBackend,
         job: &JobRow,
-        call: &Call,
-    ) -> Result<Asked, UserError> {
+        call: &CliInvocation,
+    ) -> Result<PromptOutcome, UserError> {
         let Some(mut prompt) = Prompt::open()? else {
-            return Ok(Asked::Stopped);
+            return Ok(PromptOutcome::Stopped);
         };
         let filter = CallFilter {
             state: Some(CallState::Waiting),
-            ..ledger::all_of(Some(job.job_id))
+            ..ledger::all_calls_filter(Some(job.job_id))
         };
         for view in ledger::read(&*place.jobs, filter, |_| true).await? {
             let approval_id = view.row.approval.as_ref().map(|approval| approval.approval_id);
             let Some(approval_id) = approval_id.filter(|id| self.seen.insert(*id)) else {
                 continue;
             };
-            say("");
-            say(&view::call::sheet(&view, job).join("\n"));
-            match self.settle(&mut prompt, place, approval_id, &view, call).await {
-                Asked::Deferred => {}
+            print_line("");
+            print_line(&view::call::sheet(&view, job).join("\n"));
+            match self
+                .ask_about_call(&mut prompt, place, approval_id, &view, call)
+                .await
+            {
+                PromptOutcome::Deferred => {}
                 asked => return Ok(asked),
             }
         }
-        Ok(Asked::Deferred)
+        Ok(PromptOutcome::Deferred)
     }
 
     /// Asks about one call until an answer is accepted, or the person gives up.
-    async fn settle(
+    async fn ask_about_call(
         &mut self,
         prompt: &mut Prompt,
-        place: &Workplace,
+        place: &JobBackend,
         approval_id: ApprovalId,
         view: &CallView,
-        call: &Call,
-    ) -> Asked {
+        call: &CliInvocation,
+    ) -> PromptOutcome {
         let mut arguments = view.arguments.clone();
         loop {
-            let answer = match choose(prompt, &view.arguments, &mut arguments).await {
+            let answer = match read_verdict(prompt, &view.arguments, &mut arguments).await {
                 Ok(verdict) => CallAnswer::Approval(approval_id, verdict),
                 Err(asked) => return asked,
             };
             let problem = match answer.submit(&*place.control).await {
                 Ok(answered) => {
-                    say(&answer.outcome(&answered.row, call));
+                    print_line(&answer.describe_outcome(&answered.row, call));
                     self.skip(&answered.row);
-                    return Asked::Answered;
+                    return PromptOutcome::Answered;
                 }
                 Err(problem) => problem,
             };
-            say(&exact::line(&call.text(&problem.message)));
+            print_line(&escape::line(&call.text(&problem.message)));
             if problem.code == &codes::CALLER_REFUSED {
-                say(&who_may_approve(&view.row));
-                return Asked::Stopped;
+                print_line(&who_may_approve(&view.row));
+                return PromptOutcome::Stopped;
             }
             if [&codes::CALL_CLOSED, &codes::CALL_NOT_FOUND].contains(&problem.code) {
                 // Another approver was faster, or the request has expired.
-                return Asked::Answered;
+                return PromptOutcome::Answered;
             }
         }
     }
 }
 
 /// Reads a verdict, or returns why there is none. Edits accumulate in `arguments`, and are shown before they can be approved.
-async fn choose(prompt: &mut Prompt, original: &Value, arguments: &mut Value) -> Result<Verdict, Asked> {
+async fn read_verdict(
+    prompt: &mut Prompt,
+    original: &Value,
+    arguments: &mut Value,
+) -> Result<ApprovalVerdict, PromptOutcome> {
     loop {
-        let choice = prompt.ask(CHOICES).await.ok_or(Asked::Stopped)?;
+        let choice = prompt.ask(CHOICES).await.ok_or(PromptOutcome::Stopped)?;
         match choice.to_ascii_lowercase().as_str() {
-            "y" | "yes" => return Ok(edit::approval_of(arguments, original)),
+            "y" | "yes" => return Ok(edit::approval_verdict(arguments, original)),
             "n" | "no" => {
                 let because = prompt.ask("Reason, for the agent (empty to go back):").await;
-                let because = because.ok_or(Asked::Stopped)?;
+                let because = because.ok_or(PromptOutcome::Stopped)?;
                 if !because.is_empty() {
-                    return Ok(Verdict::Deny(because));
+                    return Ok(ApprovalVerdict::Deny(because));
                 }
             }
             "e" | "edit" => {
                 let line = prompt.ask("NAME=VALUE (empty to go back):").await;
-                let line = line.ok_or(Asked::Stopped)?;
+                let line = line.ok_or(PromptOutcome::Stopped)?;
                 if !line.is_empty() {
-                    change(&line, arguments);
+                    apply_edit(&line, arguments);
                 }
             }
-            "l" | "later" => return Err(Asked::Deferred),
-            "q" | "quit" => return Err(Asked::Stopped),
+            "l" | "later" => return Err(PromptOutcome::Deferred),
+            "q" | "quit" => return Err(PromptOutcome::Stopped),
             _ => {}
         }
     }
 }
 
 /// Applies an assignment, and shows the arguments that would be approved.
-fn change(line: &str, arguments: &mut Value) {
+fn apply_edit(line: &str, arguments: &mut Value) {
     let assignment = line.parse::<Assignment>();
     let changed = assignment.and_then(|set| set.apply(arguments).map_err(|problem| problem.message));
     if let Err(message) = changed {
-        say(&format!("not changed: {message}"));
+        print_line(&format!("not changed: {message}"));
     }
-    let mut fields = Fields::default();
-    fields.add("arguments", exact::indented(arguments));
-    fields.lines(view::call::LABEL_WIDTH).for_each(|line| say(&line));
+    let mut fields = LabelledLines::default();
+    fields.add("arguments", escape::indented(arguments));
+    fields
+        .lines(view::call::LABEL_WIDTH)
+        .for_each(|line| print_line(&line));
 }
 
 fn who_may_approve(row: &CallRow) -> String {
@@ -164,7 +173,7 @@ fn who_may_approve(row: &CallRow) -> String {
     match named.filter(|names| !names.is_empty()) {
         Some(callers) => format!(
             "the rule names these approvers: {}",
-            exact::line(&callers.join(", "))
+            escape::line(&callers.join(", "))
         ),
         None => format!(
             "an admin or an approver of the tenant `{}`, other than the submitter, can answer it",

@@ -3,9 +3,9 @@
 
 use anthill_brief::brief::Brief;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::document::{SkipReason, Skipped};
+use anthill_contracts::job::document::{SkipReason, SkippedFile};
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::results::{self, ResultFile};
 const READS_MAX: usize = 8;
 
 /// Whether a skipped file has content that the job missed.
-pub(super) const fn is_unread(file: &Skipped) -> bool {
+pub(super) const fn is_unread(file: &SkippedFile) -> bool {
     !matches!(
         file.reason,
         SkipReason::Empty | SkipReason::SymbolicLink | SkipReason::NotAFile | SkipReason::OwnOutput
@@ -28,7 +28,7 @@ pub(super) async fn file(
     jobs: &dyn JobReads,
     row: &JobRow,
     result: &[u8],
-    skipped: &[Skipped],
+    skipped: &[SkippedFile],
 ) -> Result<Option<ResultFile>, UserError> {
     if serde_json::from_slice::<Brief>(result).is_ok() {
         return Ok(None);
@@ -41,17 +41,17 @@ pub(super) async fn file(
         return Ok(None);
     }
     let lines = stream::iter(tasks)
-        .map(|task| line(jobs, row, task))
+        .map(|task| item_line(jobs, row, task))
         .buffered(READS_MAX);
     let mut lines: Vec<String> = lines.try_collect().await?;
     lines.extend(skipped.iter().filter(|file| is_unread(file)).map(|file| {
-        json!({ "node": null, "item": file.path, "status": "skipped", "output": null, "error": file.reason.words() }).to_string()
+        json!({ "node": null, "item": file.path, "status": "skipped", "output": null, "error": file.reason.description() }).to_string()
     }));
     let text = format!("[\n{}\n]\n", lines.join(",\n"));
     Ok(Some((results::items_name(&row.name), text.into_bytes())))
 }
 
-async fn line(jobs: &dyn JobReads, row: &JobRow, task: TaskRow) -> Result<String, UserError> {
+async fn item_line(jobs: &dyn JobReads, row: &JobRow, task: TaskRow) -> Result<String, UserError> {
     let output = match task.output {
         Some(digest) => {
             let body = jobs.body(row.job_id, digest).await?;

@@ -11,16 +11,16 @@ use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::knowledge::verdict::{JobVerdict, lesson_text};
 use futures::{StreamExt as _, stream};
 
-use crate::connect::Workplace;
-use crate::{notices, words};
+use crate::connect::JobBackend;
+use crate::{display, notices};
 
 /// The number of verdicts submitted concurrently, so that they share a disk write.
-const VERDICTS_AT_ONCE: usize = 16;
+const CONCURRENT_VERDICTS: usize = 16;
 
 /// Returns a job's lessons and a summary line, if it has any. A failure causes no warning if an older daemon lacks the
 /// route, or if the job did not succeed, since an interrupted node may have stopped.
 pub(super) async fn lessons(
-    place: &Workplace,
+    place: &JobBackend,
     job_id: JobId,
     has_succeeded: bool,
 ) -> Option<(JobLessons, String)> {
@@ -48,10 +48,11 @@ pub(super) async fn lessons(
         let known = nodes.iter().find(|node| node.node == number);
         format!(
             ", {count} from node {}",
-            words::name(known.map_or(number, |node| &node.name))
+            display::sanitize_line(known.map_or(number, |node| &node.name))
         )
     });
-    let [learned, used] = [lessons.learned.len(), lessons.used.len()].map(|count| words::count(count as u64));
+    let [learned, used] =
+        [lessons.learned.len(), lessons.used.len()].map(|count| display::count(count as u64));
     let at_least = if lessons.partial { "at least " } else { "" };
     let line = format!(
         "{at_least}{learned} learned; {at_least}{used} used{}",
@@ -61,7 +62,7 @@ pub(super) async fn lessons(
 }
 
 /// Rates each scored row, and records the expected value of a wrong one as the right answer. Returns a summary line.
-pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, UserError> {
+pub(super) async fn teach(place: &JobBackend, job_id: JobId) -> Result<String, UserError> {
     let mut rated = 0;
     let mut answers = 0;
     let mut problems = Vec::new();
@@ -69,9 +70,15 @@ pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, Us
     while let Some(number) = next {
         let batch = place.jobs.batch(job_id, number).await?;
         next = batch.next;
-        let verdicts = batch.rows.iter().filter_map(|row| verdict(&batch.layout, row));
+        let verdicts = batch
+            .rows
+            .iter()
+            .filter_map(|row| row_verdict(&batch.layout, row));
         let judging = verdicts.map(|(job_id, verdict)| place.control.judge(job_id, verdict));
-        let judged: Vec<_> = stream::iter(judging).buffered(VERDICTS_AT_ONCE).collect().await;
+        let judged: Vec<_> = stream::iter(judging)
+            .buffered(CONCURRENT_VERDICTS)
+            .collect()
+            .await;
         for outcome in judged {
             match outcome {
                 Ok(response) => {
@@ -83,18 +90,18 @@ pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, Us
         }
     }
     if let Some(first) = problems.first() {
-        let rows = words::counted(problems.len() as u64, "row");
+        let rows = display::counted(problems.len() as u64, "row");
         let message = format!("`--teach` failed for {rows}; the first: {}", first.message);
         return Err(UserError::new(first.code, message));
     }
     Ok(format!(
         "`--teach` rated {} and taught {}; measure the gain on other rows, since these can reuse them",
-        words::counted(rated, "row"),
-        words::counted(answers, "right answer")
+        display::counted(rated, "row"),
+        display::counted(answers, "right answer")
     ))
 }
 
-fn verdict(layout: &RowLayout, row: &RowResult) -> Option<(JobId, JobVerdict)> {
+fn row_verdict(layout: &RowLayout, row: &RowResult) -> Option<(JobId, JobVerdict)> {
     let (job_id, task_id) = row.task?;
     if row.correct? {
         return Some((job_id, JobVerdict::on_task(task_id, Rating::Good)));

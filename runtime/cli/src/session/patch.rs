@@ -6,7 +6,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::APPLYING;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::workspace::PATCH;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::JobRow;
 
 use crate::results::{self, ResultFile};

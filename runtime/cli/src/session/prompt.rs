@@ -8,8 +8,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::getpgrp;
 use rustix::termios::{QueueSelector, tcflush, tcgetpgrp};
 
-use crate::signals::Signals;
-use crate::words;
+use crate::display;
+use crate::os_signals::OsSignals;
 
 /// Interval between checks for input. A blocking read could not be abandoned after a signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -19,7 +19,7 @@ const LINE_BYTES: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
 
 /// The terminal on standard input and standard error.
 pub(super) struct Prompt {
-    signals: Signals,
+    signals: OsSignals,
 }
 
 impl Prompt {
@@ -29,7 +29,7 @@ impl Prompt {
         if !is_foreground || !io::stderr().is_terminal() {
             return Ok(None);
         }
-        let signals = Signals::listen()?;
+        let signals = OsSignals::listen()?;
         Ok(Some(Self { signals }))
     }
 
@@ -45,10 +45,10 @@ impl Prompt {
                 line = read_line() => line,
             };
             match line {
-                Some(line) if line.len() >= LINE_BYTES => say("the line is too long for a terminal"),
+                Some(line) if line.len() >= LINE_BYTES => print_line("the line is too long for a terminal"),
                 Some(line) => return Some(String::from_utf8_lossy(&line).trim().to_owned()),
                 None => {
-                    say("");
+                    print_line("");
                     return None;
                 }
             }
@@ -57,9 +57,9 @@ impl Prompt {
 }
 
 /// Prints a line on standard error.
-pub(super) fn say(text: &str) {
+pub(super) fn print_line(text: &str) {
     // If the terminal is gone, the next question fails too.
-    let _ = writeln!(io::stderr(), "{}", words::harmless(text));
+    let _ = writeln!(io::stderr(), "{}", display::sanitize_text(text));
 }
 
 /// Reads a line without its terminator. Bypasses the buffer of `Stdin`, which would retain typed-ahead input.

@@ -8,14 +8,14 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_daemon::table_file;
 
-use crate::console::Failure;
+use crate::console::CommandFailure;
 use crate::export::{self, report};
-use crate::outputs::{Outputs, Target};
-use crate::own_output::record;
+use crate::generated_files::record;
+use crate::outputs::{OutputTarget, Outputs};
 use crate::results::{self, ResultFile};
 use crate::view::effects::Effects;
 use crate::view::rows::RowsSummary;
@@ -33,16 +33,16 @@ pub(super) struct TableOutput {
 
 impl TableOutput {
     /// Builds the output of a job, or returns `None` if it has no table.
-    pub(super) async fn of(
+    pub(super) async fn build(
         jobs: &dyn JobReads,
         job: &JobRow,
         spec: &JobSpec,
-        target: &Target,
+        target: &OutputTarget,
     ) -> Result<Option<Self>, UserError> {
         let Some((rows, table)) = spec.rows.as_ref().zip(spec.table()) else {
             return Ok(None);
         };
-        let refused = |error| export::refused(&target.folder, &error);
+        let refused = |error| export::not_writable(&target.folder, &error);
         export::prepare(&target.folder)?;
         let write = async |format| {
             let mut summary = RowsSummary::new(table);
@@ -66,11 +66,11 @@ impl TableOutput {
             .rewind()
             .and_then(|()| Digest::of_reader(&file))
             .map_err(refused)?;
-        let report = report::of(
+        let report = report::build(
             job,
             &Effects::read(jobs, job).await?,
             spec.bundle.as_ref(),
-            target.asked,
+            target.absolute_hash,
             &[(name.clone(), content)],
         )?;
         Ok(Some(Self {
@@ -83,7 +83,7 @@ impl TableOutput {
     }
 
     /// Whether the output directory already contains this table.
-    pub(super) fn is_in(&self, target: &Target) -> bool {
+    pub(super) fn is_written(&self, target: &OutputTarget) -> bool {
         record::content(&target.folder.join(&self.name)).is_ok_and(|there| there == Some(self.content))
     }
 
@@ -91,16 +91,16 @@ impl TableOutput {
     pub(super) async fn write(
         self,
         outputs: &Outputs,
-        target: &Target,
+        target: &OutputTarget,
         status: JobStatus,
-    ) -> Result<ResultSummary, Failure> {
+    ) -> Result<ResultSummary, CommandFailure> {
         let (name, report) = self.report;
         let paths = [&self.name, &name].map(|name| target.folder.join(name));
         outputs
             .announce_contents(target, &[(self.name, self.content), (name, Digest::of(&report))])
             .await?;
         write_file::copy(&paths[0], self.file).await?;
-        write_file::whole(&paths[1], &report).await?;
+        write_file::write_whole(&paths[1], &report).await?;
         let mut result = ResultSummary::other(paths.into(), Vec::new(), status);
         result.rows = Some(self.summary);
         Ok(result)

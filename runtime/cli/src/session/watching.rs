@@ -5,29 +5,29 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::colony::{JobReads, JobUpdates};
+use anthill_contracts::ports::services::{JobReads, JobUpdates};
 use anthill_contracts::ports::store::{JobFilter, JobRow};
 use anthill_supervisors::node::Node;
 use futures::StreamExt as _;
 use tokio::task::JoinSet;
 
-use super::verdict;
-use crate::call::Call;
-use crate::console::{Console, Failure};
+use super::exit_status;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::invocation::CliInvocation;
 use crate::ledger;
-use crate::setting::Setting;
-use crate::signals::{KILLED_EXIT, Signals, kill_process};
+use crate::os_signals::{KILLED_EXIT, OsSignals, kill_process};
 use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score;
 use crate::view::summary::{ResultSummary, Summary};
-use crate::view::{Audience, View};
+use crate::view::{Audience, ProgressView};
 
 /// The number of past frames read per request.
 const PAGE_FRAMES: usize = 500;
 
 /// The means by which the first signal stops a job that runs in this process.
-pub(super) struct Stop {
+pub(super) struct GracefulStop {
     pub(super) node: Node,
     /// The message to print when the stop starts.
     pub(super) hint: String,
@@ -35,13 +35,13 @@ pub(super) struct Stop {
 
 /// Shows progress until the run ends. With `stop`, the first signal stops the job gracefully and the second kills the
 /// process. Without it, the first signal ends the watch and returns `None`.
-pub(super) async fn until_end(
-    view: &mut View,
+pub(super) async fn watch_until_end(
+    view: &mut ProgressView,
     console: &mut Console,
     mut updates: JobUpdates,
-    stop: Option<Stop>,
-) -> Result<Option<JobEnd>, Failure> {
-    let mut signals = Signals::listen()?;
+    stop: Option<GracefulStop>,
+) -> Result<Option<JobEnd>, CommandFailure> {
+    let mut signals = OsSignals::listen()?;
     let mut stopping = JoinSet::new();
     loop {
         tokio::select! {
@@ -55,7 +55,7 @@ pub(super) async fn until_end(
                 None => return Err(UserError::new(&codes::DEFECT, "the job's lead exited without a result").into()),
             },
             () = signals.next() => {
-                let Some(Stop { node, hint }) = &stop else {
+                let Some(GracefulStop { node, hint }) = &stop else {
                     return Ok(None);
                 };
                 if !stopping.is_empty() {
@@ -71,12 +71,12 @@ pub(super) async fn until_end(
 }
 
 /// Replays a job's frames up to `last_seq` into the view, without printing them.
-pub(super) async fn show_past(
+pub(super) async fn replay_past(
     jobs: &dyn JobReads,
-    view: &mut View,
+    view: &mut ProgressView,
     job_id: JobId,
     last_seq: u64,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     while view.progress().last_seq() < last_seq {
         let from = view.progress().last_seq() + 1;
         let frames = jobs.frames(job_id, from, PAGE_FRAMES).await?;
@@ -84,7 +84,7 @@ pub(super) async fn show_past(
             break;
         }
         for frame in frames.iter().filter(|frame| frame.seq <= last_seq) {
-            view.past(frame);
+            view.replay_frame(frame);
         }
     }
     Ok(())
@@ -94,18 +94,18 @@ pub(super) async fn show_past(
 pub(super) async fn summary(
     jobs: &dyn JobReads,
     row: &JobRow,
-    call: &Call,
+    call: &CliInvocation,
     result: Option<ResultSummary>,
 ) -> Result<Summary, UserError> {
-    let mut summary = Summary::new((row, call), result).asking(questions(jobs, row, call).await);
+    let mut summary = Summary::new((row, call), result).with_questions(questions(jobs, row, call).await);
     summary.effects = Effects::read(jobs, row).await?;
-    summary.task_labels = crate::view::trouble::labels(jobs, row.job_id, row.trouble.as_deref()).await;
+    summary.task_labels = crate::view::failures::labels(jobs, row.job_id, row.trouble.as_deref()).await;
     Ok(summary)
 }
 
 /// Returns the open questions of a job that waits only for people. Read errors are ignored, because the job's row still
 /// gives its status.
-async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &Call) -> Vec<OpenQuestion> {
+async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &CliInvocation) -> Vec<OpenQuestion> {
     if row.reason != Some(ReasonCode::Unanswered) && !ledger::is_parked(row.reason) {
         return Vec::new();
     }
@@ -114,7 +114,7 @@ async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &Call) -> Vec<OpenQu
 }
 
 /// Returns the scores of the bundle's jobs over time. A failure to list earlier jobs is ignored.
-pub(super) async fn curve(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
+pub(super) async fn score_history(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
     let filter = JobFilter {
         tenant: Some(row.tenant.clone()),
         before: Some(row.job_id),
@@ -125,7 +125,7 @@ pub(super) async fn curve(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
 }
 
 /// Returns the message for a watch that ends before the job does.
-pub(super) fn goes_on(job_id: JobId, call: &Call) -> String {
+pub(super) fn still_running_message(job_id: JobId, call: &CliInvocation) -> String {
     let watch = call.command(&format!("job watch {job_id}"));
     let cancel = call.command(&format!("job cancel {job_id}"));
     format!("{job_id} was not stopped; watch it with `{watch}` or cancel it with `{cancel}`")
@@ -134,24 +134,24 @@ pub(super) fn goes_on(job_id: JobId, call: &Call) -> String {
 /// Shows a job from `from_seq`, by default from its next frame, until its run ends. Returns the exit code for the job's
 /// status. Writes no result and never stops the job.
 pub(crate) async fn watch(
-    setting: &Setting,
+    setting: &CommandContext,
     jobs: &dyn JobReads,
     job_id: JobId,
     from_seq: Option<u64>,
     audience: Audience,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let mut view = View::new(audience, setting.bars.clone());
+) -> Result<u8, CommandFailure> {
+    let mut view = ProgressView::new(audience, setting.bars.clone());
     let begin = match from_seq {
         Some(seq) => seq.max(1),
         None => jobs.show(job_id).await?.row.seq + 1,
     };
-    show_past(jobs, &mut view, job_id, begin - 1).await?;
+    replay_past(jobs, &mut view, job_id, begin - 1).await?;
     let updates = jobs.watch(job_id, begin).await?;
-    let end = until_end(&mut view, &mut *console, updates, None).await;
+    let end = watch_until_end(&mut view, &mut *console, updates, None).await;
     view.close();
     let Some(end) = end? else {
-        view.say(&goes_on(job_id, &setting.call));
+        view.say(&still_running_message(job_id, &setting.call));
         return Ok(KILLED_EXIT);
     };
     if let Some(problem) = end.problem {
@@ -159,9 +159,9 @@ pub(crate) async fn watch(
     }
     let row = jobs.show(job_id).await?.row;
     let shown = summary(jobs, &row, &setting.call, None).await?.print(console);
-    let exit = verdict(&row)?;
-    match view.lost().map_or(shown, Err) {
-        Ok(()) | Err(Failure::ReaderGone) => Ok(exit),
+    let exit = exit_status(&row)?;
+    match view.into_output_error().map_or(shown, Err) {
+        Ok(()) | Err(CommandFailure::ReaderGone) => Ok(exit),
         Err(failure) => Err(failure),
     }
 }

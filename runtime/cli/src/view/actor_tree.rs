@@ -3,7 +3,7 @@
 use anthill_api::actors::branches;
 use anthill_contracts::ports::actor_tree::{ActorRow, NodeTree};
 
-use crate::words;
+use crate::display;
 
 /// Renders the trees under one heading. Lines are truncated to `width` characters.
 pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<String> {
@@ -18,15 +18,15 @@ pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<Stri
     )];
     for (node, rows) in nodes.iter().zip(named) {
         for (name, row) in rows {
-            let mailbox = row.mailbox.map_or_else(String::new, words::count);
+            let mailbox = row.mailbox.map_or_else(String::new, display::count);
             let restarts = row
                 .id
                 .as_ref()
-                .map_or_else(String::new, |_| words::count(row.restarts.into()));
+                .map_or_else(String::new, |_| display::count(row.restarts.into()));
             let state = row.state.as_str();
             lines.push(format!(
                 "{name:left$}  {state:10} {mailbox:>4} {restarts:>8}  {}",
-                note(row, has_ids)
+                last_column(row, has_ids)
             ));
             if let Some(cause) = &row.last_cause {
                 let trunk: String = name.chars().take(2 * row.depth).collect();
@@ -44,13 +44,13 @@ pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<Stri
         if node.omitted > 0 {
             lines.push(format!(
                 "and {} more; `anthill tree JOB` shows one job",
-                words::count(node.omitted)
+                display::count(node.omitted)
             ));
         }
     }
     lines
         .iter()
-        .map(|line| cut(&words::name(line.trim_end()), width))
+        .map(|line| truncate(&display::sanitize_line(line.trim_end()), width))
         .collect()
 }
 
@@ -65,7 +65,7 @@ fn named_rows(node: &NodeTree) -> Vec<(String, &ActorRow)> {
     named.collect()
 }
 
-fn note(row: &ActorRow, has_ids: bool) -> String {
+fn last_column(row: &ActorRow, has_ids: bool) -> String {
     if has_ids {
         return row.id.clone().unwrap_or_default();
     }
@@ -74,7 +74,7 @@ fn note(row: &ActorRow, has_ids: bool) -> String {
     parts.join(" ")
 }
 
-fn cut(line: &str, width: usize) -> String {
+fn truncate(line: &str, width: usize) -> String {
     if line.chars().count() <= width {
         return line.to_owned();
     }

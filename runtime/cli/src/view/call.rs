@@ -4,10 +4,10 @@ use anthill_contracts::job::call::{Approval, CallState};
 use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::store::JobRow;
 
-use crate::call::Call;
-use crate::view::exact;
-use crate::view::fields::Fields;
-use crate::words;
+use crate::display;
+use crate::invocation::CliInvocation;
+use crate::view::escape;
+use crate::view::fields::LabelledLines;
 
 pub const LABEL_WIDTH: usize = 10;
 
@@ -30,7 +30,7 @@ pub fn tally(approval: &Approval) -> String {
 pub fn decision(row: &CallRow) -> String {
     let decision = row.decision.as_str();
     match &row.rule {
-        Some(rule) => format!("{decision}, by rule {}", exact::line(rule)),
+        Some(rule) => format!("{decision}, by rule {}", escape::line(rule)),
         None => format!("{decision}, by default"),
     }
 }
@@ -38,14 +38,14 @@ pub fn decision(row: &CallRow) -> String {
 /// Returns the heading and every field of a call. The arguments come last, so that nothing scrolls them off the screen.
 pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     let row = &view.row;
-    let mut fields = Fields::default();
+    let mut fields = LabelledLines::default();
     fields.add("job", [format!("{} `{}`", job.job_id, job.name)]);
     fields.add("tenant", [row.tenant.to_string()]);
-    fields.add("submitter", row.submitter.as_deref().map(exact::line));
-    let item = row.label.as_deref().map(exact::quoted);
+    fields.add("submitter", row.submitter.as_deref().map(escape::line));
+    let item = row.label.as_deref().map(escape::quoted);
     let item = item.map_or_else(String::new, |item| format!(" on {item}"));
     fields.add("task", [format!("{}{item}", row.task_id)]);
-    fields.add("role", row.role.as_deref().map(exact::line));
+    fields.add("role", row.role.as_deref().map(escape::line));
     fields.add("effect", [row.effect.as_str().to_owned()]);
     fields.add("key", [row.call_id.to_string()]);
     fields.add("undoes", row.undoes.map(|call_id| call_id.to_string()));
@@ -53,47 +53,47 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     fields.add("policy", [decision(row)]);
     fields.add(
         "message",
-        (!row.detail.is_empty()).then(|| exact::line(&row.detail)),
+        (!row.detail.is_empty()).then(|| escape::line(&row.detail)),
     );
     if let Some(approval) = &row.approval {
         add_approval(&mut fields, approval);
     }
-    fields.add("settled by", row.settled_by.as_deref().map(exact::line));
-    let sends = words::counted(u64::from(row.sends), "time");
+    fields.add("settled by", row.settled_by.as_deref().map(escape::line));
+    let sends = display::counted(u64::from(row.sends), "time");
     fields.add("sent", (row.sends > 0).then(|| format!("at most {sends}")));
-    fields.add("updated", [words::moment(row.updated_at)]);
-    fields.add("result", view.result.as_deref().map(exact::line));
+    fields.add("updated", [display::moment(row.updated_at)]);
+    fields.add("result", view.result.as_deref().map(escape::line));
     if let Some(reason) = view.reason.as_deref().filter(|reason| !reason.trim().is_empty()) {
         // The reason of a `tool` node or a compensation is written by the runtime.
         let is_agent = row.role.as_ref().is_none_or(|role| !role.starts_with("tool:"));
         let warning = is_agent.then(|| "the agent's own words, not verified:".to_owned());
-        fields.add("reason", warning.into_iter().chain([exact::quoted(reason)]));
+        fields.add("reason", warning.into_iter().chain([escape::quoted(reason)]));
     } else {
         fields.add("reason", ["the agent gave none".to_owned()]);
-        fields.add("goal", [exact::quoted(&job.goal)]);
+        fields.add("goal", [escape::quoted(&job.goal)]);
     }
-    fields.add("unedited", view.requested.iter().flat_map(exact::indented));
-    fields.add("arguments", exact::indented(&view.arguments));
-    let heading = format!("`{}`: {}", exact::line(&row.tool), state(row.state));
+    fields.add("unedited", view.requested.iter().flat_map(escape::indented));
+    fields.add("arguments", escape::indented(&view.arguments));
+    let heading = format!("`{}`: {}", escape::line(&row.tool), state(row.state));
     std::iter::once(heading)
         .chain(fields.lines(LABEL_WIDTH))
         .collect()
 }
 
-fn add_approval(fields: &mut Fields, approval: &Approval) {
-    let names = |names: &[String]| (!names.is_empty()).then(|| exact::line(&names.join(", ")));
+fn add_approval(fields: &mut LabelledLines, approval: &Approval) {
+    let names = |names: &[String]| (!names.is_empty()).then(|| escape::line(&names.join(", ")));
     let by = names(&approval.approved_by).map_or_else(String::new, |names| format!(", by {names}"));
     fields.add("approval", [approval.approval_id.to_string()]);
     fields.add("approved", [format!("{}{by}", tally(approval))]);
     fields.add("approvers", names(&approval.terms.approvers));
     fields.add(
         "expires",
-        [format!("{} UTC", words::moment(approval.terms.expires_at))],
+        [format!("{} UTC", display::moment(approval.terms.expires_at))],
     );
 }
 
 /// Returns the commands that answer a call, if it waits for a person.
-pub fn answers(row: &CallRow, call: &Call) -> Vec<String> {
+pub fn answers(row: &CallRow, call: &CliInvocation) -> Vec<String> {
     let (id, forms) = match (row.state, &row.approval) {
         (CallState::Waiting, Some(approval)) => (
             approval.approval_id.to_string(),
@@ -114,7 +114,7 @@ pub fn answers(row: &CallRow, call: &Call) -> Vec<String> {
 }
 
 /// Returns the command that shows a call.
-pub fn show_command(row: &CallRow, call: &Call) -> String {
+pub fn show_command(row: &CallRow, call: &CliInvocation) -> String {
     match row.approval.as_ref().filter(|_| row.state == CallState::Waiting) {
         Some(approval) => call.command(&format!("approval show {}", approval.approval_id)),
         None => call.command(&format!("effect show {}", row.call_id)),

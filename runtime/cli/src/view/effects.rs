@@ -4,14 +4,14 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::{CallCounts, CallState};
 use anthill_contracts::ports::calls::{CallFilter, CallView};
-use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::services::JobReads;
 use anthill_contracts::ports::store::JobRow;
 use serde::Serialize;
 
-use crate::call::Call;
-use crate::view::fields::Fields;
-use crate::view::{self, exact};
-use crate::{ledger, words};
+use crate::invocation::CliInvocation;
+use crate::view::fields::LabelledLines;
+use crate::view::{self, escape};
+use crate::{display, ledger};
 
 /// Maximum number of waiting calls in a result; `approval list` has the rest.
 const WAITING_MAX: usize = 10;
@@ -36,7 +36,7 @@ impl Effects {
         let filter = |state, rows_max| CallFilter {
             state,
             rows_max,
-            ..ledger::all_of(Some(row.job_id))
+            ..ledger::all_calls_filter(Some(row.job_id))
         };
         let mut calls = Vec::new();
         if row.draft {
@@ -60,10 +60,10 @@ impl Effects {
     }
 
     /// Returns the summary's lines about the effects.
-    pub fn fields(&self, job_id: JobId, call: &Call) -> Fields {
-        let mut fields = Fields::default();
+    pub fn fields(&self, job_id: JobId, call: &CliInvocation) -> LabelledLines {
+        let mut fields = LabelledLines::default();
         if self.draft {
-            let writes = words::counted(self.counts.drafted, "write");
+            let writes = display::counted(self.counts.drafted, "write");
             fields.add(
                 "draft",
                 [match self.counts.drafted {
@@ -71,13 +71,13 @@ impl Effects {
                     _ => format!("no write was executed: {writes} only recorded"),
                 }],
             );
-            fields.add("", self.calls.iter().flat_map(drafted));
+            fields.add("", self.calls.iter().flat_map(drafted_call_lines));
             return fields;
         }
-        fields.add("effects", (!self.is_empty()).then(|| counted(self.counts)));
+        fields.add("effects", (!self.is_empty()).then(|| format_counts(self.counts)));
         for view in &self.calls {
             let is_waiting = view.row.state == CallState::Waiting;
-            let arguments = exact::preview(&view.arguments, ARGUMENTS_CHARS_MAX);
+            let arguments = escape::preview(&view.arguments, ARGUMENTS_CHARS_MAX);
             let label = if is_waiting { "waiting" } else { "in doubt" };
             let commands = view::call::answers(&view.row, call).into_iter();
             fields.add(label, [format!("{} {arguments}", view.row.tool)]);
@@ -87,7 +87,7 @@ impl Effects {
         let more = self.counts.waiting.saturating_sub(WAITING_MAX as u64);
         if more > 0 {
             let list = call.command(&format!("approval list --job {job_id}"));
-            fields.add("waiting", [format!("{} more: {list}", words::count(more))]);
+            fields.add("waiting", [format!("{} more: {list}", display::count(more))]);
             let all = call.command(&format!("approval approve-all --job {job_id} --tool TOOL"));
             fields.add("", [format!("to answer them together: {all}")]);
         }
@@ -96,20 +96,20 @@ impl Effects {
 }
 
 /// Formats a call of a draft, with its full arguments and the policy decision.
-fn drafted(view: &CallView) -> [String; 2] {
+fn drafted_call_lines(view: &CallView) -> [String; 2] {
     let row = &view.row;
     let note = match row.state {
         CallState::Drafted => String::new(),
-        CallState::Denied if !row.detail.is_empty() => format!(": {}", exact::line(&row.detail)),
+        CallState::Denied if !row.detail.is_empty() => format!(": {}", escape::line(&row.detail)),
         state => format!(" ({state})"),
     };
     [
-        format!("{} {}", row.tool, exact::compact(&view.arguments)),
+        format!("{} {}", row.tool, escape::compact(&view.arguments)),
         format!("  policy: {}{note}", view::call::decision(row)),
     ]
 }
 
-fn counted(counts: CallCounts) -> String {
+fn format_counts(counts: CallCounts) -> String {
     let parts = [
         (counts.done, "done"),
         (counts.compensated, "undone"),
@@ -117,7 +117,7 @@ fn counted(counts: CallCounts) -> String {
         (counts.in_doubt, "in doubt"),
     ];
     let parts = parts.into_iter().filter(|(count, _)| *count > 0);
-    let parts = parts.map(|(count, state)| format!("{} {state}", words::count(count)));
+    let parts = parts.map(|(count, state)| format!("{} {state}", display::count(count)));
     parts.collect::<Vec<_>>().join(", ")
 }
 

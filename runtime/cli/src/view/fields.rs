@@ -2,9 +2,9 @@
 
 /// Lines with a label each; continuation lines have an empty one.
 #[derive(Debug, Default)]
-pub struct Fields(Vec<(&'static str, String)>);
+pub struct LabelledLines(Vec<(&'static str, String)>);
 
-impl Fields {
+impl LabelledLines {
     /// Adds a label with its lines. Does nothing if there are no lines.
     pub fn add(&mut self, label: &'static str, lines: impl IntoIterator<Item = String>) {
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
@@ -17,3 +17,7 @@ impl Fields {
         lines.map(move |(label, line)| format!("  {label:<width$} {line}"))
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::LabelledLines as Fields;

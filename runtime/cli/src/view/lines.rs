@@ -6,16 +6,16 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use serde_json::{Value, json};
 
-use crate::console::{Console, Failure};
-use crate::view::exact;
-use crate::view::progress::{Note, TaskEnd, Title};
-use crate::words;
+use crate::console::{CommandFailure, Console};
+use crate::display;
+use crate::view::escape;
+use crate::view::progress::{ProgressNote, TaskEnd, Title};
 
 /// The maximum length of a detail in a line.
 const DETAIL_CHARS_MAX: usize = 200;
 
 /// Prints each event of a frame as one JSON object.
-pub fn events(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
+pub fn events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure> {
     for event in &frame.events {
         let value = serde_json::to_value(event).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         // The journal wraps the fields in an object keyed by the event's kind. Here the kind is a field of its own.
@@ -31,34 +31,36 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
             "seq": frame.seq,
             "at": frame.at,
             "event": event.kind(),
-            "fields": super::older_names::with(fields),
+            "fields": super::legacy_fields::with_legacy_fields(fields),
         }))?;
     }
     Ok(())
 }
 
 /// Formats a note as a line.
-pub(super) fn line(note: &Note) -> String {
+pub(super) fn line(note: &ProgressNote) -> String {
     match note {
-        Note::Submitted(Title { job_id, name, model }) if model.is_empty() => {
+        ProgressNote::Submitted(Title { job_id, name, model }) if model.is_empty() => {
             format!("{job_id} `{name}` started")
         }
-        Note::Submitted(Title { job_id, name, model }) => format!("{job_id} `{name}` started with {model}"),
-        Note::Resumed { job_id, epoch } => format!("{job_id} resumed, epoch {epoch}"),
-        Note::Planned { nodes, author } => plan_line(nodes, author),
-        Note::PlanRefused { reasons } => format!("plan rejected: {}", reasons.join("; ")),
-        Note::Expanded { node, items } => format!("{node}: {}", words::counted(*items, "item")),
-        Note::Skipped { node, detail } => format!("{node}: skipped ({detail})"),
-        Note::Replanned { nodes, reason } => {
-            let reason = words::shortened(reason, DETAIL_CHARS_MAX);
+        ProgressNote::Submitted(Title { job_id, name, model }) => {
+            format!("{job_id} `{name}` started with {model}")
+        }
+        ProgressNote::Resumed { job_id, epoch } => format!("{job_id} resumed, epoch {epoch}"),
+        ProgressNote::Planned { nodes, author } => plan_line(nodes, author),
+        ProgressNote::PlanRefused { reasons } => format!("plan rejected: {}", reasons.join("; ")),
+        ProgressNote::Expanded { node, items } => format!("{node}: {}", display::counted(*items, "item")),
+        ProgressNote::Skipped { node, detail } => format!("{node}: skipped ({detail})"),
+        ProgressNote::Replanned { nodes, reason } => {
+            let reason = display::shortened(reason, DETAIL_CHARS_MAX);
             let new = if nodes.is_empty() { "" } else { "; new: " };
             format!("plan changed: {reason}{new}{}", nodes.join(", "))
         }
-        Note::Invalidated { task, because } => {
-            let because = words::shortened(because, DETAIL_CHARS_MAX);
+        ProgressNote::Invalidated { task, because } => {
+            let because = display::shortened(because, DETAIL_CHARS_MAX);
             format!("{task}: invalidated, running again ({because})")
         }
-        Note::Rejected {
+        ProgressNote::Rejected {
             task,
             reasons,
             is_last,
@@ -71,7 +73,7 @@ pub(super) fn line(note: &Note) -> String {
             };
             format!("{task}: {what} ({})", reasons.join(", "))
         }
-        Note::Escalated { task, from, reason } => {
+        ProgressNote::Escalated { task, from, reason } => {
             let what = if *reason == ReasonCode::Stalled {
                 format!("{from} stalled")
             } else {
@@ -79,44 +81,47 @@ pub(super) fn line(note: &Note) -> String {
             };
             format!("{task}: {what}, escalating to a larger model")
         }
-        Note::Retried { task, detail, reason } => {
+        ProgressNote::Retried { task, detail, reason } => {
             let what = match reason {
                 None => "restarting",
                 Some(_) => "stalled, restarting",
             };
-            format!("{task}: {what} ({})", words::shortened(detail, DETAIL_CHARS_MAX))
+            format!(
+                "{task}: {what} ({})",
+                display::shortened(detail, DETAIL_CHARS_MAX)
+            )
         }
-        Note::Asked {
+        ProgressNote::Asked {
             task,
             question,
             about,
         } => {
-            let short = |text: &str| words::shortened(text, DETAIL_CHARS_MAX);
+            let short = |text: &str| display::shortened(text, DETAIL_CHARS_MAX);
             let about = about
                 .iter()
                 .map(|(node, output)| format!("; {node}: {}", short(output)));
             let about = about.collect::<Vec<_>>().concat();
-            exact::line(&format!("{task}: asks: {}{about}", short(question)))
+            escape::line(&format!("{task}: asks: {}{about}", short(question)))
         }
-        Note::Answered { task, answer, by } => {
+        ProgressNote::Answered { task, answer, by } => {
             let by = by.as_deref().unwrap_or("the plan's default, after the timeout");
             format!(
                 "{task}: answered: {} (by {by})",
-                words::shortened(answer, DETAIL_CHARS_MAX)
+                display::shortened(answer, DETAIL_CHARS_MAX)
             )
         }
-        Note::Call { task, text, .. } => format!("{task}: {text}"),
-        Note::Compensating => "undoing the job's writes, the latest first".to_owned(),
-        Note::Table(text) => format!("table: {text}"),
-        Note::Rows(rows, spent) => format!(
+        ProgressNote::Call { task, text, .. } => format!("{task}: {text}"),
+        ProgressNote::Compensating => "undoing the job's writes, the latest first".to_owned(),
+        ProgressNote::Table(text) => format!("table: {text}"),
+        ProgressNote::Rows(rows, spent) => format!(
             "rows: {}/{}, {} failed, {}",
             rows.ended(),
             rows.total.unwrap_or(0),
             rows.failed,
-            words::cost(spent)
+            display::cost(spent)
         ),
-        Note::TaskEnded(end) => task_ended(end),
-        Note::Exhausted(dimension) => format!("budget: {dimension} limit reached"),
+        ProgressNote::TaskEnded(end) => task_ended(end),
+        ProgressNote::Exhausted(dimension) => format!("budget: {dimension} limit reached"),
     }
 }
 
@@ -137,10 +142,10 @@ fn task_ended(end: &TaskEnd) -> String {
     if end.reused {
         parts.push(", reused".to_owned());
     } else if end.status == TaskStatus::Succeeded && !end.spent.is_zero() {
-        parts.push(format!(", {}", words::cost(&end.spent)));
+        parts.push(format!(", {}", display::cost(&end.spent)));
     }
     if !end.detail.is_empty() {
-        parts.push(format!(": {}", words::shortened(&end.detail, DETAIL_CHARS_MAX)));
+        parts.push(format!(": {}", display::shortened(&end.detail, DETAIL_CHARS_MAX)));
     }
     parts.concat()
 }

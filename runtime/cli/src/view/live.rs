@@ -8,9 +8,9 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::model::ModelDelta;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::display;
 use crate::view::lines;
-use crate::view::progress::{NodeProgress, Note, Progress};
-use crate::words;
+use crate::view::progress::{NodeProgress, ProgressNote, ProgressTracker};
 
 /// The maximum number of bars. The footer counts the remaining nodes of a larger plan.
 const BARS_MAX: usize = 12;
@@ -22,71 +22,75 @@ const TICK: Duration = Duration::from_millis(200);
 const NAME_CHARS_MAX: usize = 20;
 
 /// The progress bars of one job.
-pub(super) struct Live {
+pub(super) struct JobProgressBars {
     bars: MultiProgress,
-    head: ProgressBar,
+    header: ProgressBar,
     nodes: Vec<ProgressBar>,
-    foot: ProgressBar,
+    footer: ProgressBar,
 }
 
-impl Live {
+impl JobProgressBars {
     /// Draws the header and the footer.
     pub(super) fn new(bars: MultiProgress) -> Self {
-        let head = bars.add(ProgressBar::new_spinner().with_style(style("{spinner} {wide_msg} {elapsed}")));
-        head.enable_steady_tick(TICK);
-        let foot = bars.add(ProgressBar::new_spinner().with_style(style("  {wide_msg}")));
+        let header = bars.add(ProgressBar::new_spinner().with_style(style("{spinner} {wide_msg} {elapsed}")));
+        header.enable_steady_tick(TICK);
+        let footer = bars.add(ProgressBar::new_spinner().with_style(style("  {wide_msg}")));
         Self {
             bars,
-            head,
+            header,
             nodes: Vec::new(),
-            foot,
+            footer,
         }
     }
 
     /// Shows `text` in the header until the job is known.
-    pub(super) fn prelude(&self, text: &'static str) {
-        self.head.set_message(text);
+    pub(super) fn set_initial_message(&self, text: &'static str) {
+        self.header.set_message(text);
     }
 
     /// Updates the bars, and prints important notes above them.
-    pub(super) fn show(&mut self, progress: &Progress, notes: &[Note]) {
-        if notes
-            .iter()
-            .any(|note| matches!(note, Note::Planned { .. } | Note::Replanned { .. }))
-        {
-            self.plan(progress);
+    pub(super) fn show(&mut self, progress: &ProgressTracker, notes: &[ProgressNote]) {
+        if notes.iter().any(|note| {
+            matches!(
+                note,
+                ProgressNote::Planned { .. } | ProgressNote::Replanned { .. }
+            )
+        }) {
+            self.rebuild_bars(progress);
         }
         for note in notes {
-            if is_news(note) {
-                self.say(&lines::line(note));
+            if is_noteworthy(note) {
+                self.println(&lines::line(note));
             }
         }
-        self.head_line(progress);
+        self.update_header(progress);
         self.update(progress);
     }
 
     /// Updates the bars with events from before this run, without printing their notes.
-    pub(super) fn past(&mut self, progress: &Progress, notes: &[Note]) {
-        if notes
-            .iter()
-            .any(|note| matches!(note, Note::Planned { .. } | Note::Replanned { .. }))
-        {
-            self.plan(progress);
+    pub(super) fn replay(&mut self, progress: &ProgressTracker, notes: &[ProgressNote]) {
+        if notes.iter().any(|note| {
+            matches!(
+                note,
+                ProgressNote::Planned { .. } | ProgressNote::Replanned { .. }
+            )
+        }) {
+            self.rebuild_bars(progress);
         }
-        self.head_line(progress);
+        self.update_header(progress);
         self.update(progress);
         self.nodes.iter().for_each(ProgressBar::reset_eta);
     }
 
-    fn head_line(&self, progress: &Progress) {
+    fn update_header(&self, progress: &ProgressTracker) {
         if let Some(title) = progress.title() {
-            self.head
+            self.header
                 .set_message(format!("{}  {}  {}", title.name, title.job_id, title.model));
         }
     }
 
     /// Creates a bar for each plan node, replacing the existing ones.
-    pub(super) fn plan(&mut self, progress: &Progress) {
+    pub(super) fn rebuild_bars(&mut self, progress: &ProgressTracker) {
         for bar in self.nodes.drain(..) {
             bar.finish_and_clear();
         }
@@ -98,24 +102,24 @@ impl Live {
             // Hidden until it joins the others, because a standalone bar would draw over them.
             let bar = ProgressBar::with_draw_target(node.total, ProgressDrawTarget::hidden())
                 .with_style(style(template).progress_chars("=> "))
-                .with_prefix(words::shortened(&node.id, NAME_CHARS_MAX));
-            self.nodes.push(self.bars.insert_before(&self.foot, bar));
+                .with_prefix(display::shortened(&node.id, NAME_CHARS_MAX));
+            self.nodes.push(self.bars.insert_before(&self.footer, bar));
         }
     }
 
-    fn update(&self, progress: &Progress) {
+    fn update(&self, progress: &ProgressTracker) {
         let nodes = progress.nodes();
         for (bar, node) in self.nodes.iter().zip(&nodes) {
             bar.set_length(node.total.unwrap_or(0));
             bar.set_position(node.ended());
-            bar.set_message(beside(node));
+            bar.set_message(bar_message(node));
         }
         let mut foot = vec![match progress.rows() {
-            Some(_) => words::cost(&progress.spent()),
+            Some(_) => display::cost(&progress.spent()),
             None => format!(
                 "{} running, {}",
                 progress.running(),
-                words::cost(&progress.spent())
+                display::cost(&progress.spent())
             ),
         }];
         let calls = progress.calls();
@@ -123,27 +127,27 @@ impl Live {
             (calls.waiting, "waiting for approval"),
             (calls.in_doubt, "in doubt"),
         ] {
-            foot.extend((count > 0).then(|| format!("{} {state}", words::count(count))));
+            foot.extend((count > 0).then(|| format!("{} {state}", display::count(count))));
         }
         let saved = progress.saved();
         if !saved.is_zero() && progress.rows().is_none() {
-            foot.push(format!("reuse saved {}", words::cost(&saved)));
+            foot.push(format!("reuse saved {}", display::cost(&saved)));
         }
         if nodes.len() > BARS_MAX {
             let more = (nodes.len() - BARS_MAX) as u64;
-            foot.push(format!("{} more", words::counted(more, "node")));
+            foot.push(format!("{} more", display::counted(more, "node")));
         }
-        self.foot.set_message(foot.join("; "));
+        self.footer.set_message(foot.join("; "));
     }
 
     /// Ticks the footer while a response streams, and prints a line for each retry.
-    pub(super) fn delta(&self, progress: &Progress, task_id: TaskId, delta: &ModelDelta) {
+    pub(super) fn show_delta(&self, progress: &ProgressTracker, task_id: TaskId, delta: &ModelDelta) {
         match delta {
-            ModelDelta::Text(_) | ModelDelta::Relayed(_) => self.foot.tick(),
+            ModelDelta::Text(_) | ModelDelta::Relayed(_) => self.footer.tick(),
             ModelDelta::Retry { attempt, wait } => {
-                let wait = words::time(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
+                let wait = display::time(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
                 let task = progress.name_of(task_id);
-                self.say(&format!(
+                self.println(&format!(
                     "{task}: model call attempt {attempt} failed, retrying in {wait}"
                 ));
             }
@@ -151,21 +155,21 @@ impl Live {
     }
 
     /// Prints a line above the bars.
-    pub(super) fn say(&self, text: &str) {
+    pub(super) fn println(&self, text: &str) {
         // A closed standard error must not affect the job.
-        let _ = self.bars.println(words::harmless(text));
+        let _ = self.bars.println(display::sanitize_text(text));
     }
 
     /// Removes the bars, so that only the summary remains.
     pub(super) fn close(self) {
         // The header's ticker would redraw it.
-        self.head.disable_steady_tick();
+        self.header.disable_steady_tick();
         let _ = self.bars.clear();
     }
 }
 
 /// Returns the text next to a node's bar, with the counts and details that the bar cannot show.
-fn beside(node: &NodeProgress) -> String {
+fn bar_message(node: &NodeProgress) -> String {
     let mut parts = Vec::new();
     for (number, word) in [
         (node.running, "running"),
@@ -173,7 +177,7 @@ fn beside(node: &NodeProgress) -> String {
         (node.failed, "failed"),
     ] {
         if number > 0 {
-            parts.push(format!("{} {word}", words::count(number)));
+            parts.push(format!("{} {word}", display::count(number)));
         }
     }
     parts.extend_from_slice(&node.details);
@@ -181,27 +185,27 @@ fn beside(node: &NodeProgress) -> String {
 }
 
 /// Whether a note needs its own line in addition to the bars.
-fn is_news(note: &Note) -> bool {
+fn is_noteworthy(note: &ProgressNote) -> bool {
     match note {
-        Note::TaskEnded(end) => end.status != TaskStatus::Succeeded,
-        Note::Call { state, .. } => !matches!(state, CallState::Done | CallState::Drafted),
-        Note::Compensating
-        | Note::Table(_)
-        | Note::PlanRefused { .. }
-        | Note::Replanned { .. }
-        | Note::Invalidated { .. }
-        | Note::Rejected { .. }
-        | Note::Escalated { .. }
-        | Note::Retried { .. }
-        | Note::Asked { .. }
-        | Note::Answered { .. }
-        | Note::Exhausted(_) => true,
-        Note::Submitted(_)
-        | Note::Rows(..)
-        | Note::Resumed { .. }
-        | Note::Planned { .. }
-        | Note::Expanded { .. }
-        | Note::Skipped { .. } => false,
+        ProgressNote::TaskEnded(end) => end.status != TaskStatus::Succeeded,
+        ProgressNote::Call { state, .. } => !matches!(state, CallState::Done | CallState::Drafted),
+        ProgressNote::Compensating
+        | ProgressNote::Table(_)
+        | ProgressNote::PlanRefused { .. }
+        | ProgressNote::Replanned { .. }
+        | ProgressNote::Invalidated { .. }
+        | ProgressNote::Rejected { .. }
+        | ProgressNote::Escalated { .. }
+        | ProgressNote::Retried { .. }
+        | ProgressNote::Asked { .. }
+        | ProgressNote::Answered { .. }
+        | ProgressNote::Exhausted(_) => true,
+        ProgressNote::Submitted(_)
+        | ProgressNote::Rows(..)
+        | ProgressNote::Resumed { .. }
+        | ProgressNote::Planned { .. }
+        | ProgressNote::Expanded { .. }
+        | ProgressNote::Skipped { .. } => false,
     }
 }
 

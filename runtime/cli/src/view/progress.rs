@@ -8,25 +8,25 @@ use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::call::{CallCounts, CallState, Verdict};
-use anthill_contracts::job::event::{Frame, JobEvent, Wording};
+use anthill_contracts::job::call::{ApprovalVerdict, CallCounts, CallState};
+use anthill_contracts::job::event::{Frame, JobEvent, RenderedQuestion};
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::rows::ROWS_NODE;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, NodeState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::trouble::Trouble;
 
-use crate::view::trouble::ASSIGNMENT_CHARS_MAX;
-use crate::view::{self, exact};
-use crate::{bundles, words};
+use crate::view::failures::ASSIGNMENT_CHARS_MAX;
+use crate::view::{self, escape};
+use crate::{bundles, display};
 
 /// The maximum length of a call's detail in a line, in characters.
 const DETAIL_CHARS: usize = 200;
 
 /// The progress of a job, folded from its frames.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ProgressTracker {
     last_seq: u64,
     /// `None` until the first frame.
     state: Option<JobState>,
@@ -59,7 +59,7 @@ pub struct NodeProgress {
 }
 
 impl NodeProgress {
-    fn of(node: &PlanNode, state: &NodeState) -> Self {
+    fn new(node: &PlanNode, state: &NodeState) -> Self {
         Self {
             id: node.id.clone(),
             total: state
@@ -77,16 +77,17 @@ impl NodeProgress {
         let task = &job.tasks[&task_id];
         let assignment = job.node_of(task_id).and_then(|(_, node)| node.assignment());
         self.details
-            .extend(assignment.map(|text| words::shortened(&text, ASSIGNMENT_CHARS_MAX)));
+            .extend(assignment.map(|text| display::shortened(&text, ASSIGNMENT_CHARS_MAX)));
         self.details
-            .extend((task.spent.usd_micro > 0).then(|| words::money(task.spent.usd_micro)));
+            .extend((task.spent.usd_micro > 0).then(|| display::money(task.spent.usd_micro)));
         self.details
-            .extend((task.attempt > 1).then(|| words::counted(u64::from(task.attempt - 1), "restart")));
+            .extend((task.attempt > 1).then(|| display::counted(u64::from(task.attempt - 1), "restart")));
         if let Some(child) = job.children.of.get(&task_id) {
             self.total = Some(1 + child.usage.subtasks.0);
             self.succeeded += child.usage.subtasks.1;
-            self.details
-                .extend((!child.node.is_empty()).then(|| format!("on {}", words::name(&child.node))));
+            self.details.extend(
+                (!child.node.is_empty()).then(|| format!("on {}", display::sanitize_line(&child.node))),
+            );
         }
     }
 
@@ -102,7 +103,7 @@ impl NodeProgress {
 
 /// An event that is worth a line of progress output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Note {
+pub enum ProgressNote {
     /// The job was durably recorded.
     Submitted(Title),
     /// A new lead resumed the job.
@@ -212,7 +213,7 @@ pub struct TaskEnd {
     pub model: Option<ModelName>,
 }
 
-impl Progress {
+impl ProgressTracker {
     /// Returns the sequence number of the last applied frame.
     pub const fn last_seq(&self) -> u64 {
         self.last_seq
@@ -225,7 +226,7 @@ impl Progress {
         Some(Title {
             job_id: state.job_id,
             name: spec.name.clone(),
-            model: models(spec),
+            model: models_label(spec),
         })
     }
 
@@ -255,7 +256,7 @@ impl Progress {
         nodes
             .into_iter()
             .map(|(depth, (_, (node, tasks)))| {
-                let mut progress = NodeProgress::of(node, tasks);
+                let mut progress = NodeProgress::new(node, tasks);
                 if depth > 0 {
                     progress.id = branch(depth) + node.role.as_ref().unwrap_or(&node.id);
                     progress.add_subtask(state, tasks.tasks[0]);
@@ -306,11 +307,11 @@ impl Progress {
     pub fn name_of(&self, task_id: TaskId) -> String {
         self.state
             .as_ref()
-            .map_or_else(|| "plan".to_owned(), |state| name_of(state, task_id))
+            .map_or_else(|| "plan".to_owned(), |state| task_display_name(state, task_id))
     }
 
     /// Applies a frame and returns its notes.
-    pub fn apply(&mut self, frame: &Frame) -> Vec<Note> {
+    pub fn apply(&mut self, frame: &Frame) -> Vec<ProgressNote> {
         self.last_seq = frame.seq;
         let before = self.rows().map_or(0, |rows| rows.twentieths());
         let state = self
@@ -324,82 +325,86 @@ impl Progress {
                 | JobEvent::TaskFailed { task_id, .. }
                 | JobEvent::TaskCancelled { task_id, .. } => changed
                     .first()
-                    .and_then(|_| end_of(state, *task_id))
-                    .map(Note::TaskEnded),
-                event => note_of(state, event, &frame.events[place + 1..]),
+                    .and_then(|_| task_end(state, *task_id))
+                    .map(ProgressNote::TaskEnded),
+                event => event_note(state, event, &frame.events[place + 1..]),
             }
         });
-        let mut notes: Vec<Note> = notes.collect();
+        let mut notes: Vec<ProgressNote> = notes.collect();
         if let Some(rows) = self.rows() {
             notes.retain(|note| match note {
-                Note::TaskEnded(end) => {
-                    end.status == TaskStatus::Failed && rows.failed <= Trouble::NAMED_MAX as u64
+                ProgressNote::TaskEnded(end) => {
+                    end.status == TaskStatus::Failed && rows.failed <= FailureSummary::NAMED_MAX as u64
                 }
-                Note::Call { state, .. } => matches!(state, CallState::Waiting | CallState::InDoubt),
-                Note::Expanded { .. }
-                | Note::Rejected { .. }
-                | Note::Escalated { .. }
-                | Note::Replanned { .. } => false,
+                ProgressNote::Call { state, .. } => matches!(state, CallState::Waiting | CallState::InDoubt),
+                ProgressNote::Expanded { .. }
+                | ProgressNote::Rejected { .. }
+                | ProgressNote::Escalated { .. }
+                | ProgressNote::Replanned { .. } => false,
                 _ => true,
             });
             notes.extend(
                 frame
                     .spec()
                     .and_then(|spec| spec.table())
-                    .map(|table| Note::Table(super::rows::description(table))),
+                    .map(|table| ProgressNote::Table(super::rows::description(table))),
             );
-            notes.extend((rows.twentieths() > before).then(|| Note::Rows(rows, self.spent())));
+            notes.extend((rows.twentieths() > before).then(|| ProgressNote::Rows(rows, self.spent())));
         }
         notes
     }
 }
 
 /// Returns the note, if any, for an event that does not end a task. `next` holds the later events of the same frame.
-fn note_of(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<Note> {
+fn event_note(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<ProgressNote> {
     let note = match event {
-        JobEvent::JobSubmitted { spec } => Note::Submitted(Title {
+        JobEvent::JobSubmitted { spec } => ProgressNote::Submitted(Title {
             job_id: state.job_id,
             name: spec.name.clone(),
-            model: models(spec),
+            model: models_label(spec),
         }),
-        JobEvent::LeadChanged { epoch, .. } if *epoch > 1 => Note::Resumed {
+        JobEvent::LeadChanged { epoch, .. } if *epoch > 1 => ProgressNote::Resumed {
             job_id: state.job_id,
             epoch: *epoch,
         },
-        JobEvent::PlanProposed { plan, author } => Note::Planned {
-            nodes: in_running_order(plan),
+        JobEvent::PlanProposed { plan, author } => ProgressNote::Planned {
+            nodes: in_dependency_order(plan),
             author: author.clone(),
         },
-        JobEvent::PlanRefused { reasons, .. } => Note::PlanRefused {
+        JobEvent::PlanRefused { reasons, .. } => ProgressNote::PlanRefused {
             reasons: reasons.clone(),
         },
-        JobEvent::NodeExpanded { node, items } | JobEvent::NodeGrown { node, items } => Note::Expanded {
-            node: node.clone(),
-            items: items.len() as u64,
-        },
-        JobEvent::BudgetExhausted { dimension, .. } => Note::Exhausted(*dimension),
-        JobEvent::NodeSkipped { node, detail } => Note::Skipped {
+        JobEvent::NodeExpanded { node, items } | JobEvent::NodeGrown { node, items } => {
+            ProgressNote::Expanded {
+                node: node.clone(),
+                items: items.len() as u64,
+            }
+        }
+        JobEvent::BudgetExhausted { dimension, .. } => ProgressNote::Exhausted(*dimension),
+        JobEvent::NodeSkipped { node, detail } => ProgressNote::Skipped {
             node: node.clone(),
             detail: detail.clone(),
         },
         JobEvent::PlanPatched { patch, .. } if patch.add.iter().any(|node| node.is_relay()) => return None,
-        JobEvent::PlanPatched { patch, reason, .. } => Note::Replanned {
+        JobEvent::PlanPatched { patch, reason, .. } => ProgressNote::Replanned {
             nodes: patch.add.iter().map(|node| node.id.clone()).collect(),
             reason: reason.clone(),
         },
-        JobEvent::ArtifactReviewed { task_id, review } if kinds(review) == [ReasonCode::Invalidated] => {
-            Note::Invalidated {
-                task: name_of(state, *task_id),
+        JobEvent::ArtifactReviewed { task_id, review }
+            if violation_reasons(review) == [ReasonCode::Invalidated] =>
+        {
+            ProgressNote::Invalidated {
+                task: task_display_name(state, *task_id),
                 because: review.violations[0].detail.clone(),
             }
         }
-        JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => Note::Rejected {
-            task: name_of(state, *task_id),
-            reasons: kinds(review),
+        JobEvent::ArtifactReviewed { task_id, review } if !review.accepted() => ProgressNote::Rejected {
+            task: task_display_name(state, *task_id),
+            reasons: violation_reasons(review),
             is_last: next.iter().any(|next| gives_up(next, *task_id)),
         },
-        JobEvent::TaskEscalated { task_id, escalation } => Note::Escalated {
-            task: name_of(state, *task_id),
+        JobEvent::TaskEscalated { task_id, escalation } => ProgressNote::Escalated {
+            task: task_display_name(state, *task_id),
             from: escalation.from.clone(),
             reason: escalation.reason,
         },
@@ -408,24 +413,30 @@ fn note_of(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<Note
             detail,
             reason,
             ..
-        } => Note::Retried {
-            task: name_of(state, *task_id),
+        } => ProgressNote::Retried {
+            task: task_display_name(state, *task_id),
             detail: detail.clone(),
             reason: *reason,
         },
-        JobEvent::QuestionAsked { task_id, wording, .. } => asked(state, *task_id, wording.as_deref())?,
-        JobEvent::QuestionAnswered { task_id, text, by } => Note::Answered {
-            task: name_of(state, *task_id),
+        JobEvent::QuestionAsked { task_id, wording, .. } => {
+            question_note(state, *task_id, wording.as_deref())?
+        }
+        JobEvent::QuestionAnswered { task_id, text, by } => ProgressNote::Answered {
+            task: task_display_name(state, *task_id),
             answer: text.clone(),
             by: by.clone(),
         },
-        JobEvent::CompensationStarted { .. } => Note::Compensating,
+        JobEvent::CompensationStarted { .. } => ProgressNote::Compensating,
         _ => return call_note(state, event),
     };
     Some(note)
 }
 
-fn asked(state: &JobState, task_id: TaskId, wording: Option<&Wording>) -> Option<Note> {
+fn question_note(
+    state: &JobState,
+    task_id: TaskId,
+    wording: Option<&RenderedQuestion>,
+) -> Option<ProgressNote> {
     let (question, about) = match wording {
         Some(wording) => (wording.text.clone(), wording.about.clone()),
         None => (
@@ -433,8 +444,8 @@ fn asked(state: &JobState, task_id: TaskId, wording: Option<&Wording>) -> Option
             BTreeMap::new(),
         ),
     };
-    let task = name_of(state, task_id);
-    Some(Note::Asked {
+    let task = task_display_name(state, task_id);
+    Some(ProgressNote::Asked {
         task,
         question,
         about,
@@ -442,7 +453,7 @@ fn asked(state: &JobState, task_id: TaskId, wording: Option<&Wording>) -> Option
 }
 
 /// Returns the note for an event of the effect ledger. An allowed call gets one only when it has an outcome.
-fn call_note(state: &JobState, event: &JobEvent) -> Option<Note> {
+fn call_note(state: &JobState, event: &JobEvent) -> Option<ProgressNote> {
     let (call_id, answer) = match event {
         JobEvent::CallDecided { call, .. } => (call.call_id, None),
         JobEvent::CallSettled { call_id, .. } | JobEvent::EffectReplayed { call_id, .. } => (*call_id, None),
@@ -452,22 +463,22 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<Note> {
         _ => return None,
     };
     let entry = state.calls.get(call_id)?;
-    let detail = match words::shortened(&entry.detail, DETAIL_CHARS) {
+    let detail = match display::shortened(&entry.detail, DETAIL_CHARS) {
         detail if detail.is_empty() => detail,
         detail => format!(" ({detail})"),
     };
     let what = match (answer, entry.state) {
-        (Some((by, Verdict::Approve)), _) => format!("approved by {by}"),
-        (Some((by, Verdict::Edit(_))), _) => format!("edited and approved by {by}"),
-        (Some((by, Verdict::Deny(_))), _) => format!("denied by {by}{detail}"),
+        (Some((by, ApprovalVerdict::Approve)), _) => format!("approved by {by}"),
+        (Some((by, ApprovalVerdict::Edit(_))), _) => format!("edited and approved by {by}"),
+        (Some((by, ApprovalVerdict::Deny(_))), _) => format!("denied by {by}{detail}"),
         (None, CallState::Allowed | CallState::Prepared) => return None,
         (None, CallState::Replayed) => "not repeated; the recorded outcome is returned".to_owned(),
         (None, state) => format!("{}{detail}", view::call::state(state)),
     };
-    Some(Note::Call {
-        task: name_of(state, entry.task_id),
+    Some(ProgressNote::Call {
+        task: task_display_name(state, entry.task_id),
         state: entry.state,
-        text: exact::line(&format!("`{}` {what}", entry.tool)),
+        text: escape::line(&format!("`{}` {what}", entry.tool)),
     })
 }
 
@@ -481,12 +492,12 @@ fn gives_up(event: &JobEvent, task: TaskId) -> bool {
 }
 
 /// Returns the outcome of a task that belongs to the plan.
-fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
+fn task_end(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     let task = state.tasks.get(&task_id)?;
     let (index, node) = state.node_of(task_id).filter(|(_, node)| !node.is_relay())?;
-    let node = NodeProgress::of(node, &state.nodes[index]);
+    let node = NodeProgress::new(node, &state.nodes[index]);
     Some(TaskEnd {
-        task: name_of(state, task_id),
+        task: task_display_name(state, task_id),
         position: (node.ended(), state.table().map_or(node.total, |_| Some(1))),
         status: task.status,
         reused: task.reused.is_some(),
@@ -500,7 +511,7 @@ fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     })
 }
 
-fn name_of(state: &JobState, task_id: TaskId) -> String {
+fn task_display_name(state: &JobState, task_id: TaskId) -> String {
     let Some((_, node)) = state.node_of(task_id) else {
         return if state.compensation.is_some() {
             "undo"
@@ -511,19 +522,19 @@ fn name_of(state: &JobState, task_id: TaskId) -> String {
     };
     let item = state.tasks.get(&task_id).and_then(|task| task.item.as_ref());
     match item {
-        Some(item) if state.table().is_some() => words::name(&item.label).into_owned(),
-        Some(item) => format!("{} {}", node.id, words::name(&item.label)),
-        None => super::trouble::label(node),
+        Some(item) if state.table().is_some() => display::sanitize_line(&item.label).into_owned(),
+        Some(item) => format!("{} {}", node.id, display::sanitize_line(&item.label)),
+        None => super::failures::label(node),
     }
 }
 
 /// Returns the job's model, or the models between which its workers are routed. The built-in model supports only the
 /// built-in bundle, so a job on another bundle that names no model is run by programs and gets an empty string.
-fn models(spec: &JobSpec) -> String {
+fn models_label(spec: &JobSpec) -> String {
     if spec.routing.is_on() {
-        return words::either(&spec.routing.models);
+        return display::either(&spec.routing.models);
     }
-    let own = bundles::own().bundle().name.as_str();
+    let own = bundles::default_bundle().bundle().name.as_str();
     let is_own = spec.bundle.as_ref().and_then(BundleRef::name) == Some(own);
     if is_own || spec.model != ModelName::default() {
         return spec.model.to_string();
@@ -532,7 +543,7 @@ fn models(spec: &JobSpec) -> String {
 }
 
 /// Returns the distinct reason codes of a review's violations.
-fn kinds(review: &Review) -> Vec<ReasonCode> {
+fn violation_reasons(review: &Review) -> Vec<ReasonCode> {
     let mut kinds: Vec<ReasonCode> = review
         .violations
         .iter()
@@ -544,7 +555,7 @@ fn kinds(review: &Review) -> Vec<ReasonCode> {
 }
 
 /// Returns the IDs of a plan's nodes, each after its dependencies.
-pub(crate) fn in_running_order(plan: &Plan) -> Vec<String> {
+pub(crate) fn in_dependency_order(plan: &Plan) -> Vec<String> {
     let mut left: Vec<_> = plan.iter().collect();
     let mut ordered = Vec::new();
     while !left.is_empty() {
@@ -555,6 +566,10 @@ pub(crate) fn in_running_order(plan: &Plan) -> Vec<String> {
     }
     ordered
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ProgressNote as Note, ProgressTracker as Progress};
 
 #[cfg(test)]
 mod tests;

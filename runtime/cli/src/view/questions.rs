@@ -7,9 +7,9 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::TaskRow;
 use serde::Serialize;
 
-use crate::call::Call;
-use crate::view::exact;
-use crate::words;
+use crate::display;
+use crate::invocation::CliInvocation;
+use crate::view::escape;
 
 /// An unanswered question of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -29,7 +29,7 @@ pub struct OpenQuestion {
 
 impl OpenQuestion {
     /// Returns the open questions of a job's tasks. Their commands use the invocation `call`.
-    pub fn of(tasks: &[TaskRow], (job_id, call): (JobId, &Call)) -> Vec<Self> {
+    pub fn of(tasks: &[TaskRow], (job_id, call): (JobId, &CliInvocation)) -> Vec<Self> {
         let open = tasks.iter().filter(|task| !task.status.is_terminal());
         let asked = open.filter_map(|task| Some((&task.node, task.question.as_deref()?)));
         let asked = asked.filter(|(_, question)| question.answer.is_none());
@@ -48,10 +48,12 @@ impl OpenQuestion {
     pub fn lines(&self) -> Vec<String> {
         let choices = match self.choices.as_slice() {
             [] => String::new(),
-            choices => format!(" ({})", words::either(choices)),
+            choices => format!(" ({})", display::either(choices)),
         };
-        let until = self.until.map(|until| format!("until {}", words::moment(until)));
-        let text = exact::line(self.text.trim());
+        let until = self
+            .until
+            .map(|until| format!("until {}", display::moment(until)));
+        let text = escape::line(self.text.trim());
         let question = format!("{}: {text}{choices}", self.node);
         let about = self.about.iter();
         let about = about.flat_map(|(node, output)| {
@@ -59,7 +61,7 @@ impl OpenQuestion {
             let lines = output
                 .trim_end()
                 .lines()
-                .map(|line| format!("| {}", exact::line(line)));
+                .map(|line| format!("| {}", escape::line(line)));
             std::iter::once(format!("about {node}:")).chain(lines)
         });
         std::iter::once(question).chain(about).chain(until).collect()

@@ -5,7 +5,7 @@ use anthill_contracts::job::rows::{RowResult, StoredTable};
 use anthill_contracts::job::task::TaskStatus;
 use serde::Serialize;
 
-use crate::words::{self, count, counted};
+use crate::display::{self, count, counted};
 
 /// The row counts of a job over a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -45,7 +45,9 @@ impl RowsSummary {
     pub(crate) fn project(&mut self, cost: Amount) {
         let ended = self.succeeded + self.failed + self.incomplete;
         self.projected = (self.rows < self.in_file && ended > 0).then(|| {
-            Amount::from_fn(|dimension| cost.of_models().get(dimension).saturating_mul(self.in_file) / ended)
+            Amount::from_fn(|dimension| {
+                cost.model_usage().get(dimension).saturating_mul(self.in_file) / ended
+            })
         });
     }
 
@@ -82,7 +84,7 @@ impl RowsSummary {
             format!(
                 "sample   all {} would cost about {}",
                 counted(self.in_file, "row"),
-                words::cost(&cost)
+                display::cost(&cost)
             )
         });
         score.into_iter().chain(projected)
@@ -95,7 +97,7 @@ pub(super) fn description(table: &StoredTable) -> String {
         .layout
         .shown
         .iter()
-        .map(|(name, _)| words::name(name))
+        .map(|(name, _)| display::sanitize_line(name))
         .collect();
     let warnings: String = table
         .layout
@@ -107,7 +109,7 @@ pub(super) fn description(table: &StoredTable) -> String {
     format!(
         "{}; the agent gets {}{}",
         counted(table.rows_in_file, "row"),
-        words::shortened(&names.join(", "), 200),
-        words::name(&warnings)
+        display::shortened(&names.join(", "), 200),
+        display::sanitize_line(&warnings)
     )
 }

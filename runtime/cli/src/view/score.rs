@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::signal::{Arm, TaskScore};
 use anthill_contracts::ports::store::{JobRow, JobScore, ScoreSum};
 use serde::Serialize;
 
-use crate::words;
+use crate::display;
 
 /// The minimum size of the control group for which a gain is reported.
 pub const CONTROLS_MIN: u64 = 5;
@@ -24,24 +24,24 @@ const CURVE_SCORES_MAX: usize = 12;
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Score {
     /// The source of the scores.
-    pub by: By,
+    pub by: ScoreSource,
     /// The mean over all scored tasks.
-    pub all: Mean,
+    pub all: MeanScore,
     /// The mean over the tasks that were shown knowledge.
-    pub with_knowledge: Option<Mean>,
+    pub with_knowledge: Option<MeanScore>,
     /// The mean over the tasks that were shown no knowledge, because they are in the control group or the job uses
     /// none.
-    pub without_knowledge: Option<Mean>,
+    pub without_knowledge: Option<MeanScore>,
     /// The gain from knowledge, if the control group is large enough.
     pub gain: Option<Interval>,
     /// The reason why `gain` is `None`.
-    pub gain_unknown: Option<Unknown>,
+    pub gain_unknown: Option<GainUnknownReason>,
 }
 
 /// The source of a score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum By {
+pub enum ScoreSource {
     /// Agreement with answers that are known in advance.
     Answers,
     /// The checks' measurements, such as the claims that hold up and their word overlap with the question.
@@ -51,7 +51,7 @@ pub enum By {
 /// The reason why the gain from knowledge is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Unknown {
+pub enum GainUnknownReason {
     /// The job uses no knowledge.
     NotUsed,
     /// Every task was shown knowledge.
@@ -62,7 +62,7 @@ pub enum Unknown {
 
 /// The mean score of a group of tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Mean {
+pub struct MeanScore {
     pub tasks: u64,
     #[serde(flatten)]
     pub score: Interval,
@@ -80,15 +80,19 @@ impl Score {
         let treated = mean(*with);
         let controls = mean(*control);
         let gain_unknown = match (with.tasks, control.tasks) {
-            (0, 0) => Some(Unknown::NotUsed),
-            (_, 0) => Some(Unknown::NoControls),
-            (0, _) | (_, ..CONTROLS_MIN) => Some(Unknown::FewControls),
+            (0, 0) => Some(GainUnknownReason::NotUsed),
+            (_, 0) => Some(GainUnknownReason::NoControls),
+            (0, _) | (_, ..CONTROLS_MIN) => Some(GainUnknownReason::FewControls),
             _ => None,
         };
         let pair = treated.zip(controls).filter(|_| gain_unknown.is_none());
         Self {
-            by: if sums.by_answers { By::Answers } else { By::Checks },
-            all: mean(plus(plus(*with, *control), *unaided)).unwrap_or(Mean {
+            by: if sums.by_answers {
+                ScoreSource::Answers
+            } else {
+                ScoreSource::Checks
+            },
+            all: mean(plus(plus(*with, *control), *unaided)).unwrap_or(MeanScore {
                 tasks: 0,
                 score: Interval::wilson(0.0, 0.0),
             }),
@@ -107,17 +111,17 @@ impl Score {
     /// Formats the score and the effect of knowledge as lines with a nine-column label.
     pub fn lines(&self) -> Vec<String> {
         let measure = match self.by {
-            By::Answers => "agreement with the known answers, from 0 to 1",
-            By::Checks => "rating by the bundle's checks, from 0 to 1 (see `anthill explain score`)",
+            ScoreSource::Answers => "agreement with the known answers, from 0 to 1",
+            ScoreSource::Checks => "rating by the bundle's checks, from 0 to 1 (see `anthill explain score`)",
         };
-        let first = format!("score    {}: {measure}", in_words(&self.all));
+        let first = format!("score    {}: {measure}", format_mean(&self.all));
         let second = match (&self.gain, &self.with_knowledge, &self.without_knowledge) {
             (Some(gain), Some(with), Some(without)) => {
                 return vec![
                     first,
-                    format!("         with knowledge {}", in_words(with)),
-                    format!("         without {}", in_words(without)),
-                    format!("         gain {}", signed(gain)),
+                    format!("         with knowledge {}", format_mean(with)),
+                    format!("         without {}", format_mean(without)),
+                    format!("         gain {}", format_gain(gain)),
                 ];
             }
             (_, _, without) => self.why_unknown(without.as_ref()),
@@ -125,14 +129,14 @@ impl Score {
         vec![first, format!("         without knowledge: {second}")]
     }
 
-    fn why_unknown(&self, without: Option<&Mean>) -> String {
+    fn why_unknown(&self, without: Option<&MeanScore>) -> String {
         match (self.gain_unknown, without) {
-            (Some(Unknown::FewControls), Some(mean)) => format!(
+            (Some(GainUnknownReason::FewControls), Some(mean)) => format!(
                 "{:.2} over {}, too few to compare (minimum {CONTROLS_MIN})",
                 mean.score.mean,
-                words::counted(mean.tasks, "task")
+                display::counted(mean.tasks, "task")
             ),
-            (Some(Unknown::NotUsed), _) => "same score, the job uses no knowledge".to_owned(),
+            (Some(GainUnknownReason::NotUsed), _) => "same score, the job uses no knowledge".to_owned(),
             _ => "not measured, the control group is empty".to_owned(),
         }
     }
@@ -177,18 +181,18 @@ pub fn of_task(score: &TaskScore) -> String {
     format!("{number:.2}{mark}")
 }
 
-fn in_words(mean: &Mean) -> String {
+fn format_mean(mean: &MeanScore) -> String {
     let Interval {
         mean: score,
         low,
         high,
     } = mean.score;
-    let tasks = words::counted(mean.tasks, "task");
+    let tasks = display::counted(mean.tasks, "task");
     format!("{score:.2} ({low:.2} to {high:.2}) over {tasks}")
 }
 
 /// Formats a difference with its sign and interval.
-fn signed(gain: &Interval) -> String {
+fn format_gain(gain: &Interval) -> String {
     format!(
         "{:+.2} (95% CI: {:+.2} to {:+.2})",
         gain.mean, gain.low, gain.high
@@ -202,13 +206,17 @@ const fn plus(one: ScoreSum, other: ScoreSum) -> ScoreSum {
     }
 }
 
-fn mean(sum: ScoreSum) -> Option<Mean> {
+fn mean(sum: ScoreSum) -> Option<MeanScore> {
     let tasks = sum.tasks as f64;
-    (sum.tasks > 0).then(|| Mean {
+    (sum.tasks > 0).then(|| MeanScore {
         tasks: sum.tasks,
         score: Interval::wilson(sum.sum_milli as f64 / 1000.0 / tasks, tasks),
     })
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{GainUnknownReason as Unknown, MeanScore as Mean, ScoreSource as By};
 
 #[cfg(test)]
 mod tests;

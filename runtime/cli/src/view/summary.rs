@@ -5,25 +5,25 @@ use std::path::PathBuf;
 
 use anthill_brief::brief::Brief;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::document::Skipped;
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::document::SkippedFile;
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde::Serialize;
 
 use super::rows::RowsSummary;
-use crate::call::Call;
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
+use crate::invocation::CliInvocation;
 use crate::view::effects::Effects;
-use crate::view::fields::Fields;
+use crate::view::failures;
+use crate::view::fields::LabelledLines;
 use crate::view::questions::OpenQuestion;
-use crate::view::score::{By, Score};
-use crate::view::trouble;
-use crate::{ledger, words};
+use crate::view::score::{Score, ScoreSource};
+use crate::{display, ledger};
 
 /// The maximum number of skipped or unused files listed in text output. The brief lists all of them.
 const FILES_SHOWN_MAX: usize = 10;
@@ -52,7 +52,7 @@ pub struct Summary {
     pub warnings: Vec<String>,
     /// The failed items and tool calls, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Box<Trouble>>,
+    pub trouble: Option<Box<FailureSummary>>,
     /// The cost that reuse saved.
     pub saved: Amount,
     /// `None` if no work was scored.
@@ -74,10 +74,10 @@ pub struct Summary {
     #[serde(skip)]
     pub(crate) lessons_line: Option<String>,
     #[serde(skip)]
-    pub(crate) task_labels: trouble::TaskLabels,
+    pub(crate) task_labels: failures::TaskLabels,
     /// The invocation to use in suggested commands.
     #[serde(skip)]
-    call: Call,
+    call: CliInvocation,
     /// The next command to suggest in text output.
     #[serde(skip)]
     next: String,
@@ -98,7 +98,7 @@ pub struct ResultSummary {
     /// Documents that were read but did not contribute to the answer.
     pub unused: Vec<String>,
     /// Files that were not read, with the reasons.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedFile>,
     /// Suggestions, present only if nothing was found.
     pub hints: Vec<&'static str>,
     #[serde(skip)]
@@ -110,7 +110,7 @@ pub struct ResultSummary {
 
 impl ResultSummary {
     /// Summarizes a result that is not a brief.
-    pub fn other(files: Vec<PathBuf>, skipped: Vec<Skipped>, status: JobStatus) -> Self {
+    pub fn other(files: Vec<PathBuf>, skipped: Vec<SkippedFile>, status: JobStatus) -> Self {
         Self {
             skipped,
             is_brief: false,
@@ -149,7 +149,7 @@ impl ResultSummary {
 }
 
 /// Returns the label for a job's status. A paused job that has a result with documents missing is labelled `partial`.
-pub const fn standing(status: JobStatus, reason: Option<ReasonCode>) -> &'static str {
+pub const fn status_label(status: JobStatus, reason: Option<ReasonCode>) -> &'static str {
     match (status, reason) {
         (JobStatus::Paused, Some(reason)) if reason.ends_partial() => "partial",
         _ => status.as_str(),
@@ -158,7 +158,7 @@ pub const fn standing(status: JobStatus, reason: Option<ReasonCode>) -> &'static
 
 impl Summary {
     /// Builds the summary from a job's row. Suggested commands use the invocation `call`.
-    pub fn new((row, call): (&JobRow, &Call), result: Option<ResultSummary>) -> Self {
+    pub fn new((row, call): (&JobRow, &CliInvocation), result: Option<ResultSummary>) -> Self {
         let exit = row.code().map_or(0, |code| code.exit);
         let look = if row.status.is_terminal() { "show" } else { "why" };
         Self {
@@ -186,7 +186,7 @@ impl Summary {
             effects: Effects::default(),
             lessons: None,
             lessons_line: None,
-            task_labels: trouble::TaskLabels::new(),
+            task_labels: failures::TaskLabels::new(),
             call: call.clone(),
             next: resume_command(row, call)
                 .unwrap_or_else(|| call.command(&format!("job {look} {}", row.job_id))),
@@ -195,30 +195,30 @@ impl Summary {
 
     /// Sets the job's open questions.
     #[must_use]
-    pub fn asking(self, questions: Vec<OpenQuestion>) -> Self {
+    pub fn with_questions(self, questions: Vec<OpenQuestion>) -> Self {
         Self { questions, ..self }
     }
 
     /// Prints the summary, as one JSON object or as lines of text.
-    pub fn print(&self, console: &mut Console) -> Result<(), Failure> {
+    pub fn print(&self, console: &mut Console) -> Result<(), CommandFailure> {
         if console.is_json() {
             return console.object(&serde_json::json!({ "summary": self }));
         }
-        console.line(self.head())?;
+        console.line(self.heading())?;
         if let Some(result) = &self.result {
             print_result(result, console)?;
         }
         let tasks = format!(
             "{} of {}",
-            words::count(self.tasks_succeeded),
-            words::counted(self.tasks, "task")
+            display::count(self.tasks_succeeded),
+            display::counted(self.tasks, "task")
         );
-        let time = words::time(self.elapsed_ms);
+        let time = display::time(self.elapsed_ms);
         console.line(format!(
             "  work     {tasks} done in {time}, {}",
-            words::amount(&self.spent)
+            display::amount(&self.spent)
         ))?;
-        for (head, line) in words::billing(&self.spent, &self.billing) {
+        for (head, line) in display::billing(&self.spent, &self.billing) {
             console.line(format!("  {head:<8} {line}"))?;
         }
         self.print_score(console)?;
@@ -226,10 +226,10 @@ impl Summary {
             console.line(format!("  lessons  {line}"))?;
         }
         if self.tasks_reused > 0 {
-            let reused = words::counted(self.tasks_reused, "task");
+            let reused = display::counted(self.tasks_reused, "task");
             let wall = match self.saved.wall_ms {
                 0 => String::new(),
-                milliseconds => format!(", {}", words::time(milliseconds)),
+                milliseconds => format!(", {}", display::time(milliseconds)),
             };
             let fresh = self
                 .result
@@ -238,15 +238,15 @@ impl Summary {
                 .map_or("", |_| "; `--fresh` runs them again");
             console.line(format!(
                 "  reused   {reused}, which saved {}{wall}{fresh}",
-                words::amount(&self.saved)
+                display::amount(&self.saved)
             ))?;
         }
-        trouble::print(self.trouble.as_deref(), &self.task_labels, 8, console)?;
+        failures::print(self.trouble.as_deref(), &self.task_labels, 8, console)?;
         for warning in &self.warnings {
-            console.line(format!("  warning  {}", words::name(warning)))?;
+            console.line(format!("  warning  {}", display::sanitize_line(warning)))?;
         }
         if let Some(detail) = &self.detail {
-            console.line(format!("  why      {}", words::shortened(detail, 400)))?;
+            console.line(format!("  why      {}", display::shortened(detail, 400)))?;
         }
         if !self.earlier.is_empty() {
             console.line("  earlier  these files remain from an earlier run:")?;
@@ -261,9 +261,9 @@ impl Summary {
 
     /// Prints the score, unless it is that of a brief's checks. They measure word overlap with the question, which is
     /// useful for comparing strategies but is low for many correct briefs.
-    fn print_score(&self, console: &mut Console) -> Result<(), Failure> {
+    fn print_score(&self, console: &mut Console) -> Result<(), CommandFailure> {
         let is_brief = self.result.as_ref().is_some_and(|result| result.is_brief);
-        let is_shown = |score: &&Score| score.by == By::Answers || !is_brief;
+        let is_shown = |score: &&Score| score.by == ScoreSource::Answers || !is_brief;
         let Some(score) = self.score.as_ref().filter(is_shown) else {
             return Ok(());
         };
@@ -281,10 +281,10 @@ impl Summary {
     }
 
     /// Returns the effects, the open questions and the next commands.
-    fn last_fields(&self) -> Fields {
+    fn last_fields(&self) -> LabelledLines {
         let mut fields = self.effects.fields(self.job_id, &self.call);
         for question in &self.questions {
-            let detail = words::shortened(self.detail.as_deref().unwrap_or_default(), 400);
+            let detail = display::shortened(self.detail.as_deref().unwrap_or_default(), 400);
             if !question.about.is_empty() || !detail.contains(&question.text) {
                 fields.add("asks", question.lines());
             }
@@ -297,11 +297,11 @@ impl Summary {
         fields
     }
 
-    fn head(&self) -> String {
+    fn heading(&self) -> String {
         let reason = self
             .reason
             .map_or_else(String::new, |reason| format!(" ({reason})"));
-        let standing = standing(self.status, self.reason);
+        let standing = status_label(self.status, self.reason);
         let has_failures = self.status == JobStatus::Succeeded && self.trouble.is_some();
         let failures = if has_failures { ", with failures" } else { "" };
         format!("{} `{}` {standing}{reason}{failures}", self.job_id, self.name)
@@ -310,10 +310,10 @@ impl Summary {
 
 /// Returns the command that resumes a job, if that would help. A job that waits for an answer, an operator or a budget
 /// shared by several jobs would only pause again.
-pub fn resume_command(row: &JobRow, call: &Call) -> Option<String> {
+pub fn resume_command(row: &JobRow, call: &CliInvocation) -> Option<String> {
     let is_held = matches!(
         row.obstacle.as_deref(),
-        Some(Obstacle::Hold(_) | Obstacle::Budget(_))
+        Some(Blocker::Hold(_) | Blocker::Budget(_))
     );
     if row.status.is_terminal()
         || row.reason == Some(ReasonCode::Unanswered)
@@ -329,9 +329,9 @@ pub fn resume_command(row: &JobRow, call: &Call) -> Option<String> {
     Some(call.command(&format!("job resume {}{budget}", row.job_id)))
 }
 
-fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Failure> {
+fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), CommandFailure> {
     let partial = if result.partial { "partial, " } else { "" };
-    console.line(format!("  result   {partial}{}", found(result)))?;
+    console.line(format!("  result   {partial}{}", describe_result(result)))?;
     for hint in &result.hints {
         console.line(format!("           {hint}"))?;
     }
@@ -341,17 +341,17 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Fai
     for line in result.rows.iter().flat_map(RowsSummary::lines) {
         console.line(format!("  {line}"))?;
     }
-    files("unused", "read, but not used", &result.unused, console)?;
+    print_file_list("unused", "read, but not used", &result.unused, console)?;
     let skipped: Vec<String> = result
         .skipped
         .iter()
-        .map(|file| format!("{} ({})", file.path, file.reason.words()))
+        .map(|file| format!("{} ({})", file.path, file.reason.description()))
         .collect();
-    files("skipped", "not read", &skipped, console)
+    print_file_list("skipped", "not read", &skipped, console)
 }
 
 /// Describes the result. A brief without claims only means that no passage was found, not that none exists.
-fn found(result: &ResultSummary) -> String {
+fn describe_result(result: &ResultSummary) -> String {
     if let Some(rows) = &result.rows {
         return rows.outcome();
     }
@@ -361,34 +361,53 @@ fn found(result: &ResultSummary) -> String {
     if result.claims == 0 {
         return "no passage was found that answers the question".to_owned();
     }
-    let claims = words::counted(result.claims, "claim");
-    let sections = words::counted(result.sections, "section");
-    let citations = words::counted(result.citations, "quotation");
+    let claims = display::counted(result.claims, "claim");
+    let sections = display::counted(result.sections, "section");
+    let citations = display::counted(result.citations, "quotation");
     format!("{claims} in {sections}, backed by {citations}")
 }
 
-fn files(word: &str, meaning: &str, names: &[String], console: &mut Console) -> Result<(), Failure> {
+fn print_file_list(
+    word: &str,
+    meaning: &str,
+    names: &[String],
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     if names.is_empty() {
         return Ok(());
     }
     console.line(format!(
         "  {word:8} {}, {meaning}:",
-        words::counted(names.len() as u64, "file")
+        display::counted(names.len() as u64, "file")
     ))?;
-    shown(names)
+    abbreviate_list(names)
         .iter()
         .try_for_each(|line| console.line(format!("           {line}")))
 }
 
 /// Returns the first names, followed by a count of the rest.
-fn shown(names: &[String]) -> Vec<String> {
+fn abbreviate_list(names: &[String]) -> Vec<String> {
     let first = names.iter().take(FILES_SHOWN_MAX);
-    let mut shown: Vec<String> = first.map(|name| words::name(name).into_owned()).collect();
+    let mut shown: Vec<String> = first
+        .map(|name| display::sanitize_line(name).into_owned())
+        .collect();
     if names.len() > FILES_SHOWN_MAX {
         let more = names.len() - FILES_SHOWN_MAX;
         shown.push(format!("and {more} more, see brief.json"));
     }
     shown
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::status_label as standing;
+
+#[doc(hidden)]
+impl Summary {
+    #[must_use]
+    pub fn asking(self, questions: Vec<OpenQuestion>) -> Self {
+        self.with_questions(questions)
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use anthill_contracts::job::budget::{Amount, Usd};
 use anthill_contracts::ports::store::{TaskRow, TierOutcome};
 use serde::Serialize;
 
-use crate::{tables, words};
+use crate::{display, tables};
 
 /// The totals of one model in one role and tier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,7 +28,7 @@ pub struct TierSummary {
 }
 
 /// Sums the work of the models that were chosen from a list for `tasks`, by role and tier.
-pub fn summed(tasks: &[TaskRow]) -> Vec<TierSummary> {
+pub fn summarize(tasks: &[TaskRow]) -> Vec<TierSummary> {
     let mut sums: BTreeMap<(&str, usize, &ModelName), TierSummary> = BTreeMap::new();
     for task in tasks {
         let role = task.role.as_deref().unwrap_or_default();
@@ -76,12 +76,16 @@ pub fn table(tiers: &[TierSummary]) -> comfy_table::Table {
             row.tasks.to_string(),
             row.attempts.to_string(),
             row.accepted.to_string(),
-            words::cost(&row.spent),
+            display::cost(&row.spent),
             per_result.map_or_else(|| "-".to_owned(), |usd| Usd(usd).to_string()),
         ]);
     }
     table
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::summarize as summed;
 
 #[cfg(test)]
 mod tests;

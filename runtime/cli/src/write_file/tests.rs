@@ -7,8 +7,8 @@ use std::thread;
 
 use super::*;
 
-fn write(path: &Path, content: &[u8]) -> Result<Written, UserError> {
-    crate::blocking::block_on(whole(path, content)).map_err(Failure::into_problem)
+fn write(path: &Path, content: &[u8]) -> Result<WriteDestination, UserError> {
+    crate::blocking::block_on(write_whole(path, content)).map_err(CommandFailure::into_problem)
 }
 
 fn folder() -> tempfile::TempDir {
@@ -43,7 +43,7 @@ fn a_file_is_replaced_whole_and_keeps_its_mode() {
     for kept in [0o640, 0o600, 0o664, 0o755] {
         fs::set_permissions(&path, Permissions::from_mode(kept)).expect("a mode");
         let before = fs::metadata(&path).expect("the file").ino();
-        assert_eq!(write(&path, b"new"), Ok(Written::ToFile));
+        assert_eq!(write(&path, b"new"), Ok(WriteDestination::ToFile));
         assert_eq!(fs::read(&path).expect("the file"), b"new");
         assert_eq!(mode(&path), kept);
         assert_ne!(
@@ -56,7 +56,7 @@ fn a_file_is_replaced_whole_and_keeps_its_mode() {
 }
 
 #[test]
-fn a_new_file_has_the_mode_of_one_that_a_shell_makes() {
+fn a_new_file_has_the_default_mode() {
     let folder = folder();
     let path = folder.path().join("file");
     let other = folder.path().join("other");
@@ -66,7 +66,7 @@ fn a_new_file_has_the_mode_of_one_that_a_shell_makes() {
 }
 
 #[test]
-fn a_group_that_is_lost_takes_its_rights_with_it() {
+fn losing_the_group_drops_its_permissions() {
     let cases = [
         (0o640, 0o600),
         (0o664, 0o644),
@@ -75,7 +75,7 @@ fn a_group_that_is_lost_takes_its_rights_with_it() {
         (0o4750, 0o700),
     ];
     for (mode, narrowed) in cases {
-        assert_eq!(without_group(mode), narrowed, "{mode:o}");
+        assert_eq!(restrict_group(mode), narrowed, "{mode:o}");
     }
 }
 
@@ -95,7 +95,7 @@ fn a_link_stays_and_its_target_is_replaced() {
 }
 
 #[test]
-fn a_link_that_leads_nowhere_makes_its_target() {
+fn writing_to_a_dangling_link_creates_its_target() {
     let folder = folder();
     let at = |name: &str| folder.path().join(name);
     symlink(at("target"), at("link")).expect("a link");
@@ -111,7 +111,7 @@ fn a_link_that_leads_nowhere_makes_its_target() {
 }
 
 #[test]
-fn what_cannot_be_a_file_is_refused_in_its_own_words() {
+fn unwritable_targets_get_specific_errors() {
     let folder = folder();
     let at = |name: &str| folder.path().join(name);
     symlink("b", at("a")).expect("a link");
@@ -146,7 +146,7 @@ fn a_device_is_written_through() {
 }
 
 #[test]
-fn a_socket_gets_all_of_it() {
+fn a_socket_receives_the_whole_content() {
     let folder = folder();
     let path = folder.path().join("socket");
     let content = vec![b'x'; 300_000];
@@ -165,7 +165,7 @@ fn a_socket_gets_all_of_it() {
 }
 
 #[test]
-fn an_open_file_is_written_behind_what_it_holds() {
+fn an_open_descriptor_is_appended_to() {
     let folder = folder();
     let path = folder.path().join("file");
     fs::write(&path, "begun ").expect("a file");
@@ -176,22 +176,25 @@ fn an_open_file_is_written_behind_what_it_holds() {
 }
 
 #[test]
-fn the_standard_streams_have_many_names() {
+fn aliases_of_standard_streams_are_recognized() {
     for name in ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"] {
-        assert!(matches!(place(Path::new(name)), Ok(Place::Output)), "{name}");
+        assert!(
+            matches!(resolve_target(Path::new(name)), Ok(WriteTarget::Stdout)),
+            "{name}"
+        );
     }
     let folder = folder();
     let link = folder.path().join("link");
     symlink("/dev/stderr", &link).expect("a link");
-    assert!(matches!(place(&link), Ok(Place::Errors)));
+    assert!(matches!(resolve_target(&link), Ok(WriteTarget::Stderr)));
     assert!(matches!(
-        place(&folder.path().join("-")),
-        Ok(Place::File(_, None))
+        resolve_target(&folder.path().join("-")),
+        Ok(WriteTarget::File(_, None))
     ));
 }
 
 #[test]
-fn a_chain_of_links_above_the_bound_is_refused() {
+fn an_overlong_symlink_chain_is_rejected() {
     let folder = folder();
     // The name says how many links lead to the file.
     let at = |links: u32| folder.path().join(links.to_string());
@@ -199,7 +202,7 @@ fn a_chain_of_links_above_the_bound_is_refused() {
     for links in 0..=LINKS_MAX {
         symlink(at(links), at(links + 1)).expect("a link");
     }
-    assert_eq!(write(&at(LINKS_MAX), b"new"), Ok(Written::ToFile));
+    assert_eq!(write(&at(LINKS_MAX), b"new"), Ok(WriteDestination::ToFile));
     write(&at(LINKS_MAX + 1), b"newer").expect_err("one link too many");
     assert_eq!(fs::read(at(0)).expect("the file"), b"new");
 }

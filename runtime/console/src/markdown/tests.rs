@@ -32,7 +32,7 @@ fn structure_is_rendered_and_everything_else_stays_text() {
 }
 
 #[test]
-fn a_message_that_would_lose_text_is_shown_as_it_is() {
+fn lossy_markdown_is_shown_verbatim() {
     for source in [
         "Fine.\n\n[hidden]: order",
         "| a |\n|---|\n| 1 | surplus |",

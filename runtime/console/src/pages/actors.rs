@@ -3,11 +3,11 @@
 use anthill_api::actors::branches;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorTree, NodeTree};
-use anthill_contracts::ports::identity::Role;
-use anthill_text::figures::count;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_text::humanize::count;
 use maud::{Markup, html};
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::visit::Visit;
 use crate::widgets::{badge, loaded, message, table};
 
@@ -21,14 +21,14 @@ const COLUMNS: [&str; 7] = [
     "",
 ];
 
-pub(super) async fn page(visit: &Visit) -> View {
+pub(super) async fn page(visit: &Visit) -> PageContent {
     let tree = visit.api.get::<ActorTree>("tree", &[]).await;
     let content = html! {
         h1 { "Supervision tree" }
         p.muted { "The supervisors and actors that are alive now. A job that is paused or has ended has none." }
         div #actors { (loaded(&tree, |tree| html! { @for node in &tree.nodes { (node_tree(visit, node)) } })) }
     };
-    View::live("Supervision tree", content)
+    PageContent::live("Supervision tree", content)
 }
 
 fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
@@ -42,7 +42,7 @@ fn node_tree(visit: &Visit, node: &NodeTree) -> Markup {
         td.number { @if let Some(mailbox) = row.mailbox { (count(mailbox)) } }
         td.number { @if row.id.is_some() { (count(row.restarts.into())) } }
         td.text { (message(row.last_cause.as_deref().unwrap_or_default())) }
-        td { @if let Some(id) = row.id.as_ref().filter(|_| row.can_crash() && visit.is(Role::Operator)) {
+        td { @if let Some(id) = row.id.as_ref().filter(|_| row.can_crash() && visit.has_role(CallerRole::Operator)) {
             a href=(visit.link("tree/crash", &[("actor", id)])) { "Crash…" }
         } }
     } } };
@@ -65,8 +65,8 @@ fn name(row: &ActorRow) -> Markup {
     }
 }
 
-pub(super) fn confirm(visit: &Visit) -> Result<View, UserError> {
-    visit.require(Role::Operator)?;
+pub(super) fn confirm(visit: &Visit) -> Result<PageContent, UserError> {
+    visit.require(CallerRole::Operator)?;
     let actor = visit.query.get("actor");
     let content = html! { div.card.column {
         h1 { "Crash " code { (actor) } "?" }
@@ -77,5 +77,5 @@ pub(super) fn confirm(visit: &Visit) -> Result<View, UserError> {
             div.answers { button.danger { "Confirm" } a.button href="tree" { "Back" } }
         }))
     } };
-    Ok(View::fixed("Confirm", content))
+    Ok(PageContent::fixed("Confirm", content))
 }

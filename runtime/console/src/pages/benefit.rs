@@ -1,7 +1,7 @@
 //! The benefit of knowledge: the gain over the control group and the added tokens, in total, by kind and over time.
 
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
-use anthill_text::figures::counted;
+use anthill_text::humanize::counted;
 use maud::{Markup, html};
 
 use super::chart::{self, Point};

@@ -6,12 +6,12 @@
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::{Dimension, Millis, Usd};
 use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::calls::{CallRow, CallView};
-use anthill_contracts::ports::identity::{Role, caller_id};
+use anthill_contracts::ports::identity::{CallerRole, caller_id};
 use anthill_contracts::ports::store::{JobRow, TaskRow};
-use anthill_text::exact;
+use anthill_text::escape;
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
@@ -19,7 +19,7 @@ use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{job_link, loaded, message, reasons, short_id, text, time};
 
-fn lacks(permission: &str) -> Markup {
+fn missing_permission(permission: &str) -> Markup {
     html! { p.muted { "Answering this requires " (permission) "." } }
 }
 
@@ -36,7 +36,7 @@ fn call(view: &CallView) -> (Markup, String) {
         rule,
         ..
     } = &view.row;
-    let arguments = exact::indented(&view.arguments).join("\n");
+    let arguments = escape::indented(&view.arguments).join("\n");
     let markup = html! {
         h3 { "Call of " code { (tool) } @if let Some(label) = label { " for " (label) } }
         p.muted {
@@ -49,7 +49,7 @@ fn call(view: &CallView) -> (Markup, String) {
         pre.whole { (arguments) }
         @if let Some(reason) = &view.reason {
             h4 { "The agent's reason " span.muted { "(unverified)" } }
-            blockquote { @for line in reason.lines() { (exact::line(line)) "\n" } }
+            blockquote { @for line in reason.lines() { (escape::line(line)) "\n" } }
         }
     };
     (markup, arguments)
@@ -92,12 +92,12 @@ pub(super) fn approval(visit: &Visit, view: &CallView) -> Markup {
                         button.danger { "Deny the call" }
                     })) }
                 }
-            } @else { (lacks("the permission approver")) }
+            } @else { (missing_permission("the permission approver")) }
         }
     }
 }
 
-pub(super) fn doubt(visit: &Visit, view: &CallView) -> Markup {
+pub(super) fn effect_in_doubt(visit: &Visit, view: &CallView) -> Markup {
     let findings = [
         ("done", "It took effect"),
         ("failed", "It had no effect: report a failure to the agent"),
@@ -107,7 +107,7 @@ pub(super) fn doubt(visit: &Visit, view: &CallView) -> Markup {
         article.card id={ (view.row.call_id) "-" (view.row.sends) } data-keep {
             (call(view).0)
             p { "Check in the target system whether this write happened. Its idempotency key is " code { (view.row.call_id) } "." }
-            @if visit.me.approver || visit.is(Role::Operator) {
+            @if visit.me.approver || visit.has_role(CallerRole::Operator) {
                 (visit.form(&format!("effects/{}/resolve", view.row.call_id), html! {
                     fieldset {
                         legend { "What happened?" }
@@ -117,7 +117,7 @@ pub(super) fn doubt(visit: &Visit, view: &CallView) -> Markup {
                     label { "Result for the agent, if it took effect" input name="result"; }
                     button.primary { "Resolve" }
                 }))
-            } @else { (lacks("the permission approver or the role operator")) }
+            } @else { (missing_permission("the permission approver or the role operator")) }
         }
     }
 }
@@ -139,7 +139,7 @@ pub(super) fn question(visit: &Visit, job: &JobRow, task: &TaskRow) -> Markup {
             blockquote { (question.text) }
             @for (node, output) in &question.about { h4 { "Output of " (node) } (text(output)) }
             @if let Some(until) = question.until { p.muted { "Answer by " (time(until)) } }
-            @if visit.is(Role::Developer) {
+            @if visit.has_role(CallerRole::Developer) {
                 (visit.form(&format!("jobs/{}/tasks/{}/answer", job.job_id, task.task_id), html! {
                     @if question.choices.is_empty() {
                         label { "Your answer" textarea name="text" rows="2" required {} }
@@ -148,21 +148,21 @@ pub(super) fn question(visit: &Visit, job: &JobRow, task: &TaskRow) -> Markup {
                         div.answers { @for choice in &question.choices { button name="text" value=(choice) { (choice) } } }
                     }
                 }))
-            } @else { (lacks("the role developer")) }
+            } @else { (missing_permission("the role developer")) }
         }
     }
 }
 
 /// Renders a job that a budget or a fault has stopped.
-pub(super) fn stopped(visit: &Visit, job: &JobRow, why: &Result<Why, UserError>) -> Markup {
+pub(super) fn stopped_job(visit: &Visit, job: &JobRow, why: &Result<JobExplanation, UserError>) -> Markup {
     let resume = format!("jobs/{}/resume", job.job_id);
     html! {
         article.card id={ (job.job_id) "-" (job.epoch) } data-keep {
             (heading(job))
             (loaded(why, reasons))
-            @if visit.is(Role::Developer) { div.answers {
+            @if visit.has_role(CallerRole::Developer) { div.answers {
                 @match job.reason {
-                    Some(ReasonCode::BudgetExhausted(dimension)) => (visit.form(&resume, raise(job, dimension))),
+                    Some(ReasonCode::BudgetExhausted(dimension)) => (visit.form(&resume, raise_limit_fields(job, dimension))),
                     None | Some(ReasonCode::Held) => {},
                     Some(_) => (visit.form(&resume, html! { button.primary { "Resume" } })),
                 }
@@ -172,7 +172,7 @@ pub(super) fn stopped(visit: &Visit, job: &JobRow, why: &Result<Why, UserError>)
     }
 }
 
-fn raise(job: &JobRow, dimension: Dimension) -> Markup {
+fn raise_limit_fields(job: &JobRow, dimension: Dimension) -> Markup {
     let used = job.spent.get(dimension);
     let (used, example) = match dimension {
         Dimension::Usd => (Usd(used).to_string(), "such as 2.50"),

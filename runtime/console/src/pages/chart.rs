@@ -17,7 +17,7 @@ const HEIGHT: f64 = 150.0;
 /// The quantity that a chart shows.
 pub(super) struct Measure {
     title: &'static str,
-    write: fn(f64) -> String,
+    format: fn(f64) -> String,
 }
 
 /// The values of both groups in one period.
@@ -29,19 +29,19 @@ pub(super) struct Point {
 
 pub(super) const SCORE: Measure = Measure {
     title: "Score",
-    write: |value| format!("{:.0} %", value * 100.0),
+    format: |value| format!("{:.0} %", value * 100.0),
 };
 pub(super) const ADDED_TOKENS: Measure = Measure {
     title: "Added tokens per run",
-    write: |value| format!("{value:.0}"),
+    format: |value| format!("{value:.0}"),
 };
 const DOLLARS: Measure = Measure {
     title: "Cost per success",
-    write: |value| format!("${value:.*}", if value < 0.1 { 5 } else { 2 }),
+    format: |value| format!("${value:.*}", if value < 0.1 { 5 } else { 2 }),
 };
 const TOKENS: Measure = Measure {
     title: "Tokens per success",
-    write: |value| format!("{value:.0}"),
+    format: |value| format!("{value:.0}"),
 };
 
 /// Renders the cost per success in jobs, if any were scored.
@@ -67,7 +67,7 @@ pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
         td { (time(period.until)) }
         @for arm in [&period.treated, &period.control] {
             td.number { (arm.tasks) }
-            td.number { (cost(arm).map_or_else(|| "no data".to_owned(), measure.write)) }
+            td.number { (cost(arm).map_or_else(|| "no data".to_owned(), measure.format)) }
         }
     } } };
     html! { @if !periods.is_empty() { details {
@@ -105,12 +105,12 @@ pub(super) fn lines(periods: &[Point], measure: &Measure) -> Markup {
             @for value in [0.0, top / 2.0, top] {
                 @let y = point(0, value).1;
                 line x1=(LEFT) x2=(LEFT + WIDTH) y1=(y) y2=(y) {}
-                text x=(LEFT - 6.0) y=(y + 4.0) text-anchor="end" { ((measure.write)(value)) }
+                text x=(LEFT - 6.0) y=(y + 4.0) text-anchor="end" { ((measure.format)(value)) }
             }
             @for (class, values) in &series { g class=(class) {
                 @let points: Vec<_> = values.iter().enumerate().filter_map(|(index, value)| Some((point(index, (*value)?), (*value)?))).collect();
                 polyline points=(points.iter().map(|((x, y), _)| format!("{x:.1},{y:.1}")).collect::<Vec<_>>().join(" ")) {}
-                @for ((x, y), value) in &points { circle cx=(x) cy=(y) r="3.5" { title { ((measure.write)(*value)) } } }
+                @for ((x, y), value) in &points { circle cx=(x) cy=(y) r="3.5" { title { ((measure.format)(*value)) } } }
             } }
         }
         div.axis { @for period in periods.first().filter(|_| periods.len() > 1).into_iter().chain(periods.last()) { (time(period.at)) } }

@@ -9,11 +9,11 @@ use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::conversations::{
     ConversationEntry, ConversationEvent, ConversationRow, MessageSource,
 };
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use maud::{Markup, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, job_link, loaded, message, stats, table, tenant_field, text, time};
 
@@ -37,7 +37,7 @@ fn approval_links(visit: &Visit, row: &ConversationRow, calls: &[CallView]) -> M
     } }
 }
 
-pub(super) async fn list(visit: &Visit) -> View {
+pub(super) async fn list(visit: &Visit) -> PageContent {
     let after = visit.query.get("after");
     let loading = async {
         let mut page: Page<ConversationRow> = visit
@@ -64,14 +64,14 @@ pub(super) async fn list(visit: &Visit) -> View {
             html! {
                 @if page.next.is_some() || !after.is_empty() { p.muted { "Only this page is sorted, so other pages can have newer conversations." } }
                 (table(&columns, rows, "No conversations yet. Start one with `anthill chat ROLE.md`."))
-                @if let Some(next) = &page.next { a.button href=(visit.changed("conversations", &[("after", next)])) { "More" } }
+                @if let Some(next) = &page.next { a.button href=(visit.link_with_query("conversations", &[("after", next)])) { "More" } }
             }
         }))
     };
-    View::live("Conversations", content)
+    PageContent::live("Conversations", content)
 }
 
-pub(super) async fn page(visit: &Visit) -> Result<View, UserError> {
+pub(super) async fn page(visit: &Visit) -> Result<PageContent, UserError> {
     let path = format!(
         "conversations/{}",
         utf8_percent_encode(visit.query.get("key"), NON_ALPHANUMERIC)
@@ -97,13 +97,13 @@ pub(super) async fn page(visit: &Visit) -> Result<View, UserError> {
             ("Cost of ended turns", cost(&row.spent)),
         ]))
         div #entries {
-            @if after > 0 { p { a.button href=(visit.changed(&visit.path, &[("until", &after.to_string())])) { "Earlier" } } }
+            @if after > 0 { p { a.button href=(visit.link_with_query(&visit.path, &[("until", &after.to_string())])) { "Earlier" } } }
             @for each in entries.rows.iter().filter(|each| each.seq <= last) { (entry(each)) }
-            @if last < row.seq { p { a.button href=(visit.changed(&visit.path, &[("until", "")])) { "Latest" } } }
+            @if last < row.seq { p { a.button href=(visit.link_with_query(&visit.path, &[("until", "")])) { "Latest" } } }
             @if !calls.is_empty() { p.banner #approvals { "This turn waits for: " (approval_links(visit, &row, &calls)) } }
             @for (name, reminder) in &row.reminders { p.muted { "Reminder " code { (name) } ", " (time(reminder.due)) ": " (reminder.text) } }
         }
-        @if visit.is(Role::Developer) {
+        @if visit.has_role(CallerRole::Developer) {
             div #compose .card {
                 (visit.form(&action("messages"), html! {
                     label { "Message, sent as the user" textarea name="text" rows="3" required {} }
@@ -124,7 +124,7 @@ pub(super) async fn page(visit: &Visit) -> Result<View, UserError> {
             }
         }
     };
-    Ok(View::live(row.key, content))
+    Ok(PageContent::live(row.key, content))
 }
 
 fn entry(entry: &ConversationEntry) -> Markup {

@@ -2,16 +2,16 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::budget::{Amount, Limits, Usd};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Usd};
 use anthill_contracts::ports::fleet::FleetNode;
-use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::inspection::{Activity, TriggerStatus, WebhookStatus};
-use anthill_contracts::ports::operations::{Degradation, Health, Hold, Scope, TenantRow};
-use anthill_text::figures::count;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::inspection::{DaemonActivity, TriggerStatus, WebhookStatus};
+use anthill_contracts::ports::operations::{DaemonHealth, Degradation, Hold, TenantRow, WorkScope};
+use anthill_text::humanize::count;
 use maud::{Markup, html};
 
 use super::switches;
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, loaded, message, section, sentence, table, time};
@@ -19,17 +19,17 @@ use crate::widgets::{badge, cost, empty, job_link, loaded, message, section, sen
 /// Maximum number of leases that are listed.
 const LEASES_MAX: usize = 25;
 
-pub(super) async fn page(visit: &Visit) -> View {
+pub(super) async fn page(visit: &Visit) -> PageContent {
     let api = &visit.api;
     let (health, holds, levels, nodes, tenants, activity) = tokio::join!(
-        api.get::<Health>("health", &[]),
+        api.get::<DaemonHealth>("health", &[]),
         api.rows::<Hold>("holds"),
         api.rows::<Degradation>("levels"),
         api.rows::<FleetNode>("nodes"),
         api.rows::<TenantRow>("tenants"),
-        api.get::<Activity>("activity", &[]),
+        api.get::<DaemonActivity>("activity", &[]),
     );
-    let switches = if visit.is(Role::Operator) {
+    let switches = if visit.has_role(CallerRole::Operator) {
         switches::forms(visit).await
     } else {
         html! {}
@@ -51,27 +51,27 @@ pub(super) async fn page(visit: &Visit) -> View {
             (section("Providers", loaded(&activity, providers)))
         }
         (section("Workers", loaded(&activity, workers)))
-        @if let Ok(Activity { triggers: Some(all), webhooks: Some(endpoints), .. }) = &activity {
+        @if let Ok(DaemonActivity { triggers: Some(all), webhooks: Some(endpoints), .. }) = &activity {
             (section("Triggers", triggers(all)))
             (section("Webhooks", webhooks(endpoints)))
         }
     };
-    View::live("Fleet", content)
+    PageContent::live("Fleet", content)
 }
 
 fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup {
-    let row = |scope: &Scope, tenant: Option<&TenantId>, what: Markup, (action, name): (&str, &str)| {
+    let row = |scope: &WorkScope, tenant: Option<&TenantId>, what: Markup, (action, name): (&str, &str)| {
         let tenant = tenant.map_or("", TenantId::as_str);
-        let least = if matches!(scope, Scope::Job(_)) {
-            Role::Developer
+        let least = if matches!(scope, WorkScope::Job(_)) {
+            CallerRole::Developer
         } else {
-            Role::Operator
+            CallerRole::Operator
         };
         html! { tr {
             td { code { (scope) } }
             td { (if tenant.is_empty() { "all" } else { tenant }) }
             td.main { (what) }
-            td { @if visit.is(least) && (visit.me.tenant.is_none() || !tenant.is_empty()) {
+            td { @if visit.has_role(least) && (visit.me.tenant.is_none() || !tenant.is_empty()) {
                 a href=(url(action, &[("scope", &scope.to_string()), ("tenant", tenant), ("level", "0")])) { (name) }
             } }
         } }
@@ -88,7 +88,7 @@ fn restrictions(visit: &Visit, holds: &[Hold], levels: &[Degradation]) -> Markup
 }
 
 fn budgets(tenants: &[TenantRow]) -> Markup {
-    let usage = |spent: &Amount, limits: &Limits| {
+    let usage = |spent: &Amount, limits: &BudgetLimits| {
         html! { td.number {
             (cost(spent))
             @let all = [(spent.usd_micro, limits.usd.map(|usd| (usd.0, Usd::to_string(&usd)))), (spent.tokens_in, limits.tokens_in.map(|most| (most, format!("{} in", count(most))))), (spent.tokens_out, limits.tokens_out.map(|most| (most, format!("{} out", count(most)))))];
@@ -135,7 +135,7 @@ fn members(nodes: &[FleetNode]) -> Markup {
     )
 }
 
-fn leases(activity: &Activity) -> Markup {
+fn leases(activity: &DaemonActivity) -> Markup {
     let rows = html! { @for lease in activity.leases.iter().take(LEASES_MAX) {
         tr { td { (job_link(lease.job_id)) } td { (lease.tenant) } td { (if lease.node.is_empty() { "this daemon" } else { &lease.node }) } }
     } };
@@ -145,7 +145,7 @@ fn leases(activity: &Activity) -> Markup {
     }
 }
 
-fn providers(activity: &Activity) -> Markup {
+fn providers(activity: &DaemonActivity) -> Markup {
     let rows = html! { @for provider in &activity.providers { tr {
         td { (provider.name) }
         td.text { @match provider.failing_since {
@@ -160,7 +160,7 @@ fn providers(activity: &Activity) -> Markup {
     )
 }
 
-fn workers(activity: &Activity) -> Markup {
+fn workers(activity: &DaemonActivity) -> Markup {
     let rows = html! { @for group in &activity.workers { tr {
         td { (group.role) } td { (group.tenant) } @for number in [group.polling, group.leased, group.queued] { td.number { (count(number)) } }
     } } };

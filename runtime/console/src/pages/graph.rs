@@ -1,6 +1,6 @@
 //! A plan drawn as a graph: each node in the column after its latest dependency.
 
-use anthill_api::tree::{NodeTotals, Tree};
+use anthill_api::tree::{JobTaskTree, NodeTotals};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_text::line::shortened;
@@ -26,7 +26,7 @@ fn edges(plan: &Plan) -> Vec<(usize, usize)> {
 }
 
 /// Returns the top left corner of each node.
-fn places(nodes: usize, edges: &[(usize, usize)]) -> Vec<(usize, usize)> {
+fn positions(nodes: usize, edges: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let mut columns = vec![0; nodes];
     for _ in 0..nodes {
         for (from, to) in edges {
@@ -49,9 +49,9 @@ fn places(nodes: usize, edges: &[(usize, usize)]) -> Vec<(usize, usize)> {
         .collect()
 }
 
-pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&Tree>) -> Markup {
+pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&JobTaskTree>) -> Markup {
     let edges = edges(plan);
-    let places = places(plan.nodes.len(), &edges);
+    let places = positions(plan.nodes.len(), &edges);
     let (right, bottom) = places
         .iter()
         .fold((0, 0), |(right, bottom), (x, y)| (right.max(*x), bottom.max(*y)));
@@ -65,7 +65,7 @@ pub(super) fn plan(visit: &Visit, plan: &Plan, tree: Option<&Tree>) -> Markup {
                 path d=(format!("M{x1} {y1}{detour}C{0} {y} {0} {y2} {x2} {y2}m-6 -4l6 4l-6 4", x2.saturating_sub(GAP_X / 2))) {}
             }
             @for (node, (x, y)) in plan.iter().zip(&places) {
-                a href={ (visit.changed(&visit.path, &[("node", &node.id), ("from", "")])) "#timeline" } transform={ "translate(" (x) " " (y) ")" } {
+                a href={ (visit.link_with_query(&visit.path, &[("node", &node.id), ("from", "")])) "#timeline" } transform={ "translate(" (x) " " (y) ")" } {
                     (shape(node, tree.and_then(|tree| tree.nodes.iter().find(|totals| totals.node == node.id))))
                 }
             }

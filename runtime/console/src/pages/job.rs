@@ -2,17 +2,17 @@
 
 use anthill_api::Page;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::colony::JobView;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use anthill_text::figures::counted;
+use anthill_text::humanize::counted;
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
 use super::{jobs, outputs, overview, transcript, verdict};
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{cost, empty, job_link, loaded, score, section, table, time};
@@ -25,7 +25,11 @@ const TABS: [(&str, &str); 4] = [
 ];
 
 /// Renders a page of a job; `None` if it has no such page.
-pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<Option<View>, UserError> {
+pub(super) async fn page(
+    visit: &Visit,
+    job_id: &str,
+    rest: &[&str],
+) -> Result<Option<PageContent>, UserError> {
     let job = visit
         .api
         .get::<JobView>(&format!("jobs/{job_id}"), &[])
@@ -45,7 +49,7 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
     let content = html! {
         div.heading #heading {
             h1 { (job.name) " " (jobs::status(&job)) }
-            @if visit.is(Role::Developer) && !job.status.is_terminal() { div.answers {
+            @if visit.has_role(CallerRole::Developer) && !job.status.is_terminal() { div.answers {
                 @if matches!(job.reason, Some(ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered)) {}
                 @else if job.status == JobStatus::Paused { (visit.form(&format!("jobs/{id}/resume"), html! { button { "Resume" } })) }
                 @else { a.button href=(url("fleet/pause", &[("scope", &format!("job:{id}"))])) { "Pause…" } }
@@ -67,7 +71,7 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
     };
     let is_live =
         !matches!(rest, ["citations" | "artifacts", _]) && (rest.is_empty() || !job.status.is_terminal());
-    Ok(Some(View {
+    Ok(Some(PageContent {
         title: job.name,
         content,
         is_live,
@@ -75,7 +79,7 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
 }
 
 async fn compare(visit: &Visit, job: &JobRow) -> Markup {
-    let api = visit.api.of_tenant(job.tenant.as_str());
+    let api = visit.api.for_tenant(job.tenant.as_str());
     let recent = api
         .get::<Page<JobView>>(
             "jobs",
@@ -111,7 +115,7 @@ async fn compare(visit: &Visit, job: &JobRow) -> Markup {
     }
 }
 
-fn comparison(comparison: &Comparison) -> Markup {
+fn comparison(comparison: &JobComparison) -> Markup {
     let jobs = html! { @for (name, job) in ["Other", "This"].into_iter().zip(&comparison.jobs) {
         tr { td { (name) " " (job_link(job.job_id)) } td { (jobs::status(job)) } td.number { (cost(&job.spent)) } td.number { (score(job.score.as_ref())) } }
     } };

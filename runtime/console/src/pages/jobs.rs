@@ -3,16 +3,16 @@
 use anthill_api::Page;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::ports::colony::{BundleRow, JobView};
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::services::{BundleRow, JobView};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use anthill_text::figures::{count, counted};
+use anthill_text::humanize::{count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
 use crate::actions::BULK_JOBS_MAX;
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::site::invalid;
 use crate::visit::Visit;
 use crate::widgets::{
@@ -34,7 +34,12 @@ fn midnight(date: &str, days: i64) -> Result<String, UserError> {
     Ok((start.as_millisecond() + days * 86_400_000).max(0).to_string())
 }
 
-async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Result<Page<JobView>, UserError> {
+async fn matching_jobs(
+    visit: &Visit,
+    state: &str,
+    before: &str,
+    limit: &str,
+) -> Result<Page<JobView>, UserError> {
     let search = visit.query.get("search");
     let bundle = visit.query.get("bundle");
     let wants_calls = bundle == CALL_BUNDLE || search.parse().is_ok_and(JobId::is_call);
@@ -59,17 +64,17 @@ async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Resu
         .await
 }
 
-pub(super) async fn list(visit: &Visit) -> View {
+pub(super) async fn list(visit: &Visit) -> PageContent {
     let query = &visit.query;
-    let page = matching(visit, query.get("state"), query.get("before"), "50").await;
+    let page = matching_jobs(visit, query.get("state"), query.get("before"), "50").await;
     let states = JobStatus::ALL.map(|state| (state.as_str(), state.as_str()));
     let is_filtered = query.0.values().any(|value| !value.is_empty());
     let content = html! {
         div.heading {
             h1 { "Jobs" }
-            @if visit.is(Role::Developer) { div.answers {
-                a.button href=(visit.changed("jobs/resume", &[("before", "")])) { "Resume matching…" }
-                a.button href=(visit.changed("jobs/cancel", &[("before", "")])) { "Cancel matching…" }
+            @if visit.has_role(CallerRole::Developer) { div.answers {
+                a.button href=(visit.link_with_query("jobs/resume", &[("before", "")])) { "Resume matching…" }
+                a.button href=(visit.link_with_query("jobs/cancel", &[("before", "")])) { "Cancel matching…" }
                 a.button.primary href=(visit.link("jobs/new", &[])) { "New job" }
             } }
         }
@@ -93,12 +98,12 @@ pub(super) async fn list(visit: &Visit) -> View {
                 (None, false) => "No jobs yet. Submit one with New job, or with `anthill run job.toml`.",
             }))
             nav.answers aria-label="Pages" {
-                @if !query.get("before").is_empty() { a.button href=(visit.changed("jobs", &[("before", "")])) { "Newest" } }
-                @if let Some(next) = &page.next { a.button href=(visit.changed("jobs", &[("before", next)])) { "Older" } }
+                @if !query.get("before").is_empty() { a.button href=(visit.link_with_query("jobs", &[("before", "")])) { "Newest" } }
+                @if let Some(next) = &page.next { a.button href=(visit.link_with_query("jobs", &[("before", next)])) { "Older" } }
             }
         })) }
     };
-    View::live("Jobs", content)
+    PageContent::live("Jobs", content)
 }
 
 fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &str) -> Markup {
@@ -132,7 +137,7 @@ pub(super) fn status(job: &JobRow) -> Markup {
 }
 
 /// Returns the jobs that an action applies to, and whether there may be more.
-async fn affected(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, bool), UserError> {
+async fn affected_jobs(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, bool), UserError> {
     if !visit.query.get("job").is_empty() {
         let job_id: JobId = visit.query.get("job").parse().map_err(invalid)?;
         let job: JobView = visit.api.get(&format!("jobs/{job_id}"), &[]).await?;
@@ -147,7 +152,7 @@ async fn affected(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, 
         .iter()
         .filter(|state| ["", state.as_str()].contains(&visit.query.get("state")))
     {
-        let page = matching(visit, state.as_str(), "", &BULK_JOBS_MAX.to_string()).await?;
+        let page = matching_jobs(visit, state.as_str(), "", &BULK_JOBS_MAX.to_string()).await?;
         jobs.extend(page.rows);
         has_more |= page.next.is_some() || jobs.len() > BULK_JOBS_MAX;
     }
@@ -155,7 +160,7 @@ async fn affected(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, 
     Ok((jobs, has_more))
 }
 
-pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<View, UserError> {
+pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<PageContent, UserError> {
     let (title, states, consequence, none): (_, &[_], _, _) = match verb {
         "cancel" => (
             "Cancel",
@@ -170,11 +175,11 @@ pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<View, UserError
             "No paused job matches.",
         ),
     };
-    let (jobs, has_more) = affected(visit, states).await?;
+    let (jobs, has_more) = affected_jobs(visit, states).await?;
     let title = format!("{title} {}", counted(jobs.len() as u64, "job"));
     let ids = jobs.iter().map(|job| job.row.job_id.to_string());
     let back = match visit.query.get("job") {
-        "" => visit.changed("jobs", &[]),
+        "" => visit.link_with_query("jobs", &[]),
         job_id => format!("jobs/{job_id}"),
     };
     let content = html! {
@@ -190,10 +195,10 @@ pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<View, UserError
             @if jobs.len() > PREVIEW_JOBS { p.muted { "And " (jobs.len() - PREVIEW_JOBS) " more." } }
         }
     };
-    Ok(View::fixed(title, content))
+    Ok(PageContent::fixed(title, content))
 }
 
-pub(super) async fn form(visit: &Visit) -> View {
+pub(super) async fn form(visit: &Visit) -> PageContent {
     let bundles = visit.api.rows::<BundleRow>("bundles").await.unwrap_or_default();
     let content = html! {
         h1 { "New job" }
@@ -229,5 +234,5 @@ pub(super) async fn form(visit: &Visit) -> View {
             button.primary { "Submit job" }
         }
     };
-    View::fixed("New job", content)
+    PageContent::fixed("New job", content)
 }

@@ -3,31 +3,33 @@
 use anthill_api::Page;
 use anthill_api::trend::Trend;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::knowledge::report::{KnowledgeStats, Life, Reach, Relative, SignalLife, SignalRow};
-use anthill_contracts::knowledge::signal::{Origin, SignalBody, SignalState};
+use anthill_contracts::knowledge::report::{
+    KnowledgeStats, RelatedSignal, RevocationImpact, SignalDetails, SignalHistory, SignalRow,
+};
+use anthill_contracts::knowledge::signal::{FactOrigin, SignalBody, SignalState};
 use anthill_contracts::ports::fleet::FleetNode;
-use anthill_contracts::ports::identity::Role;
-use anthill_text::figures::{count, counted};
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_text::humanize::{count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
 use super::benefit;
 use super::chart::{self, gain};
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::visit::Visit;
 use crate::widgets::{badge, job_link, loaded, section, select, short_id, stats, table, tenant_field, time};
 
 /// Maximum number of tasks that a confirmation page lists.
 const PREVIEW_TASKS: usize = 50;
 
-pub(super) fn wording(body: &SignalBody) -> String {
+pub(super) fn signal_text(body: &SignalBody) -> String {
     match body {
         SignalBody::Text { text } => text.clone(),
         SignalBody::Action { schema, args } => format!("{schema}: {args}"),
     }
 }
 
-pub(super) async fn list(visit: &Visit) -> View {
+pub(super) async fn list(visit: &Visit) -> PageContent {
     let api = &visit.api;
     let query = &visit.query;
     let filter = ["state", "scope", "from"].map(|name| (name, query.get(name)));
@@ -54,40 +56,40 @@ pub(super) async fn list(visit: &Visit) -> View {
             }
             (loaded(&page, |page| html! {
                 (table(&["Lesson", "State", "#Runs", "#Gain in points, 95 % interval"], lessons(visit, &page.rows), "No lesson matches. Jobs add lessons as their work is checked."))
-                @if let Some(next) = &page.next { a.button href=(visit.changed("knowledge", &[("from", next)])) { "Next" } }
+                @if let Some(next) = &page.next { a.button href=(visit.link_with_query("knowledge", &[("from", next)])) { "Next" } }
             }))
         }))
     };
-    View::live("Knowledge", content)
+    PageContent::live("Knowledge", content)
 }
 
 fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
     // List text lessons, which users and their agents wrote, before the strategies, most of which are built in.
     let (lessons, strategies): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.text().is_some());
     html! { @for row in lessons.into_iter().chain(strategies) { tr id=(row.signal) {
-        td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&wording(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
+        td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&signal_text(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
         td.number { (format!("{:.0}", row.runs)) }
         td.number { (gain((row.runs > 0.0 || row.gain.mean.abs() > 0.0005).then_some(&row.gain))) }
     } } }
 }
 
-async fn life(visit: &Visit, signal: &str) -> Result<Life, UserError> {
+async fn signal_history(visit: &Visit, signal: &str) -> Result<SignalHistory, UserError> {
     Ok(visit
         .api
-        .get::<SignalLife>(&format!("knowledge/signals/{signal}"), &[])
+        .get::<SignalDetails>(&format!("knowledge/signals/{signal}"), &[])
         .await?
         .life)
 }
 
-pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserError> {
-    let life = life(visit, signal).await?;
+pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<PageContent, UserError> {
+    let life = signal_history(visit, signal).await?;
     let nodes = visit.api.rows::<FleetNode>("nodes").await.unwrap_or_default();
-    let node = |origin: &Origin| match nodes
+    let node = |origin: &FactOrigin| match nodes
         .iter()
         .find(|node| u64::from_str_radix(&node.node, 16) == Ok(origin.node))
     {
-        _ if *origin == Origin::BUILTIN => "built in".to_owned(),
+        _ if *origin == FactOrigin::BUILTIN => "built in".to_owned(),
         Some(node) => node.name.clone(),
         None => format!("{:x}", origin.node),
     };
@@ -98,39 +100,39 @@ pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserErro
         td.number { (gain(Some(&row.gain))) }
         td.number { (gain(row.against_control.as_ref())) }
     } } };
-    let relatives = |title: &str, all: &[Relative]| {
+    let relatives = |title: &str, all: &[RelatedSignal]| {
         html! { div.card {
             h3 { (title) }
             @if all.is_empty() { p.muted { "None." } } @else { ul { @for relative in all { li {
-                a href=(visit.link(&format!("knowledge/{}", relative.signal), &[])) { @match &relative.body { Some(body) => (wording(body)), None => (short_id(relative.signal)) } }
+                a href=(visit.link(&format!("knowledge/{}", relative.signal), &[])) { @match &relative.body { Some(body) => (signal_text(body)), None => (short_id(relative.signal)) } }
             } } } }
         } }
     };
     let content = html! {
         div.heading {
             h1 { "Lesson " (badge(life.row.state.as_str())) }
-            @if visit.is(Role::Operator) && (visit.me.tenant.is_none() || life.author != Origin::BUILTIN) { a.button href=(visit.link(&format!("knowledge/{signal}/revoke"), &[])) { "Revoke…" } }
+            @if visit.has_role(CallerRole::Operator) && (visit.me.tenant.is_none() || life.author != FactOrigin::BUILTIN) { a.button href=(visit.link(&format!("knowledge/{signal}/revoke"), &[])) { "Revoke…" } }
         }
-        blockquote.goal { (wording(&life.row.body)) }
+        blockquote.goal { (signal_text(&life.row.body)) }
         p.muted { code.id { (life.row.signal) } " · scope " (life.row.scope) " · source " (life.row.source) @for reason in &life.reasons { " · " (reason) } }
         (stats(&[
             ("Gain in points, 95 % interval", gain((life.row.runs > 0.0 || life.row.gain.mean.abs() > 0.0005).then_some(&life.row.gain))),
             ("Against runs without it", gain(life.measured.as_ref())),
             ("Runs shown it", html! { (count(life.row.exposures)) }),
-            ("Born on node", html! { (node(&life.author)) @if life.author != Origin::BUILTIN { small.muted { (time(life.created)) } } @if let Some(job_id) = life.born_in { small { (job_link(job_id)) } } }),
+            ("Born on node", html! { (node(&life.author)) @if life.author != FactOrigin::BUILTIN { small.muted { (time(life.created)) } } @if let Some(job_id) = life.born_in { small { (job_link(job_id)) } } }),
         ]))
         (section("Where it was used", table(&["Nodes", "Scope", "#Runs", "#Gain", "#Against control"], evidence, "No run has reported an outcome with this lesson yet.")))
         (section("Lineage", html! { div.pair { (relatives("Derived from", &life.parents)) (relatives("Lessons derived from it", &life.children)) } }))
     };
-    Ok(View::live("Lesson", content))
+    Ok(PageContent::live("Lesson", content))
 }
 
-pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserError> {
-    let life = life(visit, signal).await?;
+pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<PageContent, UserError> {
+    let life = signal_history(visit, signal).await?;
     // A lesson may be in use in several tenants, so this query ignores the selected tenant.
-    let reach: Reach = visit
+    let reach: RevocationImpact = visit
         .api
-        .of_tenant("")
+        .for_tenant("")
         .get(&format!("knowledge/signals/{signal}/reach"), &[])
         .await?;
     let back = visit.link(&format!("knowledge/{signal}"), &[]);
@@ -142,7 +144,7 @@ pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserErr
     } } };
     let content = html! {
         h1 { "Revoke this lesson?" }
-        blockquote.goal { (wording(&life.row.body)) }
+        blockquote.goal { (signal_text(&life.row.body)) }
         p { "It and every lesson derived from it are taken out of use on all nodes. This cannot be undone. The work that it has influenced stays as it is:" }
         (stats(&[
             ("Lessons revoked", number(reach.revoked.len())),
@@ -162,5 +164,5 @@ pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserErr
         @if !reach.tasks.is_empty() { (section("Affected tasks", table(&["Job", "Task", "#Tool calls"], tasks, ""))) }
         @if reach.tasks.len() > PREVIEW_TASKS { p.muted { "And " (reach.tasks.len() - PREVIEW_TASKS) " more." } }
     };
-    Ok(View::fixed("Revoke", content))
+    Ok(PageContent::fixed("Revoke", content))
 }

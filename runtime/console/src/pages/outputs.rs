@@ -1,10 +1,10 @@
 //! The outputs of a job: its result, the sources of a brief's citations, and artifacts with their diffs.
 
 use anthill_api::Page;
-use anthill_contracts::job::document::Skipped;
+use anthill_contracts::job::document::SkippedFile;
 use anthill_contracts::ports::inspection::CitedSource;
 use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
-use anthill_text::figures::{count, counted};
+use anthill_text::humanize::{count, counted};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -16,20 +16,20 @@ use crate::widgets::{badge, empty, loaded, section, short_id, table, text, time}
 /// The parts of a brief that are shown.
 #[derive(Deserialize)]
 struct Brief {
-    sections: Vec<Section>,
+    sections: Vec<BriefSection>,
     citations: Vec<Citation>,
     #[serde(default)]
-    skipped: Vec<Skipped>,
+    skipped: Vec<SkippedFile>,
 }
 
 #[derive(Deserialize)]
-struct Section {
+struct BriefSection {
     title: String,
-    claims: Vec<Claim>,
+    claims: Vec<BriefClaim>,
 }
 
 #[derive(Deserialize)]
-struct Claim {
+struct BriefClaim {
     text: String,
     citations: Vec<u32>,
 }
@@ -77,7 +77,7 @@ fn brief(job: &JobRow, brief: &Brief) -> Markup {
     html! {
         @if !brief.skipped.is_empty() { details.banner open[brief.skipped.len() < 10] {
             summary { "Not read: " (counted(brief.skipped.len() as u64, "file")) }
-            ul { @for file in brief.skipped.iter().take(200) { li { (file.path) ": " (file.reason.words()) } } }
+            ul { @for file in brief.skipped.iter().take(200) { li { (file.path) ": " (file.reason.description()) } } }
         } }
         @if brief.sections.is_empty() { (empty("The documents do not answer the question.")) } @else {
             div.card.prose { @for part in &brief.sections {
@@ -141,7 +141,7 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
         } };
         html! {
             (table(&["Artifact", "Task", "Version", "Review", "#Bytes", "Posted"], rows, "No task has posted an artifact yet."))
-            @if let Some(next) = &page.next { a.button href=(visit.changed(&visit.path, &[("from", next)])) { "Next" } }
+            @if let Some(next) = &page.next { a.button href=(visit.link_with_query(&visit.path, &[("from", next)])) { "Next" } }
         }
     })
 }

@@ -1,12 +1,12 @@
 //! The overview of a job: why it is not moving, its tasks and steps, its plan, its timeline and its supervision tree.
 
-use anthill_api::tree::{PAGE_TASKS, Tree};
+use anthill_api::tree::{JobTaskTree, PAGE_TASKS};
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::explanation::JobExplanation;
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::trouble::Trouble;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
-use anthill_text::figures::{self, count, counted};
+use anthill_text::humanize::{self, count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
@@ -23,9 +23,9 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
     let query = &visit.query;
     let filter = ["only", "node", "from"].map(|name| (name, query.get(name)));
     let (why, plan, mut tree) = tokio::join!(
-        visit.api.get::<Why>(&why, &[]),
+        visit.api.get::<JobExplanation>(&why, &[]),
         visit.api.get::<Plan>(&plan, &[]),
-        visit.api.get::<Tree>(&tree, &filter)
+        visit.api.get::<JobTaskTree>(&tree, &filter)
     );
     if let (Ok(plan), Ok(tree)) = (&plan, &mut tree) {
         tree.nodes
@@ -50,7 +50,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             ("Tasks succeeded", html! { (count(job.tasks_succeeded)) " of " (count(job.tasks)) }),
             ("Cost", cost(&job.spent)),
             ("Score", score(job.score.as_ref())),
-            ("Elapsed", html! { (figures::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
+            ("Elapsed", html! { (humanize::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
         ]))
         @if let Some(trouble) = &job.trouble {
             (section("Failures", failures(job.job_id, trouble)))
@@ -63,7 +63,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             }
             @if job.output.is_some() { " " a.button href={ "jobs/" (job.job_id) "/result" } { "Open the result" } }
         } })))
-        @if job.tasks > 0 { (section("Tasks and steps", loaded(&transcript::first(visit, job).await, Markup::clone))) }
+        @if job.tasks > 0 { (section("Tasks and steps", loaded(&transcript::overview_tree(visit, job).await, Markup::clone))) }
         (section("Plan", loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
         (section("Timeline", loaded(&tree, |tree| timeline(visit, job, tree))))
         @if !delegates { (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree)))) }
@@ -72,7 +72,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
 }
 
 /// Renders each failure with a link to its task.
-fn failures(job_id: JobId, trouble: &Trouble) -> Markup {
+fn failures(job_id: JobId, trouble: &FailureSummary) -> Markup {
     let task_page = |task_id| format!("jobs/{job_id}/tasks/{task_id}");
     html! { div.problem {
         @for task in &trouble.tasks {
@@ -87,10 +87,10 @@ fn failures(job_id: JobId, trouble: &Trouble) -> Markup {
     } }
 }
 
-fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
+fn timeline(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
     let query = &visit.query;
     let span = job.updated_at.0.saturating_sub(job.submitted_at.0).max(1);
-    let link = |changes: &[(&str, &str)]| format!("{}#timeline", visit.changed(&visit.path, changes));
+    let link = |changes: &[(&str, &str)]| format!("{}#timeline", visit.link_with_query(&visit.path, changes));
     let from: u64 = query.get("from").parse().unwrap_or(0);
     let mut tasks: Vec<&TaskRow> = tree.tasks.iter().collect();
     tasks.sort_by_key(|task| (task.started_at.is_none(), task.started_at));
@@ -103,11 +103,11 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
                 @if task.attempt > 1 { " " small.muted { "attempt " (task.attempt) } } @if task.reused.is_some() { " " small.muted { "reused" } }
             }
             td.bar { @if let Some((start, length)) = times {
-                svg viewBox={ "0 0 " (SCALE) " 10" } preserveAspectRatio="none" role="img" aria-label={ "Started after " (figures::time(start)) } {
+                svg viewBox={ "0 0 " (SCALE) " 10" } preserveAspectRatio="none" role="img" aria-label={ "Started after " (humanize::time(start)) } {
                     rect class=(task.status) x=((start * SCALE / span).min(SCALE - 8)) width=((length * SCALE / span).max(8)) height="10" {}
                 }
             } }
-            td.number { @if let Some((_, length)) = times { (figures::time(length)) } }
+            td.number { @if let Some((_, length)) = times { (humanize::time(length)) } }
             td.number { (cost(&task.spent)) }
         }
     } };
@@ -127,7 +127,7 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
     }
 }
 
-fn supervision(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
+fn supervision(visit: &Visit, job: &JobRow, tree: &JobTaskTree) -> Markup {
     let restarts =
         |number: u64| html! { @if number > 0 { span.badge.warn { (counted(number, "restart")) } } };
     html! { div.card { ul.tree { li {
@@ -138,7 +138,7 @@ fn supervision(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
                 "Lead " small.muted { "epoch " (job.epoch) @if job.epoch > 1 { ": each resume, restart or takeover starts a new one" } }
                 ul { @for totals in &tree.nodes { li {
                     strong { (totals.node) } " " small.muted { (counted(totals.tasks, "task")) ", " (count(totals.running)) " running" } " "
-                    @if totals.restarts > 0 { a href={ (visit.changed(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
+                    @if totals.restarts > 0 { a href={ (visit.link_with_query(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
                 } } }
             } }
         } }

@@ -3,7 +3,7 @@
 use anthill_api::eval::RecordedJob;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 use maud::{Markup, html};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use crate::widgets::section;
 /// Renders the forms that apply to a job, or to one of its tasks.
 pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -> Markup {
     let id = job.job_id;
-    if !visit.is(Role::Developer)
+    if !visit.has_role(CallerRole::Developer)
         || job.status == JobStatus::Running
         || id.is_call()
         || id.is_child()

@@ -1,11 +1,13 @@
 //! Rollouts: the stage of each, both versions side by side, and the shadow report.
 
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::rollouts::{Evidence, Rollout, ShadowReport, Stage, Tally};
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::rollouts::{
+    RollbackEvidence, Rollout, RolloutStage, RolloutTally, ShadowReport,
+};
 use maud::{Markup, html};
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, empty, job_link, loaded, problem, sentence, table, time};
@@ -13,7 +15,7 @@ use crate::widgets::{badge, empty, job_link, loaded, problem, sentence, table, t
 /// Maximum number of differing pairs that are listed.
 const PAIRS_MAX: usize = 20;
 
-pub(super) async fn page(visit: &Visit) -> View {
+pub(super) async fn page(visit: &Visit) -> PageContent {
     let content = match visit.api.rows::<Rollout>("rollouts").await {
         Err(error) => problem(&error),
         Ok(rollouts) if rollouts.is_empty() => empty(
@@ -24,18 +26,18 @@ pub(super) async fn page(visit: &Visit) -> View {
             html! { @for rollout in &rollouts { (card(visit, rollout).await) } }
         }
     };
-    View::live("Rollouts", html! { h1 { "Rollouts" } (content) })
+    PageContent::live("Rollouts", html! { h1 { "Rollouts" } (content) })
 }
 
 async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
     let tenant = rollout.tenant.as_ref().map_or("", TenantId::as_str);
     let path = format!("bundles/{}/rollout", rollout.bundle);
-    let may_steer = visit.is(if tenant.is_empty() {
-        Role::Operator
+    let may_steer = visit.has_role(if tenant.is_empty() {
+        CallerRole::Operator
     } else {
-        Role::Developer
+        CallerRole::Developer
     });
-    let is_in_shadow = matches!(rollout.stages.get(rollout.stage), Some(Stage::Shadow(_)));
+    let is_in_shadow = matches!(rollout.stages.get(rollout.stage), Some(RolloutStage::Shadow(_)));
     let action = |verb: &str| url(&format!("{path}/{verb}"), &[("tenant", tenant)]);
     html! {
         section.card id={ "rollout-" (tenant) "-" (rollout.bundle) } {
@@ -45,14 +47,14 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
                 @if position > 0 { " → " }
                 @if position == rollout.stage { strong aria-current="step" { (stage) } } @else { span.muted { (stage) } }
             } }
-            p { (sentence(&rollout.standing())) "." }
+            p { (sentence(&rollout.status_message())) "." }
             @if !is_in_shadow {
                 (versions(rollout, [rollout.of_stable, rollout.of_candidate]))
-                p.muted { "Evidence against the candidate; " (Evidence::THRESHOLD) " triggers a rollback"
+                p.muted { "Evidence against the candidate; " (RollbackEvidence::THRESHOLD) " triggers a rollback"
                     @for evidence in &rollout.evidence { " · " (evidence.trigger.words()) " " (format!("{:.1}", evidence.value)) }
                 }
             } @else if may_steer {
-                (loaded(&visit.api.of_tenant(tenant).get(&format!("{path}/shadow"), &[]).await, |report| shadows(rollout, report)))
+                (loaded(&visit.api.for_tenant(tenant).get(&format!("{path}/shadow"), &[]).await, |report| shadows(rollout, report)))
             }
             @if may_steer && rollout.is_active() {
                 div.answers {
@@ -68,9 +70,9 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
     }
 }
 
-fn versions(rollout: &Rollout, tallies: [Tally; 2]) -> Markup {
+fn versions(rollout: &Rollout, tallies: [RolloutTally; 2]) -> Markup {
     let [stable, candidate] = tallies.map(|tally| tally.figures());
-    let rows = html! { @for (position, name) in Tally::FIGURES.iter().enumerate() {
+    let rows = html! { @for (position, name) in RolloutTally::FIGURES.iter().enumerate() {
         tr { td { (name) } td.number { (stable[position]) } td.number { (candidate[position]) } }
     } };
     table(

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::inspection::{BundleSpending, Spending};
-use anthill_text::figures::{count, counted};
+use anthill_contracts::ports::inspection::{BundleSpending, SpendingReport};
+use anthill_text::humanize::{count, counted};
 use maud::{Markup, html};
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::visit::Visit;
 use crate::widgets::{empty, loaded, section, select, stats, table, tenant_field};
 
@@ -49,12 +49,12 @@ impl CostSum {
         })
     }
 
-    fn in_words(self) -> String {
+    fn summary(self) -> String {
         format!("{}, {}", self.usd(), counted(self.tokens, "token"))
     }
 }
 
-pub(super) async fn page(visit: &Visit) -> View {
+pub(super) async fn page(visit: &Visit) -> PageContent {
     let days = match visit.query.get("days") {
         "7" => 7,
         "90" => 90,
@@ -74,10 +74,10 @@ pub(super) async fn page(visit: &Visit) -> View {
             a href="fleet#tenants" { "tenants' totals" } "."
         }
     };
-    View::fixed("Spending", content)
+    PageContent::fixed("Spending", content)
 }
 
-fn charts(visit: &Visit, spending: &Spending, days: u64) -> Markup {
+fn charts(visit: &Visit, spending: &SpendingReport, days: u64) -> Markup {
     let is_chosen = |filter: &str, name: &str| ["", name].contains(&visit.query.get(filter));
     let rows: Vec<_> = spending
         .rows
@@ -88,7 +88,7 @@ fn charts(visit: &Visit, spending: &Spending, days: u64) -> Markup {
     html! {
         @if spending.is_incomplete { p.banner { "These sums are too low: there are more jobs than this page can read." } }
         nav.chips aria-label="Filters" { @for filter in ["model", "bundle"] { @if !visit.query.get(filter).is_empty() {
-            a href=(visit.changed("spending", &[(filter, "")])) aria-current="true" title="Remove this filter" { (visit.query.get(filter)) " ×" }
+            a href=(visit.link_with_query("spending", &[(filter, "")])) aria-current="true" title="Remove this filter" { (visit.query.get(filter)) " ×" }
         } } }
         @if rows.is_empty() { (empty("No job has called a model in this period.")) } @else {
             (stats(&[("Cost", html! { (total.usd()) }), ("Tokens", html! { (count(total.tokens)) })]))
@@ -118,11 +118,11 @@ fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Mar
     let figures = html! { @for (day, sum) in sums.iter().rev() { tr { td { (day) } td.number { (sum.usd()) } td.number { (count(sum.tokens)) } } } };
     html! {
         figure.card {
-            figcaption.muted { "Highest: " (most.in_words()) }
+            figcaption.muted { "Highest: " (most.summary()) }
             svg.columns viewBox={ "0 0 " (days * 10) " 100" } preserveAspectRatio="none" role="img" aria-label="Spending by day; the figures are in the table below" {
                 @for index in 0..days { @if let Some(sum) = sums.get(&date_at(index)) {
                     @let height = sum.percent_of(most).max(1.0);
-                    rect x=(index * 10 + 1) y=(100.0 - height) width="8" height=(height) { title { (date_at(index)) ": " (sum.in_words()) } }
+                    rect x=(index * 10 + 1) y=(100.0 - height) width="8" height=(height) { title { (date_at(index)) ": " (sum.summary()) } }
                 } }
             }
             div.axis { span { (date_at(0)) } span { (date_at(days - 1)) } }
@@ -142,7 +142,7 @@ fn bars(
     let mut sums = Vec::from_iter(sums);
     sums.sort_by_key(|(_, sum)| Reverse(*sum));
     let rows = html! { @for (name, sum) in &sums { tr {
-        td.main { @if name.is_empty() { span.muted { (unnamed) } } @else { a href=(visit.changed("spending", &[(&heading.to_lowercase(), name)])) { (name) } } }
+        td.main { @if name.is_empty() { span.muted { (unnamed) } } @else { a href=(visit.link_with_query("spending", &[(&heading.to_lowercase(), name)])) { (name) } } }
         td.bar { svg.treated viewBox="0 0 100 10" preserveAspectRatio="none" aria-hidden="true" { rect width=(sum.percent_of(total)) height="10" {} } }
         td.number { (sum.usd()) }
         td.number { (count(sum.tokens)) }

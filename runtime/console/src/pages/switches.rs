@@ -1,21 +1,21 @@
 //! The operator's controls (pause, kill, draft and degrade) and their confirmation pages.
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::level::Level;
-use anthill_contracts::ports::operations::Scope;
+use anthill_contracts::job::degradation::DegradationLevel;
+use anthill_contracts::ports::operations::WorkScope;
 use maud::{Markup, html};
 
-use crate::layout::View;
+use crate::layout::PageContent;
 use crate::site::invalid;
 use crate::visit::Visit;
 use crate::widgets::{select, tenant_field};
 
 /// Renders the forms that lead to the confirmation pages.
 pub(super) async fn forms(visit: &Visit) -> Markup {
-    let levels = Level::ALL.map(|level| {
+    let levels = DegradationLevel::ALL.map(|level| {
         (
             u8::from(level).to_string(),
-            format!("{}: {}", u8::from(level), level.meaning()),
+            format!("{}: {}", u8::from(level), level.description()),
         )
     });
     html! { form.card #switches action="fleet/pause" {
@@ -32,15 +32,15 @@ pub(super) async fn forms(visit: &Visit) -> Markup {
 }
 
 /// Renders the confirmation of an action; `None` if there is no such action.
-pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserError> {
-    let mut scope: Scope = visit.query.get("scope").parse().map_err(invalid)?;
+pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<PageContent>, UserError> {
+    let mut scope: WorkScope = visit.query.get("scope").parse().map_err(invalid)?;
     let level = visit.query.get("level");
     let mut tenant = visit
         .me
         .tenant
         .as_ref()
         .map_or_else(|| visit.api.tenant.clone(), ToString::to_string);
-    let action = if action == "pause" && scope == Scope::Draft {
+    let action = if action == "pause" && scope == WorkScope::Draft {
         "draft"
     } else {
         action
@@ -50,22 +50,22 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserE
         "kill" => ("Kill", "Calls and programs in flight are aborted, and jobs pause until the hold is lifted. A write that is aborted may end up in doubt.".to_owned()),
         "lift" => ("Lift the hold on", "The jobs that wait for it continue at once, including their writes.".to_owned()),
         "draft" => {
-            match std::mem::replace(&mut scope, Scope::Draft) {
-                Scope::All | Scope::Draft => {}
-                Scope::Tenant(named) => tenant = named.to_string(),
+            match std::mem::replace(&mut scope, WorkScope::Draft) {
+                WorkScope::All | WorkScope::Draft => {}
+                WorkScope::Tenant(named) => tenant = named.to_string(),
                 _ => return Err(invalid("draft mode covers whole tenants: use the scope `all` or `tenant:NAME`")),
             }
             ("Switch to", "New jobs record their writes without executing them. Jobs that have started wait before their next write, until the hold is lifted.".to_owned())
         }
         "degrade" => {
-            let level = level.parse::<u8>().ok().and_then(|level| Level::try_from(level).ok()).ok_or_else(|| invalid("invalid level: expected 0 to 4"))?;
-            let meanings: Vec<_> = Level::ALL[usize::from(level != Level::Usual)..=usize::from(u8::from(level))].iter().map(|level| level.meaning()).collect();
-            (if level == Level::Usual { "End the degradation of" } else { "Degrade" }, format!("Level {}: tasks that start from now on get {}.", u8::from(level), meanings.join(", ")))
+            let level = level.parse::<u8>().ok().and_then(|level| DegradationLevel::try_from(level).ok()).ok_or_else(|| invalid("invalid level: expected 0 to 4"))?;
+            let meanings: Vec<_> = DegradationLevel::ALL[usize::from(level != DegradationLevel::Usual)..=usize::from(u8::from(level))].iter().map(|level| level.description()).collect();
+            (if level == DegradationLevel::Usual { "End the degradation of" } else { "Degrade" }, format!("Level {}: tasks that start from now on get {}.", u8::from(level), meanings.join(", ")))
         }
         _ => return Ok(None),
     };
     let back = match &scope {
-        Scope::Job(job_id) if action != "lift" => format!("jobs/{job_id}"),
+        WorkScope::Job(job_id) if action != "lift" => format!("jobs/{job_id}"),
         _ => "fleet".to_owned(),
     };
     let content = html! { div.card.column {
@@ -79,5 +79,5 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserE
             div.answers { button class=(if action == "kill" { "danger" } else { "primary" }) { "Confirm" } a.button href=(back) { "Back" } }
         }))
     } };
-    Ok(Some(View::fixed("Confirm", content)))
+    Ok(Some(PageContent::fixed("Confirm", content)))
 }

@@ -5,7 +5,7 @@ use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
-use anthill_text::figures::{self, counted};
+use anthill_text::humanize::{self, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
@@ -35,7 +35,7 @@ impl TaskTree<'_> {
         let depth = team.first().map_or(0, |first| first.depth);
         let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
         html! { @for items in branches.chunk_by(|one, next| one[0].task.node == next[0].task.node) {
-            @let listed = self.listed(items);
+            @let listed = self.visible_branches(items);
             @for branch in &listed { li { (self.branch(&branch[0], &branch[1..])) } }
             @if listed.len() < items.len() { li {
                 @let first = &items[0][0];
@@ -44,7 +44,7 @@ impl TaskTree<'_> {
         } }
     }
 
-    fn listed<'b>(&self, items: &[&'b [TeamMember]]) -> Vec<&'b [TeamMember]> {
+    fn visible_branches<'b>(&self, items: &[&'b [TeamMember]]) -> Vec<&'b [TeamMember]> {
         let mut listed = Vec::new();
         for branch in items {
             let has_failure = branch.iter().any(|member| self.failure(&member.task).is_some());
@@ -64,7 +64,7 @@ impl TaskTree<'_> {
             @if task.attempt > 1 { " " span.badge.warn { (counted(u64::from(task.attempt - 1), "restart")) } }
             small.muted {
                 @if let Some(role) = task.role.as_ref().filter(|role| **role != task.node) { (role) " · " }
-                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (figures::time(end.0.saturating_sub(start.0))) " · " }
+                @if let Some((start, end)) = task.started_at.zip(task.ended_at) { (humanize::time(end.0.saturating_sub(start.0))) " · " }
                 (Usd(task.spent.usd_micro)) " · " (counted(task.spent.tokens_in + task.spent.tokens_out, "token"))
                 @if let Some(child) = &task.child { " · " a href={ "jobs/" (child.job_id) } { "child job" } }
                 @if let Some(node) = member.runs_on.as_ref().filter(|node| !node.is_empty()) { " on " (node) }

@@ -8,10 +8,10 @@ use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::report::SignalRow;
 use anthill_contracts::ports::store::JobRow;
-use anthill_text::figures::{self, counted};
+use anthill_text::humanize::{self, counted};
 use maud::{Markup, html};
 
-use super::knowledge::wording;
+use super::knowledge::signal_text;
 use super::task_tree::{TaskTree, task_link};
 use super::{rerun, verdict};
 use crate::markdown;
@@ -44,7 +44,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
 }
 
 /// Renders the tree for a job's overview. It opens the first task with a failure, or else the first with a step.
-pub(super) async fn first(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
+pub(super) async fn overview_tree(visit: &Visit, job: &JobRow) -> Result<Markup, UserError> {
     let team = team(visit, job).await?;
     let failed = job.trouble.iter().flat_map(|trouble| {
         trouble
@@ -94,7 +94,7 @@ fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Tra
         });
     }
     let steps = html! { @for entry in &transcript.steps { li.step { div.problem[has_failed(entry)] {
-        a href={ (visit.changed(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
+        a href={ (visit.link_with_query(&visit.path, &[])) "#" (entry.step.step_id) } { (entry.step.seq) ". " (entry.title) }
         small.muted { (usage(entry)) }
     } } } };
     TaskTree {
@@ -111,7 +111,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
         steps,
         ..
     } = transcript;
-    let api = visit.api.of_tenant(job.tenant.as_str());
+    let api = visit.api.for_tenant(job.tenant.as_str());
     let mut shown = Vec::new();
     for signal in &transcript.lessons {
         let found = api
@@ -125,12 +125,12 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
         (section("Lessons shown", html! {
             @if shown.is_empty() { p.muted { @if transcript.control { "None: the task was in the control group." } @else { "None." } } }
             @else { ul.card { @for (signal, row) in &shown { li {
-                a href=(url(&format!("knowledge/{signal}"), &[("tenant", &api.tenant)])) { @match row { Some(row) => (wording(&row.body)), None => (short_id(signal)) } }
+                a href=(url(&format!("knowledge/{signal}"), &[("tenant", &api.tenant)])) { @match row { Some(row) => (signal_text(&row.body)), None => (short_id(signal)) } }
             } } } }
         }))
         (section("Transcript", html! {
             @if !steps.is_empty() { nav.chips aria-label="Form of messages" { @for (value, name) in [("", "Rendered"), ("true", "Raw")] {
-                a href={ (visit.changed(&visit.path, &[("raw", value)])) "#transcript" } aria-current=[(raw == value).then_some("true")] { (name) }
+                a href={ (visit.link_with_query(&visit.path, &[("raw", value)])) "#transcript" } aria-current=[(raw == value).then_some("true")] { (name) }
             } } }
             @for entry in steps { article.card id=(entry.step.step_id) {
                 h3 { "Step " (entry.step.seq) ": " (entry.title) @if has_failed(entry) { " " (badge("failed")) } }
@@ -140,7 +140,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
             @if let Some(reuse) = &task.reused { p { "The work was reused from " (job_link(reuse.job_id)) "." } }
             @else if steps.is_empty() { (empty("The task has recorded no model call or tool call.")) }
             @if let Some(next) = transcript.next {
-                a.button href=(visit.changed(&format!("jobs/{}/tasks/{}", job.job_id, task.task_id), &[("from", &next.to_string())])) { "Later steps" }
+                a.button href=(visit.link_with_query(&format!("jobs/{}/tasks/{}", job.job_id, task.task_id), &[("from", &next.to_string())])) { "Later steps" }
             }
         }))
     }
@@ -162,7 +162,7 @@ fn has_failed(entry: &TranscriptStep) -> bool {
 }
 
 fn usage(entry: &TranscriptStep) -> String {
-    let mut parts = Vec::from_iter(entry.duration_ms.map(figures::time));
+    let mut parts = Vec::from_iter(entry.duration_ms.map(humanize::time));
     if matches!(entry.step.kind, StepKind::Model { .. }) {
         let cost = &entry.step.cost;
         parts.extend([

@@ -1,7 +1,7 @@
 //! The form for a verdict on a job or a task.
 
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use maud::{Markup, html};
 
 use crate::visit::Visit;
@@ -22,7 +22,7 @@ pub(super) fn form(visit: &Visit, job_id: JobId, task_id: Option<TaskId>) -> Mar
             button name="rating" value=(rating) { (name) }
         } }
     };
-    html! { @if visit.is(Role::Developer) {
+    html! { @if visit.has_role(CallerRole::Developer) {
         (section("Verdict", html! { div.card { (visit.form(&format!("jobs/{job_id}/verdict"), fields)) } }))
     } }
 }

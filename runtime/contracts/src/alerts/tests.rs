@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_page_says_what_to_look_at_and_what_to_do() {
+fn every_page_has_diagnosis_and_remedy_sections() {
     for Alert { name, page } in ALL {
         assert!(page.starts_with(&format!("# {name}: ")), "{name}");
         let parts = ["\n## What to look at\n", "\n## What to do\n"].map(|part| page.find(part));
@@ -12,7 +12,7 @@ fn every_page_says_what_to_look_at_and_what_to_do() {
 }
 
 #[test]
-fn alerts_are_found_whatever_their_case() {
+fn alert_lookup_is_case_insensitive() {
     let found = find("anthilldown").expect("it is an alert");
     assert_eq!(
         (found.name, found.title()),

@@ -30,7 +30,7 @@ fn every_code_is_unique_and_has_its_page() {
 }
 
 #[test]
-fn codes_are_found_whatever_their_case() {
+fn code_lookup_is_case_insensitive() {
     assert_eq!(find("ah0105").map(|code| code.id), Some("AH0105"));
     assert_eq!(find("AH9999"), None);
 }

@@ -22,7 +22,7 @@ impl std::error::Error for Walking {
 
 /// A walk wraps the operating system's error, and its code is lost to whoever asks the outer one.
 #[test]
-fn too_many_open_files_are_found_below_other_errors() {
+fn descriptor_exhaustion_is_found_in_nested_errors() {
     let check = |code: i32, expected: bool| {
         let bare = io::Error::from_raw_os_error(code);
         assert_eq!(is_out_of_descriptors(&bare), expected, "{code}");
@@ -37,7 +37,7 @@ fn too_many_open_files_are_found_below_other_errors() {
 }
 
 #[test]
-fn callers_are_told_what_they_can_mend_and_of_the_machine_the_kind_of_trouble() {
+fn callers_see_only_the_title_of_host_errors() {
     let check = |code: &'static Code, expected: &str| {
         let problem = UserError::new(code, "`/srv/anthill` is broken").for_callers();
         assert_eq!((problem.code, problem.message.as_str()), (code, expected));
@@ -48,7 +48,7 @@ fn callers_are_told_what_they_can_mend_and_of_the_machine_the_kind_of_trouble() 
 }
 
 #[test]
-fn an_error_crosses_a_wire_and_a_code_of_a_newer_program_is_told_in_words() {
+fn errors_round_trip_and_unknown_codes_become_text() {
     let check = |json: &str, code: &str, message: &str| {
         let read: UserError = serde_json::from_str(json).expect("it is an error");
         assert_eq!((read.code.id, read.message.as_str()), (code, message));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn an_id_survives_text_and_bytes() {
+fn an_id_round_trips_as_text_and_bytes() {
     let job_id = JobId::new(1_760_000_000_000, 7);
     let text = job_id.to_string();
     assert!(text.starts_with("job_0"), "{text}");
@@ -20,7 +20,7 @@ fn an_id_survives_text_and_bytes() {
 }
 
 #[test]
-fn a_foreign_prefix_is_refused() {
+fn a_foreign_prefix_is_rejected() {
     let task_id = TaskId::derive(JobId::new(1, 1), "read", Some(0));
     assert!(task_id.to_string().parse::<JobId>().is_err());
     assert!("job_short".parse::<JobId>().is_err());
@@ -28,7 +28,7 @@ fn a_foreign_prefix_is_refused() {
 }
 
 #[test]
-fn derived_ids_differ_where_their_parts_do() {
+fn derived_ids_differ_if_their_parts_do() {
     let job_id = JobId::new(1, 1);
     assert_ne!(
         TaskId::derive(job_id, "a", None),
@@ -58,7 +58,7 @@ fn tenants_have_plain_names() {
 }
 
 #[test]
-fn a_measure_is_told_from_a_signal() {
+fn measure_ids_are_distinct_from_signal_ids() {
     let signal = SignalId::of_parts(&[b"a signal"]);
     let measures = [signal.measure("tokens-in"), signal.measure("tokens-out")];
     assert!(measures.iter().all(|measure| measure.is_measure()));
@@ -71,7 +71,7 @@ fn a_measure_is_told_from_a_signal() {
 }
 
 #[test]
-fn a_scope_with_levels_above_the_bound_is_refused() {
+fn a_too_deep_scope_is_rejected() {
     let deepest = ["a"; SCOPE_LEVELS_MAX].join("/");
     let scope: ScopePath = deepest.parse().expect("it is as deep as it may be");
     assert_eq!(scope.level(), SCOPE_LEVELS_MAX);

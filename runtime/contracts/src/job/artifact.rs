@@ -31,16 +31,17 @@ pub struct ArtifactVersion {
     /// The model that wrote it, or `none`.
     pub model: String,
     /// Whether it was derived from external content.
-    pub trust: Trust,
+    pub trust: ContentTrust,
     /// The proposed change, for a proposal and for the version that resulted from one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub change: Option<Box<Change>>,
+    pub change: Option<Box<ProposedChange>>,
 }
 
 /// A change that one task proposes to another task's artifact. The artifact changes only after a critic accepts the result
 /// and the lead makes it the next version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Change {
+#[schemars(rename = "Change")]
+pub struct ProposedChange {
     /// The task that owns the artifact.
     pub owner: TaskId,
     /// Digest of the version that the proposal is based on.
@@ -95,7 +96,8 @@ impl Splice {
 /// Provenance of a value's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Trust {
+#[schemars(rename = "Trust")]
+pub enum ContentTrust {
     /// Derived in part from documents or a program, so it may contain anything, including prompt injection.
     External,
     /// Derived only from the job's own text.
@@ -172,6 +174,10 @@ pub fn body_of<T: Serialize>(value: &T) -> Vec<u8> {
     body.push(b'\n');
     body
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ContentTrust as Trust, ProposedChange as Change};
 
 #[cfg(test)]
 mod tests;

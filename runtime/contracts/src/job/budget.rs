@@ -1,6 +1,6 @@
 //! Budget types: usage and limits in eight dimensions.
 //!
-//! [`Amount`] is a vector of counts, and [`Limits`] caps some of them. Arithmetic saturates: a `u64` overflow is a bug
+//! [`Amount`] is a vector of counts, and [`BudgetLimits`] caps some of them. Arithmetic saturates: a `u64` overflow is a bug
 //! elsewhere, and must not wrap around and reset the usage. Reserving, settling and releasing are implemented in
 //! `anthill-policy`.
 
@@ -61,7 +61,7 @@ impl Dimension {
     }
 
     /// Formats a count in this dimension for display, with its unit.
-    pub fn in_words(self, count: u64) -> String {
+    pub fn format_count(self, count: u64) -> String {
         match self {
             Self::Usd => Usd(count).to_string(),
             Self::Wall => Millis(count).to_string(),
@@ -182,7 +182,7 @@ impl Amount {
 
     /// Returns only the tokens and the cost, with all other dimensions set to zero.
     #[must_use]
-    pub const fn of_models(self) -> Self {
+    pub const fn model_usage(self) -> Self {
         Self {
             tokens_in: self.tokens_in,
             tokens_out: self.tokens_out,
@@ -230,7 +230,8 @@ impl Amount {
 /// Budget limits; an omitted dimension is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Limits {
+#[schemars(rename = "Limits")]
+pub struct BudgetLimits {
     /// Maximum model input tokens.
     pub tokens_in: Option<u64>,
     /// Maximum model output tokens.
@@ -249,7 +250,7 @@ pub struct Limits {
     pub search_steps: Option<u64>,
 }
 
-impl Limits {
+impl BudgetLimits {
     /// Returns the limit in one dimension, in the units of [`Amount`].
     pub fn get(&self, dimension: Dimension) -> Option<u64> {
         match dimension {
@@ -406,6 +407,25 @@ impl JsonSchema for Millis {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         schemars::json_schema!({ "type": "string", "description": "A duration, such as `90s`, `10m` or `1h 30m`." })
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::BudgetLimits as Limits;
+
+#[doc(hidden)]
+impl Dimension {
+    pub fn in_words(self, count: u64) -> String {
+        self.format_count(count)
+    }
+}
+
+#[doc(hidden)]
+impl Amount {
+    #[must_use]
+    pub const fn of_models(self) -> Self {
+        self.model_usage()
     }
 }
 

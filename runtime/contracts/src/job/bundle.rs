@@ -21,7 +21,7 @@ use crate::job::workspace::TOOLS;
 use crate::knowledge::signal::Polarity;
 use crate::ports::model::ModelSettings;
 use crate::ports::program::Program;
-use crate::ports::tool::OwnTool;
+use crate::ports::tool::BundleTool;
 
 /// The wildcard in [`RoleSpec::tools`]. It excludes `claim` and tools that write, which a role must list by name.
 pub const EVERY_TOOL: &str = "*";
@@ -41,7 +41,7 @@ pub const PARAMS: &str = "params";
 
 /// Default maximum depth of subtasks for recursive delegation, in which an ancestor of the new subtask has the same
 /// role.
-pub const DEPTH_USUAL: u32 = 2;
+pub const DEPTH_DEFAULT: u32 = 2;
 
 /// Maximum depth of subtasks.
 pub const DEPTH_MAX: u32 = 8;
@@ -63,16 +63,16 @@ pub struct Bundle {
     pub contracts: BTreeMap<String, Arc<Value>>,
     /// Tools that the bundle defines, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub tools: BTreeMap<String, Arc<OwnTool>>,
+    pub tools: BTreeMap<String, Arc<BundleTool>>,
     /// Plans that a job can select, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub plans: BTreeMap<String, Plan>,
     /// The default plan, used if a job selects none.
     #[serde(default)]
-    pub usual_plan: UsualPlan,
+    pub usual_plan: DefaultPlan,
     /// Initial lessons for the tasks of the bundle's roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub prior: Vec<Prior>,
+    pub prior: Vec<PriorLesson>,
     /// Content addresses of the files that the bundle's programs need, by path within the bundle directory.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, Digest>,
@@ -87,7 +87,8 @@ pub struct Bundle {
 /// A lesson shipped with a bundle. It is treated as a human contribution and needs evidence like any other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Prior {
+#[schemars(rename = "Prior")]
+pub struct PriorLesson {
     /// Task category that it applies to, such as `read/markdown`.
     pub scope: ScopePath,
     /// Advice or warning.
@@ -99,7 +100,8 @@ pub struct Prior {
 /// Default plan of a job, selected by the number of input documents.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct UsualPlan {
+#[schemars(rename = "UsualPlan")]
+pub struct DefaultPlan {
     /// Plan for zero or one document.
     pub one: String,
     /// Plan for more than one document.
@@ -108,7 +110,7 @@ pub struct UsualPlan {
 
 impl Bundle {
     /// Returns the name of the default plan for this number of documents.
-    pub fn usual_plan(&self, documents: usize) -> &str {
+    pub fn default_plan(&self, documents: usize) -> &str {
         if documents > 1 {
             &self.usual_plan.many
         } else {
@@ -117,7 +119,7 @@ impl Bundle {
     }
 
     /// Returns the values in a strategy's `enum`, or `None` if the bundle has no such contract with an `enum`.
-    pub fn ways(&self, strategy: &str) -> Option<&Vec<Value>> {
+    pub fn strategy_values(&self, strategy: &str) -> Option<&Vec<Value>> {
         self.contracts.get(strategy)?.get("enum")?.as_array()
     }
 
@@ -125,8 +127,8 @@ impl Bundle {
     ///
     /// A strategy defined by this bundle is prefixed with the bundle's name, because another bundle may list different
     /// values under the same name.
-    pub fn schema_of(&self, strategy: &str) -> String {
-        match self.ways(strategy) {
+    pub fn strategy_schema_name(&self, strategy: &str) -> String {
+        match self.strategy_values(strategy) {
             Some(_) => format!("{}-{strategy}", self.name),
             None => strategy.to_owned(),
         }
@@ -145,10 +147,10 @@ impl Bundle {
     }
 
     /// Adds a tool, and the role through which `tool` nodes call it. `output` is the contract for the tool's result.
-    pub fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
+    pub fn add_tool(&mut self, name: &str, tool: BundleTool, output: &str) {
         let role = RoleSpec {
             description: tool.description.clone(),
-            run: Run::Tool(name.to_owned()),
+            run: RoleRunner::Tool(name.to_owned()),
             tools: vec![name.to_owned()],
             output: output.to_owned(),
             ..RoleSpec::default()
@@ -261,7 +263,7 @@ pub struct RoleSpec {
     pub description: String,
     /// The runner that does the role's work, such as a model or a program.
     #[serde(default)]
-    pub run: Run,
+    pub run: RoleRunner,
     /// The models for this role, smallest to largest. See [`JobSpec::models_of`](crate::job::spec::JobSpec::models_of).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<ModelName>,
@@ -309,7 +311,7 @@ pub struct RoleSpec {
     /// action schema that the role's composer follows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategies: Vec<String>,
-    /// Whether the role's output is a [change](crate::job::artifact::Change) to another role's artifact.
+    /// Whether the role's output is a [change](crate::job::artifact::ProposedChange) to another role's artifact.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proposes: bool,
     /// The role's capability card, which supplements `description` and `tools`.
@@ -360,13 +362,13 @@ impl RoleSpec {
     }
 
     /// Whether the role only wraps a single tool call.
-    pub const fn is_of_tool(&self) -> bool {
-        matches!(self.run, Run::Tool(_))
+    pub const fn is_tool_wrapper(&self) -> bool {
+        matches!(self.run, RoleRunner::Tool(_))
     }
 
     /// Returns the common scope of all the role's tasks: the literal prefix of the `scope` template, or `work/NAME`
     /// without a template. Returns `None` if the template does not start with a valid scope.
-    pub fn kind_of_tasks(&self, name: &str) -> Option<ScopePath> {
+    pub fn base_scope(&self, name: &str) -> Option<ScopePath> {
         match &self.scope {
             None => format!("work/{name}").parse().ok(),
             Some(template) => {
@@ -395,7 +397,7 @@ impl RoleSpec {
 /// The runner that does a role's work.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Run {
+pub enum RoleRunner {
     #[default]
     Model,
     /// Native Rust code, registered under this name.
@@ -445,7 +447,7 @@ pub enum RoleInput {
 
 impl RoleInput {
     /// Returns a short description for use in messages.
-    pub const fn words(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::None => "the goal alone",
             Self::Item => "one item of a list",
@@ -466,4 +468,43 @@ pub enum CheckSpec {
     /// A program that reads the work as JSON. Exit code 0 accepts the work, 1 rejects it with the violations printed as
     /// output, and any other code means that the check itself failed.
     Program(Program),
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    DEPTH_DEFAULT as DEPTH_USUAL, DefaultPlan as UsualPlan, PriorLesson as Prior, RoleRunner as Run,
+};
+
+#[doc(hidden)]
+impl Bundle {
+    pub fn usual_plan(&self, documents: usize) -> &str {
+        self.default_plan(documents)
+    }
+
+    pub fn ways(&self, strategy: &str) -> Option<&Vec<Value>> {
+        self.strategy_values(strategy)
+    }
+
+    pub fn schema_of(&self, strategy: &str) -> String {
+        self.strategy_schema_name(strategy)
+    }
+}
+
+#[doc(hidden)]
+impl RoleSpec {
+    pub const fn is_of_tool(&self) -> bool {
+        self.is_tool_wrapper()
+    }
+
+    pub fn kind_of_tasks(&self, name: &str) -> Option<ScopePath> {
+        self.base_scope(name)
+    }
+}
+
+#[doc(hidden)]
+impl RoleInput {
+    pub const fn words(self) -> &'static str {
+        self.description()
+    }
 }

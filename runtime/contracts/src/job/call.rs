@@ -87,7 +87,8 @@ pub fn excessive_nesting(arguments: &Value) -> Option<String> {
 /// A policy decision, ordered from the most to the least permissive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Decision {
+#[schemars(rename = "Decision")]
+pub enum PolicyDecision {
     /// The call runs.
     Allow,
     /// The call waits for approval.
@@ -96,7 +97,7 @@ pub enum Decision {
     Deny,
 }
 
-impl Decision {
+impl PolicyDecision {
     /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -199,7 +200,7 @@ pub struct CallDecision {
     /// Digest of the agent's reason for the call, if it gave one.
     pub reason: Option<Digest>,
     /// The decision.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     /// The deciding rule; null if a default applied.
     pub rule: Option<String>,
     /// The rule's message, or why the call is denied.
@@ -243,7 +244,8 @@ pub struct Approval {
 /// An approver's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+#[schemars(rename = "Verdict")]
+pub enum ApprovalVerdict {
     /// Approves the call as shown.
     Approve,
     /// Replaces the arguments and approves the result. Earlier approvals no longer count.
@@ -255,7 +257,8 @@ pub enum Verdict {
 /// A person's finding on an effect in doubt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Finding {
+#[schemars(rename = "Finding")]
+pub enum EffectFinding {
     /// It took effect.
     Done,
     /// It had no effect; the call is reported to the agent as failed.
@@ -269,7 +272,7 @@ pub enum Finding {
 #[serde(deny_unknown_fields)]
 pub struct Resolution {
     /// The actual outcome of the call.
-    pub finding: Finding,
+    pub finding: EffectFinding,
     /// For `done`: the tool's result, as the agent will read it.
     #[serde(default)]
     pub result: Option<String>,
@@ -305,3 +308,7 @@ pub struct CallCounts {
     /// Writes that were undone.
     pub compensated: u64,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ApprovalVerdict as Verdict, EffectFinding as Finding, PolicyDecision as Decision};

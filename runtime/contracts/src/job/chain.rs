@@ -17,7 +17,7 @@ const LINK_BYTES_MIN: usize = 4096;
 
 /// One blob of a chain.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Link<'a> {
+pub struct ChainLink<'a> {
     /// Digest of the previous link.
     pub after: Option<Digest>,
     /// Prevents tenants from sharing links.
@@ -41,7 +41,7 @@ pub fn links_of<'a>(
         let Some(last) = last else {
             return Ok((links, texts));
         };
-        let link = Link {
+        let link = ChainLink {
             after: links.last().map(Blob::digest),
             tenant: Cow::Borrowed(tenant),
             texts: Cow::Borrowed(&texts[..=last]),
@@ -61,3 +61,7 @@ pub fn predecessor(link: &Blob) -> Option<Digest> {
     }
     serde_json::from_slice::<After>(link.bytes()).ok()?.after
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::ChainLink as Link;

@@ -18,9 +18,10 @@ const SCHEMA: &str = "#choice";
 
 /// A choice among options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Choice {
+#[schemars(rename = "Choice")]
+pub struct SubmissionChoice {
     /// The subject of the choice.
-    pub subject: Subject,
+    pub subject: ChoiceSubject,
     /// The node that it applies to; null for the job's shape.
     pub node: Option<String>,
     /// The kind of task under which outcomes are measured; null if the job uses no knowledge.
@@ -36,7 +37,8 @@ pub struct Choice {
 /// The subject of a choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Subject {
+#[schemars(rename = "Subject")]
+pub enum ChoiceSubject {
     /// The shape of the job.
     Shape,
     /// The form of a debate.
@@ -45,7 +47,7 @@ pub enum Subject {
     Role,
 }
 
-impl Subject {
+impl ChoiceSubject {
     /// Returns the name used in tables and scopes.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -82,7 +84,7 @@ pub struct TrackRecord {
     pub tokens: [f64; 2],
 }
 
-impl Choice {
+impl SubmissionChoice {
     /// Returns the receipt id of the job's choice at `position`.
     pub fn receipt_id(job_id: JobId, position: usize) -> ReceiptId {
         ReceiptId::derive(TaskId::planning(job_id), &format!("choice {position}"))
@@ -133,3 +135,7 @@ pub fn option_of(receipt: &Receipt) -> Option<SignalId> {
     let exposure = receipt.exposures.first()?;
     matches!(&exposure.body, SignalBody::Action { schema, .. } if schema == SCHEMA).then_some(exposure.signal)
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ChoiceSubject as Subject, SubmissionChoice as Choice};

@@ -10,18 +10,19 @@ use crate::ports::store::JobRow;
 
 /// A comparison of two jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Comparison {
+#[schemars(rename = "Comparison")]
+pub struct JobComparison {
     /// The two jobs, in the order requested.
     pub jobs: [JobRow; 2],
     /// Aspects in which the jobs are equal.
-    pub equal: Vec<Subject>,
+    pub equal: Vec<ComparisonAspect>,
     /// Differences, grouped by aspect; at most 500.
     pub different: Vec<Difference>,
     /// Number of differences omitted.
     pub more: u64,
 }
 
-impl Comparison {
+impl JobComparison {
     /// Maximum number of differences reported.
     pub const DIFFERENCES_MAX: usize = 500;
 }
@@ -30,7 +31,7 @@ impl Comparison {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     /// The aspect that differs.
-    pub subject: Subject,
+    pub subject: ComparisonAspect,
     /// The part that differs, such as a plan node or a role; null if the aspect has no parts.
     pub part: Option<String>,
     /// Each job's differing value; null if the job has no such part.
@@ -40,7 +41,8 @@ pub struct Difference {
 /// An aspect in which two jobs are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Subject {
+#[schemars(rename = "Subject")]
+pub enum ComparisonAspect {
     /// The goal.
     Goal,
     /// The inputs, compared by document content, or by name if no task was given a document.
@@ -73,7 +75,7 @@ pub enum Subject {
     Time,
 }
 
-impl Subject {
+impl ComparisonAspect {
     /// All aspects, in report order.
     pub const ALL: [Self; 15] = [
         Self::Goal,
@@ -114,3 +116,7 @@ impl Subject {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ComparisonAspect as Subject, JobComparison as Comparison};

@@ -50,7 +50,8 @@ pub struct TurnContext {
 
 /// A message that joins a running turn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Steering {
+#[schemars(rename = "Steering")]
+pub struct SteeringMessage {
     /// Sequence number of the message's entry in the conversation.
     pub seq: u64,
     /// Its text.
@@ -62,7 +63,7 @@ pub struct Steering {
 #[serde(rename_all = "snake_case")]
 pub enum TurnStep {
     /// These messages had arrived when a tool call ended.
-    Steered(Vec<Steering>),
+    Steered(Vec<SteeringMessage>),
     /// A model has responded.
     Responded {
         /// Sequence numbers of the steering messages in the request.
@@ -159,3 +160,7 @@ pub struct SendMessage {
     #[schemars(length(min = 1, max = 16_000))]
     pub text: String,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::SteeringMessage as Steering;

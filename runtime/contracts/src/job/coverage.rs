@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::digest::Digest;
-use crate::job::document::{Encoding, SkipReason, Skipped};
-use crate::ports::sources::{Document, Listing};
+use crate::job::document::{Encoding, SkipReason, SkippedFile};
+use crate::ports::sources::{Document, DocumentListing};
 
 /// The read and unread documents of a job, for tasks that build on the output of its readers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage {
     /// All of the job's input files.
-    pub listing: Listing,
+    pub listing: DocumentListing,
     /// Documents whose task failed for all or part of the document, with the reason.
-    pub failed: Vec<Skipped>,
+    pub failed: Vec<SkippedFile>,
     /// Paths of documents that were unread or only partly read when the job stopped.
     pub unread: Vec<String>,
     /// Paths of documents that changed after they were listed. They are no longer quoted.
@@ -24,7 +24,7 @@ pub struct Coverage {
 
 impl Coverage {
     /// Creates a coverage in which every listed document was read.
-    pub fn whole(listing: Listing) -> Self {
+    pub fn whole(listing: DocumentListing) -> Self {
         Self {
             listing,
             ..Self::default()
@@ -32,8 +32,8 @@ impl Coverage {
     }
 
     /// Marks documents as changed since they were listed, which also counts them as failed.
-    pub fn set_aside(&mut self, paths: Vec<String>) {
-        let changed = |path: &String| Skipped {
+    pub fn mark_changed(&mut self, paths: Vec<String>) {
+        let changed = |path: &String| SkippedFile {
             path: path.clone(),
             reason: SkipReason::Changed,
         };
@@ -60,7 +60,7 @@ impl Coverage {
 
     /// Returns the documents that an agent with tools neither opened nor cited, excluding any already listed in
     /// `failed`.
-    pub fn not_opened(&self, cited: &BTreeSet<&str>) -> Vec<Skipped> {
+    pub fn not_opened(&self, cited: &BTreeSet<&str>) -> Vec<SkippedFile> {
         let Some(opened) = &self.opened else {
             return Vec::new();
         };
@@ -72,7 +72,7 @@ impl Coverage {
             .map(|document| document.path.as_str());
         let not_opened =
             documents.filter(|path| !opened.contains(*path) && !cited.contains(path) && !told.contains(path));
-        let named = not_opened.map(|path| Skipped {
+        let named = not_opened.map(|path| SkippedFile {
             path: path.to_owned(),
             reason: SkipReason::NotOpened,
         });
@@ -80,15 +80,23 @@ impl Coverage {
     }
 
     /// Returns all files that were not read completely, sorted by path.
-    pub fn skipped(&self) -> Vec<Skipped> {
+    pub fn skipped(&self) -> Vec<SkippedFile> {
         let mut skipped = self.listing.skipped.clone();
         skipped.extend(self.failed.iter().cloned());
-        skipped.extend(self.unread.iter().map(|path| Skipped {
+        skipped.extend(self.unread.iter().map(|path| SkippedFile {
             path: path.clone(),
             reason: SkipReason::NotReached,
         }));
         skipped.sort_by(|one, other| one.path.cmp(&other.path));
         skipped.dedup_by(|later, earlier| later.path == earlier.path);
         skipped
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl Coverage {
+    pub fn set_aside(&mut self, paths: Vec<String>) {
+        self.mark_changed(paths);
     }
 }

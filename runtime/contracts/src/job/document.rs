@@ -48,7 +48,8 @@ impl Structure {
 
 /// A range of bytes in a source file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct Place {
+#[schemars(rename = "Place")]
+pub struct SourceRange {
     /// Start offset, in bytes.
     pub start: u64,
     /// End offset, exclusive.
@@ -233,7 +234,8 @@ impl Encoding {
 
 /// A file that was not read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Skipped {
+#[schemars(rename = "Skipped")]
+pub struct SkippedFile {
     /// Path of the file.
     pub path: String,
     /// Reason it was skipped.
@@ -294,7 +296,7 @@ pub enum SkipReason {
 
 impl SkipReason {
     /// Returns a short human-readable description.
-    pub const fn words(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::Binary => "not text",
             Self::UnknownEncoding => "unknown text encoding",
@@ -372,5 +374,16 @@ impl DocumentKind {
             Self::Source => "source",
             Self::Text => "text",
         }
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{SkippedFile as Skipped, SourceRange as Place};
+
+#[doc(hidden)]
+impl SkipReason {
+    pub const fn words(self) -> &'static str {
+        self.description()
     }
 }

@@ -13,22 +13,22 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::id::{ApprovalId, JobId, ModelName, NodeId, ReceiptId, StepId, TaskId, ToolCallId};
 use crate::job::artifact::{ArtifactVersion, Review, Splice};
-use crate::job::budget::{Amount, Dimension, Limits};
-use crate::job::call::{CallDecision, CallState, DeferredEnd, Verdict, arguments_blob};
+use crate::job::blocker::Blocker;
+use crate::job::budget::{Amount, BudgetLimits, Dimension};
+use crate::job::call::{ApprovalVerdict, CallDecision, CallState, DeferredEnd, arguments_blob};
 use crate::job::child::{Child, RelayedCall};
-use crate::job::choice::Choice;
-use crate::job::level::Level;
-use crate::job::obstacle::Obstacle;
-use crate::job::plan::{Item, Plan, PlanPatch};
+use crate::job::choice::SubmissionChoice;
+use crate::job::degradation::DegradationLevel;
+use crate::job::plan::{MapItem, Plan, PlanPatch};
 use crate::job::prompts::{PromptVersion, TaskWarning};
 use crate::job::provenance::Provenance;
-use crate::job::shape::Selection;
+use crate::job::shape::ResultSelection;
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::ReasonCode;
 use crate::job::wait::{Wait, WaitOutcome};
-use crate::knowledge::recall::Cut;
-use crate::knowledge::signal::{Outcome, Proposal, Receipt, TaskScore};
+use crate::knowledge::recall::SnapshotRef;
+use crate::knowledge::signal::{Proposal, Receipt, ScoredOutcome, TaskScore};
 use crate::ports::clock::Timestamp;
 
 pub use super::format::{BASE_FORMAT, EVENT_FORMAT, LABELS_FORMAT, PROMPTS_FORMAT};
@@ -69,7 +69,7 @@ pub enum JobEvent {
         /// The map node.
         node: String,
         /// The items, one task each, in order.
-        items: Vec<Arc<Item>>,
+        items: Vec<Arc<MapItem>>,
     },
     /// An attempt of a task started.
     TaskStarted {
@@ -111,7 +111,7 @@ pub enum JobEvent {
     /// Budget limits were raised.
     BudgetToppedUp {
         /// The new limits; an omitted dimension keeps its limit.
-        limits: Limits,
+        limits: BudgetLimits,
     },
     /// A task posted a version of its artifact.
     ArtifactPosted {
@@ -183,7 +183,7 @@ pub enum JobEvent {
         until: Option<Timestamp>,
         /// The hold or limit that blocks the job, if the reason is `held`.
         #[serde(default)]
-        obstacle: Option<Box<Obstacle>>,
+        obstacle: Option<Box<Blocker>>,
         /// The provider whose error paused the job, if the reason is `model_error`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         provider: Option<String>,
@@ -231,13 +231,13 @@ pub enum JobEvent {
         /// The receipt.
         receipt_id: ReceiptId,
         /// The credited outcome; null if the run ended for a reason unrelated to its quality, such as an exhausted budget.
-        outcome: Option<Outcome>,
+        outcome: Option<ScoredOutcome>,
     },
     /// The knowledge snapshot from which the job's signals are selected. The latest event applies; a new snapshot is taken
     /// only if the previous one is gone when the job resumes.
     KnowledgeCut {
         /// The snapshot and its time.
-        cut: Cut,
+        cut: SnapshotRef,
         /// Digest of the job's input content at that time, regardless of file names.
         inputs: Digest,
         /// Number of input documents.
@@ -249,14 +249,14 @@ pub enum JobEvent {
         /// The task.
         task_id: TaskId,
         /// The task's new item, if its document was listed again.
-        item: Option<Arc<Item>>,
+        item: Option<Arc<MapItem>>,
     },
     /// The item list of a map grew because a document has more parts after being listed again.
     NodeGrown {
         /// The map node.
         node: String,
         /// The new items, one task each, appended in order.
-        items: Vec<Arc<Item>>,
+        items: Vec<Arc<MapItem>>,
     },
     /// Documents were excluded because they changed after the job listed them.
     InputsChanged {
@@ -297,7 +297,7 @@ pub enum JobEvent {
         until: Option<Timestamp>,
         /// The rendered question and its subject; absent if the plan node already has the full question.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        wording: Option<Box<Wording>>,
+        wording: Option<Box<RenderedQuestion>>,
     },
     /// A task's question was answered, which completes the task.
     QuestionAnswered {
@@ -313,7 +313,7 @@ pub enum JobEvent {
         /// The task.
         task_id: TaskId,
         /// The new degradation level.
-        level: Level,
+        level: DegradationLevel,
     },
     /// The result of a model call was lost because its process or agent crashed or was stopped. Its possible cost is
     /// charged. The step keeps the rest of its reservation and is retried.
@@ -378,7 +378,7 @@ pub enum JobEvent {
         /// The approver.
         by: String,
         /// The answer.
-        verdict: Verdict,
+        verdict: ApprovalVerdict,
     },
     /// A write is about to be sent. It may take effect from this point.
     EffectPrepared {
@@ -452,14 +452,14 @@ pub enum JobEvent {
     /// The job's shape, the form of a debate or a role was chosen.
     ChoiceMade {
         /// The choice, with the options that were rejected.
-        choice: Box<Choice>,
+        choice: Box<SubmissionChoice>,
     },
     /// The result of a node with `width` or `debate` was selected.
     ResultSelected {
         /// The node's task.
         task_id: TaskId,
         /// The selection.
-        selection: Box<Selection>,
+        selection: Box<ResultSelection>,
     },
     /// A task called a tool that the lead handles, such as `delegate` or `lock`.
     WaitStarted {
@@ -520,7 +520,8 @@ pub enum JobEvent {
 
 /// A question as it is shown to a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Wording {
+#[schemars(rename = "Wording")]
+pub struct RenderedQuestion {
     /// The question, with its template rendered.
     pub text: String,
     /// The outputs that the question is about, by node; long ones are truncated.
@@ -687,7 +688,7 @@ impl JobEvent {
 
     /// Returns the digests of the blobs that this event references, which are stored alongside the journal. The job's
     /// bundle is not included; the spec references it.
-    pub fn bodies(&self) -> Vec<Digest> {
+    pub fn blob_digests(&self) -> Vec<Digest> {
         match self {
             Self::StepRecorded { step, .. } => [&[step.request, step.answer], self.chains()].concat(),
             Self::JobSubmitted { spec } => {
@@ -711,7 +712,7 @@ impl JobEvent {
             Self::JobPaused { partial, .. } => partial.iter().copied().collect(),
             Self::CallDecided { call, .. } => call.reason.into_iter().chain([call.arguments]).collect(),
             Self::ApprovalAnswered {
-                verdict: Verdict::Edit(arguments),
+                verdict: ApprovalVerdict::Edit(arguments),
                 ..
             } => vec![arguments_blob(arguments).digest()],
             Self::CallSettled { result, .. } => result.iter().copied().collect(),
@@ -744,5 +745,16 @@ impl Frame {
             JobEvent::JobSubmitted { spec } => Some(spec),
             _ => None,
         })
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::RenderedQuestion as Wording;
+
+#[doc(hidden)]
+impl JobEvent {
+    pub fn bodies(&self) -> Vec<Digest> {
+        self.blob_digests()
     }
 }

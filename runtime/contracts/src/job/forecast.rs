@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ModelName;
-use crate::job::budget::{Amount, Limits};
-use crate::job::choice::Choice;
+use crate::job::budget::{Amount, BudgetLimits};
+use crate::job::choice::SubmissionChoice;
 use crate::job::plan::{NodeKind, Plan};
 
 /// A job's expected plan and estimated cost.
@@ -32,10 +32,10 @@ pub struct Forecast {
     /// Models that the job uses but that have no price; their cost in dollars is not included.
     pub unpriced: Vec<ModelName>,
     /// The limits at which the job pauses.
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// The choices that would be made now: the job's shape, forms of debate, and roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub choices: Vec<Choice>,
+    pub choices: Vec<SubmissionChoice>,
 }
 
 /// Estimated cost of one node's tasks.

@@ -14,9 +14,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 
 use crate::id::TaskId;
-use crate::job::budget::{Limits, Millis};
+use crate::job::budget::{BudgetLimits, Millis};
 use crate::job::document::{DocumentKind, DocumentSlice};
-use crate::job::shape::{Debate, Needs, Part, Selector, Width};
+use crate::job::shape::{Debate, Needs, NodePurpose, Selector, Width};
 
 /// A plan's nodes in display order; only `deps` and `after` determine the execution order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -49,21 +49,21 @@ impl Plan {
     }
 
     /// Whether `node` is an `agent` node that receives no outputs from other nodes, and so reads the documents itself.
-    pub fn finds_own_way(&self, node: &PlanNode) -> bool {
+    pub fn reads_documents_directly(&self, node: &PlanNode) -> bool {
         let owner = self.subplans_around(node).next();
         let node = owner.filter(|owner| node.is_member_of(&owner.id)).unwrap_or(node);
         let condition = node.when.as_ref().map(|when| &when.of);
         let hands_on = |dep: &&String| Some(*dep) != condition && !node.after.contains(dep);
         // The dependencies of an enclosing subplan only determine when its agents start.
         let is_agents = |dep: &String| {
-            let maker = self.node(dep).filter(|maker| maker.hands_on());
+            let maker = self.node(dep).filter(|maker| maker.produces_output());
             maker.is_some_and(|maker| maker.within == node.within)
         };
         node.kind == NodeKind::Agent && !node.deps.iter().filter(hands_on).any(is_agents)
     }
 
     /// Returns the transitive dependencies of `node`, nearest first.
-    pub fn before<'a>(&'a self, node: &'a PlanNode) -> Vec<&'a PlanNode> {
+    pub fn transitive_deps<'a>(&'a self, node: &'a PlanNode) -> Vec<&'a PlanNode> {
         let mut found: Vec<&PlanNode> = Vec::new();
         let mut open = node;
         let mut looked = 0;
@@ -110,20 +110,20 @@ impl Plan {
 ///
 /// A model is shown this form if there are no tools to call. Tool arguments are free-form objects, and no provider
 /// enforces a schema that allows those.
-pub fn leave_out_calls(schema: &mut Value) {
-    leave_out(schema, NodeKind::Tool, &["tool", "given", "take"]);
+pub fn omit_tool_nodes(schema: &mut Value) {
+    omit_node_kind(schema, NodeKind::Tool, &["tool", "given", "take"]);
 }
 
 /// Removes the `ask` node kind from the JSON Schema of a [`Plan`], because a model may not add questions for a person.
 /// The fields of `ask` remain, so other nodes may still have empty `choices`.
-pub fn refuse_questions(schema: &mut Value) {
-    leave_out(schema, NodeKind::Ask, &[]);
+pub fn forbid_ask_nodes(schema: &mut Value) {
+    omit_node_kind(schema, NodeKind::Ask, &[]);
 }
 
 /// Removes `ask` nodes, their fields and the other keys that only people write from the JSON Schema of a [`Plan`],
 /// before it is shown to a model.
-pub fn leave_out_questions(schema: &mut Value) {
-    leave_out(
+pub fn omit_human_only_keys(schema: &mut Value) {
+    omit_node_kind(
         schema,
         NodeKind::Ask,
         &[
@@ -141,7 +141,7 @@ pub fn leave_out_questions(schema: &mut Value) {
 }
 
 /// Recursively removes a node kind and the properties in `own_fields` from a schema.
-fn leave_out(schema: &mut Value, kind: NodeKind, own_fields: &[&str]) {
+fn omit_node_kind(schema: &mut Value, kind: NodeKind, own_fields: &[&str]) {
     match schema {
         Value::Object(fields) => {
             if let Some(properties) = fields.get_mut("properties").and_then(Value::as_object_mut) {
@@ -151,12 +151,12 @@ fn leave_out(schema: &mut Value, kind: NodeKind, own_fields: &[&str]) {
                 kinds.retain(|known| known["const"] != kind.as_str());
             }
             for field in fields.values_mut() {
-                leave_out(field, kind, own_fields);
+                omit_node_kind(field, kind, own_fields);
             }
         }
         Value::Array(items) => {
             for item in items {
-                leave_out(item, kind, own_fields);
+                omit_node_kind(item, kind, own_fields);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
@@ -238,7 +238,7 @@ pub struct PlanNode {
     pub review: bool,
     /// Budget for each task of this node.
     #[serde(default)]
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// Whether the job continues if a task of this node fails.
     #[serde(default)]
     pub optional: bool,
@@ -247,13 +247,13 @@ pub struct PlanNode {
     pub at: Option<String>,
     /// Condition for running this node. If false, the node is skipped, as are nodes that depend only on it.
     #[serde(default)]
-    pub when: Option<Condition>,
+    pub when: Option<PlanCondition>,
     /// For `subplan`: the bundle plan to run.
     #[serde(default)]
     pub plan: Option<String>,
     /// For `subplan`: condition on its result (omit `of`). If false, the subplan runs again with the problems as feedback.
     #[serde(default)]
-    pub until: Option<Condition>,
+    pub until: Option<PlanCondition>,
     /// For `subplan` with `until`: maximum rounds, 1 to 8; defaults to 3.
     #[serde(default)]
     pub rounds_max: Option<u32>,
@@ -293,7 +293,7 @@ pub struct PlanNode {
     pub needs: Option<Box<Needs>>,
     /// The purpose of a node that the runtime has added. Omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub part: Option<Box<Part>>,
+    pub part: Option<Box<NodePurpose>>,
 }
 
 /// Omits unused trailing fields, so that a plan without them keeps its hash. Fields cannot be skipped individually,
@@ -311,7 +311,7 @@ impl Serialize for PlanNode {
                     tool given take choices wait otherwise $($more)*)
             };
         }
-        if self.is_shaped() || self.needs.is_some() || self.part.is_some() {
+        if self.is_ensemble() || self.needs.is_some() || self.part.is_some() {
             fields!(after width debate needs part)
         } else if self.after.is_empty() {
             fields!()
@@ -325,7 +325,7 @@ impl Serialize for PlanNode {
 pub const ROUNDS_MAX: u32 = 8;
 
 /// Default round limit of a subplan that does not set `rounds_max`.
-pub const ROUNDS_USUAL: u32 = 3;
+pub const ROUNDS_DEFAULT: u32 = 3;
 
 /// Kind of node. `documents`, `verify` and `pass` are accepted as aliases of `list`, `check` and `join`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -357,7 +357,8 @@ pub enum NodeKind {
 /// A comparison of a value in a node's output with a constant. Set exactly one of `is`, `not`, `above` and `below`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Condition {
+#[schemars(rename = "Condition")]
+pub struct PlanCondition {
     /// The node; must be in `deps`.
     #[serde(default)]
     pub of: String,
@@ -392,7 +393,7 @@ pub enum Constant {
 
 impl Constant {
     /// Whether `value` equals this constant. `1` and `1.0` are equal.
-    fn is(&self, value: &Value) -> bool {
+    fn matches(&self, value: &Value) -> bool {
         match (self, value) {
             (Self::Truth(truth), Value::Bool(value)) => truth == value,
             (Self::Number(number), Value::Number(value)) => {
@@ -404,12 +405,12 @@ impl Constant {
     }
 }
 
-impl Condition {
+impl PlanCondition {
     /// Whether the condition holds for a node's `output`.
     pub fn holds(&self, output: &Value) -> bool {
         let value = output.pointer(self.at.as_deref().unwrap_or_default());
         let number = value.and_then(Value::as_f64);
-        let is = |constant: &Constant| value.is_some_and(|value| constant.is(value));
+        let is = |constant: &Constant| value.is_some_and(|value| constant.matches(value));
         let beyond = |limit: &Number, fits: fn(f64, f64) -> bool| {
             number
                 .zip(limit.as_f64())
@@ -430,7 +431,7 @@ impl Condition {
     }
 }
 
-impl fmt::Display for Condition {
+impl fmt::Display for PlanCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.of.as_str(), self.at.as_deref().unwrap_or_default()) {
             ("", "") => f.write_str("the result")?,
@@ -464,7 +465,7 @@ impl PlanNode {
             .instructions
             .as_ref()?
             .strip_prefix(super::wait::SUBTASK_HEADING)?;
-        Some(super::trouble::Trouble::message(text))
+        Some(super::failures::FailureSummary::message(text))
     }
 
     /// Creates a node with all other fields at their defaults.
@@ -478,7 +479,7 @@ impl PlanNode {
             items: Vec::new(),
             instructions: None,
             review: false,
-            budget: Limits::default(),
+            budget: BudgetLimits::default(),
             optional: false,
             at: None,
             when: None,
@@ -521,7 +522,7 @@ impl PlanNode {
     }
 
     /// Whether the node's result comes from several attempts (`width`) or a `debate`, instead of a single agent.
-    pub const fn is_shaped(&self) -> bool {
+    pub const fn is_ensemble(&self) -> bool {
         self.width.is_some() || self.debate.is_some()
     }
 
@@ -535,14 +536,14 @@ impl PlanNode {
     /// Returns the parent task, if the node is a subtask or a relay.
     pub fn parent(&self) -> Option<TaskId> {
         match self.part.as_deref()? {
-            Part::Subtask { parent, .. } | Part::Relay { parent } => Some(*parent),
+            NodePurpose::Subtask { parent, .. } | NodePurpose::Relay { parent } => Some(*parent),
             _ => None,
         }
     }
 
     /// Whether the node makes tool calls on behalf of an agent in a child job.
     pub fn is_relay(&self) -> bool {
-        matches!(self.part.as_deref(), Some(Part::Relay { .. }))
+        matches!(self.part.as_deref(), Some(NodePurpose::Relay { .. }))
     }
 
     /// Whether the node is an attempt, a debate statement or the judge of the node `owner`.
@@ -575,20 +576,20 @@ impl PlanNode {
 
     /// Whether the node's `instructions` are passed to an agent, in addition to the job's goal.
     pub fn reads_instructions(&self) -> bool {
-        self.hands_on() && !matches!(self.kind, NodeKind::Tool | NodeKind::Ask)
+        self.produces_output() && !matches!(self.kind, NodeKind::Tool | NodeKind::Ask)
     }
 
     /// Whether the node produces an output for its dependents.
-    pub fn hands_on(&self) -> bool {
+    pub fn produces_output(&self) -> bool {
         self.has_agent() || matches!(self.kind, NodeKind::Subplan | NodeKind::Ask)
     }
 
     /// Whether this node's agent receives the output of its dependency `maker`. It does not if `maker` is in `after`,
     /// or is the `ask` node that the `when` condition tests.
-    pub fn is_given(&self, maker: &Self) -> bool {
+    pub fn receives_output_of(&self, maker: &Self) -> bool {
         let decides =
             maker.kind == NodeKind::Ask && self.when.as_ref().is_some_and(|when| when.of == maker.id);
-        maker.hands_on() && !decides && !self.after.contains(&maker.id)
+        maker.produces_output() && !decides && !self.after.contains(&maker.id)
     }
 
     /// Whether the node lists the job's documents.
@@ -648,7 +649,8 @@ impl NodeKind {
 
 /// One item of a list that a map fans out over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Item {
+#[schemars(rename = "Item")]
+pub struct MapItem {
     /// Display label: a path or the inline text.
     pub label: String,
     /// For a document: its content and byte range.
@@ -665,11 +667,11 @@ pub struct Item {
 const LABEL_CHARS_MAX: usize = 80;
 
 /// Object fields that can supply an element's label, in order of preference.
-const NAMING_FIELDS: [&str; 6] = ["name", "title", "label", "id", "path", "url"];
+const LABEL_FIELDS: [&str; 6] = ["name", "title", "label", "id", "path", "url"];
 
-impl Item {
+impl MapItem {
     /// Creates an item from inline text.
-    pub fn written(text: impl Into<String>) -> Self {
+    pub fn inline(text: impl Into<String>) -> Self {
         Self {
             label: text.into(),
             document: None,
@@ -683,9 +685,7 @@ impl Item {
         let named = match &value {
             Value::String(text) => text.clone(),
             Value::Object(fields) => {
-                let names = NAMING_FIELDS
-                    .iter()
-                    .filter_map(|name| fields.get(*name)?.as_str());
+                let names = LABEL_FIELDS.iter().filter_map(|name| fields.get(*name)?.as_str());
                 let name = names.map(str::trim).find(|name| !name.is_empty());
                 name.map_or_else(|| value.to_string(), str::to_owned)
             }
@@ -696,7 +696,7 @@ impl Item {
         let says_all = value.is_null() || value.as_str() == Some(label.as_str());
         Self {
             value: (!says_all).then_some(value),
-            ..Self::written(label)
+            ..Self::inline(label)
         }
     }
 
@@ -717,6 +717,47 @@ impl Item {
             Some(Value::String(text)) => Cow::Borrowed(text),
             Some(value) => Cow::Owned(format!("{value:#}")),
         }
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    MapItem as Item, PlanCondition as Condition, ROUNDS_DEFAULT as ROUNDS_USUAL,
+    forbid_ask_nodes as refuse_questions, omit_human_only_keys as leave_out_questions,
+    omit_tool_nodes as leave_out_calls,
+};
+
+#[doc(hidden)]
+impl Plan {
+    pub fn finds_own_way(&self, node: &PlanNode) -> bool {
+        self.reads_documents_directly(node)
+    }
+
+    pub fn before<'a>(&'a self, node: &'a PlanNode) -> Vec<&'a PlanNode> {
+        self.transitive_deps(node)
+    }
+}
+
+#[doc(hidden)]
+impl PlanNode {
+    pub const fn is_shaped(&self) -> bool {
+        self.is_ensemble()
+    }
+
+    pub fn hands_on(&self) -> bool {
+        self.produces_output()
+    }
+
+    pub fn is_given(&self, maker: &Self) -> bool {
+        self.receives_output_of(maker)
+    }
+}
+
+#[doc(hidden)]
+impl MapItem {
+    pub fn written(text: impl Into<String>) -> Self {
+        Self::inline(text)
     }
 }
 

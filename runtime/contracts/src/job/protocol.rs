@@ -120,14 +120,15 @@ pub struct BeginLimits {
 /// A message from the program to the runtime.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Word {
+#[schemars(rename = "Word")]
+pub enum ProgramMessage {
     /// Calls the task's model; the runtime responds with `reply`.
-    Ask(Box<Question>),
+    Ask(Box<AskRequest>),
     /// Calls a tool; the runtime responds with `result`.
-    Tool(Call),
+    Tool(ToolCallRequest),
     /// Announces a step that the program executes itself; the runtime responds with `run`, or with `result` if it must
     /// not run.
-    Step(OwnStep),
+    Step(ProgramStep),
     /// Reports the outcome of such a step; the runtime responds with `result` once the outcome is durable.
     Done(StepOutcome),
     /// Proposes a lesson for tasks of this kind.
@@ -138,7 +139,7 @@ pub enum Word {
     /// does not match.
     Finish(Value),
     /// Fails without a result.
-    Fail(Failure),
+    Fail(ProgramFailure),
     /// Continues a run that has outlived its lease, instead of replaying it. The runtime responds with `rejected` if the record lacks
     /// any of its requests.
     Resume(AnsweredRequests),
@@ -152,13 +153,14 @@ pub struct AnsweredRequests {
     /// total if no call is unanswered. Replies within `requests` are not counted.
     pub replies: usize,
     /// The run's `step` and `tool` requests that have a `result`, as they were sent.
-    pub requests: Vec<Word>,
+    pub requests: Vec<ProgramMessage>,
 }
 
 /// A request to the task's model.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Question {
+#[schemars(rename = "Question")]
+pub struct AskRequest {
     /// System prompt.
     pub system: String,
     /// User prompt. It may be omitted if `before` ends with a prompt or with the results of tools.
@@ -168,7 +170,7 @@ pub struct Question {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<Image>,
     /// Earlier turns of the conversation, oldest first.
-    pub before: Vec<Earlier>,
+    pub before: Vec<HistoryMessage>,
     /// JSON Schema of the response; omit it for plain text.
     pub schema: Option<Value>,
     /// Tools that the model may call. The program runs them.
@@ -202,13 +204,13 @@ pub struct Question {
     pub raw: Option<Box<RawRequest>>,
 }
 
-impl Word {
+impl ProgramMessage {
     /// Returns the path that lists the open steps enclosing this request: its `within` or `key`. Empty for other
     /// messages.
     pub fn path(&self) -> &str {
         match self {
             Self::Ask(question) => &question.within,
-            Self::Tool(Call { key, .. }) | Self::Step(OwnStep { key, .. }) => key,
+            Self::Tool(ToolCallRequest { key, .. }) | Self::Step(ProgramStep { key, .. }) => key,
             _ => "",
         }
     }
@@ -219,11 +221,11 @@ pub fn is_within(path: &str, id: &str) -> bool {
     path.match_indices('/').any(|(at, _)| path[..at].ends_with(id))
 }
 
-impl Question {
+impl AskRequest {
     /// Returns the text of the latest user prompt, or an empty string if there is none.
     pub fn latest_prompt(&self) -> &str {
         let earlier = self.before.iter().rev().find_map(|turn| match turn {
-            Earlier::Asked(text) | Earlier::Shown { text, .. } => Some(text),
+            HistoryMessage::Asked(text) | HistoryMessage::Shown { text, .. } => Some(text),
             _ => None,
         });
         self.prompt.as_ref().or(earlier).map_or("", String::as_str)
@@ -240,7 +242,8 @@ impl Question {
 /// An earlier turn of a conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Earlier {
+#[schemars(rename = "Earlier")]
+pub enum HistoryMessage {
     /// A prompt from the program.
     Asked(String),
     /// A prompt with images.
@@ -273,20 +276,20 @@ pub enum Earlier {
     },
 }
 
-impl From<Earlier> for Message {
+impl From<HistoryMessage> for Message {
     /// Drops the provider state, and leaves the tool name of a result empty.
-    fn from(turn: Earlier) -> Self {
+    fn from(turn: HistoryMessage) -> Self {
         let assistant = |text, calls: Vec<RequestedCall>| Self::Assistant {
             text,
             tool_calls: calls.into_iter().map(ToolCall::from).collect(),
             state: None,
         };
         match turn {
-            Earlier::Asked(text) => Self::user(text),
-            Earlier::Shown { text, images } => Self::User { text, images },
-            Earlier::Replied(text) => assistant(text, Vec::new()),
-            Earlier::Called { text, calls, .. } => assistant(text, calls),
-            Earlier::Returned { id, text } => Self::Tool {
+            HistoryMessage::Asked(text) => Self::user(text),
+            HistoryMessage::Shown { text, images } => Self::User { text, images },
+            HistoryMessage::Replied(text) => assistant(text, Vec::new()),
+            HistoryMessage::Called { text, calls, .. } => assistant(text, calls),
+            HistoryMessage::Returned { id, text } => Self::Tool {
                 call: id,
                 tool: String::new(),
                 text,
@@ -320,7 +323,8 @@ impl From<RequestedCall> for ToolCall {
 /// A step that a program executes itself, subject to the job's policy and recorded in its effect ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct OwnStep {
+#[schemars(rename = "OwnStep")]
+pub struct ProgramStep {
     /// The name used in policy rules and shown to people: 1 to 64 characters of `A-Za-z0-9_-`.
     pub name: String,
     /// Distinguishes the step from concurrent ones; for example, the id of the model's call. The key of a nested step
@@ -377,7 +381,8 @@ pub struct StepOutcome {
 /// A tool call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Call {
+#[schemars(rename = "Call")]
+pub struct ToolCallRequest {
     /// Tool name.
     pub name: String,
     /// Distinguishes the call from concurrent ones.
@@ -394,7 +399,8 @@ pub struct Call {
 /// A failure reported by a program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Failure {
+#[schemars(rename = "Failure")]
+pub struct ProgramFailure {
     /// Whether a retry may succeed.
     #[serde(default)]
     pub again: bool,
@@ -408,9 +414,10 @@ pub struct Failure {
 /// A response from the runtime to the program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+#[schemars(rename = "Answer")]
+pub enum RuntimeMessage {
     /// The model's response.
-    Reply(Box<Reply>),
+    Reply(Box<AskReply>),
     /// An instruction to run a step now and to send `done` afterwards.
     Run {
         /// The step's id. For a write it is the same after a restart, so it can serve as an idempotency key.
@@ -440,7 +447,8 @@ pub enum Answer {
 /// A model's response.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Reply {
+#[schemars(rename = "Reply")]
+pub struct AskReply {
     /// Response text.
     pub text: String,
     /// Whether the response is complete rather than truncated.
@@ -451,7 +459,7 @@ pub struct Reply {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<RequestedCall>,
     /// The tokens that were charged.
-    pub tokens: Tokens,
+    pub tokens: ReplyTokens,
     /// Opaque state that must be sent back to the provider with these calls.
     #[schemars(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -465,7 +473,8 @@ pub struct Reply {
 /// The tokens of a model call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Tokens {
+#[schemars(rename = "Tokens")]
+pub struct ReplyTokens {
     /// Input tokens.
     #[serde(rename = "in")]
     pub input: u64,
@@ -476,13 +485,13 @@ pub struct Tokens {
     pub output: u64,
 }
 
-impl From<&ModelReply> for Answer {
+impl From<&ModelReply> for RuntimeMessage {
     fn from(reply: &ModelReply) -> Self {
         Self::Reply(Box::new(reply.into()))
     }
 }
 
-impl From<&ModelReply> for Reply {
+impl From<&ModelReply> for AskReply {
     fn from(reply: &ModelReply) -> Self {
         let calls = reply.tool_calls.iter().map(|call| RequestedCall {
             id: call.call.clone(),
@@ -494,7 +503,7 @@ impl From<&ModelReply> for Reply {
             whole: matches!(reply.stop, StopReason::End | StopReason::ToolCalls),
             stop: reply.stop,
             calls: calls.collect(),
-            tokens: Tokens {
+            tokens: ReplyTokens {
                 input: reply.usage.tokens_in,
                 cached: reply.usage.cached_in,
                 output: reply.usage.tokens_out,
@@ -508,13 +517,14 @@ impl From<&ModelReply> for Reply {
 /// Any line of the program protocol.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Line {
+#[schemars(rename = "Line")]
+pub enum ProtocolLine {
     /// The first line that a program reads.
     Begin(Box<Begin>),
     /// A response from the runtime to the program.
-    Answer(Answer),
+    Answer(RuntimeMessage),
     /// A message from the program to the runtime.
-    Word(Word),
+    Word(ProgramMessage),
 }
 
 /// The input of a check program: a single JSON object.
@@ -566,3 +576,11 @@ impl Objection {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AskReply as Reply, AskRequest as Question, HistoryMessage as Earlier, ProgramFailure as Failure,
+    ProgramMessage as Word, ProgramStep as OwnStep, ProtocolLine as Line, ReplyTokens as Tokens,
+    RuntimeMessage as Answer, ToolCallRequest as Call,
+};

@@ -10,22 +10,22 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::chain::{Link, links_of};
+use super::chain::{ChainLink, links_of};
 use crate::codes;
 use crate::digest::{Blob, Digest};
 use crate::fault::UserError;
 use crate::id::{ModelName, TenantId};
 use crate::ports::model::{
-    AnswerSchema, Delivery, Message, ModelApi, ModelRequest, ModelSettings, RawRequest, Resolved,
+    AnswerSchema, Delivery, Message, ModelApi, ModelRequest, ModelSettings, RawRequest, ResolvedRequestData,
 };
 use crate::ports::tool::{ToolOutput, ToolSpec};
 
 /// The stored form of a model request.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(untagged)]
-pub enum KeptRequest {
+pub enum JournaledRequest {
     /// A delta against an earlier request.
-    Added(Addition),
+    Added(RequestDelta),
     /// A request whose large parts are stored in chains.
     Chained(Box<ChainedRequest>),
     /// A complete request.
@@ -34,7 +34,7 @@ pub enum KeptRequest {
 
 /// The difference between a request and an earlier one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Addition {
+pub struct RequestDelta {
     /// Digest of the earlier request's blob.
     pub after: Digest,
     /// Number of leading messages or items retained from the earlier request.
@@ -63,7 +63,7 @@ pub struct Quote {
 
 /// Returns a tool's result escaped as inside a JSON string. Text that is already a JSON string, as from a worker's
 /// step, is decoded first.
-fn quotable(output: &ToolOutput) -> String {
+fn json_escaped_text(output: &ToolOutput) -> String {
     let text = serde_json::from_str(&output.text).unwrap_or_else(|_| output.text.clone());
     let json = serde_json::Value::String(text).to_string();
     json[1..json.len() - 1].to_owned()
@@ -98,10 +98,10 @@ pub async fn read_request(
         if let Some(request) = known(at) {
             break request;
         }
-        match decoded(load, at).await? {
-            KeptRequest::Whole(request) => break *request,
-            KeptRequest::Chained(request) => break request.read(load).await?,
-            KeptRequest::Added(addition) => {
+        match load_json(load, at).await? {
+            JournaledRequest::Whole(request) => break *request,
+            JournaledRequest::Chained(request) => break request.read(load).await?,
+            JournaledRequest::Added(addition) => {
                 at = addition.after;
                 additions.push(addition.unquoted(load).await?);
             }
@@ -110,24 +110,25 @@ pub async fn read_request(
     let request = additions
         .into_iter()
         .try_rfold(first, |earlier, addition| addition.added_to(earlier));
-    request.ok_or_else(|| damaged(body, "it extends more messages than exist"))
+    request.ok_or_else(|| corrupt_request_error(body, "it extends more messages than exist"))
 }
 
-async fn decoded<T: DeserializeOwned>(load: &LoadBlob<'_>, digest: Digest) -> Result<T, UserError> {
-    serde_json::from_slice(load(digest).await?.bytes()).map_err(|error| damaged(digest, &error.to_string()))
+async fn load_json<T: DeserializeOwned>(load: &LoadBlob<'_>, digest: Digest) -> Result<T, UserError> {
+    serde_json::from_slice(load(digest).await?.bytes())
+        .map_err(|error| corrupt_request_error(digest, &error.to_string()))
 }
 
-fn damaged(digest: Digest, detail: &str) -> UserError {
+fn corrupt_request_error(digest: Digest, detail: &str) -> UserError {
     UserError::new(
         &codes::DEFECT,
         format!("cannot read the request {digest}: {detail}"),
     )
 }
 
-async fn texts_of(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec<String>, UserError> {
+async fn read_chain(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec<String>, UserError> {
     let mut texts = Vec::new();
     while let Some(digest) = last {
-        let link: Link<'static> = decoded(load, digest).await?;
+        let link: ChainLink<'static> = load_json(load, digest).await?;
         texts.extend(link.texts.into_owned().into_iter().rev());
         last = link.after;
     }
@@ -151,7 +152,7 @@ impl ChainedRequest {
             items: items.to_vec(),
             betas: raw.betas.clone(),
             delivery: Delivery::default(),
-            resolved: Resolved::default(),
+            resolved: ResolvedRequestData::default(),
         };
         let chained = Self {
             fields: of_fields.last().map(Blob::digest),
@@ -160,7 +161,7 @@ impl ChainedRequest {
                 raw: Some(Arc::new(rest)),
                 ..request.clone()
             },
-            whole: Digest::of(&KeptRequest::body(request, None)?),
+            whole: Digest::of(&JournaledRequest::encode(request, None)?),
         };
         Ok((chained, [of_fields, of_items].concat()))
     }
@@ -168,15 +169,15 @@ impl ChainedRequest {
     /// Loads the chains and returns the complete request.
     pub async fn read(mut self, load: &LoadBlob<'_>) -> Result<ModelRequest, UserError> {
         if let Some(raw) = self.rest.raw.as_mut().map(Arc::make_mut) {
-            raw.fields.extend(texts_of(load, self.fields).await?);
-            raw.items.splice(..0, texts_of(load, self.items).await?);
+            raw.fields.extend(read_chain(load, self.fields).await?);
+            raw.items.splice(..0, read_chain(load, self.items).await?);
         }
         Ok(self.rest)
     }
 }
 
 #[derive(Serialize)]
-struct Whole<'a> {
+struct FullRequestRef<'a> {
     model: &'a ModelName,
     system: &'a str,
     messages: &'a [Message],
@@ -186,28 +187,28 @@ struct Whole<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<&'a ModelSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    raw: Option<WholeRaw<'a>>,
+    raw: Option<RawRequestRef<'a>>,
 }
 
 #[derive(Serialize)]
-struct WholeRaw<'a> {
+struct RawRequestRef<'a> {
     api: ModelApi,
     fields: &'a str,
     items: &'a [String],
     betas: &'a str,
 }
 
-impl KeptRequest {
+impl JournaledRequest {
     /// Serializes a request to JSON for storage, as a delta against `before` if possible. `before` is the digest of the
     /// previous request's blob, and that request.
-    pub fn body(
+    pub fn encode(
         request: &ModelRequest,
         before: Option<(Digest, &ModelRequest)>,
     ) -> Result<Vec<u8>, serde_json::Error> {
-        if let Some(addition) = before.and_then(|before| Addition::of(request, before)) {
+        if let Some(addition) = before.and_then(|before| RequestDelta::of(request, before)) {
             return serde_json::to_vec(&addition);
         }
-        serde_json::to_vec(&Whole {
+        serde_json::to_vec(&FullRequestRef {
             model: &request.model,
             system: &request.system,
             messages: &request.messages,
@@ -215,7 +216,7 @@ impl KeptRequest {
             answer_schema: request.answer_schema.as_ref(),
             answer_tokens_max: request.answer_tokens_max,
             settings: Some(&request.settings).filter(|settings| !settings.is_empty()),
-            raw: request.raw.as_ref().map(|raw| WholeRaw {
+            raw: request.raw.as_ref().map(|raw| RawRequestRef {
                 api: raw.api,
                 fields: &raw.fields,
                 items: &raw.items,
@@ -225,7 +226,7 @@ impl KeptRequest {
     }
 }
 
-impl Addition {
+impl RequestDelta {
     /// Returns the delta between `request` and an earlier request, or `None` if they differ in more than their
     /// conversations.
     pub fn of(request: &ModelRequest, (after, before): (Digest, &ModelRequest)) -> Option<Self> {
@@ -244,7 +245,7 @@ impl Addition {
     /// Replaces the first occurrence of a recorded tool result in the items with a reference to its blob, `body`.
     pub fn quote(&mut self, body: Digest, output: &ToolOutput) {
         let Some((_, items)) = &mut self.raw else { return };
-        let text = quotable(output);
+        let text = json_escaped_text(output);
         let mut places = items.iter().enumerate();
         if let Some((item, at)) = places.find_map(|(place, item)| Some((place, item.find(&text)?))) {
             items[item].replace_range(at..at + text.len(), "");
@@ -259,24 +260,26 @@ impl Addition {
     /// Restores the tool results that [`Self::quote`] removed.
     pub async fn unquoted(mut self, load: &LoadBlob<'_>) -> Result<Self, UserError> {
         while let Some(Quote { item, at, output }) = self.quotes.pop() {
-            let text = quotable(&decoded(load, output).await?);
+            let text = json_escaped_text(&load_json(load, output).await?);
             let item = self.raw.as_mut().and_then(|(_, items)| items.get_mut(item));
             let item = item.filter(|item| item.is_char_boundary(at));
-            item.ok_or_else(|| damaged(self.after, "its successor quotes a result at no valid place"))?
-                .insert_str(at, &text);
+            item.ok_or_else(|| {
+                corrupt_request_error(self.after, "its successor quotes a result at no valid place")
+            })?
+            .insert_str(at, &text);
         }
         Ok(self)
     }
 
     /// Converts the delta into a request that contains only the added turns.
-    pub fn alone(self) -> ModelRequest {
+    pub fn into_partial_request(self) -> ModelRequest {
         let raw = self.raw.map(|(api, items)| RawRequest {
             api,
             fields: "{}".to_owned(),
             items,
             betas: String::new(),
             delivery: Delivery::default(),
-            resolved: Resolved::default(),
+            resolved: ResolvedRequestData::default(),
         });
         ModelRequest {
             messages: self.messages,
@@ -325,6 +328,27 @@ pub fn shared_turns(one: &ModelRequest, other: &ModelRequest) -> Option<usize> {
             Some(shared(&one.items, &other.items))
         }
         _ => None,
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{JournaledRequest as KeptRequest, RequestDelta as Addition};
+
+#[doc(hidden)]
+impl JournaledRequest {
+    pub fn body(
+        request: &ModelRequest,
+        before: Option<(Digest, &ModelRequest)>,
+    ) -> Result<Vec<u8>, serde_json::Error> {
+        Self::encode(request, before)
+    }
+}
+
+#[doc(hidden)]
+impl RequestDelta {
+    pub fn alone(self) -> ModelRequest {
+        self.into_partial_request()
     }
 }
 

@@ -16,9 +16,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::digest::Digest;
 use crate::id::{JobId, TaskId};
 use crate::job::budget::Amount;
-use crate::job::table::{Cell, TableFormat, TableHeader, TableRow};
+use crate::job::failures::FailedTask;
+use crate::job::table::{TableCell, TableFormat, TableHeader, TableRow};
 use crate::job::task::TaskStatus;
-use crate::job::trouble::FailedTask;
 
 /// The id of the plan's only node.
 pub const ROWS_NODE: &str = "rows";
@@ -76,8 +76,8 @@ pub(super) enum RowsForm {
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Box<RowsSpec>>, D::Error> {
-    struct Forms;
-    impl<'de> Visitor<'de> for Forms {
+    struct RowsVisitor;
+    impl<'de> Visitor<'de> for RowsVisitor {
         type Value = Option<Box<RowsSpec>>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -103,7 +103,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
             Box::deserialize(SeqAccessDeserializer::new(fields)).map(Some)
         }
     }
-    deserializer.deserialize_any(Forms)
+    deserializer.deserialize_any(RowsVisitor)
 }
 
 /// A job's table, stored in batches.
@@ -216,10 +216,10 @@ impl RowLayout {
     }
 
     /// Returns the cells of a result, in the order of [`Self::names`].
-    pub fn cells(&self, row: RowResult) -> Vec<Cell> {
+    pub fn cells(&self, row: RowResult) -> Vec<TableCell> {
         let correct = self.expected.map(|_| serde_json::Value::from(row.correct).into());
         let end = [
-            Cell::Text(if row.is_incomplete() {
+            TableCell::Text(if row.is_incomplete() {
                 "incomplete".to_owned()
             } else {
                 row.status.to_string()
@@ -254,9 +254,9 @@ pub struct RowResult {
     /// The row's key, or `row N`.
     pub label: String,
     /// A cell for each input column.
-    pub cells: Vec<Cell>,
+    pub cells: Vec<TableCell>,
     /// A cell for each field.
-    pub output: Vec<Cell>,
+    pub output: Vec<TableCell>,
     /// The status of the row's task.
     pub status: TaskStatus,
     /// The cause of the row's failure, or the reason it is incomplete although its task succeeded.

@@ -35,7 +35,7 @@ pub struct JobEnd {
 
 impl JobEnd {
     /// Returns the outcome that the job's journal records.
-    pub fn told_by(job: &JobState) -> Self {
+    pub fn from_state(job: &JobState) -> Self {
         Self {
             status: job.status,
             reason: job.reason,
@@ -46,7 +46,7 @@ impl JobEnd {
     }
 
     /// Returns the outcome of a run that stopped with an error that is not in the journal. The job remains open.
-    pub fn broken(problem: UserError) -> Self {
+    pub fn from_error(problem: UserError) -> Self {
         Self {
             status: JobStatus::Running,
             reason: None,
@@ -60,7 +60,7 @@ impl JobEnd {
     #[must_use]
     pub fn for_callers(self) -> Self {
         match self.problem {
-            Some(problem) => Self::broken(problem.for_callers()),
+            Some(problem) => Self::from_error(problem.for_callers()),
             None => self,
         }
     }
@@ -117,4 +117,16 @@ pub enum JobUpdate {
     },
     /// The run ended. This is the last update.
     Ended(JobEnd),
+}
+
+// Released names.
+#[doc(hidden)]
+impl JobEnd {
+    pub fn told_by(job: &JobState) -> Self {
+        Self::from_state(job)
+    }
+
+    pub fn broken(problem: UserError) -> Self {
+        Self::from_error(problem)
+    }
 }

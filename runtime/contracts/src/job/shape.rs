@@ -1,7 +1,7 @@
 //! Plan node shapes: several attempts, a debate, or a role selected by capability.
 //!
 //! The lead adds attempts and debate statements to the plan on demand, each as an ordinary node marked with its
-//! [`Part`].
+//! [`NodePurpose`].
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -210,7 +210,8 @@ pub enum Sensitivity {
 /// The purpose of a node that the lead has added to a plan. Its failure does not fail the job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Part {
+#[schemars(rename = "Part")]
+pub enum NodePurpose {
     /// An attempt of a node with `width`.
     Attempt {
         /// Its number, from 1.
@@ -248,7 +249,7 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl NodePurpose {
     /// Returns a number that distinguishes this node from siblings with the same prompt, which must not share a cached
     /// answer.
     pub const fn sample(&self) -> u32 {
@@ -261,7 +262,8 @@ impl Part {
 
 /// The decision that ends a node with `width` or `debate`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Selection {
+#[schemars(rename = "Selection")]
+pub struct ResultSelection {
     /// The task whose output is the result; null if the result is the list of all distinct answers.
     pub winner: Option<TaskId>,
     /// The tasks grouped by equal answers, the largest group first.
@@ -269,3 +271,7 @@ pub struct Selection {
     /// Human-readable reason.
     pub why: String,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{NodePurpose as Part, ResultSelection as Selection};

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value};
 
 use crate::id::{ModelName, TenantId};
-use crate::job::budget::{Limits, Millis};
+use crate::job::budget::{BudgetLimits, Millis};
 use crate::job::bundle::{BundleRef, RoleSpec};
 use crate::job::conversation::TurnContext;
 use crate::job::format::{BASE_FORMAT, LABELS_FORMAT};
@@ -47,7 +47,7 @@ pub struct JobSpec {
     pub inputs: Vec<InputSpec>,
     /// Budget limits; an omitted dimension is unlimited.
     #[serde(default)]
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// Review settings.
     #[serde(default)]
     pub review: ReviewSpec,
@@ -182,7 +182,7 @@ impl JobSpec {
 
     /// Returns the model that a worker uses if no other was chosen: the job's `model` if the routing list is empty or
     /// contains it, and otherwise the first model on the list.
-    pub fn usual_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {
+    pub fn default_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {
         let models = self.models_of(role);
         match models.first() {
             Some(first) if !models.contains(&self.model) => first,
@@ -213,15 +213,15 @@ impl JobSpec {
     }
 
     /// Returns the quotes expected from the document at `path`, according to `review.answers`.
-    pub fn known_of<'a>(&'a self, path: Option<&'a str>) -> impl Iterator<Item = &'a String> {
+    pub fn expected_quotes<'a>(&'a self, path: Option<&'a str>) -> impl Iterator<Item = &'a String> {
         let answers = self.review.answers.iter();
         let of_document = answers.filter(move |answer| Some(answer.document.as_str()) == path);
         of_document.flat_map(|answer| &answer.quotes)
     }
 
     /// Returns the class of evidence for work on a document: a test if it has known answers, and otherwise a verifier.
-    pub fn judge_of(&self, path: Option<&str>) -> EvidenceClass {
-        match self.known_of(path).next() {
+    pub fn evidence_class(&self, path: Option<&str>) -> EvidenceClass {
+        match self.expected_quotes(path).next() {
             Some(_) => EvidenceClass::Test,
             None => EvidenceClass::Verifier,
         }
@@ -429,7 +429,7 @@ impl<'de> Deserialize<'de> for WorkSpec {
         let mut work = Self::deserialize(deserializer)?;
         work.omits_steps = Omission(is_omitted(&work.steps_per_task_max));
         if work.omits_steps.0 {
-            work.steps_per_task_max = Self::STEPS_OF_MODELS;
+            work.steps_per_task_max = Self::STEPS_DEFAULT;
         }
         work.omits_answer_limit = Omission(is_omitted(&work.answer_tokens_max));
         if work.omits_answer_limit.0 {
@@ -442,7 +442,7 @@ impl<'de> Deserialize<'de> for WorkSpec {
 impl Serialize for WorkSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut work = self.clone();
-        if serializer.is_human_readable() && self.has_open_steps() {
+        if serializer.is_human_readable() && self.is_step_limit_unset() {
             work.steps_per_task_max = omitted();
         }
         if serializer.is_human_readable() && self.omits_answer_limit.0 && self.has_default_answer_limit() {
@@ -454,21 +454,21 @@ impl Serialize for WorkSpec {
 
 impl WorkSpec {
     /// Default for `steps_per_task_max`.
-    const STEPS_OF_MODELS: u32 = 24;
+    const STEPS_DEFAULT: u32 = 24;
 
     /// Default for `steps_per_task_max` if SDK workers run all roles, because their agents have their own limits.
-    const STEPS_OF_WORKERS: u32 = 1000;
+    const WORKER_STEPS_DEFAULT: u32 = 1000;
 
     /// Whether `steps_per_task_max` is still unset.
-    pub const fn has_open_steps(&self) -> bool {
-        self.omits_steps.0 && self.steps_per_task_max == Self::STEPS_OF_MODELS
+    pub const fn is_step_limit_unset(&self) -> bool {
+        self.omits_steps.0 && self.steps_per_task_max == Self::STEPS_DEFAULT
     }
 
     /// Resolves omitted settings at submission: applies the default for `steps_per_task_max` if it is unset, and
     /// records whether `answer_tokens_max` was omitted.
-    pub const fn settle_steps(&mut self, is_for_workers: bool) {
-        if is_for_workers && self.has_open_steps() {
-            self.steps_per_task_max = Self::STEPS_OF_WORKERS;
+    pub const fn resolve_defaults(&mut self, is_for_workers: bool) {
+        if is_for_workers && self.is_step_limit_unset() {
+            self.steps_per_task_max = Self::WORKER_STEPS_DEFAULT;
         }
         self.omits_steps = Omission(false);
         self.default_answer_limit = self.has_default_answer_limit();
@@ -507,7 +507,7 @@ impl Default for WorkSpec {
         Self {
             workers_max: 8,
             attempts_max: 3,
-            steps_per_task_max: Self::STEPS_OF_MODELS,
+            steps_per_task_max: Self::STEPS_DEFAULT,
             context_tokens_max: 32_000,
             answer_tokens_max: Self::ANSWER_TOKENS,
             file_bytes_max: 64 * 1024 * 1024,
@@ -679,6 +679,33 @@ mod share_text {
                     ))
                 }),
         }
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl JobSpec {
+    pub fn usual_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {
+        self.default_model(role)
+    }
+
+    pub fn known_of<'a>(&'a self, path: Option<&'a str>) -> impl Iterator<Item = &'a String> {
+        self.expected_quotes(path)
+    }
+
+    pub fn judge_of(&self, path: Option<&str>) -> EvidenceClass {
+        self.evidence_class(path)
+    }
+}
+
+#[doc(hidden)]
+impl WorkSpec {
+    pub const fn has_open_steps(&self) -> bool {
+        self.is_step_limit_unset()
+    }
+
+    pub const fn settle_steps(&mut self, is_for_workers: bool) {
+        self.resolve_defaults(is_for_workers);
     }
 }
 

@@ -15,53 +15,53 @@ use thin_vec::ThinVec;
 use crate::digest::Digest;
 use crate::id::{ArtifactId, JobId, ModelName, ReceiptId, TaskId};
 use crate::job::artifact::{ArtifactVersion, Review, Violation};
+use crate::job::blocker::Blocker;
 use crate::job::budget::Amount;
 use crate::job::call::DeferredEnd;
-use crate::job::choice::Choice;
+use crate::job::choice::SubmissionChoice;
+use crate::job::degradation::DegradationLevel;
 use crate::job::event::{JobEvent, Reuse};
-use crate::job::extracted::StoredText;
-use crate::job::level::Level;
-use crate::job::obstacle::Obstacle;
-use crate::job::plan::{Item, Plan, PlanNode};
+use crate::job::extracted_text::StoredText;
+use crate::job::plan::{MapItem, Plan, PlanNode};
 use crate::job::prompts::{PromptVersion, TaskWarning};
 use crate::job::provenance::{ForkPoint, Provenance};
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::job::workspace::PATCH;
-use crate::knowledge::recall::Cut;
+use crate::knowledge::recall::SnapshotRef;
 use crate::knowledge::signal::{Arm, Proposal, Receipt, TaskScore};
 use crate::ports::clock::Timestamp;
 use crate::ports::model::{Billing, ModelWarning};
 use crate::ports::store::JobStatus;
 
 pub use children::Children;
-pub use claims::Claims;
+pub use claims::WorkClaims;
 pub use delegations::Delegation;
 pub use ledger::{Compensation, EffectLedger, LedgerEntry};
-pub use nodes::{NodeStanding, NodeState};
-pub use questions::{Question, Questions};
-pub use reopening::Base;
+pub use nodes::{NodeState, PlanNodeStatus};
+pub use questions::{QuestionState, Questions};
+pub use reopening::WorkBaseline;
 pub use rows::RowsState;
 pub use scores::Scores;
-pub use shared::{SharedArtifact, SharedArtifacts};
-pub use tasks::Tasks;
+pub use shared_artifacts::{SharedArtifact, SharedArtifacts};
+pub use tasks::JobTasks;
 pub use tiers::RefusedTier;
 pub use waits::{Ballots, Grant, WaitState, Waits};
 pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
 
-mod calls;
 mod children;
 mod claims;
 mod delegations;
 mod failures;
 mod ledger;
+mod model_calls;
 mod nodes;
 mod questions;
 mod reopening;
 mod rows;
 mod scores;
-mod shared;
+mod shared_artifacts;
 mod tasks;
 mod tiers;
 mod waits;
@@ -90,7 +90,7 @@ pub struct JobState {
     /// The state of each plan node, in plan order.
     pub nodes: Vec<NodeState>,
     /// All known tasks, including the planning task.
-    pub tasks: Tasks,
+    pub tasks: JobTasks,
     /// Number of tasks that succeeded.
     pub succeeded: usize,
     /// Number of successful tasks whose work was reused from an earlier job.
@@ -110,7 +110,7 @@ pub struct JobState {
     /// Receipts of the signals that were shown to the job's agents.
     pub receipts: BTreeMap<ReceiptId, ReceiptState>,
     /// The knowledge snapshot and inputs from which the job's signals are selected.
-    pub beginning: Option<Beginning>,
+    pub beginning: Option<JobSeed>,
     /// Paths of documents that changed after the job listed them.
     pub set_aside: BTreeSet<String>,
     /// Whether the job paused with a partial result, and the failed tasks have not been retried yet.
@@ -130,10 +130,10 @@ pub struct JobState {
     pub questions: Questions,
     /// The blocker, if the job paused with the reason `held`.
     #[serde(default)]
-    pub obstacle: Option<Box<Obstacle>>,
+    pub obstacle: Option<Box<Blocker>>,
     /// Work that tasks have claimed.
     #[serde(default)]
-    pub claims: Claims,
+    pub claims: WorkClaims,
     /// The provider whose error paused the job.
     #[serde(default)]
     pub provider: Option<String>,
@@ -160,7 +160,7 @@ pub struct JobState {
     pub waits: Waits,
     /// The choices made at submission.
     #[serde(default)]
-    pub choices: Vec<Choice>,
+    pub choices: Vec<SubmissionChoice>,
     /// The job's origin: bundle version, rollout, fork point or parent.
     #[serde(default)]
     pub provenance: Option<Box<Provenance>>,
@@ -183,14 +183,14 @@ pub struct JobState {
     warned: BTreeMap<TaskWarning, BTreeSet<usize>>,
     // No `serde(default)`, so that an older snapshot fails to decode and its journal is folded again.
     delegations: delegations::Delegations,
-    failures: failures::Failures,
+    failures: failures::FailureIndex,
 }
 
 /// The knowledge snapshot and inputs that a job started with. They seed all random choices for its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beginning {
+pub struct JobSeed {
     /// The knowledge snapshot.
-    pub cut: Cut,
+    pub cut: SnapshotRef,
     /// Digest of the inputs' content, regardless of file names.
     pub inputs: Digest,
     /// Number of input documents.
@@ -219,7 +219,7 @@ pub struct TaskState {
     /// Position of the task's node in the plan; `None` for the planning task.
     pub node: Option<usize>,
     /// The task's item, if its node is a map.
-    pub item: Option<Arc<Item>>,
+    pub item: Option<Arc<MapItem>>,
     pub status: TaskStatus,
     /// Number of the latest attempt; 0 before the first.
     pub attempt: u32,
@@ -251,7 +251,7 @@ pub struct TaskState {
     /// knowledge.
     arm: Option<Arm>,
     has_posted: bool,
-    base: Option<Box<Base>>,
+    base: Option<Box<WorkBaseline>>,
     /// Whether the task's inputs have changed since it was created or last reopened.
     pub outdated: bool,
     /// A description of each stalled attempt with the current model.
@@ -262,10 +262,10 @@ pub struct TaskState {
     pub refused_tiers: ThinVec<RefusedTier>,
     /// The degradation level at which the task runs.
     #[serde(default)]
-    pub level: Level,
+    pub level: DegradationLevel,
     /// Switches to fallback models.
     #[serde(default)]
-    fallbacks: ThinVec<calls::Fallback>,
+    fallbacks: ThinVec<model_calls::Fallback>,
     /// Whether a server truncated one of the task's prompts, or the task has a warning that reuse would hide.
     #[serde(default)]
     is_truncated: bool,
@@ -275,7 +275,7 @@ pub struct TaskState {
 }
 
 impl TaskState {
-    fn new(node: Option<usize>, item: Option<Arc<Item>>) -> Self {
+    fn new(node: Option<usize>, item: Option<Arc<MapItem>>) -> Self {
         Self {
             node,
             item,
@@ -299,7 +299,7 @@ impl TaskState {
             outdated: false,
             stalls: ThinVec::new(),
             refused_tiers: ThinVec::new(),
-            level: Level::Usual,
+            level: DegradationLevel::Usual,
             fallbacks: ThinVec::new(),
             is_truncated: false,
             is_parked: false,
@@ -313,7 +313,7 @@ impl TaskState {
 
     /// Returns the reviews that rejected the task's current work, excluding reviews by people.
     pub fn rejected(&self) -> impl Iterator<Item = &Review> {
-        let reviews = self.own_reviews().iter();
+        let reviews = self.current_reviews().iter();
         reviews.filter(|review| !review.accepted() && !review.is_by_person())
     }
 
@@ -331,17 +331,17 @@ impl TaskState {
 
     /// Records a stall, so that the next attempt starts without this attempt's steps. Posted versions and their reviews
     /// remain valid.
-    fn begin_anew(&mut self, seen: &str) {
+    fn record_stall(&mut self, seen: &str) {
         let steps = self.steps.len();
-        self.base = Some(Box::new(Base { steps, ..self.base() }));
+        self.base = Some(Box::new(WorkBaseline { steps, ..self.base() }));
         self.stalls.push(seen.to_owned());
     }
 
     /// Returns the latest version, if it has not been reviewed yet.
     pub fn unreviewed(&self) -> Option<&ArtifactVersion> {
-        let newest = self.own_versions().last()?;
+        let newest = self.current_versions().last()?;
         let reviewed = self
-            .own_reviews()
+            .current_reviews()
             .last()
             .is_some_and(|review| review.version == newest.version);
         (!reviewed).then_some(newest)
@@ -370,7 +370,7 @@ impl JobState {
             plan: None,
             refused: Vec::new(),
             nodes: Vec::new(),
-            tasks: Tasks::default(),
+            tasks: JobTasks::default(),
             succeeded: 0,
             reused: 0,
             spent: Amount::ZERO,
@@ -392,7 +392,7 @@ impl JobState {
             provider: None,
             billing: Billing::default(),
             warnings: BTreeSet::new(),
-            claims: Claims::default(),
+            claims: WorkClaims::default(),
             calls: EffectLedger::default(),
             compensation: None,
             texts: BTreeMap::new(),
@@ -407,7 +407,7 @@ impl JobState {
             prompts: PromptVersion::default(),
             warned: BTreeMap::new(),
             delegations: delegations::Delegations::default(),
-            failures: failures::Failures::default(),
+            failures: failures::FailureIndex::default(),
         }
     }
 
@@ -462,7 +462,7 @@ impl JobState {
         self.apply_to_delegations(event);
         let changed = self.fold(event);
         let mut failures = std::mem::take(&mut self.failures);
-        failures.note(self, event, &changed);
+        failures.apply(self, event, &changed);
         self.failures = failures;
         changed
     }
@@ -478,7 +478,7 @@ impl JobState {
         }
         match event {
             JobEvent::JobSubmitted { spec } => {
-                self.scores.begin(spec);
+                self.scores.init(spec);
                 self.spec = Some(Arc::clone(spec));
             }
             JobEvent::LeadChanged { epoch, .. } => return self.change_lead(*epoch),
@@ -498,7 +498,7 @@ impl JobState {
                 inputs,
                 documents,
             } => {
-                self.beginning = Some(Beginning {
+                self.beginning = Some(JobSeed {
                     cut: *cut,
                     inputs: *inputs,
                     documents: *documents,
@@ -515,11 +515,11 @@ impl JobState {
             JobEvent::WorkClaimed { task_id, name } => self.claims.grant(name, *task_id, &self.tasks),
             JobEvent::WaitStarted { wait } => self.waits.start(wait, &self.tasks),
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
-            JobEvent::ChildChanged { task_id, child } => return vec![self.change_child(*task_id, child)],
+            JobEvent::ChildChanged { task_id, child } => return vec![self.update_child(*task_id, child)],
             JobEvent::CallRelayed { task_id, call } => self.relay_call(*task_id, call),
             JobEvent::RowsRetried { model } => self.retry_rows(model.as_ref()),
             JobEvent::PromptsSelected { version } => self.prompts = *version,
-            JobEvent::ChoiceMade { choice } => self.note_choice(choice),
+            JobEvent::ChoiceMade { choice } => self.record_choice(choice),
             JobEvent::ProvenanceRecorded { provenance } => self.provenance = Some(provenance.clone()),
             JobEvent::CallDecided { .. }
             | JobEvent::ApprovalAnswered { .. }
@@ -540,7 +540,7 @@ impl JobState {
             | JobEvent::BudgetToppedUp { .. }
             | JobEvent::TaskWarned { .. } => {}
             event => {
-                if !self.end_run(event) {
+                if !self.apply_run_end(event) {
                     return self.apply_to_task(event).into_iter().collect();
                 }
             }
@@ -556,10 +556,10 @@ impl JobState {
             || wait.is_some_and(|wait| wait.outcome.is_none())
     }
 
-    fn note_choice(&mut self, choice: &Choice) {
+    fn record_choice(&mut self, choice: &SubmissionChoice) {
         let spec = self.spec.as_ref().filter(|_| self.keeps_history);
         if let Some(receipt) = spec.and_then(|spec| choice.receipt(self.job_id, spec, self.choices.len())) {
-            self.expose(receipt.task_id, &receipt);
+            self.record_receipt(receipt.task_id, &receipt);
         }
         self.choices.push(choice.clone());
     }
@@ -579,7 +579,7 @@ impl JobState {
         match event {
             JobEvent::WorkspaceChanged { version } if self.keeps_history || version.name == PATCH => {
                 workspace.record(version);
-                self.calls.note_edit(version.owner);
+                self.calls.record_workspace_edit(version.owner);
             }
             _ if !self.keeps_history => {}
             JobEvent::TaskStarted { task_id, .. } => {
@@ -672,16 +672,16 @@ impl JobState {
 
             JobEvent::TaskResumed { task_id } => {
                 let position = self.tasks.position(task_id)?;
-                Some(self.run(position, self.tasks[position].attempt))
+                Some(self.mark_running(position, self.tasks[position].attempt))
             }
             JobEvent::StepRecorded { task_id, step } => {
-                self.waits.forget(*task_id, step);
+                self.waits.remove_recorded(*task_id, step);
                 Some(self.record_step(*task_id, step))
             }
             JobEvent::ResultSelected { task_id, selection } => {
-                self.change_task(*task_id, |task| task.detail = Some(selection.why.as_str().into()))
+                self.update_task(*task_id, |task| task.detail = Some(selection.why.as_str().into()))
             }
-            JobEvent::StepLost { task_id, cost, .. } => Some(self.lose_step(*task_id, *cost)),
+            JobEvent::StepLost { task_id, cost, .. } => Some(self.charge_lost_step(*task_id, *cost)),
             JobEvent::ModelFellBack {
                 task_id,
                 from,
@@ -698,7 +698,7 @@ impl JobState {
                 }
                 Some(position)
             }
-            JobEvent::ArtifactReviewed { task_id, review } => self.review(*task_id, review),
+            JobEvent::ArtifactReviewed { task_id, review } => self.record_review(*task_id, review),
             JobEvent::TaskRetried {
                 task_id,
                 detail,
@@ -706,10 +706,10 @@ impl JobState {
                 ..
             } => {
                 self.calls.close_task(*task_id);
-                self.change_task(*task_id, |task| task.begin_anew(detail))
+                self.update_task(*task_id, |task| task.record_stall(detail))
             }
-            JobEvent::TaskRetried { task_id, .. } => self.change_task(*task_id, |task| task.crashes += 1),
-            JobEvent::SignalExposed { task_id, receipt } => self.expose(*task_id, receipt),
+            JobEvent::TaskRetried { task_id, .. } => self.update_task(*task_id, |task| task.crashes += 1),
+            JobEvent::SignalExposed { task_id, receipt } => self.record_receipt(*task_id, receipt),
             JobEvent::SignalsProposed { task_id, proposals } => {
                 let receipt_id = self.tasks.get(task_id)?.worker_receipt(*task_id);
                 if let Some(state) = self.receipts.get_mut(&receipt_id) {
@@ -718,7 +718,7 @@ impl JobState {
                 None
             }
             JobEvent::SignalCredited { receipt_id, .. } => {
-                self.credit(*receipt_id);
+                self.mark_credited(*receipt_id);
                 None
             }
             JobEvent::TaskReopened { task_id, item } => Some(self.reopen(*task_id, item.as_ref())),
@@ -736,29 +736,29 @@ impl JobState {
                 Some(position)
             }
             JobEvent::ModelChosen { task_id, model } => {
-                self.change_task(*task_id, |task| task.model = Some(Box::new(model.clone())))
+                self.update_task(*task_id, |task| task.model = Some(Box::new(model.clone())))
             }
             JobEvent::TaskDegraded { task_id, level } => {
-                self.change_task(*task_id, |task| task.level = *level)
+                self.update_task(*task_id, |task| task.level = *level)
             }
             JobEvent::QuestionAsked { .. } | JobEvent::QuestionAnswered { .. } => {
                 let task_id = self.questions.apply(event)?;
                 self.tasks.position(&task_id)
             }
-            event => self.apply_end(event),
+            event => self.apply_task_end(event),
         }
     }
 
     fn start_task(&mut self, task_id: TaskId, attempt: u32) -> usize {
-        let position = self.tasks.open(task_id);
+        let position = self.tasks.position_or_insert(task_id);
         if self.has_agent(task_id) {
             let agent = Amount {
                 agents: 1,
                 ..Amount::ZERO
             };
-            self.spend(task_id, agent);
+            self.charge(task_id, agent);
         }
-        self.run(position, attempt)
+        self.mark_running(position, attempt)
     }
 
     fn park(&mut self, task_id: TaskId) -> Option<usize> {
@@ -774,7 +774,7 @@ impl JobState {
         Some(position)
     }
 
-    fn run(&mut self, position: usize, attempt: u32) -> usize {
+    fn mark_running(&mut self, position: usize, attempt: u32) -> usize {
         let task = &mut self.tasks[position];
         if !task.status.may_become(TaskStatus::Running) {
             return position;
@@ -789,8 +789,8 @@ impl JobState {
     }
 
     /// Charges `cost` to a task and to the job, and returns the task's position.
-    fn spend(&mut self, task_id: TaskId, cost: Amount) -> usize {
-        let position = self.tasks.open(task_id);
+    fn charge(&mut self, task_id: TaskId, cost: Amount) -> usize {
+        let position = self.tasks.position_or_insert(task_id);
         self.spent = self.spent.plus(cost);
         let task = &mut self.tasks[position];
         task.spent = task.spent.plus(cost);
@@ -798,7 +798,7 @@ impl JobState {
     }
 
     /// Records a review. If a task reviews an artifact that another task posted, the score goes to the posting task.
-    fn review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
+    fn record_review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
         // A person who objected to a fork's parent has not seen the fork's writes.
         if review.is_by_person() && review.artifact_id != Review::inherited_id(task_id) {
             self.calls.acknowledge();
@@ -811,12 +811,12 @@ impl JobState {
         let owner = self.owners.get(&review.artifact_id).copied()?;
         if review.accepted() {
             let score = review.score_milli.and_then(|score| u16::try_from(score).ok());
-            self.judge(owner, score);
+            self.score_task(owner, score);
         }
         Some(owner)
     }
 
-    fn expose(&mut self, task_id: TaskId, receipt: &Receipt) -> Option<usize> {
+    fn record_receipt(&mut self, task_id: TaskId, receipt: &Receipt) -> Option<usize> {
         if self.keeps_history {
             let state = ReceiptState {
                 task_id,
@@ -837,13 +837,13 @@ impl JobState {
         Some(position)
     }
 
-    fn change_task(&mut self, task_id: TaskId, change: impl FnOnce(&mut TaskState)) -> Option<usize> {
+    fn update_task(&mut self, task_id: TaskId, change: impl FnOnce(&mut TaskState)) -> Option<usize> {
         let position = self.tasks.position(&task_id)?;
         change(&mut self.tasks[position]);
         Some(position)
     }
 
-    fn credit(&mut self, receipt_id: ReceiptId) {
+    fn mark_credited(&mut self, receipt_id: ReceiptId) {
         let Some(state) = self.receipts.get_mut(&receipt_id) else {
             return;
         };
@@ -865,7 +865,7 @@ impl JobState {
 
 impl JobState {
     /// Applies an event that ends a run of the job. Returns `false` for any other event.
-    pub(super) fn end_run(&mut self, event: &JobEvent) -> bool {
+    pub(super) fn apply_run_end(&mut self, event: &JobEvent) -> bool {
         let (status, reason, detail) = match event {
             JobEvent::JobPaused { reason, detail, .. } => (JobStatus::Paused, Some(*reason), detail.as_str()),
             JobEvent::JobSucceeded { .. } => (JobStatus::Succeeded, None, ""),
@@ -913,7 +913,7 @@ impl JobState {
     }
 
     /// Applies an event that ends a task. The first such event wins, until the task is reopened.
-    pub(super) fn apply_end(&mut self, event: &JobEvent) -> Option<usize> {
+    pub(super) fn apply_task_end(&mut self, event: &JobEvent) -> Option<usize> {
         match event {
             JobEvent::TaskSucceeded {
                 task_id,
@@ -921,13 +921,13 @@ impl JobState {
                 reused,
                 ..
             } => {
-                let position = self.tasks.open(*task_id);
+                let position = self.tasks.position_or_insert(*task_id);
                 self.end_task(position, TaskStatus::Succeeded)?;
                 self.tasks[position].output = *output;
                 if let Some(reuse) = reused {
-                    self.reuse(position, reuse);
+                    self.record_reuse(position, reuse);
                 }
-                self.note_new_output(position);
+                self.propagate_new_output(position);
                 Some(position)
             }
             JobEvent::TaskFailed {
@@ -935,16 +935,16 @@ impl JobState {
                 reason,
                 detail,
             } => {
-                let position = self.tasks.open(*task_id);
+                let position = self.tasks.position_or_insert(*task_id);
                 self.end_task(position, TaskStatus::Failed)?;
                 let task = &mut self.tasks[position];
                 task.reason = Some(*reason);
                 task.detail = (!detail.is_empty()).then(|| detail.as_str().into());
-                self.judge(position, reason.judges_work().then_some(0));
+                self.score_task(position, reason.judges_work().then_some(0));
                 Some(position)
             }
             JobEvent::TaskCancelled { task_id, reason } => {
-                let position = self.tasks.open(*task_id);
+                let position = self.tasks.position_or_insert(*task_id);
                 self.end_task(position, TaskStatus::Cancelled)?;
                 self.tasks[position].reason = Some(*reason);
                 Some(position)
@@ -973,7 +973,7 @@ impl JobState {
         Some(position)
     }
 
-    fn reuse(&mut self, position: usize, reuse: &Reuse) {
+    fn record_reuse(&mut self, position: usize, reuse: &Reuse) {
         let task = &mut self.tasks[position];
         task.reused = Some(Box::new(reuse.clone()));
         self.reused += 1;
@@ -982,13 +982,13 @@ impl JobState {
             node.reused += 1;
         }
         if let Some(score) = reuse.score {
-            self.take_over(position, score);
+            self.inherit_score(position, score);
         }
     }
 
     /// Resets a task to pending and reverses its contribution to the counts. Returns its previous output.
-    pub(super) fn undo_end(&mut self, position: usize) -> Option<Digest> {
-        self.judge(position, None);
+    pub(super) fn reset_task(&mut self, position: usize) -> Option<Digest> {
+        self.score_task(position, None);
         self.calls.close_task(self.tasks.id_at(position));
         let task = &mut self.tasks[position];
         task.is_parked = false;
@@ -1018,7 +1018,7 @@ impl JobState {
 
 impl JobState {
     /// Replaces a task's score. A task that has no document and has posted no version gets no score.
-    pub(super) fn judge(&mut self, position: usize, score_milli: Option<u16>) {
+    pub(super) fn score_task(&mut self, position: usize, score_milli: Option<u16>) {
         let task = &self.tasks[position];
         let is_judged = task.has_posted || task.path().is_some();
         let score = score_milli.filter(|_| is_judged).map(|score_milli| TaskScore {
@@ -1031,7 +1031,7 @@ impl JobState {
 
     /// Sets a task's score to that of the reused work, unless that score has a different evidence class, such as known
     /// answers that this job lacks.
-    pub(super) fn take_over(&mut self, position: usize, score: TaskScore) {
+    pub(super) fn inherit_score(&mut self, position: usize, score: TaskScore) {
         let class = self.scores.class_of(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));
     }
@@ -1039,13 +1039,20 @@ impl JobState {
     fn set_score(&mut self, position: usize, score: Option<TaskScore>) {
         let earlier = std::mem::replace(&mut self.tasks[position].score, score);
         if let Some(earlier) = &earlier {
-            self.scores.sum_of(earlier.class).remove(earlier);
+            self.scores.total_mut(earlier.class).remove(earlier);
         }
         if let Some(score) = &score {
-            self.scores.sum_of(score.class).add(score);
+            self.scores.total_mut(score.class).add(score);
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    JobSeed as Beginning, JobTasks as Tasks, PlanNodeStatus as NodeStanding, QuestionState as Question,
+    WorkBaseline as Base, WorkClaims as Claims,
+};
 
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ use crate::digest::Digest;
 use crate::id::{StepId, ToolCallId};
 use crate::job::budget::Amount;
 use crate::job::conversation::TurnStep;
-use crate::ports::model::{Billing, Counted, ModelWarning};
+use crate::ports::model::{Billing, ModelWarning, TokenCountSource};
 
 /// The tool through which a model submits its answer as the call's argument.
 pub const POST_ARTIFACT: &str = "post_artifact";
@@ -24,7 +24,8 @@ pub const TASK_AT_STEP_LIMIT: &str = "a task has reached `work.steps_per_task_ma
 /// The phase of a task that a step belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+#[schemars(rename = "Phase")]
+pub enum StepPhase {
     /// A step by the worker.
     Work,
     /// A step by the critic.
@@ -39,7 +40,7 @@ pub struct StepRecord {
     /// Sequence number within the task, starting at 0, without gaps.
     pub seq: u32,
     /// Whether the worker or the critic ran the step.
-    pub phase: Phase,
+    pub phase: StepPhase,
     /// Work and review round, starting at 0.
     pub round: u32,
     /// Kind of step.
@@ -136,7 +137,7 @@ pub enum StepKind {
         model: String,
         /// Source of the token counts in `cost`.
         #[serde(default)]
-        counted: Counted,
+        counted: TokenCountSource,
         /// The requested model name, if the provider responded under a different one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         alias: Option<String>,
@@ -158,3 +159,7 @@ impl StepKind {
         matches!(self, Self::Model { counted, .. } if !counted.is_whole())
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::StepPhase as Phase;

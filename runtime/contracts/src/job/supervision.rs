@@ -11,7 +11,7 @@ use crate::id::TaskId;
 use crate::job::budget::Millis;
 use crate::job::bundle::Bundle;
 use crate::job::event::JobEvent;
-use crate::job::trouble::Trouble;
+use crate::job::failures::FailureSummary;
 
 /// The members that restart when one of them crashes or fails. Finished members never do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -132,7 +132,7 @@ impl JobRestarts {
         if let JobEvent::TaskRetried { task_id, detail, .. } = event {
             let restarts = self.tasks.entry(*task_id).or_default();
             restarts.count += 1;
-            restarts.last_cause = Trouble::message(detail);
+            restarts.last_cause = FailureSummary::message(detail);
         }
     }
 }

@@ -77,7 +77,8 @@ impl FromStr for TableFormat {
 /// A table cell, with everything needed to write it back unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Cell {
+#[schemars(rename = "Cell")]
+pub enum TableCell {
     /// Text.
     Text(String),
     /// A JSON value other than a string.
@@ -99,7 +100,7 @@ pub enum Cell {
     Missing,
 }
 
-impl Cell {
+impl TableCell {
     /// Returns the cell's text, which is empty for a null or missing value.
     pub fn text(&self) -> &str {
         match self {
@@ -146,7 +147,7 @@ impl Cell {
     }
 }
 
-impl From<Value> for Cell {
+impl From<Value> for TableCell {
     fn from(value: Value) -> Self {
         match value {
             Value::String(text) => Self::Text(text),
@@ -159,7 +160,7 @@ impl From<Value> for Cell {
 
 /// A table row: its number among the data rows, starting at 1, and its cells.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct TableRow(pub u64, pub Vec<Cell>);
+pub struct TableRow(pub u64, pub Vec<TableCell>);
 
 impl TableRow {
     /// Parses the rows of a batch.
@@ -169,9 +170,9 @@ impl TableRow {
             .map_err(|error| UserError::new(&codes::DATA_CORRUPT, error))
     }
 
-    /// Returns the cell in `column`, or [`Cell::Missing`] if the row is shorter.
-    pub fn cell(&self, column: usize) -> &Cell {
-        self.1.get(column).unwrap_or(&Cell::Missing)
+    /// Returns the cell in `column`, or [`TableCell::Missing`] if the row is shorter.
+    pub fn cell(&self, column: usize) -> &TableCell {
+        self.1.get(column).unwrap_or(&TableCell::Missing)
     }
 }
 
@@ -293,3 +294,7 @@ impl Batches {
         self.full
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::TableCell as Cell;

@@ -68,21 +68,21 @@ pub fn aliased(name: &str) -> &'static [&'static str] {
 }
 
 /// Length of the prefix that is retained of a name too long for providers. A hash is appended to it.
-const KEPT_CHARS: usize = 55;
+const PREFIX_CHARS: usize = 55;
 
 /// Returns the name under which an MCP server's tool is offered, shortened if necessary. It always contains the
 /// server's full name.
-pub fn of_server(server: &str, tool: &str) -> String {
-    let name = in_full(server, tool);
-    if in_full(server, "").len() > KEPT_CHARS {
+pub fn mcp_tool_name(server: &str, tool: &str) -> String {
+    let name = full_mcp_tool_name(server, tool);
+    if full_mcp_tool_name(server, "").len() > PREFIX_CHARS {
         name
     } else {
         shortened(&name)
     }
 }
 
-/// Like [`of_server`], but never shortens the name.
-pub fn in_full(server: &str, tool: &str) -> String {
+/// Like [`mcp_tool_name`], but never shortens the name.
+pub fn full_mcp_tool_name(server: &str, tool: &str) -> String {
     let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
     format!("mcp__{server}__{tool}").replace(is_replaced, "_")
 }
@@ -92,7 +92,7 @@ fn shortened(name: &str) -> String {
         return name.to_owned();
     }
     let hash = Digest::of(name.as_bytes()).to_string();
-    format!("{name:.KEPT_CHARS$}_{}", &hash[hash.len() - 8..])
+    format!("{name:.PREFIX_CHARS$}_{}", &hash[hash.len() - 8..])
 }
 
 /// Whether `name` matches `tool`: literally, as an alias, or as a group such as all tools of a server.
@@ -106,10 +106,10 @@ pub fn stands_for(name: &str, tool: &str) -> bool {
         return is_of_skills || (!DEFAULTS.contains(&name) && aliased(name).contains(&tool));
     }
     match (name.split_once('/'), name.strip_prefix("mcp__")) {
-        (Some((server, "*")), _) => tool.starts_with(&of_server(server, "")),
-        (Some((server, own)), _) => tool == of_server(server, own),
+        (Some((server, "*")), _) => tool.starts_with(&mcp_tool_name(server, "")),
+        (Some((server, own)), _) => tool == mcp_tool_name(server, own),
         (None, Some(server)) => {
-            tool == shortened(name) || tool.starts_with(&of_server(server.trim_end_matches("__*"), ""))
+            tool == shortened(name) || tool.starts_with(&mcp_tool_name(server.trim_end_matches("__*"), ""))
         }
         (None, None) => false,
     }
@@ -126,3 +126,7 @@ pub fn is_well_formed(name: &str) -> bool {
     };
     crate::id::is_name(name) || is_of_server || name.eq_ignore_ascii_case(SKILL) || !aliased(name).is_empty()
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{full_mcp_tool_name as in_full, mcp_tool_name as of_server};

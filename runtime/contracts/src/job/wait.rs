@@ -46,7 +46,7 @@ pub struct Wait {
     /// The call.
     pub call_id: ToolCallId,
     /// The request.
-    pub wanted: Wanted,
+    pub wanted: WaitRequest,
     /// The call's deadline, which a restart does not extend.
     pub until: Option<Timestamp>,
     /// Digest of the tool and arguments, if a program makes the call. A program may repeat parallel calls in a
@@ -59,7 +59,7 @@ impl Wait {
     /// Returns the node of the subtask that the call waits for, if any.
     pub fn subtask(&self) -> Option<&str> {
         match &self.wanted {
-            Wanted::Subtask { node } => Some(node),
+            WaitRequest::Subtask { node } => Some(node),
             _ => None,
         }
     }
@@ -68,7 +68,8 @@ impl Wait {
 /// The request of a waiting call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+#[schemars(rename = "Wanted")]
+pub enum WaitRequest {
     /// The end of a subtask.
     Subtask {
         /// The subtask's node.
@@ -150,3 +151,7 @@ pub struct WaitOutcome {
     /// For a subtask: its cost, which counts against the caller's own limits.
     pub spent: Amount,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::WaitRequest as Wanted;

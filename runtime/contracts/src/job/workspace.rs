@@ -100,8 +100,8 @@ pub(super) enum WorkspaceForm {
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<WorkspaceSpec>, D::Error> {
-    struct Forms;
-    impl<'de> Visitor<'de> for Forms {
+    struct WorkspaceSpecVisitor;
+    impl<'de> Visitor<'de> for WorkspaceSpecVisitor {
         type Value = Option<WorkspaceSpec>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -124,5 +124,5 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
             WorkspaceSpec::deserialize(SeqAccessDeserializer::new(fields)).map(Some)
         }
     }
-    deserializer.deserialize_any(Forms)
+    deserializer.deserialize_any(WorkspaceSpecVisitor)
 }

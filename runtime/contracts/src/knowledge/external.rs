@@ -83,12 +83,12 @@ pub struct RecallQuery {
     /// The category of tasks that share lessons, such as `billing` or `billing/refunds`; defaults to `general`.
     pub kind: Option<ScopePath>,
     /// Attributes of the task, such as `python` or `customer=acme`. With `user=NAME`, the recall is erased with that end user.
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "deserialize_nullable_list")]
     pub tags: Vec<String>,
     /// Maximum total tokens of the lessons; the daemon's `knowledge.tokens_max` applies as well.
     pub tokens_max: Option<u32>,
     /// Names of prompts, strategies or models to choose one of. The first is the default, which the control group gets.
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "deserialize_nullable_list")]
     pub options: Vec<String>,
     /// Your ID for this attempt. Repeating a recall with it returns the same receipt and lessons.
     pub episode: Option<String>,
@@ -124,7 +124,8 @@ impl RecallQuery {
 
 /// Lessons for a task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Recalled {
+#[schemars(rename = "Recalled")]
+pub struct RecallResponse {
     /// Identifies this recall in `outcome` and `propose`.
     pub receipt: ReceiptToken,
     /// The lessons as lines for a prompt; empty if there are none.
@@ -205,7 +206,8 @@ impl OutcomeReport {
 /// Whether a report counted as evidence, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Counting {
+#[schemars(rename = "Counting")]
+pub enum OutcomeStatus {
     /// The report counts as evidence.
     Counted,
     /// The report is the agent's own and does not count as evidence. The receipt stays open.
@@ -217,7 +219,7 @@ pub enum Counting {
     Distrusted,
 }
 
-impl Counting {
+impl OutcomeStatus {
     /// Returns a human-readable explanation.
     pub const fn reason(self) -> &'static str {
         match self {
@@ -242,13 +244,13 @@ pub struct OutcomeResponse {
     /// The report's class of evidence.
     pub counted_as: EvidenceClass,
     /// Machine-readable reason why the report was or was not counted.
-    pub status: Counting,
+    pub status: OutcomeStatus,
     /// Human-readable explanation.
     pub reason: String,
     /// The reflection job that the report started, if any.
     pub reflection: Option<JobId>,
     /// The lesson made from `comment` and `answer`, if any.
-    pub lesson: Option<Proposed>,
+    pub lesson: Option<AcceptedLesson>,
 }
 
 /// A lesson that an agent learned from a task.
@@ -275,7 +277,8 @@ impl LessonProposal {
 
 /// A lesson that was accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Proposed {
+#[schemars(rename = "Proposed")]
+pub struct AcceptedLesson {
     /// Signal ID.
     pub id: SignalId,
     /// The text after redaction.
@@ -301,7 +304,8 @@ pub struct ArmReports {
 
 /// The recalls of external agents on one node. Unequal shares of reported receipts bias the comparison of the groups.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Reporting {
+#[schemars(rename = "Reporting")]
+pub struct ExternalRecallStats {
     /// The treatment group.
     pub treated: ArmReports,
     /// The control group.
@@ -377,13 +381,13 @@ pub enum ReceiptResult {
     /// The receipt is forged, expired or another tenant's.
     NotFound,
     /// The outcome was handled.
-    Outcome(Counting, RecalledTask),
+    Outcome(OutcomeStatus, RecalledTask),
     /// The lesson was accepted.
-    Proposed(Proposed),
+    Proposed(AcceptedLesson),
     /// The lesson was rejected for this reason.
     Rejected(String),
     /// The verdict was handled. Includes the lesson made from it, if any.
-    Judged(Counting, RecalledTask, Option<Proposed>),
+    Judged(OutcomeStatus, RecalledTask, Option<AcceptedLesson>),
     /// The request names a lesson that the recall did not return.
     NotShown(SignalId),
 }
@@ -401,7 +405,8 @@ pub struct RecalledTask {
 /// A request to pin or unpin a lesson.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Pin {
+#[schemars(rename = "Pin")]
+pub struct PinRequest {
     /// The lesson.
     pub signal: SignalId,
     /// Whether the tenant's runs are shown it regardless of its evidence.
@@ -416,7 +421,7 @@ pub struct Consolidation {
 }
 
 /// Deserializes `null`, which clients send for an omitted argument, as an empty list.
-fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn deserialize_nullable_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
@@ -433,3 +438,10 @@ pub(super) fn invalid(name: &str, expected: &str) -> UserError {
         format!("invalid `{name}`: expected {expected}"),
     )
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AcceptedLesson as Proposed, ExternalRecallStats as Reporting, OutcomeStatus as Counting,
+    PinRequest as Pin, RecallResponse as Recalled,
+};

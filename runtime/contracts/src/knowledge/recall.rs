@@ -9,7 +9,7 @@ use crate::digest::Digest;
 use crate::id::{JobId, ModelName, ReceiptId, ScopePath, TaskId, TenantId};
 use crate::job::spec::Quality;
 use crate::knowledge::signal::{
-    BundleClass, EvidenceClass, Outcome, Polarity, Proposal, Receipt, Signal, SignalBody, Visibility,
+    BundleClass, EvidenceClass, Polarity, Proposal, Receipt, ScoredOutcome, Signal, SignalBody, Visibility,
 };
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Price;
@@ -29,7 +29,8 @@ pub const INPUT_END: &str = "\u{2029}";
 /// All selections for a job use the snapshot taken when the job started, so they do not depend on what other tasks and jobs
 /// learn in the meantime or on the order in which they finish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Cut {
+#[schemars(rename = "Cut")]
+pub struct SnapshotRef {
     /// Digest of the snapshot; identical knowledge has the same digest on every node and at any time.
     pub digest: Digest,
     /// Time of the snapshot; evidence is decayed to this time.
@@ -47,7 +48,7 @@ pub struct RecallRequest {
     /// seed and the snapshot.
     pub seed: Digest,
     /// The snapshot to read; `None` reads the current knowledge.
-    pub cut: Option<Cut>,
+    pub cut: Option<SnapshotRef>,
     /// The number of tasks in this task's plan node. They sample independently, so the more there are, the less often
     /// each is shown new signals.
     pub peers: u32,
@@ -137,7 +138,7 @@ impl ModelOption {
 
 /// The token usage of a run. Each node converts it to a cost with its own prices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Spent {
+pub struct RunTokenUsage {
     /// Model input tokens.
     pub tokens_in: u64,
     /// Model output tokens.
@@ -150,7 +151,7 @@ pub struct RunReport {
     /// The record of the signals that the run was shown.
     pub receipt: Receipt,
     /// The run's outcomes, one per evidence class. The most reliable one counts.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<ScoredOutcome>,
     /// The signals that the agent proposes. Only the first [`crate::knowledge::signal::PROPOSALS_PER_RUN_MAX`] are
     /// considered.
     pub proposals: Vec<Proposal>,
@@ -159,9 +160,13 @@ pub struct RunReport {
     /// The time at which the run ended.
     pub at: Timestamp,
     /// The run's token usage, if known.
-    pub spent: Option<Spent>,
+    pub spent: Option<RunTokenUsage>,
     /// Whether checks rejected the run's work in every round.
     pub refused: bool,
     /// The key of the run's bundle version, by which anything learned from the run can be withdrawn.
     pub version: Option<Digest>,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{RunTokenUsage as Spent, SnapshotRef as Cut};

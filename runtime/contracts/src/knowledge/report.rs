@@ -10,17 +10,18 @@ use serde::{Deserialize, Serialize};
 use crate::id::{ArtifactId, JobId, ModelName, ScopePath, SignalId, TaskId, TenantId, ToolCallId};
 use crate::job::spec::Quality;
 use crate::knowledge::benefit::Benefit;
-use crate::knowledge::external::Reporting;
+use crate::knowledge::external::ExternalRecallStats;
 pub use crate::knowledge::interval::Interval;
 use crate::knowledge::signal::{
-    BundleClass, GuardMode, Origin, Polarity, Proposal, SignalBody, SignalState, Visibility, tenant_text,
+    BundleClass, FactOrigin, GuardMode, Polarity, Proposal, SignalBody, SignalState, Visibility, tenant_text,
 };
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Price;
 
 /// Measurements shipped with a built-in signal for one task category.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Shipped {
+#[schemars(rename = "Shipped")]
+pub struct ShippedMeasurement {
     /// The task category.
     pub scope: ScopePath,
     /// Weight of the measurement, in runs; at most 24.
@@ -31,7 +32,8 @@ pub struct Shipped {
 
 /// Expected token usage per run, based on earlier runs.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Tokens {
+#[schemars(rename = "Tokens")]
+pub struct ExpectedTokenUsage {
     /// Model input tokens.
     pub input: f64,
     /// Model output tokens.
@@ -40,7 +42,7 @@ pub struct Tokens {
     pub runs: f64,
 }
 
-impl Tokens {
+impl ExpectedTokenUsage {
     /// Creates an estimate from `[input, output]` token counts and the number of runs that it is based on.
     pub const fn of(counts: [f64; 2], runs: f64) -> Self {
         let [input, output] = counts;
@@ -82,7 +84,7 @@ pub struct SignalRow {
     pub source: String,
     /// Measurements shipped with anthill, taken on its own documents; they are added to the observed runs.
     #[serde(default)]
-    pub shipped: Vec<Shipped>,
+    pub shipped: Vec<ShippedMeasurement>,
     /// Whether an operator has pinned it.
     #[serde(default)]
     pub pinned: bool,
@@ -96,7 +98,7 @@ pub struct ExposureRow {
     /// Model, prompts and tools that the runs used.
     pub bundle: BundleClass,
     /// Origins that reported the evidence.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<FactOrigin>,
     /// Total number of runs.
     pub exposures: u64,
     /// Number of runs, decayed.
@@ -120,7 +122,8 @@ pub struct ExposureRow {
 
 /// A parent or child of a signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Relative {
+#[schemars(rename = "Relative")]
+pub struct RelatedSignal {
     /// The related signal.
     pub signal: SignalId,
     /// Signal content; null if the signal is not stored on this node.
@@ -129,7 +132,8 @@ pub struct Relative {
 
 /// History and evidence of a signal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Life {
+#[schemars(rename = "Life")]
+pub struct SignalHistory {
     /// Summary of the signal.
     pub row: SignalRow,
     /// Reasons for its current state.
@@ -137,27 +141,28 @@ pub struct Life {
     /// Outcome gain measured against the runs that it was withheld from; null if there are none.
     pub measured: Option<Interval>,
     /// The origin that first proposed it.
-    pub author: Origin,
+    pub author: FactOrigin,
     /// The job in which it was learned.
     pub born_in: Option<JobId>,
     /// Creation time.
     pub created: Timestamp,
     /// Signals that it was derived from.
-    pub parents: Vec<Relative>,
+    pub parents: Vec<RelatedSignal>,
     /// Signals derived from it.
-    pub children: Vec<Relative>,
+    pub children: Vec<RelatedSignal>,
     /// Signals with the same meaning.
     pub aliases: Vec<SignalId>,
     /// Evidence by scope.
     pub exposures: Vec<ExposureRow>,
     /// Token usage of a run that follows it, if the signal determines the cost of a run and usage is known.
-    pub tokens: Option<Tokens>,
+    pub tokens: Option<ExpectedTokenUsage>,
 }
 
 /// The selection decision for a candidate signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+#[schemars(rename = "Verdict")]
+pub enum SelectionDecision {
     /// Selected: its sampled gain was among the highest.
     Drawn,
     /// Selected for a slot reserved for rarely shown signals.
@@ -182,7 +187,7 @@ pub enum Verdict {
     Control,
 }
 
-impl Verdict {
+impl SelectionDecision {
     /// Returns a human-readable description.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -203,7 +208,8 @@ impl Verdict {
 
 /// A candidate signal with its evidence and the selection decision.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Considered {
+#[schemars(rename = "Considered")]
+pub struct ConsideredSignal {
     /// The signal.
     pub signal: SignalId,
     /// Relevance to the task, 0 to 1.
@@ -224,7 +230,7 @@ pub struct Considered {
     /// Size in prompt tokens.
     pub tokens: u16,
     /// The selection decision.
-    pub verdict: Verdict,
+    pub verdict: SelectionDecision,
 }
 
 /// Statistics for one model in a scope.
@@ -256,7 +262,7 @@ pub struct QueryAnswer {
     /// The signals that would be selected, in order.
     pub taken: Vec<SignalRow>,
     /// All candidates, best first.
-    pub considered: Vec<Considered>,
+    pub considered: Vec<ConsideredSignal>,
     /// Model statistics, in query order.
     pub models: Vec<ModelRow>,
 }
@@ -276,7 +282,8 @@ pub struct TenantView {
 
 /// Event counters since the knowledge service started; they cannot be derived from the stored facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Counts {
+#[schemars(rename = "Counts")]
+pub struct KnowledgeCounters {
     /// Runs that requested signals.
     pub recalls: u64,
     /// Recalls that were assigned to the control group.
@@ -301,7 +308,8 @@ pub struct Counts {
 
 /// Knowledge statistics.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Stats {
+#[schemars(rename = "Stats")]
+pub struct KnowledgeBaseStats {
     /// Signals by state.
     pub signals: BTreeMap<String, u64>,
     /// Total exposures: one per signal shown to a run.
@@ -329,7 +337,7 @@ pub struct Stats {
     /// Statistics by tenant.
     pub tenants: Vec<TenantView>,
     /// Event counters since the node started.
-    pub counts: Counts,
+    pub counts: KnowledgeCounters,
     /// Number of facts written by newer versions, which this node stores and forwards but does not read.
     pub newer: u64,
 }
@@ -338,12 +346,12 @@ pub struct Stats {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct KnowledgeStats {
     /// The statistics.
-    pub stats: Stats,
+    pub stats: KnowledgeBaseStats,
     /// Number of corrupt rows that were skipped.
     pub damaged_rows: usize,
     /// Recalls of external agents on this node, and how many of them were reported.
     #[serde(default)]
-    pub external: Reporting,
+    pub external: ExternalRecallStats,
     /// Gain against the control group and added tokens, by kind and over time.
     #[serde(default)]
     pub benefit: Benefit,
@@ -367,16 +375,18 @@ pub struct SignalFilter {
 
 /// History and evidence of a signal, with its status if it is an active guard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SignalLife {
+#[schemars(rename = "SignalLife")]
+pub struct SignalDetails {
     /// History and evidence.
-    pub life: Life,
+    pub life: SignalHistory,
     /// Effect of the guard on tool calls on this node.
-    pub guard: Option<GuardStanding>,
+    pub guard: Option<GuardEnforcement>,
 }
 
 /// Enforcement status of a guard on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct GuardStanding {
+#[schemars(rename = "GuardStanding")]
+pub struct GuardEnforcement {
     /// Action taken on a matching call.
     pub mode: GuardMode,
     /// Circuit breaker state: `closed`, `half-open` or `lifted`.
@@ -449,7 +459,8 @@ pub struct ContributionOutcome {
 /// The target of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Revoked {
+#[schemars(rename = "Revoked")]
+pub enum RevocationTarget {
     /// One signal.
     Signal(SignalId),
     /// All signals from this source.
@@ -466,7 +477,7 @@ pub enum Revoked {
 #[serde(deny_unknown_fields)]
 pub struct RevocationRequest {
     /// The signals to revoke.
-    pub what: Revoked,
+    pub what: RevocationTarget,
     /// Whether to erase their content as well; this cannot be undone.
     #[serde(default)]
     pub erase: bool,
@@ -474,28 +485,30 @@ pub struct RevocationRequest {
 
 /// The impact of a revocation: the signals, the runs that were shown them, and those runs' artifacts and tool calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Reach {
+#[schemars(rename = "Reach")]
+pub struct RevocationImpact {
     /// The signals matched by the request.
     pub named: Vec<SignalId>,
     /// These signals and all derived from them; they are no longer shown to any agent.
     pub revoked: Vec<SignalId>,
     /// Tasks whose agents were shown one of them.
-    pub tasks: Vec<ReachedTask>,
+    pub tasks: Vec<AffectedTask>,
     /// Artifacts of these tasks.
-    pub artifacts: Vec<ReachedArtifact>,
+    pub artifacts: Vec<AffectedArtifact>,
     /// Tool calls of these tasks.
-    pub tool_calls: Vec<ReachedCall>,
+    pub tool_calls: Vec<AffectedCall>,
     /// Number of recalls by external agents on this node that returned one of them.
     #[serde(default)]
     pub recalls: u64,
     /// Impact on the other nodes of the fleet, if there are any and the caller may see the runs of all tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub elsewhere: Option<ReachElsewhere>,
+    pub elsewhere: Option<RemoteRevocationImpact>,
 }
 
 /// The impact of a revocation on other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ReachElsewhere {
+#[schemars(rename = "ReachElsewhere")]
+pub struct RemoteRevocationImpact {
     /// Number of nodes that responded.
     pub nodes: u64,
     /// Runs on those nodes that were shown one of the signals, within receipt retention. Signals are queried in batches of
@@ -509,7 +522,8 @@ pub struct ReachElsewhere {
 
 /// A task whose agents were shown a revoked signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ReachedTask {
+#[schemars(rename = "ReachedTask")]
+pub struct AffectedTask {
     /// The job.
     pub job_id: JobId,
     /// The task.
@@ -520,7 +534,8 @@ pub struct ReachedTask {
 
 /// An artifact of a task that was shown a revoked signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ReachedArtifact {
+#[schemars(rename = "ReachedArtifact")]
+pub struct AffectedArtifact {
     /// The job.
     pub job_id: JobId,
     /// The task.
@@ -535,7 +550,8 @@ pub struct ReachedArtifact {
 
 /// A tool call of a task that was shown a revoked signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ReachedCall {
+#[schemars(rename = "ReachedCall")]
+pub struct AffectedCall {
     /// The job.
     pub job_id: JobId,
     /// The task.
@@ -593,3 +609,14 @@ impl Rating {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AffectedArtifact as ReachedArtifact, AffectedCall as ReachedCall, AffectedTask as ReachedTask,
+    ConsideredSignal as Considered, ExpectedTokenUsage as Tokens, GuardEnforcement as GuardStanding,
+    KnowledgeBaseStats as Stats, KnowledgeCounters as Counts, RelatedSignal as Relative,
+    RemoteRevocationImpact as ReachElsewhere, RevocationImpact as Reach, RevocationTarget as Revoked,
+    SelectionDecision as Verdict, ShippedMeasurement as Shipped, SignalDetails as SignalLife,
+    SignalHistory as Life,
+};

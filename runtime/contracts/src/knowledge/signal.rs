@@ -140,7 +140,8 @@ pub enum Visibility {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
 )]
-pub struct Origin {
+#[schemars(rename = "Origin")]
+pub struct FactOrigin {
     /// The tenant's number.
     #[serde(with = "tenant_text")]
     #[schemars(with = "String")]
@@ -174,7 +175,7 @@ pub mod tenant_text {
     }
 }
 
-impl Origin {
+impl FactOrigin {
     /// The origin of the built-in knowledge that ships with this version of anthill.
     pub const BUILTIN: Self = Self { tenant: 0, node: 0 };
 
@@ -216,7 +217,7 @@ pub struct Signal {
     /// Signals that it was derived from; at most 4.
     pub parents: Vec<SignalId>,
     /// The origin that first proposed it.
-    pub author: Origin,
+    pub author: FactOrigin,
     /// The job in which it was learned. Null for built-in and human-written signals.
     pub born_in: Option<JobId>,
     /// Creation time.
@@ -471,7 +472,8 @@ impl EvidenceClass {
 
 /// The outcome of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Outcome {
+#[schemars(rename = "Outcome")]
+pub struct ScoredOutcome {
     /// The receipt of the run.
     pub receipt_id: ReceiptId,
     /// Score in thousandths.
@@ -511,13 +513,14 @@ pub struct Predicate {
     /// JSON pointer into the arguments, such as `/path`.
     pub at: String,
     /// The test to apply.
-    pub is: Test,
+    pub is: ValueTest,
 }
 
 /// A test on a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Test {
+#[schemars(rename = "Test")]
+pub enum ValueTest {
     /// The value is present.
     Present,
     /// The value equals this JSON value, in canonical form.
@@ -546,6 +549,10 @@ pub enum GuardMode {
     /// The call is blocked and fails with `known_bad`.
     Block,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{FactOrigin as Origin, ScoredOutcome as Outcome, ValueTest as Test};
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::external::{Proposed, RunVerdict, check_text, invalid};
+use super::external::{AcceptedLesson, RunVerdict, check_text, invalid};
 use super::report::Rating;
 use crate::fault::UserError;
 use crate::id::{SignalId, TaskId};
@@ -48,7 +48,7 @@ pub struct VerdictResponse {
     /// Number of tasks that already had this verdict, or whose own verdict takes precedence over a verdict on the job.
     pub unchanged: u64,
     /// The lessons made from the comment and the answer, one for each kind of task.
-    pub lessons: Vec<Proposed>,
+    pub lessons: Vec<AcceptedLesson>,
     /// The lessons of the replaced verdicts, which these tasks no longer teach.
     pub withdrawn: Vec<SignalId>,
 }

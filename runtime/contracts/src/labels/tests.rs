@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn names_beyond_the_bound_share_a_label() {
+fn names_beyond_the_limit_share_a_label() {
     let labels = Labels::new(3);
     for name in ["reader", "writer", "critic"] {
         assert_eq!(&*labels.of(name), name);
@@ -16,7 +16,7 @@ fn names_beyond_the_bound_share_a_label() {
 
 /// Once the bundles of one tenant had used the room up, the roles of all others were told as one.
 #[test]
-fn no_tenant_takes_the_room_of_others() {
+fn one_tenant_cannot_use_up_all_labels() {
     let labels = Labels::new(8);
     let [web, shop] = ["web", "shop"].map(|name| name.parse::<TenantId>().expect("a name"));
     let check = |tenant, names: [&str; 5], expected| {

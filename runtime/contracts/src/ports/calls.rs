@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::digest::Digest;
 use crate::id::{JobId, TaskId, TenantId, ToolCallId};
-use crate::job::call::{Approval, CallState, Decision};
+use crate::job::call::{Approval, CallState, PolicyDecision};
 use crate::ports::clock::Timestamp;
 use crate::ports::tool::EffectClass;
 
@@ -41,7 +41,7 @@ pub struct CallRow {
     /// Explanation of the state, such as the rule's message or the reason for a denial.
     pub detail: String,
     /// The latest policy decision.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     /// The deciding rule; null if a default applied.
     pub rule: Option<String>,
     /// The latest request for approval, if any.
@@ -131,7 +131,7 @@ pub struct CallFilter {
 
 /// Counts of one tenant's calls that are waiting for a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct OpenCalls {
+pub struct OpenCallCounts {
     /// Number of calls waiting for approval.
     pub waiting: u64,
     /// The time at which the oldest call waiting for approval started to wait.
@@ -176,7 +176,7 @@ pub struct AuditedCall {
     /// The call's id, which is also its idempotency key.
     pub key: ToolCallId,
     /// The policy decision.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     /// The deciding rule; null if a default applied.
     pub rule: Option<String>,
     /// The callers who approved it.
@@ -197,3 +197,7 @@ pub struct CallAudit {
     /// Cursor of the next page; null on the last one.
     pub next: Option<String>,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::OpenCallCounts as OpenCalls;

@@ -19,7 +19,7 @@ use crate::ports::control::ControlSpace;
 use crate::ports::store::StoreError;
 
 /// The future that a store operation returns.
-pub type Stored<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// Resources that a job needs and a node offers, such as `folder:docs`, `bundle:triage` or `provider:openai`.
 pub type Resources = BTreeSet<String>;
@@ -103,7 +103,7 @@ pub struct Poll {
 
 /// The state of the cluster, read in one snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Polled {
+pub struct ClusterPollResult {
     /// All live nodes by rank. The polling node is missing if its lease was expired.
     pub nodes: Vec<Heartbeat>,
     /// The control version at which each watched space last changed. The highest is the cluster's control version.
@@ -172,7 +172,7 @@ pub struct Acquisition {
 
 /// The outcome of an [`Acquisition`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Acquired {
+pub enum AcquisitionOutcome {
     /// The node owns the job, possibly from an earlier request.
     Granted(Assignment),
     /// Another live node owns it.
@@ -183,7 +183,7 @@ pub enum Acquired {
 
 /// A request to own jobs that are due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Claim {
+pub struct JobClaimRequest {
     /// The requesting node.
     pub node_id: NodeId,
     /// Jobs whose wake time is this or earlier are due.
@@ -213,7 +213,7 @@ pub struct CommandId(pub [u8; 16]);
 
 /// A request from one node to another. It is removed when its sender's row is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Command {
+pub struct ClusterCommand {
     pub id: CommandId,
     /// The sender.
     pub from: NodeId,
@@ -231,58 +231,65 @@ pub struct Command {
 /// [`StoreError::LeaseLost`] if that node is not live.
 pub trait Coordinator: Send + Sync {
     /// Adds a live node. The ID of a departed node must not be reused.
-    fn join(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()>;
+    fn join(&self, node_id: NodeId, card: NodeCard) -> StoreFuture<'_, ()>;
 
     /// Replaces the card of a live node.
-    fn update_card(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()>;
+    fn update_card(&self, node_id: NodeId, card: NodeCard) -> StoreFuture<'_, ()>;
 
     /// Returns the cards of the live nodes.
-    fn cards(&self) -> Stored<'_, BTreeMap<NodeId, NodeCard>>;
+    fn cards(&self) -> StoreFuture<'_, BTreeMap<NodeId, NodeCard>>;
 
     /// Renews the lease if the poll includes a renewal, and returns the state of the cluster, all in one query.
-    fn poll(&self, poll: Poll) -> Stored<'_, Polled>;
+    fn poll(&self, poll: Poll) -> StoreFuture<'_, ClusterPollResult>;
 
     /// Removes a node, and returns whether this call removed it. In the same transaction, each of its jobs must lose
     /// its owner, get a new epoch and become due, so that no later append by that node succeeds.
-    fn depart(&self, node_id: NodeId, departure: Departure) -> Stored<'_, bool>;
+    fn depart(&self, node_id: NodeId, departure: Departure) -> StoreFuture<'_, bool>;
 
     /// Makes a node the owner of a job, unless another live node owns it.
-    fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired>;
+    fn acquire(&self, acquisition: Acquisition) -> StoreFuture<'_, AcquisitionOutcome>;
 
     /// Counts the jobs that are due at `now` and have no owner, grouped by their needs.
-    fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>>;
+    fn unclaimed(&self, now: Timestamp) -> StoreFuture<'_, BTreeMap<Resources, u64>>;
 
     /// Returns the due, unowned jobs that have exactly these needs. The default returns none, because only a cluster
     /// has jobs that no node can run.
-    fn unclaimed_with(&self, _needs: Resources, _now: Timestamp) -> Stored<'_, Vec<Assignment>> {
+    fn unclaimed_with(&self, _needs: Resources, _now: Timestamp) -> StoreFuture<'_, Vec<Assignment>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Returns a tenant's queue as of `now`.
-    fn queue(&self, tenant: TenantId, now: Timestamp) -> Stored<'_, TenantQueue>;
+    fn queue(&self, tenant: TenantId, now: Timestamp) -> StoreFuture<'_, TenantQueue>;
 
     /// Makes a node the owner of due jobs, and returns them. Two nodes must never get the same job.
-    fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>>;
+    fn claim(&self, claim: JobClaimRequest) -> StoreFuture<'_, Vec<Assignment>>;
 
     /// Stores `rows`, skipping any job that the node does not own. Each row's `owner` must be either the node, or
     /// `None` to release the job.
-    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()>;
+    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> StoreFuture<'_, ()>;
 
     /// Returns the rows of the given jobs, omitting jobs that have none.
-    fn assignments(&self, jobs: Vec<JobId>) -> Stored<'_, Vec<Assignment>>;
+    fn assignments(&self, jobs: Vec<JobId>) -> StoreFuture<'_, Vec<Assignment>>;
 
     /// Returns the rows of all jobs that have an owner.
-    fn owned(&self) -> Stored<'_, Vec<Assignment>>;
+    fn owned(&self) -> StoreFuture<'_, Vec<Assignment>>;
 
     /// Stores a command, unless one with its id exists.
-    fn send(&self, command: Command) -> Stored<'_, ()>;
+    fn send(&self, command: ClusterCommand) -> StoreFuture<'_, ()>;
 
     /// Returns the commands with these IDs, omitting any that do not exist.
-    fn commands(&self, ids: Vec<CommandId>) -> Stored<'_, Vec<Command>>;
+    fn commands(&self, ids: Vec<CommandId>) -> StoreFuture<'_, Vec<ClusterCommand>>;
 
     /// Stores the reply to a command.
-    fn reply(&self, id: CommandId, reply: Vec<u8>) -> Stored<'_, ()>;
+    fn reply(&self, id: CommandId, reply: Vec<u8>) -> StoreFuture<'_, ()>;
 
     /// Removes a command.
-    fn forget(&self, id: CommandId) -> Stored<'_, ()>;
+    fn forget(&self, id: CommandId) -> StoreFuture<'_, ()>;
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AcquisitionOutcome as Acquired, ClusterCommand as Command, ClusterPollResult as Polled,
+    JobClaimRequest as Claim, StoreFuture as Stored,
+};

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use crate::id::TenantId;
 use crate::ports::clock::Timestamp;
 use crate::ports::operations::AuditEntry;
-use crate::ports::store::{Scrub, StoreError, TrailReport};
+use crate::ports::store::{AuditLogReport, Scrub, StoreError};
 
 /// A namespace of rows. Row names are unique within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -212,7 +212,7 @@ pub trait ControlStore: Send + Sync {
     ) -> BoxFuture<'_, Result<bool, StoreError>>;
 
     /// Verifies the hash chains of the audit log.
-    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>>;
+    fn verify_trail(&self) -> BoxFuture<'_, Result<AuditLogReport, StoreError>>;
 }
 
 /// A control store whose audit log can also be listed and pruned.

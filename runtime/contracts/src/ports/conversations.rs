@@ -12,8 +12,8 @@ use crate::codes;
 use crate::fault::UserError;
 use crate::id::JobId;
 use crate::id::TenantId;
-use crate::job::budget::{Amount, Limits, Millis};
-use crate::job::conversation::Steering;
+use crate::job::budget::{Amount, BudgetLimits, Millis};
+use crate::job::conversation::SteeringMessage;
 use crate::job::conversation::{Reminder, TurnCall};
 use crate::job::spec::JobSpec;
 use crate::job::status::JobStatus;
@@ -21,46 +21,56 @@ use crate::knowledge::report::Rating;
 use crate::ports::clock::Timestamp;
 use crate::ports::identity::Caller;
 
-type Answer<'a, T> = BoxFuture<'a, Result<T, UserError>>;
+type ConversationFuture<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 
 /// The conversations of one caller's tenant.
 pub trait Conversations: Send + Sync {
     /// Adds a message to a mailbox, and returns its entry once that is durable.
-    fn send(&self, key: String, message: NewMessage) -> Answer<'_, ConversationEntry>;
+    fn send(&self, key: String, message: NewMessage) -> ConversationFuture<'_, ConversationEntry>;
     /// Like [`Self::send`], for a message from the trigger `name`. The message's settings apply only if the
     /// conversation has none.
-    fn trigger(&self, name: String, key: String, message: NewMessage) -> Answer<'_, ConversationEntry>;
+    fn trigger(
+        &self,
+        name: String,
+        key: String,
+        message: NewMessage,
+    ) -> ConversationFuture<'_, ConversationEntry>;
 
     /// Returns up to `rows_max` conversations after the one with this key, in an arbitrary but stable order.
-    fn list(&self, after: Option<String>, rows_max: usize) -> Answer<'_, Vec<ConversationRow>>;
+    fn list(&self, after: Option<String>, rows_max: usize) -> ConversationFuture<'_, Vec<ConversationRow>>;
     /// Returns one conversation.
-    fn show(&self, key: String) -> Answer<'_, ConversationRow>;
+    fn show(&self, key: String) -> ConversationFuture<'_, ConversationRow>;
     /// Returns the entries of a conversation that follow `query.after`.
-    fn entries(&self, key: String, query: EntryQuery) -> Answer<'_, Vec<ConversationEntry>>;
+    fn entries(&self, key: String, query: EntryQuery) -> ConversationFuture<'_, Vec<ConversationEntry>>;
     /// Streams the entries that follow `after`, and the live text of the current turn.
-    fn watch(&self, key: String, after: u64) -> Answer<'_, ConversationUpdates>;
+    fn watch(&self, key: String, after: u64) -> ConversationFuture<'_, ConversationUpdates>;
 
     /// Records feedback on a reply, as a verdict on the reply's job.
-    fn feedback(&self, key: String, feedback: Feedback) -> Answer<'_, ConversationEntry>;
+    fn feedback(&self, key: String, feedback: Feedback) -> ConversationFuture<'_, ConversationEntry>;
 
     /// Creates a token for an end user's browser.
-    fn token(&self, request: ChatTokenRequest) -> Answer<'_, ChatToken>;
+    fn token(&self, request: ChatTokenRequest) -> ConversationFuture<'_, ChatToken>;
 
     /// Requests cancellation of the current turn, if there is one.
-    fn stop(&self, key: String) -> Answer<'_, ()>;
+    fn stop(&self, key: String) -> ConversationFuture<'_, ()>;
     /// Cancels the current turn, and deletes the conversation.
-    fn delete(&self, key: String) -> Answer<'_, ()>;
+    fn delete(&self, key: String) -> ConversationFuture<'_, ()>;
     /// Returns the agents' notes about an end user.
-    fn notes(&self, user: String) -> Answer<'_, BTreeMap<String, String>>;
+    fn notes(&self, user: String) -> ConversationFuture<'_, BTreeMap<String, String>>;
     /// Deletes the agents' notes about an end user.
-    fn forget(&self, user: String) -> Answer<'_, ()>;
+    fn forget(&self, user: String) -> ConversationFuture<'_, ()>;
 }
 
 /// The interface through which the agent of a turn accesses its conversation.
 pub trait TurnHost: Send + Sync {
     /// Returns the steering messages that may join a job, in order. The list is empty unless the job is the current
     /// turn.
-    fn steering(&self, tenant: TenantId, key: String, job_id: JobId) -> Answer<'_, Vec<Steering>>;
+    fn steering(
+        &self,
+        tenant: TenantId,
+        key: String,
+        job_id: JobId,
+    ) -> ConversationFuture<'_, Vec<SteeringMessage>>;
 
     /// Returns the sink for the text of a job's reply.
     fn live_text(&self, job_id: JobId) -> Arc<dyn Fn(TextChange) + Send + Sync>;
@@ -223,7 +233,7 @@ pub struct ConversationSettings {
     pub user: Option<String>,
     /// Limits for all turns together.
     #[serde(default)]
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// The idle time after which the conversation is deleted; by default it is never deleted.
     pub keep: Option<Millis>,
     /// The keys of the conversations that its agent may write to.
@@ -240,7 +250,7 @@ impl ConversationSettings {
         Self {
             job: Box::new(job),
             user: None,
-            budget: Limits::default(),
+            budget: BudgetLimits::default(),
             keep: None,
             peers: Vec::new(),
             learns: false,

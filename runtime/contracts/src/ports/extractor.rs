@@ -10,11 +10,11 @@ pub trait Extractor: Send + Sync {
     fn recognizes(&self, path: &str, bytes: &[u8]) -> bool;
 
     /// Extracts the text of a recognized file, or returns why it cannot be read.
-    fn extract(&self, path: &str, bytes: &[u8]) -> Result<Extracted, SkipReason>;
+    fn extract(&self, path: &str, bytes: &[u8]) -> Result<ExtractedText, SkipReason>;
 
     /// Returns the cells of an XLSX file: a named part for each visible sheet, with one JSON list of cells on a line for each row.
     /// A formula without a stored value is a missing cell.
-    fn cells(&self, bytes: &[u8]) -> Result<Extracted, SkipReason> {
+    fn cells(&self, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
         let _ = bytes;
         Err(SkipReason::Binary)
     }
@@ -29,7 +29,7 @@ pub trait Extractor: Send + Sync {
 ///
 /// Nothing else is markup. A paragraph that starts with `#` or `|` is indented by one space, and `|` in a cell becomes `¦`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Extracted {
+pub struct ExtractedText {
     pub text: String,
     /// Locations in ascending order. Each covers the text up to the next one.
     pub locations: Vec<Location>,
@@ -40,12 +40,12 @@ pub struct Extracted {
 pub struct Location {
     /// Offset in the extracted text, in bytes.
     pub start: u64,
-    pub part: Part,
+    pub part: DocumentPart,
 }
 
 /// A part of a document that a reader can find in the original.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Part {
+pub enum DocumentPart {
     /// A page, from 1.
     Page(u32),
     /// A slide, from 1.
@@ -62,3 +62,7 @@ pub enum Part {
     /// Any other part, such as `message 2` or `terms.pdf, page 3`. An empty name ends the previous part.
     Named(String),
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{DocumentPart as Part, ExtractedText as Extracted};

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use crate::digest::{Blob, Digest};
 use crate::id::TenantId;
 use crate::ports::clock::Timestamp;
-use crate::ports::cluster::Stored;
-use crate::ports::colony::Upload;
+use crate::ports::cluster::StoreFuture;
+use crate::ports::services::Upload;
 
 /// The kind of a stored item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,21 +58,21 @@ pub struct FileFilter {
 /// with `StoreError::TenantFull`.
 pub trait FileStore: Send + Sync {
     /// Stores the visible files of an archive. Fails with `StoreError::Invalid` if the archive cannot be unpacked.
-    fn put_upload(&self, tenant: TenantId, archive: File, bytes_max: Option<u64>) -> Stored<'_, Upload>;
+    fn put_upload(&self, tenant: TenantId, archive: File, bytes_max: Option<u64>) -> StoreFuture<'_, Upload>;
 
     /// Stores a bundle's blob under its digest.
-    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()>;
+    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> StoreFuture<'_, ()>;
 
     /// Returns the path of an item on this machine, if the item exists, and marks it as used.
-    fn fetch(&self, key: FileKey) -> Stored<'_, Option<PathBuf>>;
+    fn fetch(&self, key: FileKey) -> StoreFuture<'_, Option<PathBuf>>;
 
     /// Lists items in the order of their keys.
-    fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>>;
+    fn list(&self, filter: FileFilter) -> StoreFuture<'_, Vec<StoredFile>>;
 
     /// Removes an item unless it was used after it was listed. Returns whether it was removed.
-    fn remove(&self, file: StoredFile) -> Stored<'_, bool>;
+    fn remove(&self, file: StoredFile) -> StoreFuture<'_, bool>;
 
     /// Deletes the leftovers of interrupted writes and the local copies of removed items, if they are older than
     /// `before`.
-    fn trim(&self, before: Timestamp) -> Stored<'_, ()>;
+    fn trim(&self, before: Timestamp) -> StoreFuture<'_, ()>;
 }

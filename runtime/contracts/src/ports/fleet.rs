@@ -127,7 +127,7 @@ pub trait FleetQuestions: Send + Sync {
 }
 
 /// Handles requests from other nodes.
-pub trait PeerDesk: Send + Sync {
+pub trait PeerRequestHandler: Send + Sync {
     /// Handles a request from the node `from`. An error is a human-readable message, which is returned to that node.
     fn answer(&self, from: u64, question: PeerQuestion) -> BoxFuture<'_, Result<PeerAnswer, String>>;
 }
@@ -300,3 +300,7 @@ pub trait FleetControl: Send + Sync {
     /// Replaces the certificate authority of a cluster. Returns when every node has a new certificate.
     fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>>;
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::PeerRequestHandler as PeerDesk;

@@ -11,7 +11,7 @@ use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::{JobId, ModelName, TaskId, TenantId};
 use crate::job::bundle::RoleSpec;
-use crate::job::protocol::{Line, Question, Reply, Word};
+use crate::job::protocol::{AskReply, AskRequest, ProgramMessage, ProtocolLine};
 use crate::job::shape::Card;
 use crate::ports::model::DeltaSink;
 use crate::trace::TraceParent;
@@ -70,7 +70,8 @@ pub trait WorkerDirectory: Send + Sync {
 
 /// The outcome of a declaration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Declared {
+#[schemars(rename = "Declared")]
+pub struct DeclarationOutcome {
     /// Whether new jobs use it. If not, a later version or a bundle of the tenant's own is active.
     pub is_in_use: bool,
 }
@@ -110,7 +111,8 @@ impl Default for LeaseRequest {
 
 /// The tasks that a worker has leased.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Leased {
+#[schemars(rename = "Leased")]
+pub struct LeaseResponse {
     /// The tasks; empty if none became available in time.
     pub tasks: Vec<LeasedTask>,
 }
@@ -125,7 +127,7 @@ pub struct LeasedTask {
     /// Its job.
     pub job_id: JobId,
     /// The answer to message 0, if it is ready. That message can then be skipped.
-    pub begin: Option<Arc<Line>>,
+    pub begin: Option<Arc<ProtocolLine>>,
 }
 
 /// A numbered message of a leased task.
@@ -137,7 +139,7 @@ pub struct TaskMessage {
     /// Its number. A retry has the same number.
     pub n: u64,
     /// A line of the program protocol. Message 0 has none, and asks for the task's description.
-    pub message: Option<Word>,
+    pub message: Option<ProgramMessage>,
 }
 
 /// The response to a message.
@@ -146,7 +148,7 @@ pub struct MessageResponse {
     /// Whether the answer is not ready yet, in which case the message must be sent again.
     pub pending: bool,
     /// The line that a program would read, if any.
-    pub answer: Option<Arc<Line>>,
+    pub answer: Option<Arc<ProtocolLine>>,
 }
 
 /// A heartbeat that extends a worker's leases.
@@ -176,7 +178,7 @@ impl LostLeases {
 }
 
 /// The future reply to a model call. Dropping it does not cancel the call.
-pub type PendingReply = BoxFuture<'static, Result<Reply, UserError>>;
+pub type PendingReply = BoxFuture<'static, Result<AskReply, UserError>>;
 
 /// A model call that belongs to no task.
 #[derive(Debug, Clone)]
@@ -186,7 +188,7 @@ pub struct PlainCall {
     /// The latest prompt in the request.
     pub prompt: String,
     /// The request.
-    pub question: Question,
+    pub question: AskRequest,
     /// The idempotency key, with the digest of the request body.
     pub key: Option<(String, Digest)>,
     /// The client's span.
@@ -196,10 +198,10 @@ pub struct PlainCall {
 /// The gateway, bound to one caller.
 pub trait Gateway: Send + Sync {
     /// Stores a bundle with one role that workers run.
-    fn declare(&self, role: RoleDeclaration) -> BoxFuture<'_, Result<Declared, UserError>>;
+    fn declare(&self, role: RoleDeclaration) -> BoxFuture<'_, Result<DeclarationOutcome, UserError>>;
 
     /// Waits for tasks of the caller's tenant, and leases them.
-    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<Leased, UserError>>;
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, UserError>>;
 
     /// Handles a message only once, even if it is resent, and waits a limited time for its answer.
     fn send(&self, message: TaskMessage) -> BoxFuture<'_, Result<MessageResponse, UserError>>;
@@ -208,7 +210,7 @@ pub trait Gateway: Send + Sync {
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<LostLeases, UserError>>;
 
     /// Makes a model call as a step of a leased task.
-    fn ask_in_task(&self, token: String, question: Question, deltas: DeltaSink) -> PendingReply;
+    fn ask_in_task(&self, token: String, question: AskRequest, deltas: DeltaSink) -> PendingReply;
 
     /// Makes a model call as a job of its own.
     fn ask(
@@ -220,3 +222,7 @@ pub trait Gateway: Send + Sync {
     /// Returns the known models that the caller may use.
     fn models(&self) -> Vec<ModelName>;
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{DeclarationOutcome as Declared, LeaseResponse as Leased};

@@ -11,11 +11,15 @@ pub type CallObserver = Box<dyn FnOnce(&ToolOutput) + Send>;
 pub trait Guards: Send + Sync {
     /// Decides whether a call may run. If the guards track the tool's health, also returns an observer for the tool's
     /// own output.
-    fn judge(self: Arc<Self>, context: &ToolContext, call: &ToolCall) -> (Ruling, Option<CallObserver>);
+    fn judge(
+        self: Arc<Self>,
+        context: &ToolContext,
+        call: &ToolCall,
+    ) -> (GuardDecision, Option<CallObserver>);
 }
 
 /// The decision on a tool call.
-pub enum Ruling {
+pub enum GuardDecision {
     /// The call runs.
     Run,
     /// The call runs, and a warning is appended to its output.
@@ -31,3 +35,7 @@ pub enum Ruling {
     /// The call runs to test whether a guard still applies.
     Probe(CallObserver),
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::GuardDecision as Ruling;

@@ -18,7 +18,8 @@ use crate::ports::clock::Timestamp;
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum Role {
+#[schemars(rename = "Role")]
+pub enum CallerRole {
     // Roles are serialized by name, so a new variant may be inserted before older ones.
     /// Reads only the daemon's metrics.
     Metrics,
@@ -33,7 +34,7 @@ pub enum Role {
     Admin,
 }
 
-impl Role {
+impl CallerRole {
     /// All roles, least privileged first.
     pub const ALL: [Self; 5] = [
         Self::Metrics,
@@ -67,7 +68,7 @@ pub struct Caller {
     /// The name for display and for the audit log, such as `key k3Jx90aQ`, `user 1000` or
     /// `corp:8412 (alice@example.com)`. Compare names by [`caller_id`].
     pub name: String,
-    pub role: Role,
+    pub role: CallerRole,
     /// The tenant whose jobs and knowledge the caller can access; `None` for all tenants.
     pub tenant: Option<TenantId>,
     /// Whether the caller is the user whose process holds the data directory. The owner may name any path, because it
@@ -85,7 +86,7 @@ impl Caller {
     pub fn owner() -> Self {
         Self {
             name: "owner".to_owned(),
-            role: Role::Admin,
+            role: CallerRole::Admin,
             tenant: None,
             is_owner: true,
             is_approver: true,
@@ -95,7 +96,7 @@ impl Caller {
 
     /// Whether the caller may approve or deny calls, which approvers and admins may.
     pub fn may_approve(&self) -> bool {
-        self.is_approver || self.role == Role::Admin
+        self.is_approver || self.role == CallerRole::Admin
     }
 
     /// Restricts the caller to `tenant`. Returns `None` if it belongs to a different tenant.
@@ -157,7 +158,7 @@ pub struct KeyRequest {
     pub name: String,
     /// The key's role.
     #[serde(default)]
-    pub role: Role,
+    pub role: CallerRole,
     /// The tenant whose jobs and knowledge the key can access. If omitted, an admin or metrics key inherits its creator's
     /// access, and any other key gets the tenant that its creator acts for. Only admin and metrics keys can cover all
     /// tenants.
@@ -182,7 +183,7 @@ pub struct KeyRow {
     /// Display name of the key's user or purpose.
     pub name: String,
     /// The key's role.
-    pub role: Role,
+    pub role: CallerRole,
     /// The tenant whose jobs and knowledge the key can access; null for all tenants.
     pub tenant: Option<TenantId>,
     /// Creation time.
@@ -221,3 +222,7 @@ pub trait KeyControl: Send + Sync {
     /// tenant's key fails with [`codes::KEY_NOT_FOUND`](crate::codes::KEY_NOT_FOUND), like a nonexistent one.
     fn revoke(&self, id: String) -> BoxFuture<'_, Result<(), UserError>>;
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::CallerRole as Role;

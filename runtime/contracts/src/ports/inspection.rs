@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::UserError;
 use crate::id::{JobId, SignalId, TenantId};
-use crate::knowledge::report::Reach;
+use crate::knowledge::report::RevocationImpact;
 use crate::ports::clock::Timestamp;
 use crate::ports::store::DailySpending;
 
 /// The daemon-only reports, bound to one caller.
 pub trait Inspection: Send + Sync {
     /// Returns the leases, workers, providers, triggers and webhooks that the caller may see.
-    fn activity(&self) -> BoxFuture<'_, Result<Activity, UserError>>;
+    fn activity(&self) -> BoxFuture<'_, Result<DaemonActivity, UserError>>;
 
     /// Returns a citation of a job's brief with the text around it.
     fn citation(&self, job_id: JobId, number: u32) -> BoxFuture<'_, Result<CitedSource, UserError>>;
 
     /// Returns the impact that revoking a signal would have. Changes nothing.
-    fn reach(&self, signal: SignalId) -> BoxFuture<'_, Result<Reach, UserError>>;
+    fn reach(&self, signal: SignalId) -> BoxFuture<'_, Result<RevocationImpact, UserError>>;
 
     /// Returns the spending of the caller's stored jobs over the given number of days, up to today.
-    fn spending(&self, _days: u16) -> BoxFuture<'_, Result<Spending, UserError>> {
+    fn spending(&self, _days: u16) -> BoxFuture<'_, Result<SpendingReport, UserError>> {
         Box::pin(async {
             Err(UserError::new(
                 &crate::codes::REQUEST_INVALID,
@@ -34,7 +34,8 @@ pub trait Inspection: Send + Sync {
 
 /// The spending of stored jobs. Unlike budgets, it leaves out removed jobs, calls in flight and the embeddings of lessons.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Spending {
+#[schemars(rename = "Spending")]
+pub struct SpendingReport {
     /// The start of the first day, in UTC.
     pub since: Timestamp,
     /// One row for each day, model and bundle, oldest first.
@@ -55,7 +56,8 @@ pub struct BundleSpending {
 
 /// The current activity of a daemon or cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Activity {
+#[schemars(rename = "Activity")]
+pub struct DaemonActivity {
     /// The jobs that a node currently owns.
     pub leases: Vec<JobLease>,
     /// Workers and the tasks that wait for them.
@@ -147,3 +149,7 @@ pub struct CitedSource {
     /// The text before the quotation, the quotation, and the text after it.
     pub text: [String; 3],
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{DaemonActivity as Activity, SpendingReport as Spending};

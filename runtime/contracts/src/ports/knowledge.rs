@@ -7,18 +7,18 @@ use crate::codes::{self, Code};
 use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::{JobId, ReceiptId, TaskId, TenantId};
-use crate::knowledge::recall::{Cut, RecallRequest, RunReport};
+use crate::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use crate::knowledge::signal::Receipt;
 use crate::knowledge::usage::WorkCost;
 use crate::ports::clock::Timestamp;
-use crate::ports::cluster::Stored;
+use crate::ports::cluster::StoreFuture;
 use crate::ports::store::Scrub;
 
 /// The interface through which agents and leads use the knowledge base.
 pub trait Knowledge: Send + Sync {
     /// Pins a snapshot of the current knowledge for a job, and returns it once it is durable. If the job already has a
     /// snapshot, returns that one.
-    fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<Cut, KnowledgeError>>;
+    fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<SnapshotRef, KnowledgeError>>;
 
     /// Releases the snapshot of a job that has ended. This is best effort: a snapshot that is not released expires
     /// later.
@@ -193,21 +193,21 @@ pub struct ArchiveBatch {
 pub trait FactArchive: Send + Sync {
     /// Returns the facts that have changed since `cursor`, and the next cursor, from one snapshot. Cursor 0 selects all
     /// facts. A fact may be returned more than once.
-    fn read(&self, cursor: u64) -> Stored<'_, (Vec<ArchivedFact>, u64)>;
+    fn read(&self, cursor: u64) -> StoreFuture<'_, (Vec<ArchivedFact>, u64)>;
 
     /// Stores a batch, never overwriting a newer version with an older one. Stores nothing and returns `false` if
     /// another batch has already counted one of its outcomes.
-    fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool>;
+    fn write(&self, batch: ArchiveBatch) -> StoreFuture<'_, bool>;
 
     /// Returns a receipt of an external agent, without its conclusion.
-    fn receipt(&self, receipt_id: ReceiptId) -> Stored<'_, Option<ReceiptRow>>;
+    fn receipt(&self, receipt_id: ReceiptId) -> StoreFuture<'_, Option<ReceiptRow>>;
 
     /// Returns the next page of external agents' receipts after `last`, in ID order. Only the page after the last
     /// receipt may be empty.
-    fn receipts_after(&self, last: Option<ReceiptId>) -> Stored<'_, Vec<ReceiptRow>>;
+    fn receipts_after(&self, last: Option<ReceiptId>) -> StoreFuture<'_, Vec<ReceiptRow>>;
 
     /// Returns whether the outcome of a run is counted.
-    fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool>;
+    fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> StoreFuture<'_, bool>;
 }
 
 /// An error from the knowledge service or its store.

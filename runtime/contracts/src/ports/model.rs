@@ -1,4 +1,4 @@
-//! Model requests, replies and costs, and the [`Provider`] port.
+//! Model requests, replies and costs, and the [`ModelProvider`] port.
 //!
 //! Every request carries the content of its prompt as structured data as well, so that a provider that is not a
 //! language model can handle it. A language model provider reads only the prompt.
@@ -23,15 +23,15 @@ use crate::trace::TraceParent;
 mod answer_format;
 mod billing;
 mod error;
-mod passed;
+mod passthrough;
 mod raw;
 mod settings;
 mod warning;
 
-pub use billing::{Billing, Counted, Price, Rates, Usage};
+pub use billing::{Billing, Price, Rates, TokenCountSource, Usage};
 pub use error::ModelError;
-pub use passed::{ModelApi, PassedFields};
-pub use raw::{Delivery, RawReply, RawRequest, Relayed, Resolved};
+pub use passthrough::{ModelApi, PassedFields};
+pub use raw::{Delivery, RawReply, RawRequest, RelayedChunk, ResolvedRequestData};
 pub use settings::{Effort, ModelSettings, Temperature, ToolChoice};
 pub use warning::ModelWarning;
 
@@ -247,7 +247,7 @@ pub struct ModelReply {
     pub model: String,
     /// The source of the counts in `usage`.
     #[serde(default)]
-    pub counted: Counted,
+    pub counted: TokenCountSource,
     /// Bytes of reasoning that the provider sent separately from the text. They are not part of the answer.
     #[serde(default)]
     pub thought_bytes: u64,
@@ -356,7 +356,7 @@ impl ModelReply {
 /// further try needs its own reservation, which keeps retries within the budget.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// Send the request again, and pass this back through [`RequestTurns::retry`].
+    /// Send the request again, and pass this back through [`RequestScheduler::retry`].
     Retry(Retry),
     /// Send it again with its full output limit, because the lowered one truncated the response.
     RetryAtFullLimit,
@@ -404,13 +404,13 @@ pub enum StopReason {
 
 /// Estimates the tokens in a text of this many bytes: a quarter of them, rounded up. No tokenizer fits every provider,
 /// and this estimate is conservative for prose. Charges use the provider's own count.
-pub const fn usual_tokens(bytes: usize) -> u64 {
+pub const fn estimate_tokens(bytes: usize) -> u64 {
     (bytes as u64).div_ceil(4)
 }
 
 /// The reply of a program that simulates a model.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Draft {
+pub struct SimulatedReply {
     /// The text, which may be empty if there are tool calls.
     pub text: String,
     /// The tool calls that the program requests.
@@ -420,7 +420,7 @@ pub struct Draft {
 
 /// A program that simulates a model. It computes its reply from the request's data, and must be deterministic. It may
 /// be slow.
-pub type Answerer = Arc<dyn Fn(&ModelRequest) -> Draft + Send + Sync>;
+pub type ModelSimulator = Arc<dyn Fn(&ModelRequest) -> SimulatedReply + Send + Sync>;
 
 /// A fragment of a streaming response, for live views. Never recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -437,7 +437,7 @@ pub enum ModelDelta {
     },
     /// A part of the response for a client of the model endpoint. It is not sent to live views.
     #[serde(skip)]
-    Relayed(Relayed),
+    Relayed(RelayedChunk),
 }
 
 /// Receives the fragments of a streaming response. It must not block.
@@ -448,7 +448,7 @@ pub type DeltaSink = Arc<dyn Fn(ModelDelta) + Send + Sync>;
 ///
 /// A provider must await [`Self::next`] and [`Self::place`] before each try, because only the provider knows when a try
 /// can be sent. A request must not hold a slot while it waits for its model to become available.
-pub trait RequestTurns: Send + Sync {
+pub trait RequestScheduler: Send + Sync {
     /// Returns the reply to record if the request was dropped while in flight at its provider.
     fn lost(&self) -> Option<Box<ModelReply>> {
         None
@@ -456,10 +456,10 @@ pub trait RequestTurns: Send + Sync {
 
     /// Waits until this request is the node's next one for its model. Other requests wait until the returned permit is
     /// dropped.
-    fn next(&self) -> BoxFuture<'_, RequestTurn>;
+    fn next(&self) -> BoxFuture<'_, RequestPermit>;
 
     /// Waits for a free slot at the provider. The slot is held until the returned permit is dropped.
-    fn place(&self) -> BoxFuture<'_, RequestTurn>;
+    fn place(&self) -> BoxFuture<'_, RequestPermit>;
 
     /// Waits until the journal records that the request is being sent. If its outcome is then never learned, its
     /// worst-case cost counts as spent. A provider that may incur a cost must await this before each try, after all
@@ -503,24 +503,24 @@ pub trait RequestTurns: Send + Sync {
 }
 
 /// A scheduling permit of a request, released on drop.
-pub type RequestTurn = Box<dyn Send + Sync>;
+pub type RequestPermit = Box<dyn Send + Sync>;
 
-/// A [`RequestTurns`] that does no scheduling and grants every permit immediately.
+/// A [`RequestScheduler`] that does no scheduling and grants every permit immediately.
 #[derive(Debug, Clone, Copy)]
-pub struct AtOnce;
+pub struct ImmediateScheduler;
 
-impl RequestTurns for AtOnce {
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
+impl RequestScheduler for ImmediateScheduler {
+    fn next(&self) -> BoxFuture<'_, RequestPermit> {
         self.place()
     }
 
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
-        Box::pin(std::future::ready(Box::new(()) as RequestTurn))
+    fn place(&self) -> BoxFuture<'_, RequestPermit> {
+        Box::pin(std::future::ready(Box::new(()) as RequestPermit))
     }
 }
 
 /// A backend that serves model requests.
-pub trait Provider: Send + Sync {
+pub trait ModelProvider: Send + Sync {
     /// Returns the maximum cost of this request, including one step. That amount is reserved before the request is
     /// sent. If the model's price is unknown, `usd_micro` is 0 and [`WorstCase::priced`] is `false`.
     fn worst_case(&self, request: &ModelRequest) -> WorstCase;
@@ -552,7 +552,7 @@ pub trait Provider: Send + Sync {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>>;
 }
 
@@ -570,7 +570,7 @@ pub struct WorstCase {
 /// Finds the provider of a model.
 pub trait Models: Send + Sync {
     /// Returns the provider that serves this model.
-    fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError>;
+    fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError>;
 
     /// Whether calling this model would disclose data that was meant to stay local: the agent addressed a local server
     /// at this host and port, but the model is hosted.
@@ -599,3 +599,12 @@ pub struct ModelDelay {
     /// The time at which the next request may be sent, if known.
     pub until: Option<Timestamp>,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ImmediateScheduler as AtOnce, ModelProvider as Provider, ModelSimulator as Answerer,
+    RelayedChunk as Relayed, RequestPermit as RequestTurn, RequestScheduler as RequestTurns,
+    ResolvedRequestData as Resolved, SimulatedReply as Draft, TokenCountSource as Counted,
+    estimate_tokens as usual_tokens,
+};

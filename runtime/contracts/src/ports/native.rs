@@ -15,9 +15,9 @@ use crate::fault::AgentFailure;
 use crate::job::artifact::Violation;
 use crate::job::coverage::Coverage;
 use crate::job::document::DocumentSlice;
-use crate::job::plan::{Item, PlanNode};
+use crate::job::plan::{MapItem, PlanNode};
 use crate::job::spec::JobSpec;
-use crate::ports::sources::Sources;
+use crate::ports::sources::InputSources;
 
 /// The inputs of a task, as seen by a native part.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct TaskView {
     /// The task's plan node.
     pub node: Arc<PlanNode>,
     /// The task's item, if its node maps over a list.
-    pub item: Option<Arc<Item>>,
+    pub item: Option<Arc<MapItem>>,
     /// The outputs of the tasks that this task depends on, in order.
     pub outputs: Vec<Blob>,
     /// The parts of the job's documents that were read; empty if the task has its own item.
@@ -45,14 +45,14 @@ impl TaskView {
 
 /// The content from which the first turn of a conversation is built.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Material {
+pub struct PromptMaterial {
     /// Additional variables for the role's template.
     pub words: Map<String, Value>,
     /// A structured form of the content, for a model that does not read text. Its `kind` field identifies the type of
     /// content.
     pub data: Map<String, Value>,
     /// Long content, split into pieces that may be dropped if the prompt gets too long.
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<PromptPiece>,
     /// The key of the list in `data` that receives the remaining pieces.
     pub list: &'static str,
     /// The order in which pieces are dropped.
@@ -61,7 +61,7 @@ pub struct Material {
 
 /// One piece of a prompt's long content.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Piece {
+pub struct PromptPiece {
     pub text: String,
     /// The heading under which the piece appears.
     pub heading: Option<String>,
@@ -124,11 +124,12 @@ pub trait Composer: Send + Sync {
     }
 
     /// Gathers the inputs of one task, and returns the [`Composition`] that handles it.
-    fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError>;
+    fn begin(&self, task: &TaskView, sources: &dyn InputSources)
+    -> Result<Box<dyn Composition>, NativeError>;
 
     /// Returns the prompt content for a critic's review of the finished work in `body`, or `None` if there is nothing
     /// to review.
-    fn for_critic(&self, body: &[u8]) -> Option<Material>;
+    fn for_critic(&self, body: &[u8]) -> Option<PromptMaterial>;
 
     /// Returns the job parameters that the work depends on; by default, all of them. Work that was done with different
     /// values is not reused.
@@ -138,7 +139,7 @@ pub trait Composer: Send + Sync {
 
     /// Builds a partial result from the task's inputs, for a job that stops before the task has ended. Returns `None`
     /// if there is none.
-    fn partial(&self, task: &TaskView, sources: &dyn Sources) -> Result<Option<Vec<u8>>, NativeError> {
+    fn partial(&self, task: &TaskView, sources: &dyn InputSources) -> Result<Option<Vec<u8>>, NativeError> {
         let _ = (task, sources);
         Ok(None)
     }
@@ -147,15 +148,19 @@ pub trait Composer: Send + Sync {
 /// A [`Composer`]'s state for one task.
 pub trait Composition: Send + Sync {
     /// Returns the content of the model's prompt.
-    fn material(&self) -> Material;
+    fn material(&self) -> PromptMaterial;
 
     /// Builds the artifact's content from an answer that satisfies its contract.
-    fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError>;
+    fn compose(
+        &self,
+        answer: ValidatedAnswer<'_>,
+        sources: &dyn InputSources,
+    ) -> Result<Vec<u8>, AnswerError>;
 }
 
 /// A model's answer that satisfies its contract.
 #[derive(Debug)]
-pub struct Answered<'a> {
+pub struct ValidatedAnswer<'a> {
     pub value: Value,
     /// The paths of the documents from which tools have shown content to the agent.
     pub opened: &'a BTreeSet<String>,
@@ -164,7 +169,7 @@ pub struct Answered<'a> {
 /// Does the work of a role without a model.
 pub trait NativeRole: Send + Sync {
     /// Runs the task, and returns the artifact's content.
-    fn work(&self, task: &TaskView, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError>;
+    fn work(&self, task: &TaskView, sources: &dyn InputSources) -> Result<Vec<u8>, AnswerError>;
 }
 
 /// Finished work under review.
@@ -183,22 +188,22 @@ pub struct WorkView {
 }
 
 /// A check of finished work that is implemented in Rust.
-pub trait Check: Send + Sync {
-    /// Validates the work. Report its problems in [`Verdict::violations`]. Return an error only if the check itself
+pub trait NativeCheck: Send + Sync {
+    /// Validates the work. Report its problems in [`CheckVerdict::violations`]. Return an error only if the check itself
     /// could not run.
-    fn check(&self, work: &WorkView, sources: &dyn Sources) -> Result<Verdict, NativeError>;
+    fn check(&self, work: &WorkView, sources: &dyn InputSources) -> Result<CheckVerdict, NativeError>;
 }
 
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Verdict {
+pub struct CheckVerdict {
     /// The problems found; empty if the work is accepted.
     pub violations: Vec<Violation>,
     /// The score in thousandths; `None` if there was nothing to measure.
     pub score_milli: Option<u32>,
 }
 
-impl Verdict {
+impl CheckVerdict {
     /// Whether the check found no violations.
     pub const fn accepted(&self) -> bool {
         self.violations.is_empty()
@@ -209,7 +214,7 @@ impl Verdict {
 #[derive(Clone, Default)]
 pub struct Natives {
     composers: BTreeMap<&'static str, Arc<dyn Composer>>,
-    checks: BTreeMap<&'static str, Arc<dyn Check>>,
+    checks: BTreeMap<&'static str, Arc<dyn NativeCheck>>,
     roles: BTreeMap<&'static str, Arc<dyn NativeRole>>,
 }
 
@@ -223,7 +228,7 @@ impl Natives {
 
     /// Registers a check under `name`.
     #[must_use]
-    pub fn check(mut self, name: &'static str, check: impl Check + 'static) -> Self {
+    pub fn check(mut self, name: &'static str, check: impl NativeCheck + 'static) -> Self {
         self.checks.insert(name, Arc::new(check));
         self
     }
@@ -250,7 +255,7 @@ impl Natives {
     }
 
     /// Returns the check with this name.
-    pub fn check_named(&self, name: &str) -> Option<&Arc<dyn Check>> {
+    pub fn check_named(&self, name: &str) -> Option<&Arc<dyn NativeCheck>> {
         self.checks.get(name)
     }
 
@@ -287,3 +292,10 @@ pub struct NativeNames {
     pub checks: BTreeSet<&'static str>,
     pub roles: BTreeSet<&'static str>,
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CheckVerdict as Verdict, NativeCheck as Check, PromptMaterial as Material, PromptPiece as Piece,
+    ValidatedAnswer as Answered,
+};

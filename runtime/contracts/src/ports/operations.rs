@@ -1,6 +1,6 @@
 //! Ports for operators: holds and degradation levels, tenant usage, and maintenance.
 //!
-//! Like the other [ports](super::colony), each service is bound to one caller. Names are resolved within the caller's
+//! Like the other [ports](super::services), each service is bound to one caller. Names are resolved within the caller's
 //! tenant, or across all tenants if the caller has access to all.
 
 use std::fmt;
@@ -12,8 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::fault::UserError;
 use crate::id::{JobId, TenantId, is_name, is_provider_name};
-use crate::job::budget::{Amount, Limits, Usd};
-use crate::job::level::Level;
+use crate::job::budget::{Amount, BudgetLimits, Usd};
+use crate::job::degradation::DegradationLevel;
 use crate::ports::clock::Timestamp;
 use crate::ports::erasure::{Erasure, ErasureReport, ErasureRequest};
 use crate::ports::identity::Caller;
@@ -21,7 +21,7 @@ use crate::ports::identity::Caller;
 /// A scope of work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`, `effects`, `draft` or
 /// `triggers`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Scope {
+pub enum WorkScope {
     /// All work that the caller can access.
     All,
     /// The jobs of a tenant.
@@ -44,7 +44,7 @@ pub enum Scope {
     Triggers,
 }
 
-impl fmt::Display for Scope {
+impl fmt::Display for WorkScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("all"),
@@ -61,7 +61,7 @@ impl fmt::Display for Scope {
     }
 }
 
-impl FromStr for Scope {
+impl FromStr for WorkScope {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -92,20 +92,20 @@ impl FromStr for Scope {
     }
 }
 
-impl Serialize for Scope {
+impl Serialize for WorkScope {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Scope {
+impl<'de> Deserialize<'de> for WorkScope {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         text.parse().map_err(de::Error::custom)
     }
 }
 
-impl JsonSchema for Scope {
+impl JsonSchema for WorkScope {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Scope".into()
     }
@@ -123,7 +123,7 @@ impl JsonSchema for Scope {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Hold {
     /// The work that the hold covers.
-    pub scope: Scope,
+    pub scope: WorkScope,
     /// The tenant that it is limited to; null for all tenants.
     pub tenant: Option<TenantId>,
     /// The caller who placed the hold.
@@ -142,7 +142,7 @@ pub struct Hold {
 #[serde(deny_unknown_fields)]
 pub struct HoldRequest {
     /// The work to pause.
-    pub scope: Scope,
+    pub scope: WorkScope,
     /// Human-readable reason; at most 500 characters.
     #[serde(default)]
     pub because: String,
@@ -160,11 +160,11 @@ impl HoldRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Degradation {
     /// The work that it covers: `all` or a tenant.
-    pub scope: Scope,
+    pub scope: WorkScope,
     /// The tenant that it is limited to; null for all tenants.
     pub tenant: Option<TenantId>,
     /// The degradation level.
-    pub level: Level,
+    pub level: DegradationLevel,
     /// The caller who set it.
     pub by: String,
     /// Human-readable reason; may be empty.
@@ -181,9 +181,9 @@ pub struct Degradation {
 #[serde(deny_unknown_fields)]
 pub struct DegradeRequest {
     /// The work to degrade: `all` or a tenant.
-    pub scope: Scope,
+    pub scope: WorkScope,
     /// The degradation level; 0 clears the level that the caller set.
-    pub level: Level,
+    pub level: DegradationLevel,
     /// Human-readable reason; at most 500 characters.
     #[serde(default)]
     pub because: String,
@@ -205,7 +205,7 @@ pub trait HoldControl: Send + Sync {
     ///
     /// Fails with [`codes::HOLD_NOT_FOUND`](crate::codes::HOLD_NOT_FOUND) if the caller has neither such a hold nor
     /// such a job.
-    fn lift(&self, scope: Scope) -> BoxFuture<'_, Result<(), UserError>>;
+    fn lift(&self, scope: WorkScope) -> BoxFuture<'_, Result<(), UserError>>;
 
     /// Lists the degradation levels that apply to the caller's tenant, oldest first.
     fn degraded(&self) -> BoxFuture<'_, Result<Vec<Degradation>, UserError>>;
@@ -233,13 +233,13 @@ struct CostLimits {
 pub struct PeriodLimits {
     /// Limits per hour.
     #[schemars(with = "CostLimits")]
-    pub hour: Limits,
+    pub hour: BudgetLimits,
     /// Limits per day.
     #[schemars(with = "CostLimits")]
-    pub day: Limits,
+    pub day: BudgetLimits,
     /// Limits per month.
     #[schemars(with = "CostLimits")]
-    pub month: Limits,
+    pub month: BudgetLimits,
 }
 
 /// A budget period.
@@ -288,7 +288,7 @@ impl Period {
     }
 
     /// Returns this period's limits from `budget`.
-    pub const fn limits(self, budget: &PeriodLimits) -> &Limits {
+    pub const fn limits(self, budget: &PeriodLimits) -> &BudgetLimits {
         match self {
             Self::Hour => &budget.hour,
             Self::Day => &budget.day,
@@ -324,7 +324,7 @@ pub struct TenantRow {
     pub weight: u32,
     /// Degradation level at which its tasks currently start.
     #[serde(default)]
-    pub level: Level,
+    pub level: DegradationLevel,
     /// The part of `today` that was charged at its upper bound, because no provider reported its usage.
     #[serde(default)]
     pub unknown: Amount,
@@ -348,7 +348,8 @@ pub trait TenantReads: Send + Sync {
 
 /// Health of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Health {
+#[schemars(rename = "Health")]
+pub struct DaemonHealth {
     /// Problems that prevent it from working; empty if it is healthy.
     pub hindrances: Vec<String>,
     /// Version of anthill.
@@ -377,7 +378,8 @@ pub struct IdentityProvider {
 
 /// The result of reloading the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Reloaded {
+#[schemars(rename = "Reloaded")]
+pub struct ReloadOutcome {
     /// Keys whose new values are now in effect, such as `serve.tenants`.
     pub changed: Vec<String>,
     /// Keys whose new values take effect after a restart.
@@ -386,7 +388,8 @@ pub struct Reloaded {
 
 /// The result of finalizing an upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Finalized {
+#[schemars(rename = "Finalized")]
+pub struct FinalizeOutcome {
     /// The cluster's active format.
     pub format: u8,
 }
@@ -473,12 +476,12 @@ impl AuditEntry {
 }
 
 /// Maintenance operations on a daemon.
-pub trait Upkeep: Send + Sync {
+pub trait MaintenanceControl: Send + Sync {
     /// Returns the daemon's health, based on operations that it has actually performed.
-    fn health(&self) -> BoxFuture<'_, Result<Health, UserError>>;
+    fn health(&self) -> BoxFuture<'_, Result<DaemonHealth, UserError>>;
 
     /// Reloads the configuration. An invalid file changes nothing.
-    fn reload(&self) -> BoxFuture<'_, Result<Reloaded, UserError>>;
+    fn reload(&self) -> BoxFuture<'_, Result<ReloadOutcome, UserError>>;
 
     /// Garbage-collects data that no longer needs to be retained. If the result names a round, it has no other content;
     /// repeat the request with that round.
@@ -493,7 +496,7 @@ pub trait Upkeep: Send + Sync {
     }
 
     /// Activates the newest format in a cluster, and returns its number.
-    fn finalize(&self) -> BoxFuture<'_, Result<Finalized, UserError>>;
+    fn finalize(&self) -> BoxFuture<'_, Result<FinalizeOutcome, UserError>>;
 
     /// Exempts an ended job from garbage collection regardless of its age, or removes the exemption.
     fn keep(&self, job_id: JobId, is_kept: bool) -> BoxFuture<'_, Result<(), UserError>>;
@@ -506,6 +509,13 @@ pub trait Upkeep: Send + Sync {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<AuditEntry>, UserError>>;
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    DaemonHealth as Health, FinalizeOutcome as Finalized, MaintenanceControl as Upkeep,
+    ReloadOutcome as Reloaded, WorkScope as Scope,
+};
 
 #[cfg(test)]
 mod tests;

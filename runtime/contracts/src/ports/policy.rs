@@ -9,7 +9,7 @@ use crate::digest::Digest;
 use crate::id::TenantId;
 use crate::job::budget::{Amount, Millis};
 use crate::job::bundle::Bundle;
-use crate::job::call::Decision;
+use crate::job::call::PolicyDecision;
 use crate::ports::clock::Timestamp;
 use crate::ports::tool::EffectClass;
 
@@ -48,7 +48,7 @@ impl CallFacts<'_> {
     /// Returns the ruling for a call that neither a rule nor a policy's default covers.
     pub fn default_ruling(&self) -> PolicyRuling {
         if self.is_routine {
-            return PolicyRuling::without_rule(Decision::Allow, "");
+            return PolicyRuling::without_rule(PolicyDecision::Allow, "");
         }
         PolicyRuling::default_for(self.effect)
     }
@@ -58,7 +58,7 @@ impl CallFacts<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyRuling {
     /// The decision.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     /// Names of the deciding rules, separated by commas; `None` if a default applied.
     pub rule: Option<String>,
     /// Hash of the deciding rules. A change to any of them voids approvals given under it.
@@ -78,7 +78,7 @@ impl PolicyRuling {
     pub const EXPIRES: Millis = Millis(7 * 24 * 60 * 60 * 1000);
 
     /// Creates a decision that is not based on a rule.
-    pub fn without_rule(decision: Decision, message: impl Into<String>) -> Self {
+    pub fn without_rule(decision: PolicyDecision, message: impl Into<String>) -> Self {
         Self {
             decision,
             rule: None,
@@ -93,8 +93,8 @@ impl PolicyRuling {
     /// Returns the default for an effect class: irreversible calls need approval, and all others are allowed.
     pub fn default_for(effect: EffectClass) -> Self {
         match effect {
-            EffectClass::Irreversible => Self::without_rule(Decision::Ask, "the call cannot be undone"),
-            _ => Self::without_rule(Decision::Allow, ""),
+            EffectClass::Irreversible => Self::without_rule(PolicyDecision::Ask, "the call cannot be undone"),
+            _ => Self::without_rule(PolicyDecision::Allow, ""),
         }
     }
 }

@@ -28,7 +28,7 @@ pub struct Program {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// Maximum run time, in seconds.
-    #[serde(default = "Program::usual_seconds")]
+    #[serde(default = "Program::default_seconds_max")]
     pub seconds_max: u32,
     /// Maximum time between two output lines of a role's program, in seconds, after which it is restarted. If omitted, only
     /// `seconds_max` applies.
@@ -36,12 +36,12 @@ pub struct Program {
     pub silence_seconds_max: Option<u32>,
     /// Input and output format.
     #[serde(default)]
-    pub speaks: Speech,
+    pub speaks: ProgramIoFormat,
     /// Environment variables that contain secrets, each with the source that is read when the program starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretRef>,
     /// Permissions and resource limits.
-    #[serde(default, skip_serializing_if = "Permits::are_usual")]
+    #[serde(default, skip_serializing_if = "Permits::is_default")]
     pub may: Permits,
 }
 
@@ -136,7 +136,7 @@ impl Default for Network {
 
 impl Permits {
     /// Whether all permissions and limits have their default values.
-    fn are_usual(&self) -> bool {
+    fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
@@ -160,7 +160,8 @@ impl Default for Permits {
 /// Input and output format of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Speech {
+#[schemars(rename = "Speech")]
+pub enum ProgramIoFormat {
     /// The JSON program protocol, which lets it call models and tools.
     #[default]
     Json,
@@ -177,15 +178,15 @@ impl Program {
         Self {
             argv,
             env: Vec::new(),
-            seconds_max: Self::usual_seconds(),
+            seconds_max: Self::default_seconds_max(),
             silence_seconds_max: None,
-            speaks: Speech::Json,
+            speaks: ProgramIoFormat::Json,
             secrets: BTreeMap::new(),
             may: Permits::default(),
         }
     }
 
-    const fn usual_seconds() -> u32 {
+    const fn default_seconds_max() -> u32 {
         600
     }
 }
@@ -254,7 +255,7 @@ pub trait Process: Send {
     ///
     /// If the program was given secrets and its stdin is closed, its output may be withheld until it exits, because a
     /// secret can span several lines.
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard>;
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent>;
 
     /// Returns the tail of the program's stderr so far.
     fn complaint(&mut self) -> String;
@@ -277,7 +278,7 @@ pub trait Process: Send {
 
 /// Input for a program.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Told {
+pub struct ProgramInput {
     /// The bytes to write to stdin; may be empty.
     pub bytes: Vec<u8>,
     /// Whether to close stdin afterwards.
@@ -286,7 +287,7 @@ pub struct Told {
 
 /// The result of waiting for a program's next line of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum ProcessEvent {
     /// A line of output, without its line terminator.
     Line(Vec<u8>),
     /// The program exceeded its output limit: one line, or the whole output, is longer than this many bytes.
@@ -315,7 +316,7 @@ pub struct Exit {
 
 impl Exit {
     /// Returns a short description for error messages.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let how = match (&self.excess, self.code, self.signal) {
             (Some(excess), _, _) => format!("a forced kill for using {excess}"),
             (None, Some(code), _) => format!("exit code {code}"),
@@ -332,7 +333,7 @@ impl Exit {
             Some(hint) => format!("{how} ({hint})"),
             None => how,
         };
-        match essence(&self.complaint) {
+        match summarize_stderr(&self.complaint) {
             complaint if complaint.is_empty() => how,
             complaint => format!("{how}: {complaint}"),
         }
@@ -340,9 +341,22 @@ impl Exit {
 }
 
 /// Formats a program's stderr with the last line first, because most programs report the error there.
-pub fn essence(complaint: &str) -> String {
+pub fn summarize_stderr(complaint: &str) -> String {
     match complaint.trim().rsplit_once('\n') {
         None => complaint.trim().to_owned(),
         Some((above, last)) => format!("{}; preceded by: {}", last.trim(), above.trim()),
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ProcessEvent as Heard, ProgramInput as Told, ProgramIoFormat as Speech, summarize_stderr as essence,
+};
+
+#[doc(hidden)]
+impl Exit {
+    pub fn words(&self) -> String {
+        self.describe()
     }
 }

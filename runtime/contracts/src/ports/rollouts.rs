@@ -61,7 +61,8 @@ impl Default for RolloutRequest {
 /// A stage of a rollout, defined by the jobs that the candidate gets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Stage {
+#[schemars(rename = "Stage")]
+pub enum RolloutStage {
     /// Hidden drafts of this percentage of new jobs.
     Shadow(u8),
     /// All new jobs of these tenants.
@@ -70,7 +71,7 @@ pub enum Stage {
     Share(u8),
 }
 
-impl fmt::Display for Stage {
+impl fmt::Display for RolloutStage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Shadow(percent) => write!(f, "shadow {percent}%"),
@@ -119,7 +120,8 @@ impl RolloutState {
 
 /// Sums over the jobs of one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Tally {
+#[schemars(rename = "Tally")]
+pub struct RolloutTally {
     /// Jobs that have ended.
     pub jobs: u64,
     /// Jobs without a clean result.
@@ -136,7 +138,7 @@ pub struct Tally {
     pub wall_ms: u64,
 }
 
-impl Tally {
+impl RolloutTally {
     /// Returns the sum of two tallies.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
@@ -187,7 +189,8 @@ impl Tally {
 /// A reason for an automatic rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Trigger {
+#[schemars(rename = "Trigger")]
+pub enum RollbackTrigger {
     /// More jobs fail.
     Failures,
     /// A success costs more than is tolerated.
@@ -198,7 +201,7 @@ pub enum Trigger {
     Rejections,
 }
 
-impl Trigger {
+impl RollbackTrigger {
     pub const ALL: [Self; 4] = [Self::Failures, Self::Cost, Self::Denials, Self::Rejections];
 
     /// Returns the display name.
@@ -214,15 +217,16 @@ impl Trigger {
 
 /// The evidence that a candidate is worse by one criterion.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Evidence {
+#[schemars(rename = "Evidence")]
+pub struct RollbackEvidence {
     /// The criterion.
-    pub trigger: Trigger,
+    pub trigger: RollbackTrigger,
     /// Starts at 1. At 100 the candidate is rolled back; for an equally good candidate, the probability of that is at
     /// most 1%.
     pub value: f64,
 }
 
-impl Evidence {
+impl RollbackEvidence {
     /// The value at which a candidate is rolled back.
     pub const THRESHOLD: f64 = 100.0;
 
@@ -253,7 +257,7 @@ pub struct Rollout {
     /// Why it ended. While it is active, this is empty unless the candidate's scores are worse.
     pub why: String,
     /// Its stages. The last one is always a share of 100%.
-    pub stages: Vec<Stage>,
+    pub stages: Vec<RolloutStage>,
     /// Position of the current stage, starting at 0.
     pub stage: usize,
     /// Number of the candidate's jobs that have ended in this stage.
@@ -265,11 +269,11 @@ pub struct Rollout {
     /// The budget of all shadows, in US dollars.
     pub shadow_usd: Usd,
     /// The stable version's jobs, over all stages after the shadow.
-    pub of_stable: Tally,
+    pub of_stable: RolloutTally,
     /// The candidate's jobs, over all stages after the shadow.
-    pub of_candidate: Tally,
+    pub of_candidate: RolloutTally,
     /// The evidence against the candidate, by trigger.
-    pub evidence: Vec<Evidence>,
+    pub evidence: Vec<RollbackEvidence>,
     /// The caller who started it.
     pub by: String,
     /// Time of the start.
@@ -282,7 +286,7 @@ pub struct Rollout {
     pub awaited_jobs: usize,
     /// The latest jobs from before the rollout of the tenants that get the candidate first.
     #[serde(default)]
-    pub of_earlier: Tally,
+    pub of_earlier: RolloutTally,
 }
 
 impl Rollout {
@@ -301,16 +305,16 @@ impl Rollout {
 
     /// Whether it is in its shadow stage.
     pub fn is_shadowing(&self) -> bool {
-        self.is_active() && matches!(self.stages.get(self.stage), Some(Stage::Shadow(_)))
+        self.is_active() && matches!(self.stages.get(self.stage), Some(RolloutStage::Shadow(_)))
     }
 
     /// Whether the jobs so far fail to show that the candidate is about as good as the stable version.
     pub fn is_in_doubt(&self) -> bool {
         let baseline = match self.stages.get(self.stage) {
-            Some(Stage::Tenants(_)) if self.of_earlier.jobs >= Self::BASELINE_MIN => self.of_earlier,
+            Some(RolloutStage::Tenants(_)) if self.of_earlier.jobs >= Self::BASELINE_MIN => self.of_earlier,
             _ => self.of_stable.plus(self.of_earlier),
         };
-        let failed = |jobs: Tally| jobs.failures as f64 / jobs.jobs.max(1) as f64;
+        let failed = |jobs: RolloutTally| jobs.failures as f64 / jobs.jobs.max(1) as f64;
         let usual = if baseline.jobs < Self::BASELINE_MIN {
             0.0
         } else {
@@ -323,11 +327,11 @@ impl Rollout {
             || self
                 .evidence
                 .iter()
-                .any(|evidence| evidence.value >= Evidence::DOUBT)
+                .any(|evidence| evidence.value >= RollbackEvidence::DOUBT)
     }
 
     /// Returns a status message: why the rollout ended, or what it is waiting for.
-    pub fn standing(&self) -> String {
+    pub fn status_message(&self) -> String {
         if !self.is_active() {
             self.why.clone()
         } else if self.is_shadowing() {
@@ -366,7 +370,7 @@ pub struct ShadowSide {
     /// Its status. A shadow that would pause for a person, its budget or its model is cancelled.
     pub status: JobStatus,
     /// Its statistics, as a tally of one job.
-    pub tally: Tally,
+    pub tally: RolloutTally,
     /// Its first writes, each as the tool and its arguments, shortened.
     pub effects: Vec<String>,
 }
@@ -394,9 +398,9 @@ pub struct ShadowReport {
     /// Number of pairs in which a job has not ended yet.
     pub open: u64,
     /// The live jobs of the pairs.
-    pub live: Tally,
+    pub live: RolloutTally,
     /// Their shadows.
-    pub shadow: Tally,
+    pub shadow: RolloutTally,
 }
 
 impl ShadowReport {
@@ -427,22 +431,35 @@ impl ShadowReport {
     }
 }
 
-type Reply<'a, T> = BoxFuture<'a, Result<T, UserError>>;
+type RolloutFuture<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 
 /// Starts and controls rollouts. A method that makes a change returns once every node has applied it.
 pub trait RolloutControl: Send + Sync {
     /// Returns the latest rollout of each bundle that the caller may see.
-    fn list(&self) -> Reply<'_, Vec<Rollout>>;
+    fn list(&self) -> RolloutFuture<'_, Vec<Rollout>>;
 
     /// Starts a rollout.
-    fn start(&self, bundle: String, request: RolloutRequest) -> Reply<'_, Rollout>;
+    fn start(&self, bundle: String, request: RolloutRequest) -> RolloutFuture<'_, Rollout>;
 
     /// Starts the next stage now.
-    fn advance(&self, bundle: String) -> Reply<'_, Rollout>;
+    fn advance(&self, bundle: String) -> RolloutFuture<'_, Rollout>;
 
     /// Rolls the candidate back, and withdraws the knowledge learned from it.
-    fn abort(&self, bundle: String, because: String) -> Reply<'_, Rollout>;
+    fn abort(&self, bundle: String, because: String) -> RolloutFuture<'_, Rollout>;
 
     /// Pairs the shadows of the latest rollout with their live jobs.
-    fn shadow_report(&self, bundle: String) -> Reply<'_, ShadowReport>;
+    fn shadow_report(&self, bundle: String) -> RolloutFuture<'_, ShadowReport>;
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    RollbackEvidence as Evidence, RollbackTrigger as Trigger, RolloutStage as Stage, RolloutTally as Tally,
+};
+
+#[doc(hidden)]
+impl Rollout {
+    pub fn standing(&self) -> String {
+        self.status_message()
+    }
 }

@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::codes::{self, Code};
 use crate::digest::{Blob, Digest};
 use crate::fault::{AgentFailure, UserError};
-use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped};
-use crate::job::extracted::Provenance;
+use crate::job::document::{
+    DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile, SourceRange,
+};
+use crate::job::extracted_text::Provenance;
 use crate::job::table::{self, Batches, TableHeader, TableRequest};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;
@@ -25,13 +27,16 @@ pub const PLACE_BYTES_MAX: u64 = 8 * 1024;
 const NAMED_FILES_MAX: usize = 3;
 
 /// The inputs of one job. For a PDF, Office or email file, all bytes and offsets refer to its extracted text.
-pub trait Sources: Send + Sync {
+pub trait InputSources: Send + Sync {
     /// Lists all documents, sorted by path, and all skipped files with the reason for each.
-    fn list(&self) -> Result<Listing, SourceError>;
+    fn list(&self) -> Result<DocumentListing, SourceError>;
 
     /// Like [`Self::list`], but may stop early once `is_enough` returns `true` for the listing so far. Extracting the
     /// text of every document can take minutes.
-    fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
+    fn list_until(
+        &self,
+        is_enough: &dyn Fn(&DocumentListing) -> bool,
+    ) -> Result<DocumentListing, SourceError> {
         let _ = is_enough;
         self.list()
     }
@@ -48,7 +53,7 @@ pub trait Sources: Send + Sync {
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError>;
 
     /// Returns the page, slide or cells, the table header and the extracted text of a range in a document.
-    fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
+    fn provenance(&self, path: &str, place: SourceRange) -> Result<Provenance, SourceError> {
         let _ = (path, place);
         Ok(Provenance::default())
     }
@@ -90,15 +95,16 @@ pub trait Sources: Send + Sync {
 }
 
 /// A shared handle to the inputs of a job.
-pub type SourcesRef = Arc<dyn Sources>;
+pub type SourcesRef = Arc<dyn InputSources>;
 
 /// The files found in a job's inputs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Listing {
+#[schemars(rename = "Listing")]
+pub struct DocumentListing {
     /// Documents, sorted by path.
     pub documents: Vec<Document>,
     /// Skipped files, sorted by path.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedFile>,
 }
 
 /// One document.
@@ -125,7 +131,7 @@ pub struct Document {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocatedQuote {
     /// The quotation's range in the document.
-    pub place: Place,
+    pub place: SourceRange,
     /// The file's own text in that range.
     pub quote: String,
     /// The file's character encoding.
@@ -179,10 +185,10 @@ pub enum SourceError {
 
 impl SourceError {
     /// Returns the error for inputs in which every file was skipped.
-    pub fn no_documents<'a>(inputs: impl Iterator<Item = &'a Path>, skipped: &[Skipped]) -> Self {
+    pub fn no_documents<'a>(inputs: impl Iterator<Item = &'a Path>, skipped: &[SkippedFile]) -> Self {
         let inputs = inputs.map(|path| format!("`{}`", path.display()));
         let others = skipped.iter().filter(|file| file.reason != SkipReason::OwnOutput);
-        let mut others: Vec<&Skipped> = others.collect();
+        let mut others: Vec<&SkippedFile> = others.collect();
         let own = skipped.len() - others.len();
         // List binary files last: a scanned contract matters more than the images next to it.
         others.sort_by_key(|file| file.reason == SkipReason::Binary);
@@ -192,7 +198,7 @@ impl SourceError {
                 format!(
                     "`{}` ({})",
                     file.path.replace(char::is_control, "?"),
-                    file.reason.words()
+                    file.reason.description()
                 )
             })
             .collect();
@@ -246,3 +252,7 @@ impl From<SourceError> for UserError {
         Self::new(error.code(), &error)
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{DocumentListing as Listing, InputSources as Sources};

@@ -14,24 +14,24 @@ use serde_json::json;
 
 use crate::codes::{self, Code};
 use crate::digest::{Blob, Digest};
-use crate::fault::{Fault, UserError};
+use crate::fault::{FaultKind, UserError};
 use crate::id::{JobId, ModelName, NodeId, StepId, TaskId, TenantId};
 use crate::job::artifact::{ArtifactVersion, Review};
+use crate::job::blocker::Blocker;
 use crate::job::budget::Amount;
 use crate::job::call::CallCounts;
 use crate::job::child::Child;
+use crate::job::degradation::DegradationLevel;
 use crate::job::event::{Frame, JobEvent, Reuse};
-use crate::job::level::Level;
-use crate::job::obstacle::Obstacle;
+use crate::job::failures::FailureSummary;
 use crate::job::plan::Plan;
 use crate::job::provenance::Provenance;
 use crate::job::spec::JobSpec;
 pub use crate::job::status::JobStatus;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
-use crate::job::trouble::Trouble;
 use crate::knowledge::signal::{Arm, EvidenceClass, TaskScore};
-use crate::ports::calls::{CallFilter, CallRow, OpenCalls};
+use crate::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Billing;
 
@@ -62,7 +62,7 @@ pub struct Lease {
 
 /// A job's state, folded from its journal. It is opaque to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct JournalSnapshot {
     /// The sequence number of the last frame that the state includes.
     pub seq: u64,
     /// The state, as encoded by its writer.
@@ -71,7 +71,7 @@ pub struct Snapshot {
 
 /// The storage that is reclaimed from removed jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Freed {
+pub struct ReclaimedStorage {
     /// The number of blobs that no other journal references.
     pub bodies: u64,
     /// The total size of these blobs and of the journals.
@@ -141,10 +141,11 @@ pub trait JournalStore: Close + Send + Sync {
     }
 
     /// Stores a snapshot of a job's state, replacing any older one.
-    fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn put_snapshot(&self, job_id: JobId, snapshot: JournalSnapshot)
+    -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Returns the newest snapshot of a job.
-    fn snapshot(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<Snapshot>, StoreError>>;
+    fn snapshot(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<JournalSnapshot>, StoreError>>;
 
     /// Verifies the hash chain of one job, or of all jobs, and every blob that they reference.
     fn verify(&self, job_id: Option<JobId>) -> BoxFuture<'_, Result<AuditReport, StoreError>>;
@@ -163,10 +164,10 @@ pub trait BlobStore: Close + Send + Sync {
 
     /// Reclaims the storage of removed journals, and the blobs that no other journal references. Appends continue
     /// concurrently, and the blobs that they reference must be retained. An interrupted sweep resumes on the next call.
-    fn sweep(&self) -> BoxFuture<'_, Result<Freed, StoreError>>;
+    fn sweep(&self) -> BoxFuture<'_, Result<ReclaimedStorage, StoreError>>;
 
     /// Returns the amount that [`Self::sweep`] would reclaim if these jobs were removed as well.
-    fn would_free(&self, jobs: Vec<JobId>) -> BoxFuture<'_, Result<Freed, StoreError>>;
+    fn would_free(&self, jobs: Vec<JobId>) -> BoxFuture<'_, Result<ReclaimedStorage, StoreError>>;
 }
 
 /// The range that selects all rows of one of a job's lists. These lists are append-only, and their positions start
@@ -235,7 +236,7 @@ pub trait ReadModels: Close + Send + Sync {
     fn calls(&self, filter: CallFilter) -> BoxFuture<'_, Result<Vec<CallRow>, StoreError>>;
 
     /// Counts the calls that are waiting for a person, by tenant. The latest changes may be missing.
-    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCalls>, StoreError>>;
+    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCallCounts>, StoreError>>;
 
     /// Returns each tenant's model costs since `since`, which is the start of an hour. Within the current month, this
     /// includes removed jobs. Tenants that have spent nothing in that time are omitted.
@@ -310,7 +311,7 @@ pub struct JobFilter {
     pub before: Option<JobId>,
     /// Only the forks of this job. This filter is not backed by an index.
     pub forks_of: Option<JobId>,
-    /// Only jobs of this end user. An engine may return other jobs too; filter them with [`Self::has_marks`].
+    /// Only jobs of this end user. An engine may return other jobs too; filter them with [`Self::matches_user_and_label`].
     pub user: Option<String>,
     /// Only jobs with this label, as `NAME=VALUE`. As with `user`, an engine may return other jobs too.
     pub label: Option<String>,
@@ -343,7 +344,7 @@ impl JobFilter {
     }
 
     /// Whether an item with this end user and these labels matches the filter's `user` and `label`.
-    pub fn has_marks(&self, user: Option<&String>, labels: &BTreeMap<String, String>) -> bool {
+    pub fn matches_user_and_label(&self, user: Option<&String>, labels: &BTreeMap<String, String>) -> bool {
         let has_label = |label: &String| {
             label
                 .split_once('=')
@@ -416,7 +417,7 @@ pub struct JobRow {
     pub bundle: Option<String>,
     /// The hold or limit that blocks the job, if it paused with the reason `held`.
     #[serde(default)]
-    pub obstacle: Option<Box<Obstacle>>,
+    pub obstacle: Option<Box<Blocker>>,
     /// The provider whose error paused the job, if the reason is `model_error`.
     #[serde(default)]
     pub provider: Option<String>,
@@ -437,7 +438,7 @@ pub struct JobRow {
     pub provenance: Option<Box<Provenance>>,
     /// Its failed items and failed tool calls; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Box<Trouble>>,
+    pub trouble: Option<Box<FailureSummary>>,
     /// Its end user, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -493,9 +494,9 @@ impl DailySpending {
 }
 
 impl JobRow {
-    /// Whether its result is [clean](crate::job::trouble::is_clean).
+    /// Whether its result is [clean](crate::job::failures::is_clean).
     pub fn is_clean(&self) -> bool {
-        crate::job::trouble::is_clean(self.status, self.trouble.as_deref(), self.effects)
+        crate::job::failures::is_clean(self.status, self.trouble.as_deref(), self.effects)
     }
 
     /// Returns its parent, if it is a child job.
@@ -521,11 +522,11 @@ impl JobRow {
             }
             // The journaled detail starts with the code of the provider's error.
             (JobStatus::Paused | JobStatus::Failed, Some(ReasonCode::ModelError)) => {
-                Some(self.told_code().unwrap_or(&codes::MODEL_UNAVAILABLE))
+                Some(self.code_in_detail().unwrap_or(&codes::MODEL_UNAVAILABLE))
             }
             // An input that was never readable has its own code.
             (JobStatus::Failed | JobStatus::Paused, Some(ReasonCode::InputChanged)) => {
-                Some(self.told_code().unwrap_or(&codes::INPUT_CHANGED))
+                Some(self.code_in_detail().unwrap_or(&codes::INPUT_CHANGED))
             }
             // A program failure pauses a job only if it affects every task.
             (JobStatus::Paused, Some(ReasonCode::ProgramFailed | ReasonCode::SecretMissing)) => {
@@ -539,7 +540,7 @@ impl JobRow {
     }
 
     /// Returns the first error code that `detail` mentions.
-    fn told_code(&self) -> Option<&'static Code> {
+    fn code_in_detail(&self) -> Option<&'static Code> {
         let detail = self.detail.as_deref()?;
         let mut words = detail.split(|character: char| !character.is_ascii_alphanumeric());
         words.find_map(codes::find)
@@ -644,7 +645,7 @@ pub struct TaskRow {
     pub question: Option<Box<QuestionRow>>,
     /// The task's degradation level.
     #[serde(default)]
-    pub level: Level,
+    pub level: DegradationLevel,
     /// Time at which the latest attempt started, or restarted under another lead.
     #[serde(default)]
     pub attempt_at: Option<Timestamp>,
@@ -781,15 +782,16 @@ pub struct AuditReport {
     /// Blobs checked.
     pub blobs: u64,
     /// The first error in each job's chain, with its frame number.
-    pub flaws: Vec<AuditFlaw>,
+    pub flaws: Vec<HashChainViolation>,
     /// The result for the operators' audit log; absent if it was not verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trail: Option<TrailReport>,
+    pub trail: Option<AuditLogReport>,
 }
 
 /// The result of verifying the hash chains of the operators' audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct TrailReport {
+#[schemars(rename = "TrailReport")]
+pub struct AuditLogReport {
     /// Entries checked.
     pub entries: u64,
     /// Hash over the ends of all chains. Keep a copy elsewhere to detect a log that was rewritten as a whole.
@@ -800,7 +802,8 @@ pub struct TrailReport {
 
 /// The first error in a job's hash chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AuditFlaw {
+#[schemars(rename = "AuditFlaw")]
+pub struct HashChainViolation {
     /// The job.
     pub job_id: JobId,
     /// Sequence number of the frame.
@@ -929,9 +932,9 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns the fault class, which determines how the runtime handles the error.
-    pub const fn fault(&self) -> Fault {
+    pub const fn fault(&self) -> FaultKind {
         match self {
-            Self::Busy { .. } | Self::Unavailable { .. } => Fault::Transient,
+            Self::Busy { .. } | Self::Unavailable { .. } => FaultKind::Transient,
             Self::InUse { .. }
             | Self::Unusable { .. }
             | Self::Fenced { .. }
@@ -943,12 +946,12 @@ impl StoreError {
             | Self::TooNew { .. }
             | Self::TenantFull { .. }
             | Self::NoJob { .. }
-            | Self::NoBlob { .. } => Fault::Refused,
-            Self::OutOfOrder { .. } | Self::Invalid { .. } => Fault::Defect,
+            | Self::NoBlob { .. } => FaultKind::Refused,
+            Self::OutOfOrder { .. } | Self::Invalid { .. } => FaultKind::Defect,
             Self::JournalGone { .. }
             | Self::DiskFull { .. }
             | Self::Corrupt { .. }
-            | Self::Stopped { .. } => Fault::Fatal,
+            | Self::Stopped { .. } => FaultKind::Fatal,
         }
     }
 
@@ -985,5 +988,19 @@ impl StoreError {
 impl From<StoreError> for UserError {
     fn from(error: StoreError) -> Self {
         Self::new(error.code(), &error)
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AuditLogReport as TrailReport, HashChainViolation as AuditFlaw, JournalSnapshot as Snapshot,
+    ReclaimedStorage as Freed,
+};
+
+#[doc(hidden)]
+impl JobFilter {
+    pub fn has_marks(&self, user: Option<&String>, labels: &BTreeMap<String, String>) -> bool {
+        self.matches_user_and_label(user, labels)
     }
 }

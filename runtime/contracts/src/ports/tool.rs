@@ -22,7 +22,7 @@ use crate::job::task::ReasonCode;
 use crate::ports::mcp::{ANSWER_PREFIX, McpCall, McpTransport, has_answers};
 use crate::ports::program::{Program, ProgramFiles};
 use crate::ports::sources::SourcesRef;
-use crate::ports::workspace::{Commands, Workspace};
+use crate::ports::workspace::{Workspace, WorkspaceCommandConfig};
 use crate::secret::SecretRef;
 use crate::trace::TraceParent;
 
@@ -99,7 +99,7 @@ impl ToolSpec {
 
 /// A tool that a bundle defines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnTool {
+pub struct BundleTool {
     /// The description that the model is shown.
     pub description: String,
     /// The tool's version, for display.
@@ -119,7 +119,7 @@ pub struct OwnTool {
     pub key: Option<ToolKey>,
     /// The probe that determines whether a write took effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub probe: Option<Probe>,
+    pub probe: Option<WriteProbe>,
     /// The call that undoes a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
@@ -146,7 +146,7 @@ pub enum Repeats {
 
 impl Repeats {
     /// Builds the rule from a tool's `repeatable` and `once` settings, or returns an error message if they are invalid.
-    pub fn of(is_repeatable: bool, once: &[String], tool: &OwnTool) -> Result<Self, String> {
+    pub fn of(is_repeatable: bool, once: &[String], tool: &BundleTool) -> Result<Self, String> {
         let properties = tool.arguments["properties"].as_object();
         let unknown = once
             .iter()
@@ -215,7 +215,7 @@ pub struct ToolKey {
 
 /// A read that determines whether a write took effect. It receives the write's arguments and key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probe {
+pub struct WriteProbe {
     /// The probe's implementation.
     pub run: ToolRun,
     /// JSON pointer to the answer within its result; empty for the whole result.
@@ -368,7 +368,7 @@ pub struct HttpCall {
     pub form: bool,
 }
 
-impl OwnTool {
+impl BundleTool {
     /// Creates a tool with a plain text result, and without an idempotency key, probe or undo.
     pub fn new(description: &str, effect: EffectClass, arguments: Arc<Value>, run: ToolRun) -> Self {
         Self {
@@ -440,9 +440,9 @@ impl OwnTool {
 
 /// The tools that a job's bundle defines, with the files that their programs need.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct OwnTools {
+pub struct BundleTools {
     /// The tools, by name.
-    pub tools: BTreeMap<String, Arc<OwnTool>>,
+    pub tools: BTreeMap<String, Arc<BundleTool>>,
     pub files: Arc<ProgramFiles>,
 }
 
@@ -542,7 +542,7 @@ impl ToolOutput {
 
 /// The properties of a task that a guard can test.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Setting {
+pub struct TaskProperties {
     pub tenant: TenantId,
     /// The kind of task, if known.
     pub scope: Option<ScopePath>,
@@ -562,9 +562,9 @@ pub struct ToolContext {
     /// The task's copy of the workspace, if the job has one.
     pub workspace: Option<Arc<dyn Workspace>>,
     /// The task's properties, for guards.
-    pub setting: Arc<Setting>,
+    pub setting: Arc<TaskProperties>,
     /// The tools that the job's bundle defines.
-    pub own: Arc<OwnTools>,
+    pub own: Arc<BundleTools>,
     /// Whether the output must not be truncated, as a program requires. A model is shown only the start of a long
     /// output.
     pub needs_whole: bool,
@@ -594,9 +594,13 @@ pub trait Toolbox: Send + Sync {
         ))))
     }
 
-    /// Opens a workspace from the blobs that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned.
+    /// Opens a workspace from the blobs that [`InputSources::snapshot`](crate::ports::sources::InputSources::snapshot) returned.
     /// This blocks.
-    fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure>;
+    fn workspace(
+        &self,
+        packs: &[Blob],
+        commands: WorkspaceCommandConfig,
+    ) -> Result<Arc<dyn Workspace>, AgentFailure>;
 }
 
 /// Calls tools of MCP servers.
@@ -606,7 +610,7 @@ pub trait McpClient: Send + Sync {
     fn call<'a>(
         &'a self,
         context: &'a ToolContext,
-        locked: &'a OwnTool,
+        locked: &'a BundleTool,
         call: &'a McpCall,
         arguments: &'a Value,
     ) -> BoxFuture<'a, WriteOutcome>;
@@ -614,8 +618,8 @@ pub trait McpClient: Send + Sync {
 
 /// Returns the length of a value's compact JSON encoding, in bytes.
 pub fn json_bytes(value: &Value) -> usize {
-    struct Counter(usize);
-    impl io::Write for Counter {
+    struct ByteCounter(usize);
+    impl io::Write for ByteCounter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0 += bytes.len();
             Ok(bytes.len())
@@ -625,7 +629,7 @@ pub fn json_bytes(value: &Value) -> usize {
             Ok(())
         }
     }
-    let mut counter = Counter(0);
+    let mut counter = ByteCounter(0);
     // This cannot fail: the counter accepts every write, and every value is valid JSON.
     let _ = serde_json::to_writer(&mut counter, value);
     counter.0
@@ -669,6 +673,12 @@ fn write_canonical(value: &Value, out: &mut String) {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    BundleTool as OwnTool, BundleTools as OwnTools, TaskProperties as Setting, WriteProbe as Probe,
+};
 
 #[cfg(test)]
 mod tests;

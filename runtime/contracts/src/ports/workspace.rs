@@ -24,19 +24,19 @@ pub trait Workspace: Send + Sync {
     fn branch(&self, changes: &[Blob]) -> Result<Arc<dyn Workspace>, AgentFailure>;
 
     /// Merges a task's `own` changes onto the changes of `others`, line by line. Both are relative to this copy.
-    fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<Rebased, AgentFailure>;
+    fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<RebaseOutcome, AgentFailure>;
 
     /// Returns the diff against the job's original files, in the format of `git apply`.
     fn patch(&self) -> Blob;
 
     /// Applies the diff from [`Self::patch`] to a directory.
-    fn apply(&self, directory: &Path) -> Result<String, NotApplied>;
+    fn apply(&self, directory: &Path) -> Result<String, ApplyPatchError>;
 
     /// Returns the current files, for read-only tools.
     fn sources(&self) -> SourcesRef;
 
     /// Runs one of the [workspace tools](crate::job::workspace::TOOLS). Dropping the future leaves the copy unchanged.
-    fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, Called>;
+    fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, WorkspaceCallOutcome>;
 
     /// Returns the maximum duration of a call.
     fn time_max(&self) -> Duration;
@@ -52,7 +52,7 @@ pub trait Workspace: Send + Sync {
 
 /// The permissions and inputs of the programs that run in a workspace.
 #[derive(Clone, Default)]
-pub struct Commands {
+pub struct WorkspaceCommandConfig {
     /// The limits and permissions of `bash`, if they are not the defaults.
     pub bash: Option<Program>,
     /// The original directory. Programs run at its path, and may read its installed dependencies.
@@ -63,7 +63,7 @@ pub struct Commands {
     pub input: Option<SourcesRef>,
 }
 
-impl fmt::Debug for Commands {
+impl fmt::Debug for WorkspaceCommandConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Commands")
             .field("origin", &self.origin)
@@ -73,7 +73,7 @@ impl fmt::Debug for Commands {
 
 /// The outcome of a workspace tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Called {
+pub struct WorkspaceCallOutcome {
     /// The text for the agent; an error if the call failed.
     pub text: Result<String, String>,
     /// The changes that the call made. A failed command can have made changes too.
@@ -82,7 +82,7 @@ pub struct Called {
 
 /// A task's changes, rebased onto other tasks' changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rebased {
+pub struct RebaseOutcome {
     /// The changes that remain, if any.
     pub changes: Option<Blob>,
     /// The conflicts, each with its file. These files keep the other tasks' version.
@@ -91,7 +91,7 @@ pub struct Rebased {
 
 /// A failure to apply a patch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NotApplied {
+pub enum ApplyPatchError {
     /// Nothing was changed.
     Untouched(String),
     /// Some files may have been changed.
@@ -103,7 +103,7 @@ pub type WorkDirectory = Box<dyn AsRef<Path> + Send + Sync>;
 
 /// A workspace copy as its programs see it, in their own namespaces. No path contains a symlink.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct View {
+pub struct SandboxView {
     /// The copy, which receives all changes.
     pub files: PathBuf,
     /// A directory on the same file system for other state that persists between commands.
@@ -114,7 +114,7 @@ pub struct View {
     pub mask: Option<PathBuf>,
 }
 
-/// A description of the limitations of programs that run without a [`View`].
+/// A description of the limitations of programs that run without a [`SandboxView`].
 pub const WITHOUT_VIEW: &str = "commands run in a copy at another path, without loopback, local sockets or `/dev/shm`; of ignored \
     directories they see only `.venv` and `node_modules`, read-only";
 
@@ -166,7 +166,7 @@ pub trait WorkspacePrograms: Send + Sync {
     /// Starts a program in a view. The view's path is passed in its environment.
     fn start_in_view(
         &self,
-        _: &View,
+        _: &SandboxView,
         _: &Program,
         _: &ProgramFiles,
         _: &Variables,
@@ -179,3 +179,10 @@ pub trait WorkspacePrograms: Send + Sync {
         Vec::new()
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ApplyPatchError as NotApplied, RebaseOutcome as Rebased, SandboxView as View,
+    WorkspaceCallOutcome as Called, WorkspaceCommandConfig as Commands,
+};

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_reference_names_a_place_and_no_value() {
+fn references_parse_and_literal_values_are_rejected() {
     for text in ["env:API_KEY", "file:/run/secrets/key"] {
         let secret: SecretRef = text.parse().expect("a reference");
         assert_eq!(secret.to_string(), text);

@@ -71,7 +71,7 @@ fn a_malformed_record_is_damaged() {
 }
 
 #[test]
-fn any_byte_after_the_events_is_found() {
+fn trailing_bytes_after_events_are_detected() {
     assert_eq!(super::decode_events(&[0x90]), Ok((Vec::new(), false)));
     for byte in 0..=u8::MAX {
         assert_eq!(super::decode_events(&[0x90, byte]), Ok((Vec::new(), true)));

@@ -7,7 +7,7 @@ fn check(bytes: &[u8], expected: Result<&str, NotText>) {
 }
 
 #[test]
-fn a_mark_is_no_part_of_the_text() {
+fn the_byte_order_mark_is_stripped() {
     check(b"a = 1", Ok("a = 1"));
     check(b"\xef\xbb\xbfa = 1", Ok("a = 1"));
     check(b"\xff\xfea\0\xe9\0", Ok("a\u{e9}"));
@@ -21,7 +21,7 @@ fn a_mark_is_no_part_of_the_text() {
 }
 
 #[test]
-fn what_is_no_text_is_refused() {
+fn invalid_encodings_are_rejected() {
     check(b"\xe9t\xe9", Err(NotText::Utf8));
     check(b"\xef\xbb\xbf\xe9", Err(NotText::Utf8));
     check(b"\xff\xfea", Err(NotText::Utf16));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_traceparent_is_read_as_the_standard_has_it() {
+fn traceparent_parsing_follows_the_standard() {
     const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
     const SPAN: &str = "00f067aa0ba902b7";
     let known = format!("00-{TRACE}-{SPAN}-01");
@@ -29,7 +29,7 @@ fn a_traceparent_is_read_as_the_standard_has_it() {
 }
 
 #[test]
-fn a_job_is_in_the_trace_of_its_submitter_or_in_one_of_its_own() {
+fn job_joins_its_submitters_trace_or_starts_one() {
     let [one, other] = [1, 2].map(|number| JobId::new(1_000, number));
     let asked_by = TraceParent {
         trace_id: 7,

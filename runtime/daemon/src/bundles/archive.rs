@@ -9,23 +9,24 @@ use std::io::{self, Cursor};
 use std::path::Path;
 
 use anthill_bundle::folder::{
-    AGENT_FOLDERS, Files, Flaw, Known, Layout, MANIFEST, PART_FOLDERS, ROLES, bundle_name, is_ignored,
+    AGENT_FOLDERS, BundleDiagnostic, Files, Layout, MANIFEST, PART_FOLDERS, ROLES, RuntimeCatalog,
+    bundle_name, is_ignored,
 };
 use anthill_bundle::folder::{SERVERS, SKILL_FOLDERS, SKILLS};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run};
+use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleRunner, RoleSpec};
 use anthill_contracts::ports::mcp::{McpCall, McpTransport};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::ports::tool::ToolRun;
-use anthill_store::{Archive, ArchiveEntry, ArchiveLimits};
+use anthill_store::{ArchiveEntry, ArchiveLimits, ArchiveReader};
 use anthill_text::{page_url, variables};
 use reqwest::Url;
 use serde_json::Map;
 use tar::{Builder, EntryType, Header};
 
-use super::files::{files_of, name_of, parts};
-use super::{demand_flawless, known, own_natives, read_files};
+use super::files::{default_name, load_files, parts};
+use super::{built_in_natives, ensure_valid, known_names, read_files};
 
 /// The remedy shown when a pushed bundle uses an operator-only feature.
 const REMEDY: &str = "remove it, or ask the operator to list the bundle's directory in `serve.bundles`";
@@ -38,9 +39,9 @@ const FILES_MAX: usize = 4096;
 
 /// Packs a bundle directory into a tar archive.
 pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
-    let mut files = files_of(dir)?;
+    let mut files = load_files(dir)?;
     let whole = pack_files(dir, files.clone())?;
-    let layout = Layout::of(&files);
+    let layout = Layout::detect(&files);
     let count = files.len();
     // A coding assistant's skills must not prevent its agents from being pushed.
     let foreign = &SKILL_FOLDERS[usize::from(layout.has_parts())..];
@@ -57,19 +58,19 @@ pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
 fn pack_files(dir: &Path, mut files: Files) -> Result<Vec<u8>, UserError> {
     if !files.contains_key(MANIFEST) {
         // The wrapping directory carries the bundle's name.
-        let name = name_of(dir);
+        let name = default_name(dir);
         let wrapped = files
             .into_iter()
             .map(|(path, bytes)| (format!("{name}/{path}"), bytes));
         files = wrapped.collect();
     }
-    packed(&files).map_err(|error| {
+    write_tar(&files).map_err(|error| {
         let message = format!("cannot pack the bundle `{}`: {error}", dir.display());
         UserError::new(&codes::BUNDLE_INVALID, message)
     })
 }
 
-pub(crate) fn packed(files: &Files) -> io::Result<Vec<u8>> {
+pub(crate) fn write_tar(files: &Files) -> io::Result<Vec<u8>> {
     let mut archive = Builder::new(Vec::new());
     for (path, bytes) in files {
         let mut header = Header::new_gnu();
@@ -83,50 +84,50 @@ pub(crate) fn packed(files: &Files) -> io::Result<Vec<u8>> {
 
 /// Reads a bundle from an archive, rejecting features that a tenant may not push.
 pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
-    let (wrapper, files) = unpacked(archive).map_err(|error| match error {
+    let (wrapper, files) = unpack(archive).map_err(|error| match error {
         StoreError::Invalid { detail } => UserError::new(
             &codes::REQUEST_INVALID,
             format!("invalid bundle archive: {detail}"),
         ),
         error => error.into(),
     })?;
-    let known = Known {
-        natives: own_natives().names(),
+    let known = RuntimeCatalog {
+        natives: built_in_natives().names(),
         // Programs are rejected whether or not they are installed.
         has_program: None,
-        ..known()
+        ..known_names()
     };
     let mut reading = read_files(&files, &known);
     if let Some(wrapper) = wrapper.filter(|_| !files.contains_key(MANIFEST)) {
         reading.bundle.name = bundle_name(&wrapper);
     }
-    demand_flawless("the bundle", &reserved(&reading.bundle))?;
-    demand_flawless("the bundle", &reading.flaws)?;
+    ensure_valid("the bundle", &operator_only_violations(&reading.bundle))?;
+    ensure_valid("the bundle", &reading.flaws)?;
     Ok(reading.bundle)
 }
 
 /// Returns the archive's wrapping directory, if any, and the files that would be read from the unpacked directory.
-fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
+fn unpack(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
     let invalid = |detail: String| StoreError::Invalid { detail };
     let limits = ArchiveLimits {
         bytes_max: BYTES_MAX,
         file_bytes_max: BYTES_MAX,
     };
-    let mut archive = Archive::new(Cursor::new(archive), limits);
+    let mut archive = ArchiveReader::new(Cursor::new(archive), limits);
     let named = archive
         .list()?
         .into_iter()
-        .map(|entry| (text(&entry.name), entry));
+        .map(|entry| (path_to_string(&entry.name), entry));
     let mut found: BTreeMap<String, ArchiveEntry> = named.collect();
-    let wrapper = wrapper(&found);
+    let wrapper = wrapping_directory(&found);
     if let Some(wrapper) = &wrapper {
         let inside = found.into_values().filter_map(|mut entry| {
             entry.name = entry.name.strip_prefix(wrapper).ok()?.to_owned();
-            Some((text(&entry.name), entry))
+            Some((path_to_string(&entry.name), entry))
         });
         found = inside.collect();
     }
-    let layout = Layout::of(&found);
+    let layout = Layout::detect(&found);
     // A symbolic link that replaces a directory must be reported, not ignored.
     found.retain(|path, _| {
         layout.contains(path) || PART_FOLDERS.contains(&path.as_str()) || parts::is_candidate(layout, path)
@@ -139,7 +140,7 @@ fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
         let mut bytes = Vec::new();
         let read = content.read_to_end(&mut bytes);
         read.map_err(|error| invalid(error.to_string()))?;
-        files.extend(names.iter().map(|name| (text(name), bytes.clone())));
+        files.extend(names.iter().map(|name| (path_to_string(name), bytes.clone())));
         Ok(())
     })?;
     parts::select(layout, &mut files);
@@ -147,7 +148,7 @@ fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
 }
 
 /// Returns the single directory that contains everything, as after `tar czf bundle.tgz DIRECTORY`.
-fn wrapper(found: &BTreeMap<String, ArchiveEntry>) -> Option<String> {
+fn wrapping_directory(found: &BTreeMap<String, ArchiveEntry>) -> Option<String> {
     let is_relevant = |path: &&String| {
         !path.split('/').next().is_some_and(is_ignored)
             || AGENT_FOLDERS.iter().any(|folder| path.starts_with(folder))
@@ -162,16 +163,16 @@ fn wrapper(found: &BTreeMap<String, ArchiveEntry>) -> Option<String> {
     (!is_part && tops.all(|top| top == Some(first))).then(|| first.to_owned())
 }
 
-fn text(path: &Path) -> String {
+fn path_to_string(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
 /// Returns a violation for each use of an operator-only feature.
-fn reserved(bundle: &Bundle) -> Vec<Flaw> {
+fn operator_only_violations(bundle: &Bundle) -> Vec<BundleDiagnostic> {
     let roles = bundle.roles.iter().filter(|(_, role)| runs_program(role));
     let roles = roles.map(|(name, _)| (format!("roles/{name}.md"), "it runs a program"));
     let tools = bundle.tools.iter().filter_map(|(name, tool)| {
-        let message = reach_of(&tool.run).or_else(|| reach_of(&tool.probe.as_ref()?.run))?;
+        let message = host_access(&tool.run).or_else(|| host_access(&tool.probe.as_ref()?.run))?;
         let file = match tool.run {
             ToolRun::Mcp(_) => SERVERS.to_owned(),
             ToolRun::SkillScript(_) => SKILLS.to_owned(),
@@ -181,7 +182,7 @@ fn reserved(bundle: &Bundle) -> Vec<Flaw> {
     });
     let files = bundle.files.keys();
     let files = files.map(|path| (path.clone(), "it belongs to a program"));
-    let flaw = |(file, message): (String, &str)| Flaw {
+    let flaw = |(file, message): (String, &str)| BundleDiagnostic {
         file,
         line: 0,
         message: message.to_owned(),
@@ -196,14 +197,14 @@ fn reserved(bundle: &Bundle) -> Vec<Flaw> {
 
 fn runs_program(role: &RoleSpec) -> bool {
     let is_program = |check: &CheckSpec| matches!(check, CheckSpec::Program(_));
-    matches!(role.run, Run::Program(_)) || role.checks.iter().any(is_program)
+    matches!(role.run, RoleRunner::Program(_)) || role.checks.iter().any(is_program)
 }
 
 /// Describes how a tool could access the daemon's host or its private network, or returns `None` if it cannot.
-fn reach_of(run: &ToolRun) -> Option<&'static str> {
+fn host_access(run: &ToolRun) -> Option<&'static str> {
     // A domain name may resolve to a private address only if the operator allows it.
     let has_name = |host: &String| {
-        let url = page_url::filled(&format!("https://{host}/"), &Map::new());
+        let url = page_url::expand(&format!("https://{host}/"), &Map::new());
         url.is_ok_and(|url| url.domain().is_some())
     };
     match run {

@@ -12,13 +12,13 @@ use std::{fs, io};
 
 use anthill_bundle::folder::lock::LOCK;
 use anthill_bundle::folder::{
-    AGENT_FOLDERS, Files, Flaw, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, SERVERS,
+    AGENT_FOLDERS, BundleDiagnostic, Files, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, SERVERS,
     SKILL_FOLDERS, SKILLS, TOOLS, bundle_name, is_ignored,
 };
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 
-use self::parts::Roles;
+use self::parts::RoleSource;
 
 /// Maximum number of files in a bundle.
 const FILES_MAX: usize = 512;
@@ -36,9 +36,9 @@ const SKILL_GROUPS: [&str; 3] = [".curated", ".experimental", ".system"];
 const ENTRIES_MAX: usize = 20_000;
 
 /// The paths found in a bundle's directory.
-struct Listing<'a> {
+struct BundleListing<'a> {
     /// The directory as the user specified it.
-    given: &'a Path,
+    given_path: &'a Path,
     /// The canonical path of the directory.
     root: PathBuf,
     /// The location of each file, or the reason it cannot be read. An unreadable file is an error only if it belongs to
@@ -49,17 +49,17 @@ struct Listing<'a> {
 
 /// The extent of a directory listing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum ListingDepth {
     /// Only the files directly in the directory.
     Files,
     /// All files, recursively.
     Tree,
     /// Like `Tree`, but skips `node_modules`.
-    Search,
+    TreeWithoutPackages,
 }
 
 /// Returns the files of the bundle in a directory, or a single agent file.
-pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
+pub(super) fn load_files(path: &Path) -> Result<Files, UserError> {
     let (files, omitted) = files_and_omissions(path)?;
     if let Some(first) = omitted.first() {
         tracing::warn!(target: "anthill_notice", bundle = %path.display(), %first, "files of skills are ignored; see `anthill bundle check`");
@@ -67,25 +67,25 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
     Ok(files)
 }
 
-/// Like [`files_of`], but also returns a warning for each omitted skill file. Omissions are not errors, because the
+/// Like [`load_files`], but also returns a warning for each omitted skill file. Omissions are not errors, because the
 /// bundle's roles may not need those files.
-pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), UserError> {
+pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<BundleDiagnostic>), UserError> {
     let mut omitted = Vec::new();
-    let mut files = own_files(path, &mut omitted)?;
+    let mut files = files_without_skills(path, &mut omitted)?;
     let absolute = std::path::absolute(path).unwrap_or_default();
     let agents = absolute
         .ancestors()
         .find(|folder| AGENT_FOLDERS.iter().any(|name| folder.ends_with(name)));
     let project = agents.and_then(|agents| agents.ancestors().nth(2));
     if path.is_dir() {
-        Listing::of(path)?.read_skills(&SKILL_FOLDERS, &mut files, &mut omitted);
+        BundleListing::new(path)?.read_skills(&SKILL_FOLDERS, &mut files, &mut omitted);
     }
     // An agent such as `PROJECT/.claude/agents/reviewer.md` inherits the skills and locked MCP servers of its project.
     if let Some(project) = project {
-        Listing::of(project)?.read_skills(&SKILL_FOLDERS[1..], &mut files, &mut omitted);
+        BundleListing::new(project)?.read_skills(&SKILL_FOLDERS[1..], &mut files, &mut omitted);
         if project.join(LOCK).is_file() && !files.contains_key(LOCK) {
             for name in [LOCK, SERVERS] {
-                files.insert(name.to_owned(), file_in(project, name)?);
+                files.insert(name.to_owned(), read_file_in(project, name)?);
             }
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), Use
 }
 
 /// Returns the files of a bundle without its skills.
-fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
+fn files_without_skills(path: &Path, omitted: &mut Vec<BundleDiagnostic>) -> Result<Files, UserError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     if let Some(name) = name.filter(|_| {
         path.is_file()
@@ -106,18 +106,18 @@ fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
         let mut files = Files::from([(name, bytes)]);
         let absolute = std::path::absolute(path).unwrap_or_default();
         if let Some(folder) = absolute.parent() {
-            parts::add(folder, Roles::Selected, &mut files)?;
-            parts::add_above(folder, &mut files)?;
+            parts::add(folder, RoleSource::Selected, &mut files)?;
+            parts::add_from_parent(folder, &mut files)?;
         }
         return Ok(files);
     }
-    let mut listing = Listing::of(path)?;
+    let mut listing = BundleListing::new(path)?;
     let layout = listing.list()?;
     let misplaced = listing
         .found
         .keys()
         .filter(|name| name.ends_with("/SKILL.md") && !layout.contains(name));
-    omitted.extend(misplaced.map(|name| Flaw {
+    omitted.extend(misplaced.map(|name| BundleDiagnostic {
         file: name.clone(),
         line: 0,
         message: "the skill is ignored in this place".to_owned(),
@@ -125,7 +125,7 @@ fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
     }));
     listing
         .found
-        .retain(|name, _| layout.contains(name) && !is_of_skills(name));
+        .retain(|name, _| layout.contains(name) && !is_skill_path(name));
     if listing.found.len() > FILES_MAX {
         return Err(invalid(
             path,
@@ -138,14 +138,14 @@ fn own_files(path: &Path, omitted: &mut Vec<Flaw>) -> Result<Files, UserError> {
     });
     let mut files: Files = files.collect::<Result<_, UserError>>()?;
     if !layout.has_parts() {
-        parts::add(path, Roles::of(layout), &mut files)?;
-        parts::add_above(&std::path::absolute(path).unwrap_or_default(), &mut files)?;
+        parts::add(path, RoleSource::from_layout(layout), &mut files)?;
+        parts::add_from_parent(&std::path::absolute(path).unwrap_or_default(), &mut files)?;
     }
     Ok(files)
 }
 
 /// Whether a directory has a `SKILL.md` with exactly that name, also on a file system that ignores case.
-fn has_instructions(directory: &Path) -> bool {
+fn has_skill_file(directory: &Path) -> bool {
     fs::read_dir(directory)
         .into_iter()
         .flatten()
@@ -153,39 +153,39 @@ fn has_instructions(directory: &Path) -> bool {
         .any(|entry| entry.file_name() == "SKILL.md")
 }
 
-fn holds_skills(directory: &Path) -> bool {
-    has_instructions(directory)
+fn contains_skills(directory: &Path) -> bool {
+    has_skill_file(directory)
         || fs::read_dir(directory)
             .into_iter()
             .flatten()
             .flatten()
-            .any(|entry| has_instructions(&entry.path()))
+            .any(|entry| has_skill_file(&entry.path()))
 }
 
-fn is_of_skills(name: &str) -> bool {
+fn is_skill_path(name: &str) -> bool {
     SKILL_FOLDERS
         .iter()
         .any(|folder| Path::new(name).starts_with(folder))
 }
 
 /// Reads one file of a directory.
-pub(super) fn file_in(path: &Path, name: &str) -> Result<Vec<u8>, UserError> {
+pub(super) fn read_file_in(path: &Path, name: &str) -> Result<Vec<u8>, UserError> {
     let path = path.join(name);
     read_file(&path).map_err(|error| invalid(&path, &error))
 }
 
 /// Returns the name of a bundle that has no manifest.
-pub(super) fn name_of(path: &Path) -> String {
+pub(super) fn default_name(path: &Path) -> String {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     bundle_name(&path.to_string_lossy())
 }
 
-impl<'a> Listing<'a> {
-    fn of(given: &'a Path) -> Result<Self, UserError> {
-        let root = given.canonicalize().ok().filter(|root| root.is_dir());
+impl<'a> BundleListing<'a> {
+    fn new(given_path: &'a Path) -> Result<Self, UserError> {
+        let root = given_path.canonicalize().ok().filter(|root| root.is_dir());
         Ok(Self {
-            given,
-            root: root.ok_or_else(|| invalid(given, &"no such directory; if a worker declares this role, start the daemon and the worker first"))?,
+            given_path,
+            root: root.ok_or_else(|| invalid(given_path, &"no such directory; if a worker declares this role, start the daemon and the worker first"))?,
             found: BTreeMap::new(),
             entries: 0,
         })
@@ -193,14 +193,14 @@ impl<'a> Listing<'a> {
 
     /// Reads the skills in `folders`. `SKILL.md` files are read first and the rest by ascending size, so that a large
     /// skill cannot displace others.
-    fn read_skills(mut self, folders: &[&str], files: &mut Files, omitted: &mut Vec<Flaw>) {
+    fn read_skills(mut self, folders: &[&str], files: &mut Files, omitted: &mut Vec<BundleDiagnostic>) {
         for folder in folders {
             if let Err(error) = self.add(
                 folder,
                 if *folder == SKILLS {
-                    Scope::Tree
+                    ListingDepth::Tree
                 } else {
-                    Scope::Search
+                    ListingDepth::TreeWithoutPackages
                 },
             ) {
                 self.found.insert((*folder).to_owned(), Err(error));
@@ -237,7 +237,7 @@ impl<'a> Listing<'a> {
                     total += bytes.len();
                     files.insert(name, bytes);
                 }
-                Err(why) => omitted.push(Flaw {
+                Err(why) => omitted.push(BundleDiagnostic {
                     file: name,
                     line: 0,
                     message: format!("left out of the skills: {why}"),
@@ -255,30 +255,34 @@ impl<'a> Listing<'a> {
             self.found.insert(MANIFEST.to_owned(), Ok(manifest));
         }
         for name in [POLICY, LOCK, SERVERS, ROLES, TOOLS] {
-            self.add(name, Scope::Files)?;
+            self.add(name, ListingDepth::Files)?;
         }
         // Docker creates a directory for a missing mount. That must not be mistaken for a bundle without a policy.
         if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
-            return Err(invalid(&self.given.join(POLICY), &"expected a regular file"));
+            return Err(invalid(&self.given_path.join(POLICY), &"expected a regular file"));
         }
         let has_roles = self.layout().uses_roles_folder()
             && self.found.keys().any(|name| self.layout().is_role_file(name));
         if !has_roles {
             // The search below counts these entries again.
             let entries = self.entries;
-            self.add_children("", Scope::Files, &mut vec![self.root.clone()])?;
-            self.add("agents", Scope::Search)?;
+            self.add_children("", ListingDepth::Files, &mut vec![self.root.clone()])?;
+            self.add("agents", ListingDepth::TreeWithoutPackages)?;
             self.entries = entries;
         }
         if !(self.found.contains_key(MANIFEST) && has_roles) {
             for name in AGENT_FOLDERS {
-                self.add(name, Scope::Search)?;
+                self.add(name, ListingDepth::TreeWithoutPackages)?;
             }
         }
         if self.layout().is_project() {
-            self.add("agents", Scope::Search)?;
+            self.add("agents", ListingDepth::TreeWithoutPackages)?;
         } else if !self.layout().uses_roles_folder() {
-            self.add_children("", Scope::Search, &mut vec![self.root.clone()])?;
+            self.add_children(
+                "",
+                ListingDepth::TreeWithoutPackages,
+                &mut vec![self.root.clone()],
+            )?;
         }
         if self.layout().has_parts() {
             for name in PART_FOLDERS
@@ -288,9 +292,9 @@ impl<'a> Listing<'a> {
                 self.add(
                     name,
                     if name == PROGRAMS {
-                        Scope::Tree
+                        ListingDepth::Tree
                     } else {
-                        Scope::Files
+                        ListingDepth::Files
                     },
                 )?;
             }
@@ -299,11 +303,11 @@ impl<'a> Listing<'a> {
     }
 
     fn layout(&self) -> Layout {
-        Layout::of(&self.found)
+        Layout::detect(&self.found)
     }
 
     /// Lists a file or directory, if it exists.
-    fn add(&mut self, name: &str, scope: Scope) -> Result<(), UserError> {
+    fn add(&mut self, name: &str, scope: ListingDepth) -> Result<(), UserError> {
         if self.root.join(name).symlink_metadata().is_err() {
             return Ok(());
         }
@@ -316,13 +320,13 @@ impl<'a> Listing<'a> {
         &mut self,
         name: &str,
         target: io::Result<PathBuf>,
-        scope: Scope,
+        scope: ListingDepth,
         open: &mut Vec<PathBuf>,
     ) -> Result<(), UserError> {
         match target {
             Ok(file) if file.is_file() => drop(self.found.insert(name.to_owned(), Ok(file))),
             Ok(dir) if open.contains(&dir) => self.reject(name, &"the symbolic link forms a cycle"),
-            Ok(dir) if dir.is_dir() && (scope != Scope::Files || open.is_empty()) => {
+            Ok(dir) if dir.is_dir() && (scope != ListingDepth::Files || open.is_empty()) => {
                 open.push(dir);
                 self.add_children(&format!("{name}/"), scope, open)?;
                 open.pop();
@@ -334,7 +338,12 @@ impl<'a> Listing<'a> {
     }
 
     /// Lists the entries of the innermost open directory.
-    fn add_children(&mut self, prefix: &str, scope: Scope, open: &mut Vec<PathBuf>) -> Result<(), UserError> {
+    fn add_children(
+        &mut self,
+        prefix: &str,
+        scope: ListingDepth,
+        open: &mut Vec<PathBuf>,
+    ) -> Result<(), UserError> {
         let entries = fs::read_dir(open.last().unwrap_or(&self.root));
         let entries =
             entries.and_then(|entries| entries.take(ENTRIES_MAX + 1).collect::<io::Result<Vec<_>>>());
@@ -346,19 +355,22 @@ impl<'a> Listing<'a> {
         if self.entries > ENTRIES_MAX {
             let message =
                 format!("more than {ENTRIES_MAX} files and directories; use the one that holds the roles");
-            return Err(invalid(self.given, &message));
+            return Err(invalid(self.given_path, &message));
         }
         for entry in entries {
             let own_name = entry.file_name();
             let text = own_name.to_string_lossy();
-            let is_in_skills = is_of_skills(prefix);
+            let is_in_skills = is_skill_path(prefix);
             let is_instructions = is_in_skills
                 && text.eq_ignore_ascii_case("SKILL.md")
                 && !prefix
                     .match_indices('/')
-                    .any(|(end, _)| has_instructions(&self.root.join(&prefix[..end])));
+                    .any(|(end, _)| has_skill_file(&self.root.join(&prefix[..end])));
             let name = format!("{prefix}{text}");
-            if is_in_skills && text.starts_with('.') && !text.starts_with("..") && holds_skills(&entry.path())
+            if is_in_skills
+                && text.starts_with('.')
+                && !text.starts_with("..")
+                && contains_skills(&entry.path())
             {
                 if SKILL_GROUPS.contains(&&*text) && !entry.path().is_symlink() {
                     self.add_target(&format!("{prefix}_{}", &text[1..]), Ok(entry.path()), scope, open)?;
@@ -366,7 +378,10 @@ impl<'a> Listing<'a> {
                     self.reject(&name, &"the directory is hidden: rename it");
                 }
             }
-            if is_ignored(&text) || name == MANIFEST || (scope == Scope::Search && text == "node_modules") {
+            if is_ignored(&text)
+                || name == MANIFEST
+                || (scope == ListingDepth::TreeWithoutPackages && text == "node_modules")
+            {
                 continue;
             }
             let target = match entry.file_type() {
@@ -406,7 +421,7 @@ impl<'a> Listing<'a> {
         // All files of programs and skills are read, but only the Markdown files of agents.
         let may_be_hidden = match name.split('/').next() {
             Some(PROGRAMS | SERVERS) => false,
-            _ if is_of_skills(name) => inside
+            _ if is_skill_path(name) => inside
                 .iter()
                 .nth(1)
                 .is_some_and(|folder| folder == SKILLS || folder == "skill"),
@@ -420,7 +435,7 @@ impl<'a> Listing<'a> {
 
     /// Records that a path cannot be read. An unreadable directory is treated as if it contained a role.
     fn reject(&mut self, name: &str, cause: &dyn Display) {
-        let error = invalid(&self.given.join(name), cause);
+        let error = invalid(&self.given_path.join(name), cause);
         let path = self.root.join(name);
         if path.is_dir() || PART_FOLDERS.contains(&name) || AGENT_FOLDERS.contains(&name) {
             let inner = format!("{name}/*.md");

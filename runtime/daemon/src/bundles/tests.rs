@@ -5,15 +5,15 @@ use std::fs;
 use super::*;
 
 #[test]
-fn the_bundle_that_is_compiled_in_has_no_flaw() {
-    let reading = folder::read(&anthill_brief::files(), &known());
+fn the_builtin_bundle_is_valid() {
+    let reading = folder::read(&anthill_brief::files(), &known_names());
     assert_eq!(reading.flaws, []);
     assert_eq!(reading.warnings, []);
-    assert_eq!(plan_flaws(own(), &BTreeMap::new()), []);
+    assert_eq!(plan_problems(default_bundle(), &BTreeMap::new()), []);
 }
 
 #[test]
-fn a_bundle_is_parsed_again_only_when_its_files_or_programs_change() {
+fn bundle_is_reparsed_only_if_files_or_programs_change() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path();
     let program = folder.path().join("tool");

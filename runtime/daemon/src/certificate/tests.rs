@@ -41,7 +41,7 @@ impl Folder {
     }
 
     fn refused(&self, code: &'static codes::Code, part: &str) {
-        let problem = certificate_of(&self.files(), Timestamp(0)).expect_err(part);
+        let problem = load_certificate(&self.files(), Timestamp(0)).expect_err(part);
         assert_eq!(
             (problem.code, problem.message.contains(part)),
             (code, true),
@@ -51,7 +51,7 @@ impl Folder {
 }
 
 #[test]
-fn what_no_caller_would_trust_is_refused() {
+fn invalid_certificates_and_exposed_keys_are_rejected() {
     let folder = Folder::new();
     folder.refused(&codes::CERTIFICATE_INVALID, "key.pem: No such file");
     folder.renew(END);
@@ -63,12 +63,12 @@ fn what_no_caller_would_trust_is_refused() {
         (0o660, false),
     ] {
         folder.set_mode(mode);
-        let read = certificate_of(&folder.files(), Timestamp(0));
+        let read = load_certificate(&folder.files(), Timestamp(0));
         assert_eq!(read.is_ok(), is_private, "{mode:o}");
     }
     folder.refused(&codes::CERTIFICATE_INVALID, "invalid mode 660 of the key");
     folder.renew(END);
-    let ended = certificate_of(&folder.files(), END).expect_err("its time is over");
+    let ended = load_certificate(&folder.files(), END).expect_err("its time is over");
     assert_eq!(ended.code, &codes::CERTIFICATE_ENDED, "{ended}");
 
     let first = fs::read(folder.files().key);
@@ -82,7 +82,7 @@ fn what_no_caller_would_trust_is_refused() {
 }
 
 #[test]
-fn files_have_a_bound() {
+fn file_size_is_limited() {
     let folder = Folder::new();
     folder.renew(END);
     let bytes = usize::try_from(FILE_BYTES_MAX).expect("it is small");
@@ -96,36 +96,36 @@ fn files_have_a_bound() {
 }
 
 #[test]
-fn the_end_is_told_of_two_weeks_before() {
+fn expiry_warning_starts_two_weeks_ahead() {
     let day = |days: u64| Timestamp(END.0 - days * DAY_MS);
-    assert_eq!(ending(END, day(WARNING_DAYS)), None);
-    let soon = ending(END, day(WARNING_DAYS - 1)).expect("it ends soon");
+    assert_eq!(expiry_warning(END, day(WARNING_DAYS)), None);
+    let soon = expiry_warning(END, day(WARNING_DAYS - 1)).expect("it ends soon");
     assert!(
         soon.contains("expires in 13 days, at 2100-01-01 00:00:00"),
         "{soon}"
     );
-    assert!(ending(END, END).is_some_and(|told| told.contains("expired at")));
+    assert!(expiry_warning(END, END).is_some_and(|told| told.contains("expired at")));
 }
 
 #[test]
-fn renewed_files_count_and_wrong_ones_are_told_of() {
+fn renewed_files_are_loaded_and_invalid_ones_reported() {
     let folder = Folder::new();
     folder.renew(END);
     let certificate = DaemonCertificate::open(folder.files(), Arc::new(SystemClock::new()));
     let certificate = certificate.expect("the files are right");
     let later = Timestamp(END.0 + DAY_MS);
     folder.renew(later);
-    certificate.look();
-    assert_eq!(certificate.tls.ends(), later);
+    certificate.reload();
+    assert_eq!(certificate.tls.expires_at(), later);
     folder.set_mode(0o644);
-    certificate.look();
-    assert_eq!(certificate.tls.ends(), later, "it stays as it was");
+    certificate.reload();
+    assert_eq!(certificate.tls.expires_at(), later, "it stays as it was");
     let warnings = certificate.warnings().join("");
     assert!(warnings.contains("invalid mode 644"), "{warnings}");
     folder.renew(END);
-    certificate.look();
+    certificate.reload();
     assert_eq!(
-        (certificate.tls.ends(), certificate.warnings()),
+        (certificate.tls.expires_at(), certificate.warnings()),
         (END, Vec::new())
     );
 
@@ -143,18 +143,18 @@ fn renewed_files_count_and_wrong_ones_are_told_of() {
 
 /// Other programs renew certificates, and tell no one.
 #[tokio::test(start_paused = true)]
-async fn renewed_files_count_within_a_minute_without_a_word() {
+async fn renewed_files_reload_automatically_within_a_minute() {
     let folder = Folder::new();
     folder.renew(END);
     let certificate = DaemonCertificate::open(folder.files(), Arc::new(SystemClock::new()));
     let certificate = certificate.expect("the files are right");
     let mut following = JoinSet::new();
-    following.spawn(certificate.clone().follow());
+    following.spawn(certificate.clone().watch_files());
     // The first look is behind it, and the second one is to come.
-    time::sleep(LOOK_EVERY / 2).await;
+    time::sleep(POLL_INTERVAL / 2).await;
     let later = Timestamp(END.0 + DAY_MS);
     folder.renew(later);
-    assert_eq!(certificate.tls.ends(), END);
-    time::sleep(LOOK_EVERY).await;
-    assert_eq!(certificate.tls.ends(), later);
+    assert_eq!(certificate.tls.expires_at(), END);
+    time::sleep(POLL_INTERVAL).await;
+    assert_eq!(certificate.tls.expires_at(), later);
 }

@@ -50,7 +50,7 @@ impl FleetConfig {
 }
 
 /// Parses a `HOST:PORT` address that other nodes can connect to.
-pub fn reachable(text: &str) -> Result<String, String> {
+pub fn parse_reachable_address(text: &str) -> Result<String, String> {
     if is_host_and_port(text) && !is_unspecified_address(text) {
         return Ok(text.to_owned());
     }

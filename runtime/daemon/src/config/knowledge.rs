@@ -3,11 +3,11 @@
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::budget::{Limits, Millis};
+use anthill_contracts::job::budget::{BudgetLimits, Millis};
 use anthill_contracts::knowledge::recall::{SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_models::EmbeddingsConfig;
-use anthill_signals::facts::redact::Mask;
+use anthill_signals::facts::redact::MaskPattern;
 use anthill_signals::params::Params;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ const HALF_LIFE_MS_MIN: u64 = 60_000;
 
 /// Minimum retention period of receipts. Nothing is learned from a run whose receipt has expired, and jobs may wait
 /// overnight for a person.
-const RECEIPTS_KEPT_MS_MIN: u64 = 24 * 60 * 60 * 1000;
+const RECEIPT_RETENTION_MS_MIN: u64 = 24 * 60 * 60 * 1000;
 
 /// Settings for learning and using knowledge.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -62,7 +62,7 @@ pub struct ReflectionConfig {
     pub model: ModelName,
     /// The budget of each job. `tokens_out` defaults to 2000 and `steps` to 2. Since 0.1.
     #[serde(default)]
-    pub budget: Limits,
+    pub budget: BudgetLimits,
     /// Maximum number of jobs per hour, for each tenant on each node. Since 0.1.
     #[serde(default = "jobs_per_hour")]
     pub jobs_per_hour: usize,
@@ -81,8 +81,8 @@ const fn consolidate_every() -> Millis {
 
 impl ReflectionConfig {
     /// Returns the budget of each job, with defaults applied.
-    pub fn budget(&self) -> Limits {
-        Limits {
+    pub fn budget(&self) -> BudgetLimits {
+        BudgetLimits {
             tokens_out: self.budget.tokens_out.or(Some(2000)),
             steps: self.budget.steps.or(Some(2)),
             ..self.budget
@@ -97,7 +97,7 @@ impl Default for KnowledgeConfig {
             tokens_max: params.tokens_max,
             slots_max: params.slots_max,
             half_life: Millis(params.slow_half_life_ms),
-            keep_receipts: Millis(30 * RECEIPTS_KEPT_MS_MIN),
+            keep_receipts: Millis(30 * RECEIPT_RETENTION_MS_MIN),
             open_receipts_max: params.open_receipts_max,
             probation_share: params.probation_share,
             audit_share: params.audit_share,
@@ -129,7 +129,7 @@ impl KnowledgeConfig {
         if self.half_life.0 < HALF_LIFE_MS_MIN {
             return refused("`knowledge.half_life` must be at least a minute".to_owned());
         }
-        if self.keep_receipts.0 < RECEIPTS_KEPT_MS_MIN {
+        if self.keep_receipts.0 < RECEIPT_RETENTION_MS_MIN {
             return refused("`knowledge.keep_receipts` must be at least a day".to_owned());
         }
         if self.open_receipts_max == 0 {
@@ -167,9 +167,9 @@ impl KnowledgeConfig {
     }
 
     /// Compiles `mask`.
-    pub(crate) fn masks(&self) -> Result<Vec<Mask>, UserError> {
+    pub(crate) fn masks(&self) -> Result<Vec<MaskPattern>, UserError> {
         let compile = |pattern: &String| {
-            Mask::new(pattern).map_err(|why| {
+            MaskPattern::new(pattern).map_err(|why| {
                 UserError::new(
                     &codes::SPEC_VALUE,
                     format!("invalid `knowledge.mask` `{pattern}`: {why}"),

@@ -26,10 +26,10 @@ impl NetworkConfig {
             .proxy
             .as_deref()
             .map(|proxy| match proxy.strip_prefix("env:") {
-                Some(name) => proxy_at(&super::key_from_environment(name).ok_or_else(|| {
+                Some(name) => parse_proxy(&super::key_from_environment(name).ok_or_else(|| {
                     format!("`network.proxy` needs the environment variable `{name}`: set it")
                 })?),
-                None => proxy_at(proxy),
+                None => parse_proxy(proxy),
             });
         rules
     }
@@ -44,12 +44,12 @@ impl NetworkConfig {
         self.proxy
             .iter()
             .filter(|proxy| !proxy.starts_with("env:"))
-            .try_for_each(|proxy| proxy_at(proxy).map(drop))
+            .try_for_each(|proxy| parse_proxy(proxy).map(drop))
     }
 }
 
 /// Parses a proxy URL. The error omits `text`, which may contain a password.
-fn proxy_at(text: &str) -> Result<Url, String> {
+fn parse_proxy(text: &str) -> Result<Url, String> {
     let scheme = if text.contains("://") { "" } else { "http://" };
     Url::parse(&format!("{scheme}{text}"))
         .ok()

@@ -9,14 +9,14 @@ use anthill_api::check_issuer;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Google's issuer URL. Google rejects the `offline_access` scope and uses its own parameters to request a refresh
 /// token.
-const GOOGLE: &str = "https://accounts.google.com";
+const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 
 /// The authorization request parameters that the console depends on, which cannot be configured.
 const MANAGED_PARAMETERS: [&str; 9] = [
@@ -57,7 +57,7 @@ pub struct OidcConfig {
     pub role_claim: String,
     /// Role granted to each of these roles or groups. If several match, the highest applies. A key such as `@example.com`
     /// matches the verified addresses of that domain. Since 0.1.
-    pub roles: BTreeMap<String, Role>,
+    pub roles: BTreeMap<String, CallerRole>,
     /// Roles or groups that grant the permission `approver` to callers whom `roles` makes a viewer or more. Since 0.1.
     #[serde(default)]
     pub approvers: BTreeSet<String>,
@@ -115,14 +115,14 @@ pub(super) fn check(providers: &BTreeMap<String, OidcConfig>) -> Result<(), User
 impl OidcConfig {
     /// Returns the scopes that the console requests besides the standard ones.
     pub(crate) fn sign_in_scopes(&self) -> Vec<String> {
-        let is_accepted = |scope: &&String| self.issuer != GOOGLE || *scope != "offline_access";
+        let is_accepted = |scope: &&String| self.issuer != GOOGLE_ISSUER || *scope != "offline_access";
         self.scopes.iter().filter(is_accepted).cloned().collect()
     }
 
     /// Returns the additional parameters of the console's authorization request.
     pub(crate) fn sign_in_parameters(&self) -> BTreeMap<String, String> {
         let mut parameters = self.authorization_params.clone();
-        if self.issuer == GOOGLE {
+        if self.issuer == GOOGLE_ISSUER {
             for (name, value) in [("access_type", "offline"), ("prompt", "consent")] {
                 parameters
                     .entry(name.to_owned())

@@ -11,22 +11,22 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::operations::{PeriodLimits, Scope};
+use anthill_contracts::ports::operations::{PeriodLimits, WorkScope};
 use anthill_store::UploadFolder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DegradeConfig, KeepConfig, Listed, OidcConfig, TenantConfig, TriggerConfig, WebhookConfig, oidc,
+    DegradeConfig, KeepConfig, OidcConfig, ServedDirectory, TenantConfig, TriggerConfig, WebhookConfig, oidc,
 };
 
 /// The value of `listen` that disables the TCP listener.
 const OFF: &str = "off";
 
-const LISTEN: &str = "127.0.0.1:7700";
+const DEFAULT_LISTEN: &str = "127.0.0.1:7700";
 
 /// The prefix of upload paths, which is therefore reserved as a folder name.
-const UPLOADS: &str = UploadFolder::NAME;
+const UPLOADS: &str = UploadFolder::PATH_PREFIX;
 
 /// The largest valid value of `jobs_max`.
 const JOBS_MAX: usize = anthill_supervisors::tenant::JOBS_MAX;
@@ -64,16 +64,16 @@ pub struct ServeConfig {
     pub drain: Millis,
     /// Directories that jobs may read, keyed by the name that callers use. Paths are relative to the configuration
     /// file. An entry is open to all tenants unless it names some. Since 0.1.
-    pub folders: BTreeMap<String, Listed>,
+    pub folders: BTreeMap<String, ServedDirectory>,
     /// Bundle directories that jobs may use, keyed by the name that callers use. Paths are relative to the
     /// configuration file. An entry is open to all tenants unless it names some. Since 0.1.
-    pub bundles: BTreeMap<String, Listed>,
+    pub bundles: BTreeMap<String, ServedDirectory>,
     /// Maximum number of concurrent agents; further agents are queued, except for the first agents of some tenants that
     /// have none running. Since 0.1.
     pub agents_max: usize,
     /// Concurrency limits for the agents of a bundle or role, or the calls to a tool or provider: `"tool:fetch" = 4`.
     /// Since 0.1.
-    pub at_once: BTreeMap<Scope, usize>,
+    pub at_once: BTreeMap<WorkScope, usize>,
     /// Combined budget for the jobs of all tenants. Since 0.1.
     pub budget: PeriodLimits,
     /// Limits for each tenant, keyed by name. Since 0.1.
@@ -132,7 +132,7 @@ impl Default for ServeConfig {
 impl ServeConfig {
     /// Returns the TCP listen address, or `None` if only the Unix socket is served.
     pub fn socket(&self) -> Result<Option<SocketAddr>, UserError> {
-        let listen = self.listen.as_deref().unwrap_or(LISTEN);
+        let listen = self.listen.as_deref().unwrap_or(DEFAULT_LISTEN);
         if listen == OFF {
             return Ok(None);
         }
@@ -140,7 +140,7 @@ impl ServeConfig {
             let message = format!("invalid `serve.listen` `{listen}`: {why}");
             UserError::new(&codes::SPEC_VALUE, message)
         };
-        let address = super::address(listen)
+        let address = super::parse_listen_address(listen)
             .ok_or_else(|| refused("expected an address such as `127.0.0.1:7700`, or `off`"))?;
         if address.ip().is_loopback() || self.tls.is_some() || self.plaintext {
             return Ok(Some(address));
@@ -161,19 +161,19 @@ impl ServeConfig {
     }
 
     /// Resolves relative paths against the directory of the configuration file.
-    pub(super) fn place(&mut self, folder: &Path) {
+    pub(super) fn resolve_paths(&mut self, folder: &Path) {
         let tls = self.tls.iter_mut();
         let tls = tls.flat_map(|files| [&mut files.certificate, &mut files.key]);
         for path in tls.chain(self.triggers.values_mut().map(|trigger| &mut trigger.job)) {
             *path = folder.join(&*path);
         }
         for entry in self.folders.values_mut().chain(self.bundles.values_mut()) {
-            entry.place(folder);
+            entry.resolve_path(folder);
         }
     }
 
     /// Returns all folder and bundle entries with their configuration keys.
-    fn entries(&self) -> impl Iterator<Item = (String, &Listed)> {
+    fn entries(&self) -> impl Iterator<Item = (String, &ServedDirectory)> {
         let tables = [("folders", &self.folders), ("bundles", &self.bundles)];
         tables.into_iter().flat_map(|(table, entries)| {
             let entries = entries.iter();
@@ -273,7 +273,7 @@ impl ServeConfig {
                 .or_else(|why| refused(format!("invalid `serve.triggers.{name}`: {why}")))?;
         }
         self.check_access()?;
-        self.check_shares()?;
+        self.check_limits()?;
         oidc::check(&self.oidc)?;
         self.degrade.check()?;
         self.socket().map(drop)

@@ -5,8 +5,8 @@ use anthill_actors::gate::models;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
-use anthill_contracts::job::budget::{Dimension, Limits, Millis};
-use anthill_contracts::ports::operations::{PeriodLimits, Scope};
+use anthill_contracts::job::budget::{BudgetLimits, Dimension, Millis};
+use anthill_contracts::ports::operations::{PeriodLimits, WorkScope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +100,7 @@ impl ServeConfig {
     }
 
     /// Rejects invalid concurrency limits, weights, model lists and budgets.
-    pub(super) fn check_shares(&self) -> Result<(), UserError> {
+    pub(super) fn check_limits(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         if !(1..=AGENTS_MAX).contains(&self.agents_max) {
             return refused(format!(
@@ -111,7 +111,7 @@ impl ServeConfig {
         for (scope, most) in &self.at_once {
             let is_counted = matches!(
                 scope,
-                Scope::Role(_) | Scope::Tool(_) | Scope::Provider(_) | Scope::Bundle(_)
+                WorkScope::Role(_) | WorkScope::Tool(_) | WorkScope::Provider(_) | WorkScope::Bundle(_)
             );
             if !is_counted || *most == 0 {
                 return refused(format!(
@@ -167,7 +167,7 @@ fn check_budget(place: &str, budget: &PeriodLimits) -> Result<(), UserError> {
         ("day", &budget.day),
         ("month", &budget.month),
     ] {
-        let other = |limits: &Limits| {
+        let other = |limits: &BudgetLimits| {
             let mut others = Dimension::ALL
                 .into_iter()
                 .filter(|dimension| !is_counted(dimension));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anthill_bundle::written::{self, Format};
+use anthill_bundle::parse_file::{self, FileSyntax};
 use serde_json::Value;
 
 use super::*;
@@ -11,7 +11,7 @@ use super::*;
 const SHIPPED: &str = include_str!("../../../../config/anthill.toml");
 
 fn parse(text: &str) -> Result<Config, UserError> {
-    written::parse(Format::Toml, text).map_err(|error| error.of("anthill.toml"))
+    parse_file::parse(FileSyntax::Toml, text).map_err(|error| error.in_file("anthill.toml"))
 }
 
 /// Every key in a JSON Schema, through its references.
@@ -66,7 +66,7 @@ fn the_shipped_file_names_every_key() {
 }
 
 #[test]
-fn what_is_shown_as_an_example_parses() {
+fn commented_examples_parse() {
     let shown: String = SHIPPED
         .lines()
         .map(|line| match line.strip_prefix("# ") {
@@ -96,7 +96,7 @@ fn what_is_shown_as_an_example_parses() {
 }
 
 #[test]
-fn a_flag_goes_above_the_file() {
+fn a_flag_overrides_the_file() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("anthill.toml");
     let text = "[data]\ndir = \"from-file\"\n[telemetry]\nlog = \"info\"\n[models.scripts]\na = \"a.toml\"\n\
@@ -115,7 +115,7 @@ fn a_flag_goes_above_the_file() {
 }
 
 #[test]
-fn the_policy_file_is_relative_to_the_configuration_unless_a_flag_names_it() {
+fn policy_path_is_config_relative_unless_from_a_flag() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("anthill.toml");
     let load = |keys: &str, flag: Option<&str>| {
@@ -139,7 +139,7 @@ fn the_policy_file_is_relative_to_the_configuration_unless_a_flag_names_it() {
 }
 
 #[test]
-fn wrong_values_are_refused() {
+fn invalid_values_are_rejected() {
     let check = |config: Config, expected: &str| {
         let problem = config.check().expect_err("the value is wrong");
         assert_eq!(format!("{} {}", problem.code.id, problem.message), expected);
@@ -164,7 +164,7 @@ fn wrong_values_are_refused() {
 }
 
 #[test]
-fn a_daemon_tells_of_its_health_to_this_machine_alone() {
+fn the_health_address_must_be_loopback() {
     let at = |metrics_addr: Option<&str>| {
         let mut config = Config::default();
         config.telemetry.metrics_addr = metrics_addr.map(str::to_owned);

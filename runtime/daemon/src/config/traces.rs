@@ -14,7 +14,7 @@ use super::key_from_environment;
 
 mod variables;
 
-use variables::{Destination, Variables};
+use variables::{Destination, OtelVariables};
 pub use variables::{ExportOptions, Sampler};
 
 /// The path of the traces endpoint, relative to a collector's base URL.
@@ -40,7 +40,7 @@ impl TracesConfig {
     }
 
     fn apply(&mut self, lookup: &dyn Fn(&str) -> Option<String>) {
-        let mut variables = Variables::new(lookup);
+        let mut variables = OtelVariables::new(lookup);
         let destination = variables.destination(self.endpoint.as_deref());
         let is_exact = matches!(destination, Destination::Exact(_));
         self.endpoint = match destination {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anthill_contracts::job::budget::{Limits, Millis};
+use anthill_contracts::job::budget::{BudgetLimits, Millis};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::conversations::{IfBusy, check_label};
 use anthill_contracts::secret::SecretRef;
@@ -51,7 +51,7 @@ pub struct TriggerConfig {
     pub conversation: Option<String>,
     /// Limits for all turns of a conversation that the trigger creates, such as `{ usd = 5 }`. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub budget: Option<Limits>,
+    pub budget: Option<BudgetLimits>,
     /// The idle time after which a conversation that the trigger creates is deleted, such as `30d`. By default it is kept. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Millis>,
@@ -84,14 +84,14 @@ pub enum SignatureForm {
 }
 
 /// A cron expression in a time zone.
-pub struct Schedule {
+pub struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
     /// The expression and time zone as configured, for display.
     pub text: String,
 }
 
-impl Schedule {
+impl CronSchedule {
     /// Parses an expression and the name of a time zone.
     pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
         // A list of hours then runs once on the day that summer time ends, as in Vixie cron.
@@ -126,11 +126,11 @@ impl Schedule {
 
 impl TriggerConfig {
     /// Returns the schedule, or `None` for a webhook trigger.
-    pub fn schedule(&self) -> Result<Option<Schedule>, String> {
+    pub fn schedule(&self) -> Result<Option<CronSchedule>, String> {
         let zone = self.timezone.as_deref().unwrap_or("UTC");
         self.cron
             .as_deref()
-            .map(|cron| Schedule::new(cron, zone))
+            .map(|cron| CronSchedule::new(cron, zone))
             .transpose()
     }
 
@@ -168,7 +168,7 @@ impl TriggerConfig {
     }
 
     /// Whether an event starts a job. Only GitHub events have an action and a sender.
-    pub(crate) fn takes(&self, event: &str, action: &str, sender: &str) -> bool {
+    pub(crate) fn matches_event(&self, event: &str, action: &str, sender: &str) -> bool {
         let sender = sender.to_lowercase();
         let fits = |pattern: &&String| {
             let pattern = pattern.trim_start_matches(['!', '@']).to_lowercase();

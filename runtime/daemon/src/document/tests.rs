@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 
 #[test]
-fn a_file_is_read_up_to_the_bound() {
+fn an_oversized_file_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let read = |bytes: u64| {
         let mut text = b"{}".to_vec();

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use anthill_actors::inbox::Inbox;
-use anthill_contracts::job::protocol::{Answer, Begin, Failure, Line, Word};
+use anthill_actors::inbox::TaskInbox;
+use anthill_contracts::job::protocol::{Begin, ProgramFailure, ProgramMessage, ProtocolLine, RuntimeMessage};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::bundles::NODE;
+use super::bundles::PLAN_NODE;
 use super::context::Context;
 use super::outcome::{self, OUTPUT, Result};
 
@@ -49,33 +49,36 @@ where
 /// A type-erased agent that serves an inbox. The second argument contains the names of the tools that are Rust
 /// functions.
 pub(super) type ErasedAgent =
-    Box<dyn Fn(Arc<Inbox>, Arc<BTreeSet<String>>) -> BoxFuture<'static, ()> + Send + Sync>;
+    Box<dyn Fn(Arc<TaskInbox>, Arc<BTreeSet<String>>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent<Input>) -> ErasedAgent {
+pub(super) fn erase<Input: DeserializeOwned + Send + 'static>(agent: impl Agent<Input>) -> ErasedAgent {
     let agent = Arc::new(agent);
-    Box::new(move |inbox: Arc<Inbox>, functions| {
+    Box::new(move |inbox: Arc<TaskInbox>, functions| {
         let agent = Arc::clone(&agent);
         Box::pin(async move {
-            let first = inbox.begin().wait().await.clone();
-            let Ok(Some(Line::Begin(begin))) = first.as_ref().map(Option::as_deref) else {
+            let first = inbox.description().wait().await.clone();
+            let Ok(Some(ProtocolLine::Begin(begin))) = first.as_ref().map(Option::as_deref) else {
                 return;
             };
             let context = Context::new(Arc::clone(&inbox), Begin::clone(begin), functions);
             let running = async {
-                let input = serde_json::from_value(input_of(begin))
+                let input = serde_json::from_value(agent_input(begin))
                     .map_err(|error| format!("invalid input: {error}"))?;
                 let output = serde_json::to_value(agent.run(context.clone(), input).await?)?;
-                Ok(if begin.task.node == NODE && begin.task.conversation.is_none() {
-                    json!({ OUTPUT: output })
-                } else {
-                    output
-                })
+                Ok(
+                    if begin.task.node == PLAN_NODE && begin.task.conversation.is_none() {
+                        json!({ OUTPUT: output })
+                    } else {
+                        output
+                    },
+                )
             };
             let outcome = AssertUnwindSafe(running).catch_unwind().await;
-            if let Some(failure) = finish(&context, outcome.map_err(|panic| outcome::of_panic(&*panic))).await
+            if let Some(failure) =
+                finish(&context, outcome.map_err(|panic| outcome::panic_message(&*panic))).await
             {
                 // The push may fail if the task has already stopped, which is harmless.
-                let _ = inbox.push(&Word::Fail(failure), None);
+                let _ = inbox.push(&ProgramMessage::Fail(failure), None);
             }
         })
     })
@@ -83,7 +86,7 @@ pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent
 
 /// Returns an agent's input: its row, item, document or dependency outputs. Falls back to its subtask, the job's
 /// `input` parameter, and then the job's goal.
-fn input_of(begin: &Begin) -> Value {
+fn agent_input(begin: &Begin) -> Value {
     let of_job = begin.task.params.get(INPUT);
     match begin.input["kind"].as_str() {
         Some("item") => begin.input["items"][0].clone(),
@@ -102,21 +105,21 @@ fn input_of(begin: &Begin) -> Value {
 
 /// Submits an agent's output, or returns the task's failure. After a panic, the agent's actor fails and is restarted by
 /// its supervisor.
-async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Option<Failure> {
+async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Option<ProgramFailure> {
     let again = outcome.is_err();
     let message = match outcome {
-        Ok(Ok(output)) => match context.request(&Word::Finish(output)).await {
-            Ok(Answer::Rejected(flaws)) => {
+        Ok(Ok(output)) => match context.request(&ProgramMessage::Finish(output)).await {
+            Ok(RuntimeMessage::Rejected(flaws)) => {
                 let flaws: Vec<String> = flaws.into_iter().map(|flaw| flaw.detail).collect();
                 format!("its output was rejected: {}", flaws.join("; "))
             }
             Ok(_) => return None,
-            Err(error) => outcome::message(&error),
+            Err(error) => outcome::error_message(&error),
         },
-        Ok(Err(error)) => outcome::message(&error),
+        Ok(Err(error)) => outcome::error_message(&error),
         Err(message) => message,
     };
-    Some(Failure {
+    Some(ProgramFailure {
         again,
         pause: false,
         message,

@@ -11,36 +11,36 @@ use anthill_contracts::job::bundle::{BundleRef, WorkerRun};
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::supervision::Supervision;
-use anthill_contracts::ports::tool::OwnTool;
+use anthill_contracts::ports::tool::BundleTool;
 use anthill_supervisors::node::OpenBundle;
 use serde_json::json;
 
 use crate::bundles;
 
 /// The placeholder parent directory of the generated bundles. No such directory can exist.
-const AGENTS: &str = "/dev/null/agents";
+const AGENTS_DIR: &str = "/dev/null/agents";
 
 /// The ID of the only plan node in a generated bundle.
-pub(super) const NODE: &str = "rust-agent";
+pub(super) const PLAN_NODE: &str = "rust-agent";
 
 /// The members and supervision strategy of each team, keyed by its lead.
 pub(super) type Teams = BTreeMap<String, (Vec<String>, Supervision)>;
 
 /// Returns the placeholder path of an agent's bundle.
-pub(super) fn path_of(agent: &str) -> PathBuf {
-    Path::new(AGENTS).join(agent)
+pub(super) fn agent_bundle_path(agent: &str) -> PathBuf {
+    Path::new(AGENTS_DIR).join(agent)
 }
 
 /// Whether a job uses an agent's generated bundle.
-pub(super) fn is_of_agent(spec: &JobSpec) -> bool {
-    matches!(&spec.bundle, Some(BundleRef::Folder(path)) if path.starts_with(AGENTS))
+pub(super) fn uses_agent_bundle(spec: &JobSpec) -> bool {
+    matches!(&spec.bundle, Some(BundleRef::Folder(path)) if path.starts_with(AGENTS_DIR))
 }
 
 /// Generates the agents' bundles and returns the function that the node uses to open bundles.
 pub(super) fn opener(
     agents: &[String],
     teams: &Teams,
-    tools: BTreeMap<String, OwnTool>,
+    tools: BTreeMap<String, BundleTool>,
     worker: &WorkerRun,
 ) -> Result<OpenBundle, UserError> {
     let mut named = teams
@@ -53,18 +53,24 @@ pub(super) fn opener(
     }
     let mut own = BTreeMap::new();
     for agent in agents {
-        let path = path_of(agent);
-        let bundle = bundles::with_tools(&path, Some(files_of(agent, teams, &tools, worker)), &tools)?;
+        let path = agent_bundle_path(agent);
+        let bundle =
+            bundles::open_with_tools(&path, Some(generate_files(agent, teams, &tools, worker)), &tools)?;
         own.insert(path, bundle);
     }
     Ok(Arc::new(move |path| match own.get(path) {
         Some(bundle) => Ok(bundle.clone()),
-        None => bundles::with_tools(path, None, &tools),
+        None => bundles::open_with_tools(path, None, &tools),
     }))
 }
 
-fn files_of(agent: &str, teams: &Teams, tools: &BTreeMap<String, OwnTool>, worker: &WorkerRun) -> Files {
-    let plan = format!("[[nodes]]\nid = \"{NODE}\"\nkind = \"agent\"\nrole = \"{agent}\"\n");
+fn generate_files(
+    agent: &str,
+    teams: &Teams,
+    tools: &BTreeMap<String, BundleTool>,
+    worker: &WorkerRun,
+) -> Files {
+    let plan = format!("[[nodes]]\nid = \"{PLAN_NODE}\"\nkind = \"agent\"\nrole = \"{agent}\"\n");
     let mut files = Files::from([
         (MANIFEST.to_owned(), format!("name = \"{agent}\"\n").into_bytes()),
         ("plans/default.toml".to_owned(), plan.into_bytes()),

@@ -4,11 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anthill_actors::inbox::Inbox;
+use anthill_actors::inbox::TaskInbox;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::protocol::{
-    Answer, Begin, Call, Line, OwnStep, Question, Reply, StepEffect, StepOutcome, Word,
+    AskReply, AskRequest, Begin, ProgramMessage, ProgramStep, ProtocolLine, RuntimeMessage, StepEffect,
+    StepOutcome, ToolCallRequest,
 };
 use anthill_contracts::ports::tool::canonical_json;
 use schemars::JsonSchema;
@@ -42,10 +43,10 @@ tokio::task_local! {
 /// A call must be polled to completion. Dropping it fails the task, because the call may still take effect and a replay
 /// would then diverge.
 #[derive(Clone)]
-pub struct Context(Arc<Shared>);
+pub struct Context(Arc<AgentContextInner>);
 
-struct Shared {
-    inbox: Arc<Inbox>,
+struct AgentContextInner {
+    inbox: Arc<TaskInbox>,
     begin: Begin,
     /// The names of the tools whose results are always JSON.
     functions: Arc<BTreeSet<String>>,
@@ -53,18 +54,18 @@ struct Shared {
     /// The name of the first call that was dropped.
     dropped: SetOnce<String>,
     /// The number of calls so far for each name and arguments.
-    counts: Mutex<HashMap<Digest, u32>>,
+    call_counts: Mutex<HashMap<Digest, u32>>,
 }
 
 impl Context {
-    pub(super) fn new(inbox: Arc<Inbox>, begin: Begin, functions: Arc<BTreeSet<String>>) -> Self {
-        Self(Arc::new(Shared {
+    pub(super) fn new(inbox: Arc<TaskInbox>, begin: Begin, functions: Arc<BTreeSet<String>>) -> Self {
+        Self(Arc::new(AgentContextInner {
             inbox,
             begin,
             functions,
             dropped: SetOnce::new(),
             slots: Semaphore::new(CALLS_MAX),
-            counts: Mutex::default(),
+            call_counts: Mutex::default(),
         }))
     }
 
@@ -78,39 +79,39 @@ impl Context {
     pub async fn ask_for<T: DeserializeOwned + JsonSchema>(&self, prompt: impl Into<String>) -> Result<T> {
         let schema = ResponseSchema::of::<T>();
         let text = self.ask_text(prompt.into(), Some(schema.value())).await?;
-        Ok(serde_json::from_value(schema.read(&text)?)?)
+        Ok(serde_json::from_value(schema.parse(&text)?)?)
     }
 
     /// Calls the job's model with a system prompt, images, earlier turns or tools.
-    pub async fn ask_with(&self, question: Question) -> Result<Reply> {
+    pub async fn ask_with(&self, question: AskRequest) -> Result<AskReply> {
         if self.0.begin.task.params.contains_key(NO_MODEL) {
             return Err("the job has no model: name one with `Builder::model`".into());
         }
-        let _slot = self.slot().await?;
-        let open = OpenCall(self, "ask");
-        let answer = self.request(&Word::Ask(Box::new(question))).await;
+        let _slot = self.acquire_slot().await?;
+        let open = CallDropGuard(self, "ask");
+        let answer = self.request(&ProgramMessage::Ask(Box::new(question))).await;
         std::mem::forget(open);
         match answer? {
-            Answer::Reply(reply) => Ok(*reply),
-            other => Err(failure(other)),
+            RuntimeMessage::Reply(reply) => Ok(*reply),
+            other => Err(response_error(other)),
         }
     }
 
     /// Calls a tool, subject to the policy. If the call is denied or fails without effect, the error is [`NoEffect`].
     pub async fn tool<T: DeserializeOwned>(&self, name: &str, arguments: impl Serialize) -> Result<T> {
-        let arguments = fields_of(name, arguments)?;
-        let _slot = self.slot().await?;
+        let arguments = to_json_object(name, arguments)?;
+        let _slot = self.acquire_slot().await?;
         let (args, key) = self.identify(name, arguments);
-        let call = Call {
+        let call = ToolCallRequest {
             name: name.to_owned(),
             key,
             args,
             reason: String::new(),
         };
-        let open = OpenCall(self, name);
-        let answer = self.request(&Word::Tool(call)).await;
+        let open = CallDropGuard(self, name);
+        let answer = self.request(&ProgramMessage::Tool(call)).await;
         std::mem::forget(open);
-        result(name, answer?, self.0.functions.contains(name))
+        decode_result(name, answer?, self.0.functions.contains(name))
     }
 
     /// Runs the agent's own code as a step, subject to the policy, and journals its result. `work` receives the
@@ -131,37 +132,37 @@ impl Context {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T>>,
     {
-        let arguments = fields_of(name, arguments)?;
-        let _slot = self.slot().await?;
+        let arguments = to_json_object(name, arguments)?;
+        let _slot = self.acquire_slot().await?;
         let (args, key) = self.identify(name, arguments);
-        let step = Word::Step(OwnStep {
+        let step = ProgramMessage::Step(ProgramStep {
             name: name.to_owned(),
             key,
             args,
             effect,
-            ..OwnStep::default()
+            ..ProgramStep::default()
         });
-        let open = OpenCall(self, name);
+        let open = CallDropGuard(self, name);
         let answer = match self.request(&step).await? {
-            Answer::Run { id, args, .. } => {
+            RuntimeMessage::Run { id, args, .. } => {
                 let working = async {
                     let unfit = |error| NoEffect(format!("the arguments do not fit: {error}"));
                     work(serde_json::from_value(args).map_err(unfit)?).await
                 };
-                let result = IN_STEP.scope((), outcome::encoded(working)).await;
+                let result = IN_STEP.scope((), outcome::run_to_json(working)).await;
                 let done = StepOutcome {
                     id,
                     ok: result.is_ok(),
                     unknown: effect != StepEffect::Read
                         && result.as_ref().is_err_and(|error| !error.is::<NoEffect>()),
-                    text: result.unwrap_or_else(|error| outcome::message(&error)),
+                    text: result.unwrap_or_else(|error| outcome::error_message(&error)),
                 };
-                self.send(&Word::Done(done)).await
+                self.send(&ProgramMessage::Done(done)).await
             }
             recorded => recorded,
         };
         std::mem::forget(open);
-        result(name, answer, true)
+        decode_result(name, answer, true)
     }
 
     /// Returns the lessons from similar tasks.
@@ -184,12 +185,12 @@ impl Context {
                 "\n",
             ]
         });
-        let question = Question {
+        let question = AskRequest {
             system: reasons.collect(),
             prompt: Some(prompt),
             schema,
             lessons: true,
-            ..Question::default()
+            ..AskRequest::default()
         };
         let reply = self.ask_with(question).await?;
         if !reply.whole {
@@ -202,7 +203,7 @@ impl Context {
     /// independent of its order among other calls.
     fn identify(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
         let text = canonical_json(&arguments.clone().into());
-        let mut counts = self.0.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.call_counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts
             .entry(Digest::of_parts([name.as_bytes(), text.as_bytes()]))
             .or_default();
@@ -210,7 +211,7 @@ impl Context {
         (arguments, count.to_string())
     }
 
-    async fn slot(&self) -> Result<SemaphorePermit<'_>> {
+    async fn acquire_slot(&self) -> Result<SemaphorePermit<'_>> {
         if IN_STEP.try_with(|()| ()).is_ok() {
             return Err("a step cannot call its context: make the call before or after the step".into());
         }
@@ -218,7 +219,7 @@ impl Context {
     }
 
     /// Like [`Self::send`], but fails once any call has been dropped.
-    pub(super) async fn request(&self, word: &Word) -> Result<Answer> {
+    pub(super) async fn request(&self, word: &ProgramMessage) -> Result<RuntimeMessage> {
         tokio::select! {
             biased;
             name = self.0.dropped.wait() => {
@@ -229,7 +230,7 @@ impl Context {
     }
 
     /// Sends a request and waits for the response. Never returns if the task has stopped; the agent is dropped instead.
-    async fn send(&self, word: &Word) -> Answer {
+    async fn send(&self, word: &ProgramMessage) -> RuntimeMessage {
         let answer = loop {
             match self.0.inbox.push(word, None) {
                 Ok(slot) => break slot.wait().await.clone(),
@@ -238,23 +239,23 @@ impl Context {
             }
         };
         match answer.as_ref().map(Option::as_deref) {
-            Ok(Some(Line::Answer(answer))) => answer.clone(),
+            Ok(Some(ProtocolLine::Answer(answer))) => answer.clone(),
             _ => std::future::pending().await,
         }
     }
 }
 
 /// A guard that records the name of a call that is dropped before completion. Disarm it with `mem::forget`.
-struct OpenCall<'a>(&'a Context, &'a str);
+struct CallDropGuard<'a>(&'a Context, &'a str);
 
-impl Drop for OpenCall<'_> {
+impl Drop for CallDropGuard<'_> {
     fn drop(&mut self) {
         // Only the first name is recorded.
         let _ = self.0.0.dropped.set(self.1.to_owned());
     }
 }
 
-fn fields_of(name: &str, arguments: impl Serialize) -> Result<Map<String, Value>> {
+fn to_json_object(name: &str, arguments: impl Serialize) -> Result<Map<String, Value>> {
     match serde_json::to_value(arguments)? {
         Value::Object(fields) => Ok(fields),
         _ => Err(format!("invalid arguments of `{name}`: expected a struct or a map").into()),
@@ -262,27 +263,27 @@ fn fields_of(name: &str, arguments: impl Serialize) -> Result<Map<String, Value>
 }
 
 /// Decodes the result of a call. If a result that must be JSON does not parse, it was truncated.
-fn result<T: DeserializeOwned>(name: &str, answer: Answer, is_json: bool) -> Result<T> {
-    let Answer::Result { ok: true, text, .. } = answer else {
-        return Err(failure(answer));
+fn decode_result<T: DeserializeOwned>(name: &str, answer: RuntimeMessage, is_json: bool) -> Result<T> {
+    let RuntimeMessage::Result { ok: true, text, .. } = answer else {
+        return Err(response_error(answer));
     };
     let decoded = if is_json {
         serde_json::from_str(&text)
     } else {
-        outcome::decoded(&text)
+        outcome::decode(&text)
     };
     Ok(decoded.map_err(|error| {
         format!("the result of `{name}` does not fit its type, or exceeds 1 MiB: {error}")
     })?)
 }
 
-fn failure(answer: Answer) -> outcome::Error {
+fn response_error(answer: RuntimeMessage) -> outcome::Error {
     match answer {
-        Answer::Result {
+        RuntimeMessage::Result {
             text, unknown: true, ..
         } => text.into(),
-        Answer::Result { text, .. } => NoEffect(text).into(),
-        Answer::Rejected(flaws) => NoEffect(
+        RuntimeMessage::Result { text, .. } => NoEffect(text).into(),
+        RuntimeMessage::Rejected(flaws) => NoEffect(
             flaws
                 .into_iter()
                 .map(|flaw| flaw.detail)
@@ -290,6 +291,8 @@ fn failure(answer: Answer) -> outcome::Error {
                 .join("; "),
         )
         .into(),
-        Answer::Reply(_) | Answer::Run { .. } => "the runtime has answered another call".into(),
+        RuntimeMessage::Reply(_) | RuntimeMessage::Run { .. } => {
+            "the runtime has answered another call".into()
+        }
     }
 }

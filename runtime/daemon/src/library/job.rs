@@ -5,11 +5,11 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::ports::calls::{CallFilter, CallView};
-use anthill_contracts::ports::colony::{JobReads, JobUpdates};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{JobReads, JobUpdates};
 use futures::TryStreamExt as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -41,7 +41,7 @@ impl Job {
     /// Waits until the job ends or pauses, and returns its output. If it did not succeed, the error code gives the
     /// reason.
     pub async fn output<T: DeserializeOwned>(&self) -> Result<T, UserError> {
-        let end = self.end().await?;
+        let end = self.wait_for_end().await?;
         let reads = self.reads();
         if let Some(code) = reads.show(self.id).await?.row.code() {
             let reason = end
@@ -64,7 +64,7 @@ impl Job {
             Ok(mut fields) if fields.len() == 1 && fields.contains_key(OUTPUT) => {
                 serde_json::from_value(fields[OUTPUT].take())
             }
-            _ => outcome::decoded(&String::from_utf8_lossy(body.bytes())),
+            _ => outcome::decode(&String::from_utf8_lossy(body.bytes())),
         };
         output.map_err(|error| {
             UserError::new(
@@ -76,7 +76,7 @@ impl Job {
 
     /// Waits until the job ends or pauses, and returns a call that is waiting for approval, if any.
     pub async fn next_approval(&self) -> Result<Option<CallView>, UserError> {
-        self.end().await?;
+        self.wait_for_end().await?;
         let filter = CallFilter {
             job_id: Some(self.id),
             state: Some(CallState::Waiting),
@@ -87,7 +87,7 @@ impl Job {
     }
 
     /// Approves, edits or denies a waiting call on behalf of the person `by`. The job then continues.
-    pub async fn decide(&self, call: &CallView, verdict: Verdict, by: &str) -> Result<(), UserError> {
+    pub async fn decide(&self, call: &CallView, verdict: ApprovalVerdict, by: &str) -> Result<(), UserError> {
         let unasked = || {
             UserError::new(
                 &codes::REQUEST_INVALID,
@@ -112,7 +112,7 @@ impl Job {
             .map(drop)
     }
 
-    async fn end(&self) -> Result<JobEnd, UserError> {
+    async fn wait_for_end(&self) -> Result<JobEnd, UserError> {
         let reads = self.reads();
         let seq = reads.show(self.id).await?.row.seq;
         let mut updates = reads.watch(self.id, seq + 1).await?;

@@ -31,27 +31,27 @@ impl fmt::Display for NoEffect {
 impl std::error::Error for NoEffect {}
 
 /// Runs a tool or step and returns its result as JSON. Converts a panic into an error.
-pub(super) async fn encoded<T: Serialize>(work: impl Future<Output = Result<T>>) -> Result<String> {
+pub(super) async fn run_to_json<T: Serialize>(work: impl Future<Output = Result<T>>) -> Result<String> {
     let result = AssertUnwindSafe(work).catch_unwind().await;
     Ok(serde_json::to_string(
-        &result.map_err(|panic| of_panic(&*panic))??,
+        &result.map_err(|panic| panic_message(&*panic))??,
     )?)
 }
 
 /// Decodes a result as JSON, falling back to a plain string.
-pub(super) fn decoded<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+pub(super) fn decode<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_str(text).or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
 }
 
 /// Returns the message of a panic.
-pub(super) fn of_panic(panic: &(dyn Any + Send)) -> String {
+pub(super) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     format!("it panicked: {}", text.unwrap_or("no message"))
 }
 
 /// Formats an error with its chain of causes.
-pub(super) fn message(error: &Error) -> String {
+pub(super) fn error_message(error: &Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {
         let cause = cause.to_string();

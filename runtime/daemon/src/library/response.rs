@@ -48,7 +48,7 @@ impl ResponseSchema {
     }
 
     /// Parses and validates a response, which may be wrapped in a code block.
-    pub(super) fn read(&self, text: &str) -> Result<Value, String> {
+    pub(super) fn parse(&self, text: &str) -> Result<Value, String> {
         let unfit = |problem: String| {
             format!(
                 "the model's response does not fit: {problem}; it was: {}",
@@ -90,21 +90,21 @@ mod tests {
     fn a_response_must_fit_the_whole_schema() {
         let rating = ResponseSchema::of::<Rating>();
         assert_eq!(
-            rating.read("```json\n{\"stars\": 4}\n```"),
+            rating.parse("```json\n{\"stars\": 4}\n```"),
             Ok(json!({ "stars": 4 }))
         );
         for text in [r#"{"stars": 50}"#, r#"{"error": "unreadable"}"#, "Four."] {
             assert!(
-                rating.read(text).is_err_and(|error| error.contains(text)),
+                rating.parse(text).is_err_and(|error| error.contains(text)),
                 "{text}"
             );
         }
         let list = ResponseSchema::of::<Vec<Rating>>();
         assert_eq!(list.value()["type"], "object");
         assert_eq!(
-            list.read(r#"{"value": [{"stars": 1}]}"#),
+            list.parse(r#"{"value": [{"stars": 1}]}"#),
             Ok(json!([{ "stars": 1 }]))
         );
-        assert!(list.read(r#"{"value": [{"stars": 9}]}"#).is_err());
+        assert!(list.parse(r#"{"value": [{"stars": 9}]}"#).is_err());
     }
 }

@@ -7,7 +7,7 @@ use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::conversation::CONVERSATION_TOOLS;
 use anthill_contracts::ports::tool::{
-    EffectClass, OwnTool, ToolFunction, ToolFunctions, ToolKey, ToolRun, WriteOutcome, is_tool_name,
+    BundleTool, EffectClass, ToolFunction, ToolFunctions, ToolKey, ToolRun, WriteOutcome, is_tool_name,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 use super::outcome::{self, NoEffect, Result};
 
 /// The default timeout of a call.
-const SECONDS_MAX: u32 = 60;
+const DEFAULT_TIMEOUT_SECONDS: u32 = 60;
 
 /// A tool that is an async function. Its arguments are a struct or a map, and models see their JSON Schema.
 #[must_use]
 pub struct Tool {
     pub(super) name: String,
-    pub(super) definition: OwnTool,
+    pub(super) definition: BundleTool,
     pub(super) function: ToolFunction,
 }
 
@@ -109,12 +109,12 @@ impl Tool {
             fields.entry("type").or_insert(json!("object"));
         }
         let run = ToolRun::Function {
-            seconds_max: SECONDS_MAX,
+            seconds_max: DEFAULT_TIMEOUT_SECONDS,
         };
         let function = Arc::new(function);
         Self {
             name: name.to_owned(),
-            definition: OwnTool::new(description, effect, Arc::new(schema), run),
+            definition: BundleTool::new(description, effect, Arc::new(schema), run),
             function: Arc::new(move |arguments: Value, call_id| {
                 let function = Arc::clone(&function);
                 Box::pin(async move {
@@ -124,12 +124,12 @@ impl Tool {
                         let arguments = serde_json::from_value(arguments).map_err(unfit)?;
                         function(arguments, call_id).await
                     };
-                    match outcome::encoded(calling).await {
+                    match outcome::run_to_json(calling).await {
                         Ok(text) => WriteOutcome::Done(text),
                         Err(error) if error.is::<NoEffect>() || !effect.writes() => {
-                            WriteOutcome::NoEffect(outcome::message(&error))
+                            WriteOutcome::NoEffect(outcome::error_message(&error))
                         }
-                        Err(error) => WriteOutcome::Unknown(outcome::message(&error)),
+                        Err(error) => WriteOutcome::Unknown(outcome::error_message(&error)),
                     }
                 })
             }),

@@ -11,13 +11,13 @@ use rustix::process::{Resource, getrlimit};
 use super::{CPU_SECONDS, MAX_FDS, OPEN_FDS, RESIDENT_MEMORY_BYTES, START_TIME_SECONDS, THREADS};
 
 /// Returns the available statistics as pairs of metric name and value.
-pub(super) fn figures() -> impl Iterator<Item = (&'static str, f64)> {
+pub(super) fn sample() -> impl Iterator<Item = (&'static str, f64)> {
     // Report an unlimited number of files as a very large value.
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let files = fs::read_dir("/proc/self/fd").ok();
     let files = files.map(|files| (OPEN_FDS, files.count() as f64));
     let stat = fs::read_to_string("/proc/self/stat").ok();
-    let of_stat = stat.and_then(|stat| read(&stat, boot_time().unwrap_or_default()));
+    let of_stat = stat.and_then(|stat| parse_stat(&stat, boot_time().unwrap_or_default()));
     let figures = [(MAX_FDS, files_max as f64)].into_iter().chain(files);
     figures.chain(of_stat.into_iter().flatten())
 }
@@ -30,7 +30,7 @@ fn boot_time() -> Option<f64> {
 }
 
 /// Parses the contents of `/proc/PID/stat`.
-fn read(stat: &str, boot_time: f64) -> Option<[(&'static str, f64); 4]> {
+fn parse_stat(stat: &str, boot_time: f64) -> Option<[(&'static str, f64); 4]> {
     // The program name is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split_whitespace().collect();

@@ -8,7 +8,7 @@ use anthill_kit::recorded::Recorded;
 fn a_panic_is_counted() {
     let recorded = Recorded::begin();
     let usual = take_hook();
-    set_hook(Box::new(super::tell_panic));
+    set_hook(Box::new(super::log_panic));
     let ended = catch_unwind(|| panic!("on purpose"));
     set_hook(usual);
     assert!(ended.is_err());

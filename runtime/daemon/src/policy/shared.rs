@@ -15,7 +15,7 @@ use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{LivePolicy, Source};
+use super::{LivePolicy, PolicySource};
 use crate::services::cluster::Cluster;
 use crate::{entropy, notices};
 
@@ -24,7 +24,7 @@ const HEAD: &str = "policy";
 
 /// The JSON value of the head row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+struct PolicyHead {
     /// Unique to one publication.
     id: String,
     chunks: usize,
@@ -34,8 +34,8 @@ struct Head {
     node: String,
 }
 
-impl Head {
-    fn chunk(&self, index: usize) -> String {
+impl PolicyHead {
+    fn chunk_name(&self, index: usize) -> String {
         format!("{HEAD}/{}/{index}", self.id)
     }
 }
@@ -45,17 +45,17 @@ pub(crate) struct SharedPolicy {
     control: Arc<dyn ControlStore>,
     live: Arc<LivePolicy>,
     node: String,
-    state: Mutex<State>,
+    state: Mutex<SharedPolicyState>,
     /// Locked from reading the head until its policy has been applied.
     syncing: tokio::sync::Mutex<()>,
 }
 
-struct State {
+struct SharedPolicyState {
     /// The policy of this node's configuration.
-    own: Source,
+    configured: PolicySource,
     /// The policy in effect.
-    applied: Source,
-    head: Option<Head>,
+    applied: PolicySource,
+    head: Option<PolicyHead>,
 }
 
 impl SharedPolicy {
@@ -64,10 +64,10 @@ impl SharedPolicy {
         control: Arc<dyn ControlStore>,
         live: Arc<LivePolicy>,
         node: String,
-        own: Source,
+        own: PolicySource,
     ) -> Result<Arc<Self>, UserError> {
-        let state = State {
-            own: own.clone(),
+        let state = SharedPolicyState {
+            configured: own.clone(),
             applied: own.clone(),
             head: None,
         };
@@ -78,7 +78,7 @@ impl SharedPolicy {
             state: Mutex::new(state),
             syncing: tokio::sync::Mutex::default(),
         };
-        if own != Source::default() && policy.head().await?.is_none() {
+        if own != PolicySource::default() && policy.head().await?.is_none() {
             policy.replace(None, &own).await?;
         }
         policy.sync().await?;
@@ -98,12 +98,12 @@ impl SharedPolicy {
     }
 
     /// Publishes this node's policy to the cluster, and returns the configuration keys that changed.
-    pub(crate) async fn publish(&self, own: Source) -> Result<Vec<String>, UserError> {
-        self.state().own = own.clone();
+    pub(crate) async fn publish(&self, own: PolicySource) -> Result<Vec<String>, UserError> {
+        self.state().configured = own.clone();
         loop {
             let head = self.head().await?;
             self.sync().await?;
-            let changed = self.state().applied.differing(&own);
+            let changed = self.state().applied.differing_keys(&own);
             // Even an empty policy is stored, so that no later start can publish a stale one.
             if (changed.is_empty() && head.is_some()) || self.replace(head, &own).await? {
                 self.sync().await?;
@@ -115,7 +115,7 @@ impl SharedPolicy {
     /// Returns a warning, with a remedy, if this node's configuration differs from the policy in effect.
     pub(crate) fn warning(&self) -> Option<String> {
         let state = self.state();
-        let keys = state.own.differing(&state.applied);
+        let keys = state.configured.differing_keys(&state.applied);
         let head = state.head.as_ref().filter(|_| !keys.is_empty())?;
         Some(format!(
             "the cluster's policy, published by node `{}`, applies instead of the `{}` that node `{}` is configured \
@@ -135,11 +135,11 @@ impl SharedPolicy {
                 break;
             }
             if unreadable.as_ref() == Some(&head) {
-                return Err(damaged().into());
+                return Err(missing_chunk_error().into());
             }
             let mut json = Vec::new();
             for index in 0..head.chunks {
-                let chunk = self.control.get(Settings, head.chunk(index)).await?;
+                let chunk = self.control.get(Settings, head.chunk_name(index)).await?;
                 json.extend(chunk.into_iter().flat_map(|chunk| chunk.value));
             }
             if Digest::of(&json) == head.digest {
@@ -153,7 +153,7 @@ impl SharedPolicy {
         Ok(())
     }
 
-    async fn apply(&self, head: Head, source: Source) -> Result<(), UserError> {
+    async fn apply(&self, head: PolicyHead, source: PolicySource) -> Result<(), UserError> {
         let compiled = source.clone();
         let compiling = tokio::task::spawn_blocking(move || compiled.compile("the cluster's policy"));
         let settings = compiling
@@ -168,7 +168,7 @@ impl SharedPolicy {
     }
 
     /// Returns the head and the version of its row.
-    async fn head(&self) -> Result<Option<(u64, Head)>, StoreError> {
+    async fn head(&self) -> Result<Option<(u64, PolicyHead)>, StoreError> {
         let row = self.control.get(Settings, HEAD.to_owned()).await?;
         let head = |row: ControlRow| {
             Ok((
@@ -180,17 +180,21 @@ impl SharedPolicy {
     }
 
     /// Stores a policy if the head is still `old`, and returns whether it succeeded.
-    async fn replace(&self, old: Option<(u64, Head)>, source: &Source) -> Result<bool, UserError> {
-        let json = encoded(source)?;
+    async fn replace(
+        &self,
+        old: Option<(u64, PolicyHead)>,
+        source: &PolicySource,
+    ) -> Result<bool, UserError> {
+        let json = encode(source)?;
         let chunks = json.chunks(ControlRow::VALUE_BYTES_MAX);
-        let head = Head {
+        let head = PolicyHead {
             id: format!("{:032x}", entropy::random()),
             chunks: chunks.len(),
             digest: Digest::of(&json),
             node: self.node.clone(),
         };
         for (index, chunk) in chunks.enumerate() {
-            let name = head.chunk(index);
+            let name = head.chunk_name(index);
             let value = chunk.to_vec();
             self.control
                 .swap(
@@ -207,27 +211,27 @@ impl SharedPolicy {
         let row = ControlRow {
             name: HEAD.to_owned(),
             version: version.unwrap_or_default(),
-            value: encoded(&head)?,
+            value: encode(&head)?,
         };
         let is_stored = self.control.swap(Settings, row).await?;
         if let Some(unused) = if is_stored { old } else { Some(head) } {
             for index in 0..unused.chunks {
-                self.control.remove(Settings, unused.chunk(index), 1).await?;
+                self.control.remove(Settings, unused.chunk_name(index), 1).await?;
             }
         }
         Ok(is_stored)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SharedPolicyState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn encoded(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
     serde_json::to_vec(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-fn damaged() -> StoreError {
+fn missing_chunk_error() -> StoreError {
     let detail = format!(
         "a part of the cluster's policy is missing: run `DELETE FROM anthill.control WHERE space = 'settings' AND \
          name = '{HEAD}'`, and start a node that has the policy"

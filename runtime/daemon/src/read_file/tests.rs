@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use super::*;
 
-const SMALL: Bound = Bound {
+const SMALL: FileConstraints = FileConstraints {
     bytes_max: 8192,
-    begins: b"ANT",
+    prefix: b"ANT",
 };
 
 fn file(folder: &tempfile::TempDir, bytes: &[u8]) -> PathBuf {
@@ -16,7 +16,7 @@ fn file(folder: &tempfile::TempDir, bytes: &[u8]) -> PathBuf {
 }
 
 #[test]
-fn a_file_is_read_up_to_its_bound() {
+fn a_file_is_read_up_to_its_limit() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut content = b"ANT".to_vec();
     content.resize(8192, b'x');
@@ -26,13 +26,13 @@ fn a_file_is_read_up_to_its_bound() {
     let path = file(&folder, &content);
     let problem = bytes(&path, SMALL)
         .expect_err("one byte too many")
-        .of(&path, &codes::SPEC_MISSING);
+        .to_user_error(&path, &codes::SPEC_MISSING);
     assert_eq!(problem.code, &codes::FILE_TOO_LARGE);
     assert!(problem.message.contains("the limit is 8 KiB"), "{problem}");
 }
 
 #[test]
-fn a_size_is_refused_before_a_byte_is_read() {
+fn an_oversized_file_is_rejected_before_reading() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = file(&folder, b"");
     let sparse = fs::OpenOptions::new().write(true).open(&path).expect("the file");
@@ -42,22 +42,22 @@ fn a_size_is_refused_before_a_byte_is_read() {
 }
 
 #[test]
-fn an_endless_device_ends_at_its_first_bytes_or_at_the_bound() {
+fn reading_an_endless_device_terminates() {
     let zero = Path::new("/dev/zero");
-    assert!(matches!(bytes(zero, SMALL), Err(ReadError::Foreign)));
+    assert!(matches!(bytes(zero, SMALL), Err(ReadError::WrongFormat)));
     assert!(matches!(
         text(zero, 9000),
         Err(ReadError::TooLarge { bytes_max: 9000 })
     ));
     assert!(matches!(
         bytes(Path::new("/dev/null"), SMALL),
-        Err(ReadError::Foreign)
+        Err(ReadError::WrongFormat)
     ));
     assert_eq!(text(Path::new("/dev/null"), 10).expect("an empty text"), "");
 }
 
 #[test]
-fn a_folder_is_told_as_one() {
+fn a_directory_is_reported_as_such() {
     let folder = tempfile::tempdir().expect("a folder");
     let error = bytes(folder.path(), SMALL).expect_err("a folder holds no bytes");
     assert_eq!(error.to_string(), "expected a file, found a directory");

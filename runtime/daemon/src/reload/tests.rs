@@ -15,7 +15,7 @@ fn files(certificate: &str) -> TlsConfig {
 }
 
 #[test]
-fn a_port_changes_its_certificate_and_never_whether_it_speaks_tls() {
+fn reload_changes_the_certificate_but_keeps_tls_on() {
     let with = |tls: Option<TlsConfig>| {
         let mut config = Config::default();
         config.serve.tls = tls;
@@ -23,20 +23,20 @@ fn a_port_changes_its_certificate_and_never_whether_it_speaks_tls() {
     };
     let running = with(Some(files("a.pem")));
     for (tls, expected) in [(Some(files("b.pem")), "b.pem"), (None, "a.pem")] {
-        let next = taking_effect(&running, &with(tls));
+        let next = merge_reloadable(&running, &with(tls));
         assert_eq!(next.serve.tls, Some(files(expected)));
     }
 }
 
 #[test]
-fn a_running_daemon_takes_over_what_it_can_change() {
+fn reload_applies_only_reloadable_settings() {
     let running = Config::default();
     let check = |change: fn(&mut Config), [changed, waiting]: [&[&str]; 2]| {
         let mut read = running.clone();
         change(&mut read);
-        let next = taking_effect(&running, &read);
-        assert_eq!(differing(&running, &next), changed);
-        assert_eq!(differing(&next, &read), waiting);
+        let next = merge_reloadable(&running, &read);
+        assert_eq!(differing_keys(&running, &next), changed);
+        assert_eq!(differing_keys(&next, &read), waiting);
     };
     check(|_| {}, [&[], &[]]);
     let encrypt = |read: &mut Config| read.serve.tls = Some(files("b.pem"));

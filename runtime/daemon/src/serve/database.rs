@@ -29,7 +29,7 @@ pub(super) async fn open(
         match database.migrate().await {
             Err(StoreError::Unavailable { detail }) if !is_reported => {
                 notices::notice(&format!("waiting for the database {url}: {detail}"));
-                vitals.hindered("the daemon is waiting for its database".to_owned());
+                vitals.set_not_ready("the daemon is waiting for its database".to_owned());
                 is_reported = true;
             }
             Err(StoreError::Unavailable { .. }) => tokio::time::sleep(RETRY_AFTER).await,
@@ -37,5 +37,5 @@ pub(super) async fn open(
         }
     }
     anthill_postgres::migration::check_finished(&database).await?;
-    Ok(Some((database, NodeDirectory::claim(&config.data.dir)?)))
+    Ok(Some((database, NodeDirectory::lock(&config.data.dir)?)))
 }

@@ -25,8 +25,8 @@ use std::time::Duration;
 use crate::services::conversations::ConversationService;
 use crate::services::holds::{HoldService, HoldServiceArguments};
 use crate::services::jobs::{JobService, JobServiceArguments};
-use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments, Reflection};
-use crate::services::rollouts::{RolloutParts, Rollouts};
+use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments, ReflectionService};
+use crate::services::rollouts::{RolloutDeps, Rollouts};
 use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -35,7 +35,7 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::store::Store;
-use anthill_otp::tasks::{TaskSupervisor, Tasks};
+use anthill_otp::tasks::{TaskSupervisor, TaskSupervisorBuilder};
 use anthill_postgres::Database;
 use anthill_postgres::control::PgControl;
 use anthill_postgres::facts::PgFacts;
@@ -48,38 +48,38 @@ use tokio::time::sleep;
 use crate::builder::{DaemonParts, NodeBuilder, SharedStores};
 use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
-use crate::manager::Manager;
-use crate::own_node::OwnNode;
+use crate::local_node::LocalNode;
 use crate::policy::LivePolicy;
 use crate::reload::Startup;
-use crate::reload::{Reloader, RuledParts, SharedSettings};
+use crate::reload::{ReloadTargets, Reloader, SharedSettings};
+use crate::services::admission::DaemonAdmission;
+use crate::services::admission::needs::NodeResources;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
-use crate::services::colony::{LiveGate, LocalGate};
-use crate::services::files::Files;
+use crate::services::files::DaemonFiles;
 use crate::services::fleet::{ClusterFleet, FleetParts, FleetService};
 use crate::services::gateway::{GatewayParts, GatewayService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
-use crate::services::health::{Probed, Vitals};
+use crate::services::health::{ProbeTargets, Vitals};
 use crate::services::inspection::Inspector;
-use crate::services::intake::Intake;
-use crate::services::intake::needs::Equipment;
-use crate::services::keys::{Keys, KeysAndTokens};
+use crate::services::keys::{KeyAndTokenAuthenticator, Keys};
+use crate::services::maintenance::MaintenanceService;
 use crate::services::private_paths::PrivatePaths;
+use crate::services::provider::{DaemonServices, LiveServiceProvider};
 use crate::services::settings;
-use crate::services::triggers::Schedules;
-use crate::services::upkeep::UpkeepService;
-use crate::services::webhooks::Webhooks;
+use crate::services::triggers::ScheduleService;
+use crate::services::webhooks::WebhookService;
+use crate::systemd::SystemdNotifier;
 use crate::{bundles, degrade, learning};
 use anthill_contracts::secret::Vault;
 
 /// The state that lives as long as the daemon, across incarnations.
-pub(super) struct Ground {
+pub(super) struct DaemonContext {
     pub(super) clock: Arc<dyn Clock>,
     /// The health of the process.
     pub(super) vitals: Vitals,
-    pub(super) manager: Manager,
+    pub(super) systemd: SystemdNotifier,
     pub(super) data_dir: PathBuf,
     /// The current `[serve]` settings.
     pub(super) live: LiveConfig,
@@ -88,31 +88,31 @@ pub(super) struct Ground {
     policy: Arc<LivePolicy>,
     pub(super) reloader: Arc<Reloader>,
     /// Routes callers to the services of the current incarnation.
-    pub(super) gate: LiveGate,
+    pub(super) gate: LiveServiceProvider,
     /// The TLS certificate, if TLS is configured.
     pub(super) certificate: Option<DaemonCertificate>,
     /// The API keys.
     pub(super) keys: Keys,
     /// Authenticates callers by API key or token.
-    pub(super) identities: KeysAndTokens,
+    pub(super) identities: KeyAndTokenAuthenticator,
     /// The control store, which contains API keys and other small records.
     pub(super) control: Arc<dyn AuditedControl>,
     /// The prompt database handle, if the daemon is a node of a cluster.
     pub(super) database: Option<Database>,
     /// The URL of the daemon's TCP port, once it is bound.
-    pub(super) own_url: Arc<OnceLock<String>>,
+    pub(super) local_url: Arc<OnceLock<String>>,
     /// Resolves the secret references in the configuration.
     pub(super) vault: Arc<dyn Vault>,
     _directory: Option<NodeDirectory>,
     /// Whether `node drain` was run on an earlier incarnation.
     pub(super) is_drained: AtomicBool,
-    uploads: Files,
+    uploads: DaemonFiles,
     /// The bundles that callers have pushed.
     bundles: PushedBundles,
     private_paths: PrivatePaths,
 }
 
-impl Ground {
+impl DaemonContext {
     /// Opens everything that does not depend on a node.
     pub(super) async fn open(
         startup: &Startup,
@@ -128,11 +128,11 @@ impl Ground {
             Some(database) => Arc::new(PgControl::new(database.clone())),
             None => Arc::new(crate::boot::open_control(data_dir)?),
         };
-        let uploads = Files::open(data_dir, database.as_ref())?;
-        crate::policy::mark(&startup.config)?;
+        let uploads = DaemonFiles::open(data_dir, database.as_ref())?;
+        crate::policy::write_markers(&startup.config)?;
         let owner = geteuid().as_raw();
         let keys = Keys::open(Arc::clone(&control) as _, Arc::clone(&clock), owner).await?;
-        let manager = Manager::of_environment();
+        let systemd = SystemdNotifier::from_environment();
         let network = startup.config.network.rules();
         let live = LiveConfig::new(startup.config.serve.clone());
         let files = startup.config.serve.tls.clone();
@@ -155,29 +155,29 @@ impl Ground {
             startup,
             live.clone(),
             certificate.clone(),
-            manager.clone(),
+            systemd.clone(),
             Arc::clone(&control),
             Arc::clone(&clock),
             shared,
         ));
         let private_paths = PrivatePaths::new(&startup.config, reloader.file());
-        let identities = KeysAndTokens::new(keys.clone(), live.clone(), Arc::clone(&clock));
+        let identities = KeyAndTokenAuthenticator::new(keys.clone(), live.clone(), Arc::clone(&clock));
         Ok(Self {
             clock,
             vitals,
-            manager,
+            systemd,
             data_dir: data_dir.clone(),
             live,
             network,
             policy,
             reloader,
-            gate: LiveGate::default(),
+            gate: LiveServiceProvider::default(),
             certificate,
             keys,
             identities,
             control,
             database,
-            own_url: Arc::default(),
+            local_url: Arc::default(),
             vault: Arc::new(bundles::host(data_dir)),
             _directory: directory,
             is_drained: AtomicBool::default(),
@@ -212,7 +212,7 @@ pub(super) struct Incarnation {
     pub(super) cluster: Cluster,
     /// The patient database handle that the cluster's coordinator uses.
     patient: Option<Database>,
-    own: OwnNode,
+    local_node: LocalNode,
     pub(super) jobs: JobService,
     fleet: FleetService,
     gateway: GatewayService,
@@ -224,68 +224,74 @@ pub(super) struct Incarnation {
 
 impl Incarnation {
     /// Opens the stores, resumes their open jobs, and routes callers to the new services.
-    pub(super) async fn begin(ground: &Ground) -> Result<Self, UserError> {
-        let config = ground.reloader.hold().await.config.clone();
+    pub(super) async fn start(ground: &DaemonContext) -> Result<Self, UserError> {
+        let config = ground.reloader.lock_active().await.config.clone();
         let patient = ground.database.as_ref().map(Database::patient);
         let database = ground.database.as_ref().zip(patient.as_ref());
         let cluster = super::membership::join(&config, database, Arc::clone(&ground.clock)).await?;
-        let started = Self::begin_in(ground, &cluster, patient.as_ref()).await;
+        let started = Self::start_in_cluster(ground, &cluster, patient.as_ref()).await;
         if started.is_err() {
-            patient.iter().for_each(Database::close);
+            patient.iter().for_each(Database::make_prompt);
             cluster.leave().await;
         }
         Ok(Self { patient, ..started? })
     }
 
-    async fn begin_in(
-        ground: &Ground,
+    async fn start_in_cluster(
+        ground: &DaemonContext,
         cluster: &Cluster,
         patient: Option<&Database>,
     ) -> Result<Self, UserError> {
-        let mut ruled = ground.reloader.hold().await;
+        let mut ruled = ground.reloader.lock_active().await;
         let config = &ruled.config;
-        let builder = NodeBuilder::new(config).of_daemon(DaemonParts {
+        let builder = NodeBuilder::new(config).with_daemon_parts(DaemonParts {
             policy: Arc::clone(&ground.policy),
             node_id: cluster.node_id(),
-            trust: cluster.trust(),
+            lease_validity: cluster.lease_validity(),
             clock: Arc::clone(&ground.clock),
             stores: ground.shared_stores(config, patient),
         });
-        let own = Box::pin(builder.start()).await?;
-        let parts = RuledParts {
-            jobs: jobs(ground, config, &own, cluster),
-            shares: own.shares.clone().expect("a daemon's node has a gate"),
+        let local_node = Box::pin(builder.start()).await?;
+        let parts = ReloadTargets {
+            jobs: build_job_service(ground, config, &local_node, cluster),
+            gate_components: local_node
+                .gate_components
+                .clone()
+                .expect("a daemon's node has a gate"),
             identities: ground.identities.clone(),
             policy: Arc::clone(&ground.policy),
-            own,
+            local_node,
         };
         let opened = Self::open(ground, config, &parts, cluster).await;
         if opened.is_ok() {
-            ruled.parts = Some(parts);
+            ruled.targets = Some(parts);
         } else {
             // Report the original error; one from closing is only a consequence.
-            let _ = parts.own.close().await;
+            let _ = parts.local_node.close().await;
         }
         opened
     }
 
     async fn open(
-        ground: &Ground,
+        ground: &DaemonContext,
         config: &Config,
-        parts: &RuledParts,
+        parts: &ReloadTargets,
         cluster: &Cluster,
     ) -> Result<Self, UserError> {
-        let RuledParts {
-            own, shares, jobs, ..
+        let ReloadTargets {
+            local_node,
+            gate_components,
+            jobs,
+            ..
         } = parts;
         let control = Arc::clone(&ground.control);
-        let store = Arc::clone(&own.store);
-        shares.open_accounts(cluster, control, store).await?;
-        shares.switch_drafts_of(&ground.policy);
+        let store = Arc::clone(&local_node.store);
+        gate_components.open_budgets(cluster, control, store).await?;
+        gate_components.connect_policy(&ground.policy);
         // Load the holds before any job resumes, so that held work stays held.
-        let holds = holds(ground, parts, cluster).await?;
-        let rollouts = rollouts(ground, parts, cluster).await?;
-        let collector = collector(ground, config, parts, cluster);
+        let holds = open_holds(ground, parts, cluster).await?;
+        let rollouts = open_rollouts(ground, parts, cluster).await?;
+        let collector = build_collector(ground, config, parts, cluster);
         collector.serve();
         collector.apply_missed_erasures().await?;
         ground.keys.follow(cluster);
@@ -294,31 +300,31 @@ impl Incarnation {
             .private_paths
             .follow(cluster, Arc::clone(&ground.control) as _);
         // A change that was confirmed before its subscriber was registered must still apply to the first job.
-        let fleet = fleet(ground, config, own, cluster);
+        let fleet = build_fleet_service(ground, config, local_node, cluster);
         cluster.apply_changes().await?;
-        let knowledge = knowledge(ground, config, own, jobs, &fleet);
-        let inspector = Arc::new(inspector(ground, parts, cluster, &knowledge));
+        let knowledge = build_knowledge_service(ground, config, local_node, jobs, &fleet);
+        let inspector = Arc::new(build_inspector(ground, parts, cluster, &knowledge));
         let open_jobs = jobs.open().await?;
         let tenants = TenantService {
             jobs: jobs.clone(),
-            turns: Arc::clone(&shares.turns),
-            accounts: Arc::clone(&shares.accounts),
-            disk: Arc::clone(&shares.disk),
-            levels: Arc::clone(&shares.levels),
+            scheduler: Arc::clone(&gate_components.scheduler),
+            budgets: Arc::clone(&gate_components.budgets),
+            disk: Arc::clone(&gate_components.disk),
+            degradation: Arc::clone(&gate_components.degradation),
             cluster: cluster.clone(),
         };
         let gateway = inspector.gateway.clone();
         inspector.report_warnings().await;
         let conversations = Arc::clone(&inspector.schedules.conversations);
         collector.conversations.get_or_init(|| Arc::clone(&conversations));
-        ground.gate.open(LocalGate {
+        ground.gate.open(DaemonServices {
             conversations: Arc::clone(&conversations),
             gateway: gateway.clone(),
             inspector: Arc::clone(&inspector),
             jobs: jobs.clone(),
             fleet: fleet.clone(),
             knowledge: knowledge.clone(),
-            teaching: own.node.knowledge().clone(),
+            knowledge_actor: local_node.node.knowledge().clone(),
             uploads: ground.uploads.clone(),
             serve: ground.live.clone(),
             bundles: ground.bundles.clone(),
@@ -327,13 +333,13 @@ impl Incarnation {
             rollouts: Arc::clone(&rollouts),
             tenants: tenants.clone(),
             private_paths: ground.private_paths.clone(),
-            upkeep: upkeep(ground, parts, &collector, &inspector),
+            maintenance: build_maintenance_service(ground, parts, &collector, &inspector),
         });
-        let mut services = services(ground, parts, collector, fleet.clone(), tenants, knowledge);
+        let mut services = background_tasks(ground, parts, collector, fleet.clone(), tenants, knowledge);
         services = services
             .with("gateway", gateway.clone(), GatewayService::run)
-            .with("schedules", inspector.schedules.clone(), Schedules::run)
-            .with("webhooks", inspector.webhooks.clone(), Webhooks::run)
+            .with("schedules", inspector.schedules.clone(), ScheduleService::run)
+            .with("webhooks", inspector.webhooks.clone(), WebhookService::run)
             .with("rollouts", rollouts, Rollouts::run)
             .with("conversations", conversations, ConversationService::run);
         if let Some(hashes) = hashes {
@@ -348,7 +354,7 @@ impl Incarnation {
         Ok(Self {
             cluster: cluster.clone(),
             patient: None,
-            own: own.clone(),
+            local_node: local_node.clone(),
             jobs: jobs.clone(),
             fleet,
             gateway,
@@ -360,19 +366,19 @@ impl Incarnation {
     /// Returns the reason why the stores have to be reopened, if any.
     pub(super) fn failure(&self) -> Option<UserError> {
         let rebuilding = || UserError::new(&codes::DATA_CORRUPT, REBUILDING);
-        let local = self.own.local.as_ref();
+        let local = self.local_node.local_store.as_ref();
         let is_damaged = local.is_some_and(|local| local.has_damaged_views());
-        self.own.failure().or_else(|| is_damaged.then(rebuilding))
+        self.local_node.failure().or_else(|| is_damaged.then(rebuilding))
     }
 
     /// Whether the supervisor of the node or of the services has exceeded its restart limit and stopped.
     pub(super) fn has_ended(&self) -> bool {
-        self.own.node.has_ended() || self.services.has_ended()
+        self.local_node.node.has_ended() || self.services.has_ended()
     }
 
     /// Returns the database size that counts toward `data.journal_bytes_max`.
     pub(super) async fn database_bytes(&self) -> u64 {
-        self.own.database_bytes().await
+        self.local_node.database_bytes().await
     }
 
     /// Waits up to `patience` for in-flight calls, then pauses the remaining jobs. Returns the outcome of each run.
@@ -381,7 +387,7 @@ impl Incarnation {
         self.gateway.stop_leasing();
         let giving_up = async {
             sleep(patience).await;
-            while !self.give_up_if_cut_off() {
+            while !self.abort_if_disconnected() {
                 sleep(Duration::from_millis(200)).await;
             }
             std::future::pending().await
@@ -394,75 +400,83 @@ impl Incarnation {
 
     /// Aborts pending database operations if the lease has lapsed, because no pause can be written then. Returns
     /// whether it did.
-    fn give_up_if_cut_off(&self) -> bool {
+    fn abort_if_disconnected(&self) -> bool {
         // A node that knows it was expired can reach the database, which fences its writes.
-        let is_cut_off = !self.cluster.is_trusted() && !self.cluster.is_lost();
+        let is_cut_off = !self.cluster.is_lease_valid() && !self.cluster.is_lost();
         if is_cut_off {
-            self.patient.iter().for_each(Database::close);
+            self.patient.iter().for_each(Database::make_prompt);
             // Closing the node reports any error.
-            let _ = self.own.store.close();
+            let _ = self.local_node.store.close();
         }
         is_cut_off
     }
 
     /// Leaves the fleet, stops the node and releases the data directory.
     pub(super) async fn close(&self) -> Result<(), UserError> {
-        self.patient.iter().for_each(Database::close);
-        self.give_up_if_cut_off();
-        self.fleet.end().await;
-        let closed = self.own.close().await;
+        self.patient.iter().for_each(Database::make_prompt);
+        self.abort_if_disconnected();
+        self.fleet.shutdown().await;
+        let closed = self.local_node.close().await;
         self.cluster.leave().await;
         closed
     }
 }
 
 /// Builds the periodic background tasks.
-fn services(
-    ground: &Ground,
-    RuledParts { own, shares, .. }: &RuledParts,
+fn background_tasks(
+    ground: &DaemonContext,
+    ReloadTargets {
+        local_node,
+        gate_components,
+        ..
+    }: &ReloadTargets,
     collector: Arc<Collector>,
     fleet: FleetService,
     tenants: TenantService,
     knowledge: KnowledgeService,
-) -> Tasks {
-    let probed = Probed {
-        node: own.node.clone(),
-        store: Arc::clone(&own.store),
-        local: own.local.clone(),
+) -> TaskSupervisorBuilder {
+    let probed = ProbeTargets {
+        node: local_node.node.clone(),
+        store: Arc::clone(&local_node.store),
+        local: local_node.local_store.clone(),
         cluster: ground
             .database
             .clone()
             .map(|database| (tenants.cluster.clone(), database)),
         control: Arc::clone(&ground.control) as _,
-        turns: Arc::clone(&shares.turns),
+        scheduler: Arc::clone(&gate_components.scheduler),
     };
-    let clock = || Arc::clone(&own.clock);
+    let clock = || Arc::clone(&local_node.clock);
     let census = (tenants, ground.keys.tenants(), clock());
     let shared = ground
         .database
         .as_ref()
         .map(|_| Arc::clone(&ground.control) as Arc<dyn ControlStore>);
     let paths = (ground.private_paths.clone(), shared, ground.live.clone());
-    let rule = (ground.live.clone(), Arc::clone(shares), clock());
+    let rule = (ground.live.clone(), Arc::clone(gate_components), clock());
     ground
         .vitals
-        .probe(probed, Tasks::new("services", clock()))
+        .add_probes(probed, TaskSupervisorBuilder::new("services", clock()))
         .with("erasures", Arc::clone(&collector), Collector::follow_erasures)
         .with("collector", collector, Collector::run)
-        .with("fleet", fleet, FleetService::follow)
+        .with("fleet", fleet, FleetService::run)
         .with(
             "reflection",
             (knowledge, ground.keys.tenants()),
-            |(knowledge, tenants)| knowledge.keep_reflecting(tenants),
+            |(knowledge, tenants)| knowledge.run_reflection(tenants),
         )
         .with("census", census, |(tenants, keys, clock)| {
-            tenants.watch(keys, clock)
+            tenants.export_metrics(keys, clock)
         })
-        .with("budgets", Arc::clone(&shares.accounts), |accounts| async move {
-            accounts.keep_chunks().await;
-        })
+        .with(
+            "budgets",
+            Arc::clone(&gate_components.budgets),
+            |accounts| async move {
+                accounts.run_chunk_exchange().await;
+            },
+        )
         .with("cache", (ground.uploads.clone(), clock()), |(files, clock)| {
-            files.keep_trimming(clock)
+            files.trim_loop(clock)
         })
         .with("paths", paths, |(paths, control, serve)| {
             paths.publish(control, serve)
@@ -472,59 +486,62 @@ fn services(
         })
 }
 
-async fn holds(
-    ground: &Ground,
-    RuledParts {
-        own, shares, jobs, ..
-    }: &RuledParts,
+async fn open_holds(
+    ground: &DaemonContext,
+    ReloadTargets {
+        local_node,
+        gate_components,
+        jobs,
+        ..
+    }: &ReloadTargets,
     cluster: &Cluster,
 ) -> Result<HoldService, UserError> {
     HoldService::open(HoldServiceArguments {
         control: Arc::clone(&ground.control) as _,
-        holds: Arc::clone(&shares.holds),
-        levels: Arc::clone(&shares.levels),
+        holds: Arc::clone(&gate_components.holds),
+        levels: Arc::clone(&gate_components.degradation),
         jobs: jobs.clone(),
         cluster: cluster.clone(),
-        clock: Arc::clone(&own.clock),
+        clock: Arc::clone(&local_node.clock),
     })
     .await
 }
 
 /// Opens the rollouts and makes the job service route new jobs through them.
-async fn rollouts(
-    ground: &Ground,
-    parts: &RuledParts,
+async fn open_rollouts(
+    ground: &DaemonContext,
+    parts: &ReloadTargets,
     cluster: &Cluster,
 ) -> Result<Arc<Rollouts>, UserError> {
-    let rollouts = Rollouts::open(RolloutParts {
+    let rollouts = Rollouts::open(RolloutDeps {
         control: Arc::clone(&ground.control) as _,
-        store: Arc::clone(&parts.own.store) as _,
+        store: Arc::clone(&parts.local_node.store) as _,
         bundles: ground.bundles.clone(),
         serve: ground.live.clone(),
-        node: parts.own.node.clone(),
+        node: parts.local_node.node.clone(),
         cluster: cluster.clone(),
-        clock: Arc::clone(&parts.own.clock),
+        clock: Arc::clone(&parts.local_node.clock),
     })
     .await?;
-    parts.jobs.roll_out(Arc::clone(&rollouts));
+    parts.jobs.set_rollouts(Arc::clone(&rollouts));
     Ok(rollouts)
 }
 
 /// Builds the gateway service for SDK workers and the model endpoint.
-fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewayService {
+fn build_gateway(ground: &DaemonContext, parts: &ReloadTargets, cluster: &Cluster) -> GatewayService {
     let gateway = GatewayService::new(GatewayParts {
         control: Arc::clone(&ground.control) as _,
         bundles: ground.bundles.clone(),
-        queues: Arc::clone(&parts.shares.workers),
+        queues: Arc::clone(&parts.gate_components.workers),
         jobs: parts.jobs.clone(),
         cluster: cluster.clone(),
-        models: Arc::clone(&parts.own.models),
+        models: Arc::clone(&parts.local_node.models),
         serve: ground.live.clone(),
-        clock: Arc::clone(&parts.own.clock),
+        clock: Arc::clone(&parts.local_node.clock),
     });
-    parts.own.node.offer_workers(gateway.directory());
+    parts.local_node.node.offer_workers(gateway.directory());
     let cluster = cluster.clone();
-    parts.own.node.follow_format(Box::new(move |format| {
+    parts.local_node.node.follow_format(Box::new(move |format| {
         let cluster = cluster.clone();
         Box::pin(async move { cluster.has_format(format).await })
     }));
@@ -533,21 +550,21 @@ fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewaySer
 
 /// Builds the inspector, which produces the daemon's reports, and the services that only it and their own tasks refer
 /// to.
-fn inspector(
-    ground: &Ground,
-    parts: &RuledParts,
+fn build_inspector(
+    ground: &DaemonContext,
+    parts: &ReloadTargets,
     cluster: &Cluster,
     knowledge: &KnowledgeService,
 ) -> Inspector {
-    let own = &parts.own;
+    let own = &parts.local_node;
     let data_dir = ground.data_dir.clone();
     let shared = ground
         .database
         .as_ref()
         .and_then(|database| ground.uploads.open_sources(ground.live.clone(), database));
     Inspector {
-        schedules: Schedules {
-            holds: Arc::clone(&parts.shares.holds),
+        schedules: ScheduleService {
+            holds: Arc::clone(&parts.gate_components.holds),
             conversations: ConversationService::new(
                 Arc::clone(&ground.control) as _,
                 parts.jobs.clone(),
@@ -561,18 +578,18 @@ fn inspector(
             vault: Arc::clone(&ground.vault),
             clock: Arc::clone(&own.clock),
         },
-        webhooks: Webhooks {
+        webhooks: WebhookService {
             network: ground.network.clone(),
             store: Arc::clone(&own.store),
             control: Arc::clone(&ground.control) as _,
             cluster: cluster.clone(),
             serve: ground.live.clone(),
-            own_url: Arc::clone(&ground.own_url),
+            own_url: Arc::clone(&ground.local_url),
             vault: Arc::clone(&ground.vault),
             clock: Arc::clone(&own.clock),
             started_at: own.clock.now(),
         },
-        gateway: gateway(ground, parts, cluster),
+        gateway: build_gateway(ground, parts, cluster),
         knowledge: (knowledge.clone(), own.node.knowledge().clone()),
         models: Arc::clone(&own.models),
         open_sources: shared
@@ -581,35 +598,43 @@ fn inspector(
 }
 
 /// Builds the garbage collector.
-fn collector(ground: &Ground, config: &Config, parts: &RuledParts, cluster: &Cluster) -> Arc<Collector> {
-    let RuledParts {
-        own, shares, jobs, ..
+fn build_collector(
+    ground: &DaemonContext,
+    config: &Config,
+    parts: &ReloadTargets,
+    cluster: &Cluster,
+) -> Arc<Collector> {
+    let ReloadTargets {
+        local_node,
+        gate_components,
+        jobs,
+        ..
     } = parts;
     Arc::new(Collector::new(CollectorArguments {
-        store: Arc::clone(&own.store),
-        knowledge: Arc::clone(&own.knowledge) as _,
-        lessons: own.node.knowledge().clone(),
+        store: Arc::clone(&local_node.store),
+        knowledge: Arc::clone(&local_node.knowledge) as _,
+        knowledge_actor: local_node.node.knowledge().clone(),
         keep_receipts: config.knowledge.keep_receipts,
         control: Arc::clone(&ground.control),
         uploads: ground.uploads.clone(),
         bundles: ground.bundles.clone(),
-        programs: Arc::clone(&own.programs),
+        programs: Arc::clone(&local_node.programs),
         jobs: jobs.clone(),
         serve: ground.live.clone(),
-        disk: Arc::clone(&shares.disk),
+        disk: Arc::clone(&gate_components.disk),
         cluster: cluster.clone(),
-        clock: Arc::clone(&own.clock),
+        clock: Arc::clone(&local_node.clock),
     }))
 }
 
 /// Builds the service for reloads, garbage collection and diagnostics.
-fn upkeep(
-    ground: &Ground,
-    parts: &RuledParts,
+fn build_maintenance_service(
+    ground: &DaemonContext,
+    parts: &ReloadTargets,
     collector: &Arc<Collector>,
     inspector: &Arc<Inspector>,
-) -> UpkeepService {
-    UpkeepService {
+) -> MaintenanceService {
+    MaintenanceService {
         inspector: Arc::clone(inspector),
         serve: ground.live.clone(),
         vitals: ground.vitals.clone(),
@@ -621,27 +646,32 @@ fn upkeep(
         keys: ground.keys.clone(),
         bundles: ground.bundles.clone(),
         identities: ground.identities.clone(),
-        accounts: Arc::clone(&parts.shares.accounts),
-        models: Arc::clone(&parts.own.models),
+        budgets: Arc::clone(&parts.gate_components.budgets),
+        models: Arc::clone(&parts.local_node.models),
         database: ground.database.clone(),
         cluster: inspector.schedules.cluster.clone(),
     }
 }
 
-fn jobs(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> JobService {
+fn build_job_service(
+    ground: &DaemonContext,
+    config: &Config,
+    own: &LocalNode,
+    cluster: &Cluster,
+) -> JobService {
     let pushed = ground.bundles.clone();
     let jobs = JobService::new(JobServiceArguments {
         node: own.node.clone(),
         cluster: cluster.clone(),
         store: Arc::clone(&own.store) as _,
         control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
-        admission: Arc::new(Intake {
+        admission: Arc::new(DaemonAdmission {
             serve: ground.live.clone(),
             scripts: config.models.scripts.keys().cloned().collect(),
             files: ground.uploads.clone(),
-            pushed: Arc::new(move |tenant, name| futures::executor::block_on(pushed.find(tenant, name))),
-            equipment: ground.database.as_ref().map(|_| {
-                Equipment::new(
+            find_pushed: Arc::new(move |tenant, name| futures::executor::block_on(pushed.find(tenant, name))),
+            resources: ground.database.as_ref().map(|_| {
+                NodeResources::new(
                     Arc::clone(&own.models),
                     Arc::clone(&own.store) as _,
                     Arc::clone(&ground.vault),
@@ -659,30 +689,35 @@ fn jobs(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> J
     jobs
 }
 
-fn fleet(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> FleetService {
+fn build_fleet_service(
+    ground: &DaemonContext,
+    config: &Config,
+    own: &LocalNode,
+    cluster: &Cluster,
+) -> FleetService {
     let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
     FleetService::new(FleetParts {
-        shared: own.enrollment.clone().map(join),
-        folder: ground.data_dir.join(anthill_fleet::FOLDER),
+        cluster_fleet: own.enrollment.clone().map(join),
+        folder: ground.data_dir.join(anthill_fleet::FLEET_DIR),
         config: config.fleet.clone(),
         knowledge: own.node.knowledge().clone(),
         models: Arc::clone(&own.models),
         tenants: ground.keys.tenants(),
-        trail: Arc::clone(&ground.control) as _,
+        audit_log: Arc::clone(&ground.control) as _,
         vitals: ground.vitals.clone(),
         clock: Arc::clone(&own.clock),
     })
 }
 
-fn knowledge(
-    ground: &Ground,
+fn build_knowledge_service(
+    ground: &DaemonContext,
     config: &Config,
-    own: &OwnNode,
+    own: &LocalNode,
     jobs: &JobService,
     fleet: &FleetService,
 ) -> KnowledgeService {
     let reflection = config.knowledge.reflection.clone().map(|config| {
-        Reflection::new(
+        ReflectionService::new(
             config,
             jobs.clone(),
             own.node.knowledge().clone(),
@@ -698,7 +733,7 @@ fn knowledge(
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
         models: Arc::clone(&own.models) as _,
-        usual: Arc::clone(bundles::own()),
+        builtin_roles: Arc::clone(bundles::default_bundle()),
         bundles: Some(ground.bundles.clone()),
         fleet: Some(Arc::new(fleet.clone())),
         reflection: reflection.map(Arc::new),

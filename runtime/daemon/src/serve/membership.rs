@@ -27,7 +27,7 @@ pub(super) async fn join(
 ) -> Result<Cluster, UserError> {
     let node_id = crate::boot::new_node_id(&*clock);
     let Some((prompt, patient)) = database else {
-        let cluster = Cluster::alone(node_id, clock);
+        let cluster = Cluster::standalone(node_id, clock);
         cluster
             .update_card(|card| card.name = config.cluster.name.clone().unwrap_or_default())
             .await?;
@@ -44,7 +44,7 @@ pub(super) async fn join(
     let arguments = ClusterArguments {
         node_id,
         card,
-        patient: Arc::new(coordinator.on(patient)),
+        patient: Arc::new(coordinator.with_database(patient)),
         prompt: Arc::new(coordinator),
         clock,
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anthill_api::{Front, InProcess};
+use anthill_api::{FrontHandler, InProcessApi};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::CACHE_CONTROL;
@@ -12,15 +12,15 @@ use futures::future::BoxFuture;
 use crate::services::health::Vitals;
 
 /// Reports readiness without authentication. The response has no body, so that the reasons are not disclosed.
-pub(super) struct Readiness(pub(super) Vitals);
+pub(super) struct ReadinessHandler(pub(super) Vitals);
 
-impl Front for Readiness {
+impl FrontHandler for ReadinessHandler {
     fn handles(&self, request: &Request) -> bool {
         request.uri().path() == "/readyz" && request.method().is_safe()
     }
 
-    fn respond(self: Arc<Self>, _: Request, _: InProcess) -> BoxFuture<'static, Response> {
-        let status = if self.0.hindrances().is_empty() {
+    fn respond(self: Arc<Self>, _: Request, _: InProcessApi) -> BoxFuture<'static, Response> {
+        let status = if self.0.unready_reasons().is_empty() {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE

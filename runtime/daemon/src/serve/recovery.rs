@@ -19,45 +19,45 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::SERVING;
-use super::incarnation::{Ground, Incarnation};
+use super::incarnation::{DaemonContext, Incarnation};
 use crate::notices;
 use crate::services::health::integrity::REBUILDING;
 
 /// The interval between checks of the stores and the disk.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The free space required, both on disk and within the database size limit, before the stores are reopened.
-const ROOM_BYTES: u32 = 1024 * 1024;
+const FREE_BYTES_MIN: u32 = 1024 * 1024;
 
 /// Maximum number of restarts in quick succession.
-const TRIES_MAX: u32 = 10;
+const RESTARTS_MAX: u32 = 10;
 
 /// The delay before the second restart. It doubles with each further restart.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Maximum delay between restarts.
-const LONGEST_WAIT: Duration = Duration::from_mins(1);
+const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// The time without a restart after which the backoff resets.
-const CALM: Duration = Duration::from_mins(10);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_mins(10);
 
 /// The backoff state of consecutive restarts.
 #[derive(Debug, Default)]
-struct Tries {
+struct RestartBackoff {
     count: u32,
     last: Duration,
 }
 
-impl Tries {
+impl RestartBackoff {
     /// Returns the delay before the next restart, or `None` if the limit is reached.
-    fn next(&mut self, now: Duration) -> Option<Duration> {
-        if now.saturating_sub(self.last) >= CALM {
+    fn next_delay(&mut self, now: Duration) -> Option<Duration> {
+        if now.saturating_sub(self.last) >= BACKOFF_RESET_AFTER {
             self.count = 0;
         }
         let wait = match self.count {
             0 => Duration::ZERO,
-            TRIES_MAX.. => return None,
-            before => LONGEST_WAIT.min(FIRST_WAIT * 2_u32.pow(before - 1)),
+            RESTARTS_MAX.. => return None,
+            before => BACKOFF_MAX.min(INITIAL_BACKOFF * 2_u32.pow(before - 1)),
         };
         self.count += 1;
         self.last = now + wait;
@@ -67,10 +67,13 @@ impl Tries {
 
 /// Restarts the node whenever its stores fail. Returns only when it gives up, with the reason. The future may be
 /// dropped at any time, which may leave `present` empty.
-pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>) -> UserError {
-    let mut tries = Tries::default();
+pub(super) async fn restart_on_failure(
+    ground: &DaemonContext,
+    present: &mut Option<Incarnation>,
+) -> UserError {
+    let mut tries = RestartBackoff::default();
     loop {
-        let Some(mut failure) = failed(present.as_ref()).await else {
+        let Some(mut failure) = wait_for_failure(present.as_ref()).await else {
             let message =
                 "the node stopped because its components failed repeatedly; see the log for the cause";
             return UserError::new(&codes::DEFECT, message);
@@ -78,38 +81,38 @@ pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>
         if failure.code == &codes::OWNER_CHANGED {
             ground
                 .vitals
-                .hindered("the node has lost its lease and is joining the cluster again".to_owned());
-            if let Err(problem) = begin_anew(ground, present).await {
+                .set_not_ready("the node has lost its lease and is joining the cluster again".to_owned());
+            if let Err(problem) = restart(ground, present).await {
                 return problem;
             }
             ground.vitals.opened();
             continue;
         }
-        hinder(ground, &failure);
-        while !has_room(ground, present.as_ref()).await {
-            sleep(LOOK_EVERY).await;
+        report_failure(ground, &failure);
+        while !can_reopen(ground, present.as_ref()).await {
+            sleep(POLL_INTERVAL).await;
         }
         loop {
-            let Some(wait) = tries.next(ground.clock.mono()) else {
+            let Some(wait) = tries.next_delay(ground.clock.mono()) else {
                 return failure;
             };
             sleep(wait).await;
             info!(tries = tries.count, "reopening the data directory");
-            match begin_anew(ground, present).await {
+            match restart(ground, present).await {
                 Ok(()) => break,
                 Err(problem) => failure = problem,
             }
-            hinder(ground, &failure);
+            report_failure(ground, &failure);
         }
         ground.vitals.opened();
-        ground.manager.status(SERVING);
+        ground.systemd.notify_status(SERVING);
         notices::notice("reopened the data directory; its jobs are resuming");
     }
 }
 
 /// Waits until the stores fail or the lease is lost, and returns the error. Returns `None` if the node has stopped
 /// although its stores work.
-async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
+async fn wait_for_failure(present: Option<&Incarnation>) -> Option<UserError> {
     loop {
         if present.is_some_and(|present| present.cluster.is_lost()) {
             return Some(StoreError::LeaseLost.into());
@@ -121,17 +124,17 @@ async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
             return failure;
         }
         match present {
-            Some(present) => drop(timeout(LOOK_EVERY, present.cluster.lost()).await),
-            None => sleep(LOOK_EVERY).await,
+            Some(present) => drop(timeout(POLL_INTERVAL, present.cluster.wait_until_lost()).await),
+            None => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 /// Marks the daemon as not ready, and reports the failure and its remedy.
-fn hinder(ground: &Ground, failure: &UserError) {
+fn report_failure(ground: &DaemonContext, failure: &UserError) {
     if failure.message == REBUILDING {
         notices::notice(REBUILDING);
-        ground.vitals.hindered(REBUILDING.to_owned());
+        ground.vitals.set_not_ready(REBUILDING.to_owned());
         return;
     }
     let way = if [
@@ -150,14 +153,14 @@ fn hinder(ground: &Ground, failure: &UserError) {
     };
     let why = because(&failure.message);
     notices::notice(&why);
-    ground.manager.status(&why);
+    ground.systemd.notify_status(&why);
     // Tenants can see this message, so it contains only the error's title.
-    ground.vitals.hindered(because(failure.code.title));
+    ground.vitals.set_not_ready(because(failure.code.title));
 }
 
 /// Delays shutdown for up to `patience` until a deleted journal is back in place, because the last copy of its content
 /// is lost when the process exits.
-pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
+pub(super) async fn wait_for_journal(ground: &DaemonContext, patience: Duration) {
     let is_back = || ground.has_journal();
     if is_back() {
         return;
@@ -170,14 +173,14 @@ pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
     ));
     let waiting = async {
         while !is_back() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     let _ = timeout(patience, waiting).await;
 }
 
 /// Whether the journal exists and there is enough free space to reopen the stores.
-async fn has_room(ground: &Ground, present: Option<&Incarnation>) -> bool {
+async fn can_reopen(ground: &DaemonContext, present: Option<&Incarnation>) -> bool {
     // The current node holds the last copy of a deleted journal open.
     if !ground.has_journal() {
         return false;
@@ -187,25 +190,25 @@ async fn has_room(ground: &Ground, present: Option<&Incarnation>) -> bool {
         None => 0,
     };
     let limit = ground.reloader.journal_bytes_max().await;
-    if limit.is_some_and(|limit| bytes + u64::from(ROOM_BYTES) > limit) {
+    if limit.is_some_and(|limit| bytes + u64::from(FREE_BYTES_MIN) > limit) {
         return false;
     }
     let dir = ground.data_dir.clone();
-    let trying = tokio::task::spawn_blocking(move || try_disk(dir));
+    let trying = tokio::task::spawn_blocking(move || probe_disk(dir));
     trying.await.is_ok_and(|tried| tried.is_ok())
 }
 
 /// Writes and syncs an unnamed temporary file to test for free space.
-fn try_disk(dir: PathBuf) -> io::Result<()> {
+fn probe_disk(dir: PathBuf) -> io::Result<()> {
     let mut file = tempfile::tempfile_in(dir)?;
-    for _ in 0..ROOM_BYTES / 4096 {
+    for _ in 0..FREE_BYTES_MIN / 4096 {
         file.write_all(&[1; 4096])?;
     }
     file.sync_all()
 }
 
 /// Stops the current incarnation and starts a new one.
-async fn begin_anew(ground: &Ground, present: &mut Option<Incarnation>) -> Result<(), UserError> {
+async fn restart(ground: &DaemonContext, present: &mut Option<Incarnation>) -> Result<(), UserError> {
     ground.gate.close();
     if let Some(stopped) = present.take() {
         ground
@@ -218,17 +221,17 @@ async fn begin_anew(ground: &Ground, present: &mut Option<Incarnation>) -> Resul
         // Closing only repeats the error that stopped it.
         let _ = stopped.close().await;
     }
-    *present = Some(begin(ground).await?);
+    *present = Some(start_with_retry(ground).await?);
     Ok(())
 }
 
 /// Starts an incarnation, retrying for as long as the cluster's database is unavailable.
-pub(super) async fn begin(ground: &Ground) -> Result<Incarnation, UserError> {
+pub(super) async fn start_with_retry(ground: &DaemonContext) -> Result<Incarnation, UserError> {
     loop {
-        match Box::pin(Incarnation::begin(ground)).await {
+        match Box::pin(Incarnation::start(ground)).await {
             Err(problem) if [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED].contains(&problem.code) => {
                 info!(%problem, "cannot join the cluster; retrying");
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             begun => return begun,
         }

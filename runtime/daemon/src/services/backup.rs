@@ -14,11 +14,11 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlSpace, ControlStore as _};
 use anthill_contracts::ports::fleet::LinkState;
 use anthill_contracts::ports::identity::{Caller, KeyRow};
-use anthill_fleet::{Credentials, FOLDER};
+use anthill_fleet::{Credentials, FLEET_DIR};
 use anthill_signals::facts::codec;
-use anthill_signals::facts::fact::{Fact, Target};
+use anthill_signals::facts::fact::{Fact, TombstoneTarget};
 use anthill_store::ControlDb;
-use anthill_store::backup::{self, JournalChanges, Unpacked};
+use anthill_store::backup::{self, JournalChanges, UnpackedBackup};
 use serde::Serialize;
 
 use super::keys::Keys;
@@ -28,7 +28,7 @@ const PAGE_ROWS: usize = 1000;
 
 /// Everything that a restore rolls back. A part is `None` if it could not be compared.
 #[derive(Debug, Default, Serialize)]
-pub struct Rollback {
+pub struct RestoreRollback {
     /// Jobs, spending and writes.
     pub journal: Option<JournalChanges>,
     /// API keys and operators' settings.
@@ -89,23 +89,23 @@ pub struct FleetChanges {
     pub identity_lost: bool,
 }
 
-impl Rollback {
+impl RestoreRollback {
     /// Compares a backup with the data in `dir`, or returns `None` if `dir` has no data. Performs blocking I/O.
-    pub async fn of(backup: &Unpacked, dir: &Path, clock: &Arc<dyn Clock>) -> Option<Self> {
+    pub async fn compute(backup: &UnpackedBackup, dir: &Path, clock: &Arc<dyn Clock>) -> Option<Self> {
         let current = backup::current_data(dir)?;
         let restored = backup.path();
         let created_at = backup.manifest().created_at;
-        let sides = Sides {
+        let sides = ComparedDirectories {
             current: &current,
             restored: &restored,
         };
         let journal = backup::compare_journals(&current, &restored, created_at);
         let mut problems = Vec::new();
         let mut rollback = Self {
-            journal: sides.compared("journal.db", journal.map_err(Into::into), &mut problems),
-            control: sides.compared("control.db", sides.control(clock).await, &mut problems),
-            knowledge: sides.compared("knowledge.db", sides.knowledge(), &mut problems),
-            fleet: sides.compared(FOLDER, sides.fleet(clock), &mut problems),
+            journal: sides.changes_or_problem("journal.db", journal.map_err(Into::into), &mut problems),
+            control: sides.changes_or_problem("control.db", sides.control(clock).await, &mut problems),
+            knowledge: sides.changes_or_problem("knowledge.db", sides.knowledge(), &mut problems),
+            fleet: sides.changes_or_problem(FLEET_DIR, sides.fleet(clock), &mut problems),
             problems,
         };
         if rollback.is_unrelated(backup.manifest().jobs) {
@@ -127,19 +127,19 @@ impl Rollback {
 }
 
 /// Whether a backup was taken from a node in a fleet.
-pub fn is_of_fleet(backup: &Unpacked) -> bool {
-    backup.path().join(FOLDER).exists()
+pub fn is_fleet_backup(backup: &UnpackedBackup) -> bool {
+    backup.path().join(FLEET_DIR).exists()
 }
 
 /// The two directories that are compared.
-struct Sides<'a> {
+struct ComparedDirectories<'a> {
     current: &'a Path,
     restored: &'a Path,
 }
 
-impl Sides<'_> {
+impl ComparedDirectories<'_> {
     /// Returns the changes to one directory entry, or adds the reason why they are unknown to `problems`.
-    fn compared<T>(
+    fn changes_or_problem<T>(
         &self,
         entry: &str,
         changes: Result<T, UserError>,
@@ -161,8 +161,8 @@ impl Sides<'_> {
         let restored = ControlDb::open_read_only(self.restored)?.map(Arc::new);
         let current = current.as_ref();
         let restored = restored.as_ref();
-        let before = keys(current, clock).await?;
-        let after = keys(restored, clock).await?;
+        let before = valid_keys(current, clock).await?;
+        let after = valid_keys(restored, clock).await?;
         let only_in = |keys: &BTreeMap<String, KeyRow>, others: &BTreeMap<String, KeyRow>| {
             let own = keys.values().filter(|key| !others.contains_key(&key.id));
             own.cloned().collect()
@@ -179,15 +179,15 @@ impl Sides<'_> {
     }
 
     fn knowledge(&self) -> Result<KnowledgeChanges, UserError> {
-        let before = Learned::read(self.current)?;
-        let after = Learned::read(self.restored)?;
+        let before = KnowledgeContents::read(self.current)?;
+        let after = KnowledgeContents::read(self.restored)?;
         let revoked = before
             .revoked
             .difference(&after.revoked)
             .map(|target| match target {
-                Target::Signal(signal) => signal.to_string(),
-                Target::Origin(origin) => format!("node {:016x}", origin.node),
-                Target::Tenant(tenant) => format!("tenant {tenant:032x}"),
+                TombstoneTarget::Signal(signal) => signal.to_string(),
+                TombstoneTarget::Origin(origin) => format!("node {:016x}", origin.node),
+                TombstoneTarget::Tenant(tenant) => format!("tenant {tenant:032x}"),
             });
         Ok(KnowledgeChanges {
             signals_lost: before.signals.difference(&after.signals).count() as u64,
@@ -196,11 +196,13 @@ impl Sides<'_> {
     }
 
     fn fleet(&self, clock: &Arc<dyn Clock>) -> Result<FleetChanges, UserError> {
-        let open = |dir: &Path| Credentials::open(&dir.join(FOLDER), Arc::clone(clock));
+        let open = |dir: &Path| Credentials::open(&dir.join(FLEET_DIR), Arc::clone(clock));
         let Some(before) = open(self.current)? else {
             return Ok(FleetChanges::default());
         };
-        let is_same = |after: &Credentials| (after.node(), after.fleet()) == (before.node(), before.fleet());
+        let is_same = |after: &Credentials| {
+            (after.node(), after.authority_certificate()) == (before.node(), before.authority_certificate())
+        };
         let Some(after) = open(self.restored)?.filter(is_same) else {
             return Ok(FleetChanges {
                 identity_lost: true,
@@ -208,7 +210,7 @@ impl Sides<'_> {
             });
         };
         let revoked = before.nodes().into_iter().filter(|node| {
-            let is_known = super::fleet::number(node).is_some_and(|number| after.is_revoked(number));
+            let is_known = super::fleet::node_number(node).is_some_and(|number| after.is_revoked(number));
             node.state == LinkState::Revoked && !is_known
         });
         Ok(FleetChanges {
@@ -226,8 +228,8 @@ impl RowChanges {
         restored: Option<&Arc<ControlDb>>,
         space: ControlSpace,
     ) -> Result<Self, UserError> {
-        let before = rows(current, space).await?;
-        let mut after = rows(restored, space).await?;
+        let before = read_rows(current, space).await?;
+        let mut after = read_rows(restored, space).await?;
         let mut changes = Self::default();
         // A row is named `TENANT/NAME`, with an empty tenant if it applies to all.
         let shown = |name: &str| name.trim_start_matches('/').to_owned();
@@ -245,15 +247,15 @@ impl RowChanges {
 
 /// The signals and the revocations in a knowledge store.
 #[derive(Default)]
-struct Learned {
+struct KnowledgeContents {
     signals: BTreeSet<SignalId>,
-    revoked: BTreeSet<Target>,
+    revoked: BTreeSet<TombstoneTarget>,
 }
 
-impl Learned {
+impl KnowledgeContents {
     fn read(dir: &Path) -> Result<Self, UserError> {
         let mut learned = Self::default();
-        backup::visit_facts(dir, |key, value| match codec::fact(key, value) {
+        backup::visit_facts(dir, |key, value| match codec::decode_row(key, value) {
             Ok(Fact::Signal { signal, .. }) => drop(learned.signals.insert(signal.id)),
             Ok(Fact::Tomb { tomb, .. }) => drop(learned.revoked.insert(tomb.target)),
             _ => {}
@@ -263,7 +265,7 @@ impl Learned {
 }
 
 /// Returns the currently valid API keys, by ID.
-async fn keys(
+async fn valid_keys(
     control: Option<&Arc<ControlDb>>,
     clock: &Arc<dyn Clock>,
 ) -> Result<BTreeMap<String, KeyRow>, UserError> {
@@ -276,7 +278,7 @@ async fn keys(
     Ok(rows.into_iter().map(|key| (key.id.clone(), key)).collect())
 }
 
-async fn rows(
+async fn read_rows(
     control: Option<&Arc<ControlDb>>,
     space: ControlSpace,
 ) -> Result<BTreeMap<String, Vec<u8>>, UserError> {

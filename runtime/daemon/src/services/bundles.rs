@@ -17,11 +17,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow, BundleVersion};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::services::{BundleControl, BundleRow, BundleVersion, PortFuture};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ use tracing::{info, warn};
 
 use crate::bundles::archive;
 use crate::config::LiveConfig;
-use crate::services::files::Files;
+use crate::services::files::DaemonFiles;
 
 /// Maximum number of bundles per tenant.
 const BUNDLES_MAX: usize = 100;
@@ -38,7 +38,7 @@ const BUNDLES_MAX: usize = 100;
 const VERSIONS_MAX: usize = 20;
 
 /// Maximum length of a bundle's rollback history. It is below the version limit, so some version can always be evicted.
-const USED_MAX: usize = 10;
+const HISTORY_MAX: usize = 10;
 
 /// The number of rows read per page.
 const PAGE_ROWS: usize = 100;
@@ -47,18 +47,18 @@ const PAGE_ROWS: usize = 100;
 const ATTEMPTS_MAX: usize = 32;
 
 /// The time for which a sweep in a cluster spares an unreferenced blob, which another node may be pushing.
-const PUSH_MS: u64 = 60_000;
+const PUSH_GRACE_MS: u64 = 60_000;
 
 /// The stored record of a bundle name. New fields must be appended and have a default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-struct Record {
+struct BundleRecord {
     /// The stored versions, oldest first.
     versions: Vec<BundleVersion>,
     /// The addresses that the name has pointed to. The last one is in use.
     used: Vec<Digest>,
 }
 
-impl Record {
+impl BundleRecord {
     /// Adds a version unless it already exists, and returns it.
     fn push(&mut self, address: Digest, now: Timestamp) -> BundleVersion {
         if let Some(known) = self.version(address) {
@@ -88,7 +88,7 @@ impl Record {
         let version = self.version(address)?;
         if self.used.last() != Some(&address) {
             self.used.push(address);
-            let above = self.used.len().saturating_sub(USED_MAX);
+            let above = self.used.len().saturating_sub(HISTORY_MAX);
             self.used.drain(..above);
         }
         Some(version)
@@ -110,7 +110,7 @@ impl Record {
 }
 
 /// The versions of a pushed bundle.
-pub(crate) struct Versions {
+pub(crate) struct PushedBundleVersions {
     /// All versions, oldest first.
     pub(crate) all: Vec<BundleVersion>,
     pub(crate) in_use: BundleVersion,
@@ -120,47 +120,47 @@ pub(crate) struct Versions {
 
 /// A record with the version of its control row.
 #[derive(Debug, Clone, Default)]
-struct Known {
-    record: Record,
+struct VersionedBundleRecord {
+    record: BundleRecord,
     version: u64,
     /// Whether the row is unreadable, in which case the bundle has no versions until the next push.
     is_damaged: bool,
 }
 
 /// A callback that checks whether an open job of a tenant uses the bundle with the given name.
-pub type RunsOn = Arc<dyn Fn(TenantId, String) -> Answer<'static, bool> + Send + Sync>;
+pub type BundleInUseCheck = Arc<dyn Fn(TenantId, String) -> PortFuture<'static, bool> + Send + Sync>;
 
 /// The bundles that tenants have pushed to a daemon. Clones share their state.
 #[derive(Clone)]
-pub struct PushedBundles(Arc<Shared>);
+pub struct PushedBundles(Arc<PushedBundlesInner>);
 
-struct Shared {
+struct PushedBundlesInner {
     control: Arc<dyn ControlStore>,
-    files: Files,
+    files: DaemonFiles,
     /// The settings that list the operator's bundles, which take precedence over pushed ones.
     serve: LiveConfig,
     clock: Arc<dyn Clock>,
     /// The names of the rows that were damaged when they were last read.
     damaged: Mutex<BTreeSet<String>>,
     /// Serializes this process's changes.
-    changing: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 impl PushedBundles {
     /// Opens the service, and fails if the records cannot be read.
     pub async fn open(
         control: Arc<dyn ControlStore>,
-        files: Files,
+        files: DaemonFiles,
         serve: LiveConfig,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, UserError> {
-        let shared = Shared {
+        let shared = PushedBundlesInner {
             control,
             files,
             serve,
             clock,
             damaged: Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
+            write_lock: tokio::sync::Mutex::default(),
         };
         shared.records(None).await?;
         Ok(Self(Arc::new(shared)))
@@ -168,7 +168,7 @@ impl PushedBundles {
 
     /// Returns the local path of the version that a tenant's name points to, or of `NAME@NUMBER`.
     pub async fn find(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
-        self.0.place(tenant, name).await
+        self.0.local_path(tenant, name).await
     }
 
     /// Returns the versions of a tenant's bundle, if it has pushed one under this name.
@@ -176,10 +176,10 @@ impl PushedBundles {
         &self,
         tenant: &TenantId,
         name: &str,
-    ) -> Result<Option<Versions>, UserError> {
+    ) -> Result<Option<PushedBundleVersions>, UserError> {
         let record = self.0.record(tenant, name).await?.record;
         let in_use = record.used.last().and_then(|address| record.version(*address));
-        Ok(in_use.map(|in_use| Versions {
+        Ok(in_use.map(|in_use| PushedBundleVersions {
             in_use,
             has_earlier: record.used.len() > 1,
             all: record.versions,
@@ -190,9 +190,9 @@ impl PushedBundles {
     pub async fn in_use(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
         let known = self.0.records(Some(tenant)).await?;
         let mut places = Vec::new();
-        let names: Vec<&str> = of_tenant(&known, tenant).map(|(name, _)| name).collect();
+        let names: Vec<&str> = tenant_records(&known, tenant).map(|(name, _)| name).collect();
         for name in names {
-            places.extend(self.0.place(tenant, name).await?);
+            places.extend(self.0.local_path(tenant, name).await?);
         }
         let read = |place: PathBuf| serde_json::from_slice(&std::fs::read(place).ok()?).ok();
         let reading = tokio::task::spawn_blocking(move || places.into_iter().filter_map(read).collect());
@@ -207,28 +207,28 @@ impl PushedBundles {
     }
 
     /// Removes the blobs of deleted versions and bundles.
-    pub async fn collect(&self) -> Result<(), UserError> {
-        let _alone = self.0.changing.lock().await;
-        self.0.sweep(None, &Record::default()).await
+    pub async fn collect_garbage(&self) -> Result<(), UserError> {
+        let _alone = self.0.write_lock.lock().await;
+        self.0.sweep(None, &BundleRecord::default()).await
     }
 
     /// Returns the bundle API for `caller`. It does not remove a bundle for which `runs_on` reports open jobs.
-    pub fn control(&self, caller: &Caller, runs_on: RunsOn) -> Arc<dyn BundleControl> {
-        Arc::new(BundleDesk {
+    pub fn control(&self, caller: &Caller, is_in_use: BundleInUseCheck) -> Arc<dyn BundleControl> {
+        Arc::new(TenantBundles {
             shared: Arc::clone(&self.0),
             tenant: caller.acting_tenant(),
             caller: caller.clone(),
-            runs_on,
+            is_in_use,
         })
     }
 }
 
-impl Shared {
-    async fn place(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
+impl PushedBundlesInner {
+    async fn local_path(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
         let (name, number) = name
             .split_once('@')
             .map_or((name, None), |(name, number)| (name, Some(number)));
-        let Record { versions, used } = self.record(tenant, name).await?.record;
+        let BundleRecord { versions, used } = self.record(tenant, name).await?.record;
         let digest = match number {
             Some(number) => versions
                 .iter()
@@ -250,10 +250,10 @@ impl Shared {
     }
 
     /// Reads the record of a name. An unknown name yields an empty record with version 0.
-    async fn record(&self, tenant: &TenantId, name: &str) -> Result<Known, UserError> {
-        let row = row_of(tenant, name);
+    async fn record(&self, tenant: &TenantId, name: &str) -> Result<VersionedBundleRecord, UserError> {
+        let row = row_name(tenant, name);
         if row.len() > ControlRow::NAME_BYTES_MAX || row.contains('\0') {
-            return Ok(Known::default());
+            return Ok(VersionedBundleRecord::default());
         }
         let known = match self.control.get(ControlSpace::Bundles, row.clone()).await {
             // Only a listing returns the version of a damaged row.
@@ -264,9 +264,12 @@ impl Shared {
     }
 
     /// Reads the records of one tenant or of all tenants, keyed by row name.
-    async fn records(&self, tenant: Option<&TenantId>) -> Result<BTreeMap<String, Known>, UserError> {
-        let prefix = tenant.map_or_else(String::new, |tenant| row_of(tenant, ""));
-        let mut known = BTreeMap::<String, Known>::new();
+    async fn records(
+        &self,
+        tenant: Option<&TenantId>,
+    ) -> Result<BTreeMap<String, VersionedBundleRecord>, UserError> {
+        let prefix = tenant.map_or_else(String::new, |tenant| row_name(tenant, ""));
+        let mut known = BTreeMap::<String, VersionedBundleRecord>::new();
         loop {
             let after = known.keys().next_back().unwrap_or(&prefix).clone();
             let count = known.len();
@@ -282,8 +285,8 @@ impl Shared {
         }
     }
 
-    fn decode(&self, row: &ControlRow) -> Result<Known, StoreError> {
-        let read = stored::decode::<Record>("the record of a pushed bundle", &row.value);
+    fn decode(&self, row: &ControlRow) -> Result<VersionedBundleRecord, StoreError> {
+        let read = stored::decode::<BundleRecord>("the record of a pushed bundle", &row.value);
         match &read {
             Err(error @ StoreError::TooNew { .. }) => return Err(error.clone()),
             Err(error) if self.damaged().insert(row.name.clone()) => {
@@ -292,7 +295,7 @@ impl Shared {
             Err(_) => {}
             Ok(_) => drop(self.damaged().remove(&row.name)),
         }
-        Ok(Known {
+        Ok(VersionedBundleRecord {
             is_damaged: read.is_err(),
             record: read.unwrap_or_default(),
             version: row.version,
@@ -301,7 +304,7 @@ impl Shared {
 
     /// Removes the unreferenced blobs of one tenant or of all tenants. Blobs of the just `removed` record get no grace
     /// period. Nothing is removed for a tenant with a damaged record, which may refer to any blob.
-    async fn sweep(&self, tenant: Option<&TenantId>, removed: &Record) -> Result<(), UserError> {
+    async fn sweep(&self, tenant: Option<&TenantId>, removed: &BundleRecord) -> Result<(), UserError> {
         let filter = FileFilter {
             kind: FileKind::Bundle,
             tenant: tenant.cloned(),
@@ -312,8 +315,8 @@ impl Shared {
         let now = self.clock.now();
         for body in bodies {
             let address = body.key.digest;
-            let is_new = self.files.is_shared() && now.0 < body.used_at.0.saturating_add(PUSH_MS);
-            let is_named = of_tenant(&known, &body.key.tenant)
+            let is_new = self.files.is_shared() && now.0 < body.used_at.0.saturating_add(PUSH_GRACE_MS);
+            let is_named = tenant_records(&known, &body.key.tenant)
                 .any(|(_, bundle)| bundle.is_damaged || bundle.record.version(address).is_some());
             if !is_named && (!is_new || removed.version(address).is_some()) {
                 self.files.store.remove(body).await?;
@@ -323,21 +326,21 @@ impl Shared {
     }
 }
 
-fn changed_elsewhere() -> UserError {
+fn conflict_error() -> UserError {
     UserError::new(&codes::SERVER_BUSY, "another process is changing this bundle")
 }
 
 /// The bundle API of one caller, scoped to its tenant.
-struct BundleDesk {
-    shared: Arc<Shared>,
+struct TenantBundles {
+    shared: Arc<PushedBundlesInner>,
     tenant: TenantId,
     caller: Caller,
-    runs_on: RunsOn,
+    is_in_use: BundleInUseCheck,
 }
 
-impl BundleDesk {
+impl TenantBundles {
     /// Builds the audit log entry for a command on a bundle.
-    fn entry(&self, command: &str, name: &str) -> AuditEntry {
+    fn audit_entry(&self, command: &str, name: &str) -> AuditEntry {
         let by = (&self.caller, self.shared.clock.now());
         AuditEntry {
             tenant: Some(self.tenant.clone()),
@@ -346,7 +349,7 @@ impl BundleDesk {
     }
 
     /// Returns the directories of the operator's bundles that the caller can see, by name.
-    fn listed(&self) -> BTreeMap<String, PathBuf> {
+    fn configured(&self) -> BTreeMap<String, PathBuf> {
         let serve = self.shared.serve.now();
         let tenant = self.caller.tenant.as_ref();
         let bundles = serve.bundles.iter();
@@ -357,20 +360,20 @@ impl BundleDesk {
     }
 
     /// Rejects a push if a configured or built-in bundle has the name, or if the tenant has reached its bundle limit.
-    async fn demand_room(&self, name: &str) -> Result<(), UserError> {
+    async fn check_can_push(&self, name: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::BUNDLE_INVALID, message));
-        if self.listed().contains_key(name) {
+        if self.configured().contains_key(name) {
             return refused(format!(
                 "the name `{name}` is taken by a bundle that the operator has configured: choose another name"
             ));
         }
-        if crate::bundles::built_in(name).is_some() {
+        if crate::bundles::built_in_path(name).is_some() {
             return refused(format!(
                 "`{name}` is the name of a built-in bundle: choose another name"
             ));
         }
         let known = self.shared.records(Some(&self.tenant)).await?;
-        if !known.contains_key(&row_of(&self.tenant, name)) && known.len() >= BUNDLES_MAX {
+        if !known.contains_key(&row_name(&self.tenant, name)) && known.len() >= BUNDLES_MAX {
             return refused(format!(
                 "the tenant has reached the limit of {BUNDLES_MAX} bundles: push `{name}` under the name \
                  of an existing bundle"
@@ -380,11 +383,11 @@ impl BundleDesk {
     }
 
     /// Updates the record of a name durably, with an audit entry. Returns the row of the version that `change` returns.
-    async fn change(
+    async fn update_record(
         &self,
         command: &str,
         name: &str,
-        change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
+        change: impl Fn(&mut BundleRecord) -> Option<BundleVersion> + Send,
     ) -> Result<BundleRow, UserError> {
         for _ in 0..ATTEMPTS_MAX {
             let old = self.shared.record(&self.tenant, name).await?;
@@ -394,19 +397,19 @@ impl BundleDesk {
                 UserError::new(&codes::BUNDLE_NOT_FOUND, message)
             })?;
             let row = ControlRow {
-                name: row_of(&self.tenant, name),
+                name: row_name(&self.tenant, name),
                 version: old.version,
                 value: rmp_serde::to_vec(&record).map_err(|error| UserError::new(&codes::DEFECT, error))?,
             };
             let entry = AuditEntry {
                 outcome: format!("version {}", version.number),
-                ..self.entry(command, name)
+                ..self.audit_entry(command, name)
             };
             // In a cluster, only a write proves that an earlier attempt has reached the replica.
             let is_done = record == old.record && !self.shared.files.is_shared();
             let swap = ControlChange::Swap(ControlSpace::Bundles, row);
             if is_done || self.shared.control.record(entry, Some(swap)).await? {
-                self.shared.damaged().remove(&row_of(&self.tenant, name));
+                self.shared.damaged().remove(&row_name(&self.tenant, name));
                 return Ok(BundleRow {
                     name: name.to_owned(),
                     version: Some(version),
@@ -414,17 +417,17 @@ impl BundleDesk {
                 });
             }
         }
-        Err(changed_elsewhere())
+        Err(conflict_error())
     }
 
     /// Stores a validated bundle as a version of `name`.
-    async fn take(&self, name: &str, body: Blob) -> Result<BundleRow, UserError> {
+    async fn store_version(&self, name: &str, body: Blob) -> Result<BundleRow, UserError> {
         let shared = &self.shared;
         let tenant = &self.tenant;
-        let _alone = shared.changing.lock().await;
-        self.demand_room(name).await?;
+        let _alone = shared.write_lock.lock().await;
+        self.check_can_push(name).await?;
         // Sweep first, or a caller that interrupts every push could fill the store.
-        shared.sweep(Some(tenant), &Record::default()).await?;
+        shared.sweep(Some(tenant), &BundleRecord::default()).await?;
         let put = |bytes_max| {
             shared
                 .files
@@ -432,8 +435,8 @@ impl BundleDesk {
                 .put_bundle(tenant.clone(), body.clone(), bytes_max)
         };
         put(shared.serve.now().tenant(tenant).uploads_bytes_max).await?;
-        let push = |record: &mut Record| Some(record.push(body.digest(), shared.clock.now()));
-        let row = self.change("bundle push", name, push).await?;
+        let push = |record: &mut BundleRecord| Some(record.push(body.digest(), shared.clock.now()));
+        let row = self.update_record("bundle push", name, push).await?;
         if shared.files.is_shared() {
             put(None).await?;
         }
@@ -441,41 +444,42 @@ impl BundleDesk {
     }
 
     /// Durably removes the record of a name, and returns it.
-    async fn forget(&self, name: &str) -> Result<Record, UserError> {
+    async fn remove_record(&self, name: &str) -> Result<BundleRecord, UserError> {
         for _ in 0..ATTEMPTS_MAX {
-            let Known { record, version, .. } = self.shared.record(&self.tenant, name).await?;
+            let VersionedBundleRecord { record, version, .. } =
+                self.shared.record(&self.tenant, name).await?;
             if version == 0 {
                 let message = format!("the tenant has no pushed bundle `{name}`");
                 return Err(UserError::new(&codes::BUNDLE_NOT_FOUND, message));
             }
-            if (self.runs_on)(self.tenant.clone(), name.to_owned()).await? {
+            if (self.is_in_use)(self.tenant.clone(), name.to_owned()).await? {
                 let message = format!(
                     "the bundle `{name}` is in use by open jobs: wait for them to end, or cancel them"
                 );
                 return Err(UserError::new(&codes::REQUEST_INVALID, message));
             }
-            let change = ControlChange::Remove(ControlSpace::Bundles, row_of(&self.tenant, name), version);
+            let change = ControlChange::Remove(ControlSpace::Bundles, row_name(&self.tenant, name), version);
             if self
                 .shared
                 .control
-                .record(self.entry("bundle remove", name), Some(change))
+                .record(self.audit_entry("bundle remove", name), Some(change))
                 .await?
             {
                 return Ok(record);
             }
         }
-        Err(changed_elsewhere())
+        Err(conflict_error())
     }
 
     /// Points a name to another version, and returns that version.
-    async fn moved(
+    async fn switch_version(
         &self,
         command: &str,
         name: String,
-        change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
+        change: impl Fn(&mut BundleRecord) -> Option<BundleVersion> + Send,
     ) -> Result<BundleRow, UserError> {
-        let _alone = self.shared.changing.lock().await;
-        let row = self.change(command, &name, change).await?;
+        let _alone = self.shared.write_lock.lock().await;
+        let row = self.update_record(command, &name, change).await?;
         info!(
             bundle = name,
             version = row.version.map(|version| version.number),
@@ -486,18 +490,19 @@ impl BundleDesk {
     }
 }
 
-impl BundleControl for BundleDesk {
-    fn list(&self) -> Answer<'_, Vec<BundleRow>> {
+impl BundleControl for TenantBundles {
+    fn list(&self) -> PortFuture<'_, Vec<BundleRow>> {
         Box::pin(async move {
             let known = self.shared.records(Some(&self.tenant)).await?;
-            let configured = self.listed();
+            let configured = self.configured();
             let listed = configured.keys().map(|name| BundleRow {
                 name: name.clone(),
                 version: None,
                 is_in_use: true,
             });
-            let own = of_tenant(&known, &self.tenant).filter(|(name, _)| !configured.contains_key(*name));
-            let pushed = own.flat_map(|(name, Known { record, .. })| {
+            let own =
+                tenant_records(&known, &self.tenant).filter(|(name, _)| !configured.contains_key(*name));
+            let pushed = own.flat_map(|(name, VersionedBundleRecord { record, .. })| {
                 let in_use = record.used.last();
                 record.versions.iter().rev().map(move |version| BundleRow {
                     name: name.to_owned(),
@@ -509,10 +514,10 @@ impl BundleControl for BundleDesk {
         })
     }
 
-    fn show(&self, name: String) -> Answer<'_, Bundle> {
+    fn show(&self, name: String) -> PortFuture<'_, Bundle> {
         Box::pin(async move {
-            let place = match self.listed().remove(&name) {
-                None => self.shared.place(&self.tenant, &name).await?,
+            let place = match self.configured().remove(&name) {
+                None => self.shared.local_path(&self.tenant, &name).await?,
                 listed => listed,
             };
             let place = place.ok_or_else(|| {
@@ -528,7 +533,7 @@ impl BundleControl for BundleDesk {
         })
     }
 
-    fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow> {
+    fn push(&self, archive: Vec<u8>) -> PortFuture<'_, BundleRow> {
         Box::pin(async move {
             let reading = tokio::task::spawn_blocking(move || {
                 let bundle = archive::read(&archive)?;
@@ -541,7 +546,7 @@ impl BundleControl for BundleDesk {
                 .await
                 .map_err(|error| UserError::new(&codes::DEFECT, error))?;
             let (name, body) = read?;
-            let row = self.take(&name, body).await?;
+            let row = self.store_version(&name, body).await?;
             info!(
                 bundle = name,
                 version = row.version.map(|version| version.number),
@@ -552,20 +557,20 @@ impl BundleControl for BundleDesk {
         })
     }
 
-    fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow> {
-        let moved = self.moved("bundle promote", name, move |record| record.promote(address));
+    fn promote(&self, name: String, address: Digest) -> PortFuture<'_, BundleRow> {
+        let moved = self.switch_version("bundle promote", name, move |record| record.promote(address));
         Box::pin(moved)
     }
 
-    fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
-        Box::pin(self.moved("bundle rollback", name, Record::rollback))
+    fn rollback(&self, name: String) -> PortFuture<'_, BundleRow> {
+        Box::pin(self.switch_version("bundle rollback", name, BundleRecord::rollback))
     }
 
-    fn remove(&self, name: String) -> Answer<'_, ()> {
+    fn remove(&self, name: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
-            let removed = self.forget(&name).await?;
+            let removed = self.remove_record(&name).await?;
             info!(bundle = name, by = self.caller.name, "a bundle was removed");
-            let _alone = self.shared.changing.lock().await;
+            let _alone = self.shared.write_lock.lock().await;
             if let Err(problem) = self.shared.sweep(Some(&self.tenant), &removed).await {
                 warn!(%problem, "the files of a removed bundle remain until the next garbage collection");
             }
@@ -575,16 +580,16 @@ impl BundleControl for BundleDesk {
 }
 
 /// Returns the name of a bundle's control row. Tenant names contain no slash.
-fn row_of(tenant: &TenantId, name: &str) -> String {
+fn row_name(tenant: &TenantId, name: &str) -> String {
     format!("{tenant}/{name}")
 }
 
 /// Returns the names and records of a tenant's bundles.
-fn of_tenant<'a>(
-    known: &'a BTreeMap<String, Known>,
+fn tenant_records<'a>(
+    known: &'a BTreeMap<String, VersionedBundleRecord>,
     tenant: &TenantId,
-) -> impl Iterator<Item = (&'a str, &'a Known)> {
-    let beginning = row_of(tenant, "");
+) -> impl Iterator<Item = (&'a str, &'a VersionedBundleRecord)> {
+    let beginning = row_name(tenant, "");
     let rows = known.range(beginning.clone()..);
     rows.map_while(move |(row, known)| Some((row.strip_prefix(&beginning)?, known)))
 }

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anthill_actors::gate::lease::Trust;
+use anthill_actors::gate::lease::LeaseValidity;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::cluster::{Coordinator, Departure, NodeCard, Polled};
+use anthill_contracts::ports::cluster::{ClusterPollResult, Coordinator, Departure, NodeCard};
 use anthill_scheduling::lease::NodeLease;
 use anthill_store::ownership::MemoryCoordinator;
 use futures::FutureExt as _;
@@ -29,7 +29,7 @@ mod format;
 mod polling;
 mod relay;
 
-pub(crate) use relay::{Feed, FeedAddress};
+pub(crate) use relay::{FeedAddress, RelayFeed};
 
 /// The time that a node spends trying to remove its row when it leaves. If that fails, the other nodes expire it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,22 +57,22 @@ struct Membership {
     prompt: Arc<dyn Coordinator>,
     patient: Arc<dyn Coordinator>,
     clock: Arc<dyn Clock>,
-    trust: Trust,
-    state: Mutex<State>,
-    polls: watch::Sender<Arc<Polled>>,
+    lease_validity: LeaseValidity,
+    state: Mutex<MembershipState>,
+    polls: watch::Sender<Arc<ClusterPollResult>>,
     is_lost: watch::Sender<bool>,
     wake: Notify,
     jobs: AtomicU64,
     /// Serializes writes of the card.
-    card_turn: tokio::sync::Mutex<()>,
-    changes: changes::Changes,
-    commands: commands::Commands,
+    card_lock: tokio::sync::Mutex<()>,
+    changes: changes::ChangeSubscribers,
+    commands: commands::CommandExchange,
     relay: relay::Relay,
     format: format::ActiveFormat,
     tasks: Mutex<JoinSet<()>>,
 }
 
-struct State {
+struct MembershipState {
     lease: NodeLease,
     card: NodeCard,
     cards: Arc<BTreeMap<NodeId, NodeCard>>,
@@ -86,7 +86,7 @@ struct State {
 
 impl Cluster {
     /// Creates the membership of a standalone node, which does not share its store.
-    pub fn alone(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
+    pub fn standalone(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
         let tables = Arc::new(MemoryCoordinator::default());
         let card = NodeCard::default();
         let joined = tables.tables().join(node_id, card.clone());
@@ -109,17 +109,17 @@ impl Cluster {
         arguments.prompt.join(node_id, card).await?;
         let cluster = Self(Arc::new(Membership {
             is_shared: true,
-            trust: Trust::new(Arc::clone(&arguments.clock)),
+            lease_validity: LeaseValidity::new(Arc::clone(&arguments.clock)),
             ..Membership::new(arguments)
         }));
         if let Err(error) = cluster.poll().await {
             cluster.leave().await;
             return Err(error.into());
         }
-        cluster.spawn(cluster.clone().keep_polling());
-        cluster.spawn(cluster.clone().keep_expiring());
-        cluster.spawn(cluster.clone().keep_applying());
-        cluster.spawn(cluster.clone().keep_exchanging());
+        cluster.spawn(cluster.clone().poll_loop());
+        cluster.spawn(cluster.clone().expiry_loop());
+        cluster.spawn(cluster.clone().apply_loop());
+        cluster.spawn(cluster.clone().exchange_loop());
         info!(%node_id, nodes = cluster.cards().len(), "joined the cluster");
         Ok(cluster)
     }
@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     /// Subscribes to the result of each successful poll. A single daemon polls only on [`Self::poll_now`].
-    pub fn polls(&self) -> watch::Receiver<Arc<Polled>> {
+    pub fn polls(&self) -> watch::Receiver<Arc<ClusterPollResult>> {
         self.0.polls.subscribe()
     }
 
@@ -178,7 +178,7 @@ impl Cluster {
 
     /// Updates this node's card. The lease period cannot be changed.
     pub async fn update_card(&self, change: impl FnOnce(&mut NodeCard)) -> Result<(), UserError> {
-        let _turn = self.0.card_turn.lock().await;
+        let _turn = self.0.card_lock.lock().await;
         let old = self.card();
         let mut card = old.clone();
         change(&mut card);
@@ -197,18 +197,18 @@ impl Cluster {
     }
 
     /// Returns the handle through which the gate checks that the lease is valid.
-    pub fn trust(&self) -> Trust {
-        self.0.trust.clone()
+    pub fn lease_validity(&self) -> LeaseValidity {
+        self.0.lease_validity.clone()
     }
 
     /// Whether this node currently considers its lease valid.
-    pub fn is_trusted(&self) -> bool {
-        self.0.trust.holds()
+    pub fn is_lease_valid(&self) -> bool {
+        self.0.lease_validity.is_valid()
     }
 
     /// Waits until the lease is valid.
-    pub async fn trusted(&self) {
-        self.0.trust.wait().await;
+    pub async fn wait_for_valid_lease(&self) {
+        self.0.lease_validity.wait().await;
     }
 
     /// Whether the membership has ended: the lease was expired, or the node has left.
@@ -217,7 +217,7 @@ impl Cluster {
     }
 
     /// Waits until the membership has ended.
-    pub async fn lost(&self) {
+    pub async fn wait_until_lost(&self) {
         // Cannot fail, because `self` owns the sender.
         let _ = self.0.is_lost.subscribe().wait_for(|is_lost| *is_lost).await;
     }
@@ -231,7 +231,7 @@ impl Cluster {
     /// Returns the live node with the lowest rank, or `None` while this node's lease is not valid.
     pub fn leader(&self) -> Option<NodeId> {
         let first = self.0.polls.borrow().nodes.first().map(|node| node.node_id);
-        first.filter(|_| self.is_trusted())
+        first.filter(|_| self.is_lease_valid())
     }
 
     /// Whether this node is the leader, which runs the cluster's singleton tasks.
@@ -239,7 +239,7 @@ impl Cluster {
         self.leader() == Some(self.0.node_id)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MembershipState> {
         lock(&self.0.state)
     }
 
@@ -247,7 +247,7 @@ impl Cluster {
     fn with_lease<T>(&self, change: impl FnOnce(&mut NodeLease) -> T) -> T {
         let lease = &mut self.state().lease;
         let outcome = change(lease);
-        self.0.trust.set(lease.trusted_until());
+        self.0.lease_validity.set(lease.trusted_until());
         outcome
     }
 
@@ -262,7 +262,7 @@ impl Cluster {
         lock(&self.0.tasks).spawn(async move {
             tokio::select! {
                 _ = AssertUnwindSafe(task).catch_unwind() => cluster.end(),
-                () = cluster.lost() => {}
+                () = cluster.wait_until_lost() => {}
             }
         });
     }
@@ -271,7 +271,7 @@ impl Cluster {
 impl Membership {
     /// Creates a standalone membership.
     fn new(arguments: ClusterArguments) -> Self {
-        let state = State {
+        let state = MembershipState {
             lease: NodeLease::new(arguments.node_id, Duration::from_millis(arguments.card.lease_ms)),
             card: arguments.card,
             cards: Arc::default(),
@@ -285,15 +285,15 @@ impl Membership {
             prompt: arguments.prompt,
             patient: arguments.patient,
             clock: arguments.clock,
-            trust: Trust::default(),
+            lease_validity: LeaseValidity::default(),
             state: Mutex::new(state),
             polls: watch::Sender::default(),
             is_lost: watch::Sender::default(),
             wake: Notify::new(),
             jobs: AtomicU64::new(0),
-            card_turn: tokio::sync::Mutex::default(),
-            changes: changes::Changes::default(),
-            commands: commands::Commands::default(),
+            card_lock: tokio::sync::Mutex::default(),
+            changes: changes::ChangeSubscribers::default(),
+            commands: commands::CommandExchange::default(),
             relay: relay::Relay::default(),
             format: format::ActiveFormat::default(),
             tasks: Mutex::default(),

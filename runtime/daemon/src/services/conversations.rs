@@ -11,7 +11,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::holds::Holds;
+use anthill_actors::gate::holds::HoldRegistry;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
@@ -22,11 +22,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-use self::log::{Address, Logs};
+use self::log::{ConversationAddress, ConversationLogs};
 use super::cluster::Cluster;
 use super::jobs::JobService;
 use super::rows;
-use crate::own_node::OwnNode;
+use crate::local_node::LocalNode;
 
 mod access;
 mod driver;
@@ -47,18 +47,18 @@ const TICK: Duration = Duration::from_secs(1);
 const GRACE_MS: u64 = 3000;
 
 /// A conversation, and the name of the timer row that marks it as having work.
-type Wake = (Address, String);
+type Wake = (ConversationAddress, String);
 
 /// The conversations of all tenants.
 pub(crate) struct ConversationService {
-    logs: Logs,
+    logs: ConversationLogs,
     jobs: JobService,
     cluster: Cluster,
     node: Node,
-    wakes: mpsc::Sender<Wake>,
-    woken: Mutex<mpsc::Receiver<Wake>>,
+    wake_sender: mpsc::Sender<Wake>,
+    wake_receiver: Mutex<mpsc::Receiver<Wake>>,
     texts: live_text::LiveTexts,
-    holds: Arc<Holds>,
+    holds: Arc<HoldRegistry>,
 }
 
 impl ConversationService {
@@ -66,26 +66,26 @@ impl ConversationService {
         control: Arc<dyn ControlStore>,
         jobs: JobService,
         cluster: Cluster,
-        own: &OwnNode,
+        own: &LocalNode,
     ) -> Arc<Self> {
         let shared = Arc::clone(&control);
-        own.node.offer_turn_writes(writes::source(
+        own.node.offer_turn_writes(writes::loader(
             Arc::new(move || Ok(Arc::clone(&shared))),
             Arc::clone(&own.clock),
         ));
-        let (wakes, woken) = mpsc::channel(1024);
+        let (wake_sender, woken) = mpsc::channel(1024);
         let service = Arc::new(Self {
             texts: live_text::LiveTexts::default(),
-            logs: Logs::new(control, Arc::clone(&own.clock)),
+            logs: ConversationLogs::new(control, Arc::clone(&own.clock)),
             holds: own
-                .shares
+                .gate_components
                 .as_ref()
                 .map_or_else(Arc::default, |shares| Arc::clone(&shares.holds)),
             jobs,
             cluster,
             node: own.node.clone(),
-            wakes,
-            woken: Mutex::new(woken),
+            wake_sender,
+            wake_receiver: Mutex::new(woken),
         });
         own.node.offer_conversations(Arc::<Self>::downgrade(&service));
         service.serve_texts();
@@ -96,7 +96,7 @@ impl ConversationService {
         let sweeping = async {
             loop {
                 if self.cluster.is_leader()
-                    && let Err(error) = self.sweep().await
+                    && let Err(error) = self.enqueue_due_wakes().await
                 {
                     debug!(%error, "cannot list the conversations that are due");
                 }
@@ -110,22 +110,22 @@ impl ConversationService {
 
     /// Runs one driver for each conversation that has pending wakes.
     async fn supervise(self: &Arc<Self>) {
-        let mut woken = self.woken.lock().await;
-        let mut active: HashMap<Address, BTreeSet<String>> = HashMap::new();
+        let mut woken = self.wake_receiver.lock().await;
+        let mut active: HashMap<ConversationAddress, BTreeSet<String>> = HashMap::new();
         let mut drivers = JoinSet::new();
         loop {
             tokio::select! {
                 Some((address, wake)) = woken.recv() => {
                     let wakes = active.entry(address.clone()).or_default();
                     if wakes.insert(wake) && wakes.len() == 1 {
-                        drivers.spawn(Arc::clone(self).serve(address, wakes.clone()));
+                        drivers.spawn(Arc::clone(self).run_driver(address, wakes.clone()));
                     }
                 }
                 Some(Ok((address, served))) = drivers.join_next() => {
                     let later = &active.remove(&address).unwrap_or_default() - &served;
                     if !later.is_empty() {
                         active.insert(address.clone(), later.clone());
-                        drivers.spawn(Arc::clone(self).serve(address, later));
+                        drivers.spawn(Arc::clone(self).run_driver(address, later));
                     }
                 }
             }
@@ -133,11 +133,11 @@ impl ConversationService {
     }
 
     /// Runs the driver of one conversation. After a failure the wakes remain stored, so the leader retries.
-    async fn serve(
+    async fn run_driver(
         self: Arc<Self>,
-        address: Address,
+        address: ConversationAddress,
         wakes: BTreeSet<String>,
-    ) -> (Address, BTreeSet<String>) {
+    ) -> (ConversationAddress, BTreeSet<String>) {
         let served = AssertUnwindSafe(Box::pin(self.drive(&address, &wakes)))
             .catch_unwind()
             .await;
@@ -151,7 +151,7 @@ impl ConversationService {
         (address, wakes)
     }
 
-    async fn sweep(&self) -> Result<(), StoreError> {
+    async fn enqueue_due_wakes(&self) -> Result<(), StoreError> {
         let later = format!("{:020}", self.logs.clock.now().0);
         let mut after = String::new();
         loop {
@@ -163,7 +163,7 @@ impl ConversationService {
                     return Ok(());
                 }
                 match serde_json::from_slice(&row.value) {
-                    Ok(address) => drop(self.wakes.send((address, row.name)).await),
+                    Ok(address) => drop(self.wake_sender.send((address, row.name)).await),
                     Err(error) => warn!(row = row.name, %error, "the timer of a conversation is damaged"),
                 }
             }
@@ -172,26 +172,31 @@ impl ConversationService {
 
     /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not seen that entry
     /// cannot remove it.
-    async fn schedule(&self, address: &Address, due: Timestamp, seq: u64) -> Result<String, StoreError> {
+    async fn schedule(
+        &self,
+        address: &ConversationAddress,
+        due: Timestamp,
+        seq: u64,
+    ) -> Result<String, StoreError> {
         let name = format!("{:020}/{}/{seq}", due.0, address.id);
         rows::save(&*self.logs.control, WAKES, &name, 0, address).await?;
         Ok(name)
     }
 
     /// Schedules a wake within a minute, in case this node fails between appending an entry and storing its wake.
-    async fn revisit(&self, address: &Address) -> Result<(), StoreError> {
+    async fn schedule_fallback_wake(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
         self.schedule(address, Timestamp(due), 0).await.map(drop)
     }
 
     /// Ensures that the entries up to `seq` are processed.
-    async fn wake(&self, address: &Address, seq: u64) -> Result<(), StoreError> {
+    async fn wake(&self, address: &ConversationAddress, seq: u64) -> Result<(), StoreError> {
         let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };
         let name = self
             .schedule(address, Timestamp(self.logs.clock.now().0 + grace), seq)
             .await?;
         // If the queue is full, the leader's sweep finds the row.
-        let _ = self.wakes.try_send((address.clone(), name));
+        let _ = self.wake_sender.try_send((address.clone(), name));
         Ok(())
     }
 }

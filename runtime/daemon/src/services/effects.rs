@@ -10,7 +10,10 @@ use anthill_contracts::ports::store::{Store, StoreError};
 const CALLS_MAX: usize = 1000;
 
 /// Returns the tool and arguments of each write, sorted. Writes that were not made or are in doubt are marked.
-pub(super) async fn of(store: &dyn Store, job_id: JobId) -> Result<Vec<(String, String)>, StoreError> {
+pub(super) async fn describe_writes(
+    store: &dyn Store,
+    job_id: JobId,
+) -> Result<Vec<(String, String)>, StoreError> {
     let calls = store
         .calls(CallFilter {
             job_id: Some(job_id),

@@ -14,7 +14,7 @@ use anthill_postgres::files::PgFiles;
 use anthill_store::{DirectoryFiles, UploadFolder};
 use tracing::warn;
 
-use crate::own_output;
+use crate::generated_files;
 
 pub(crate) mod inputs;
 
@@ -29,7 +29,7 @@ const TRIM_AGE_MS: u64 = 60 * 60 * 1000;
 
 /// A handle to the file store and its local directory.
 #[derive(Clone)]
-pub struct Files {
+pub struct DaemonFiles {
     /// The store handle used for requests.
     pub(crate) store: Arc<dyn FileStore>,
     /// The local directory, which also receives incoming archives.
@@ -39,7 +39,7 @@ pub struct Files {
     data_dir: PathBuf,
 }
 
-impl Files {
+impl DaemonFiles {
     /// Opens the files of a data directory that this process has locked, or of a cluster if `database` is given.
     /// Performs blocking I/O.
     pub fn open(data_dir: &Path, database: Option<&Database>) -> Result<Self, StoreError> {
@@ -55,7 +55,7 @@ impl Files {
             store,
             local,
             shared,
-            data_dir: own_output::real(data_dir),
+            data_dir: generated_files::resolve_links(data_dir),
         })
     }
 
@@ -65,8 +65,8 @@ impl Files {
     }
 
     /// Whether a canonical path is inside a directory that contains the uploads of all tenants.
-    pub(crate) fn holds(&self, path: &Path) -> bool {
-        self.local.holds(path) || (self.is_shared() && path.starts_with(&self.data_dir))
+    pub(crate) fn is_upload_storage(&self, path: &Path) -> bool {
+        self.local.contains(path) || (self.is_shared() && path.starts_with(&self.data_dir))
     }
 
     /// Deletes the remains of interrupted writes, and cached copies of removed items.
@@ -123,7 +123,7 @@ impl Files {
     }
 
     /// Trims the cache periodically. Every node must do this itself, because only one node runs garbage collection.
-    pub(crate) async fn keep_trimming(self, clock: Arc<dyn Clock>) {
+    pub(crate) async fn trim_loop(self, clock: Arc<dyn Clock>) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
             if let Err(error) = self.trim(clock.now()).await {

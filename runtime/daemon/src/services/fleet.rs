@@ -23,13 +23,13 @@ use anthill_contracts::ports::fleet::{
     DrainedNode, FleetControl, FleetNode, FleetQuestions, JoinToken, JoinTokenRequest, LinkState, PeerAnswer,
     PeerCard, PeerEvents, PeerQuestion, ProviderNews, RevokedNode, RotatedAuthority,
 };
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::transport::Transport;
-use anthill_fleet::{Credentials, Links, LinksArguments, kept_listen, lacks_certificate};
-use anthill_knowledge::{ExchangeArguments, KnowledgeHandle};
+use anthill_fleet::{Credentials, Links, LinksArguments, lacks_certificate, load_listen_address};
+use anthill_knowledge::{KnowledgeHandle, ReplicationArguments};
 use anthill_models::Registry;
 use futures::future::BoxFuture;
-use members::{Members, check_all_tenants};
+use members::{FleetMembers, check_all_tenants};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -38,37 +38,37 @@ use tokio::time::{self, Interval, MissedTickBehavior};
 use super::cluster::Cluster;
 use crate::config::FleetConfig;
 use crate::notices;
-use crate::services::health::{Concern, Vitals};
-use crate::telemetry::peers::{self, Peer};
+use crate::services::health::{ReadinessCondition, Vitals};
+use crate::telemetry::peers::{self, PeerMetrics};
 
 pub use super::cluster::no_cluster;
 
+mod cluster_fleet;
 mod enrollment;
 pub mod members;
-mod shared;
 
+pub(crate) use cluster_fleet::ClusterFleet;
 pub(crate) use enrollment::enroll;
 pub use enrollment::import;
-pub(crate) use shared::ClusterFleet;
 
 /// The interval between polls of the fleet folder.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const FOLDER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between checks for provider status updates to broadcast.
-const NEWS_EVERY: Duration = Duration::from_millis(100);
+const PROVIDER_STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between updates of the peer metrics.
-const MEASURE_EVERY: Duration = Duration::from_secs(1);
+const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time that other nodes have to respond to a query.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The dependencies of the fleet service.
 pub(crate) struct FleetParts {
     /// The path of the fleet folder, which exists only if the node belongs to a fleet.
     pub(crate) folder: PathBuf,
     /// The cluster's fleet, if the node is in a cluster.
-    pub(crate) shared: Option<ClusterFleet>,
+    pub(crate) cluster_fleet: Option<ClusterFleet>,
     pub(crate) config: FleetConfig,
     pub(crate) knowledge: KnowledgeHandle,
     /// The model registry, whose provider status is shared with the fleet.
@@ -76,7 +76,7 @@ pub(crate) struct FleetParts {
     /// The tenants that have API keys.
     pub(crate) tenants: watch::Receiver<BTreeSet<TenantId>>,
     /// The audit log, which records who admitted or revoked nodes.
-    pub(crate) trail: Arc<dyn ControlStore>,
+    pub(crate) audit_log: Arc<dyn ControlStore>,
     /// The daemon's readiness.
     pub(crate) vitals: Vitals,
     pub(crate) clock: Arc<dyn Clock>,
@@ -85,44 +85,44 @@ pub(crate) struct FleetParts {
 /// An incarnation's connection to its fleet, if the node belongs to one. Clones share the links, which close when the
 /// last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct FleetService(Arc<Shared>);
+pub(crate) struct FleetService(Arc<FleetServiceInner>);
 
-struct Shared {
+struct FleetServiceInner {
     parts: FleetParts,
-    state: Mutex<State>,
+    state: Mutex<FleetLinkState>,
 }
 
 #[derive(Default)]
-struct State {
-    linked: Option<Linked>,
+struct FleetLinkState {
+    linked: Option<ActiveLinks>,
     /// The credentials loaded from the fleet folder, which the knowledge actor signs with.
-    known: Option<Credentials>,
+    credentials: Option<Credentials>,
     /// The last reported reason why there are no links. `None` if there are links, or no fleet.
     problem: Option<UserError>,
     is_ended: bool,
 }
 
 /// The running links and their background tasks.
-struct Linked {
+struct ActiveLinks {
     links: Links,
-    endpoint: Endpoint,
+    endpoint: FleetEndpoint,
     /// The address at which other nodes reach this one.
     address: String,
-    _telling: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 /// The fleet identity and listen address of the links. A change to either requires new links.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Endpoint {
+struct FleetEndpoint {
     /// The certificate of the fleet's authority.
-    fleet: Vec<u8>,
+    ca_certificate: Vec<u8>,
     listen: String,
 }
 
 /// The contents of the fleet folder.
-struct Found {
+struct FleetFolderContents {
     credentials: Credentials,
-    endpoint: Endpoint,
+    endpoint: FleetEndpoint,
     /// Whether a command has changed the folder since the last poll.
     is_changed: bool,
 }
@@ -130,13 +130,13 @@ struct Found {
 impl FleetService {
     /// Creates the service without starting any links.
     pub(crate) fn new(parts: FleetParts) -> Self {
-        let fleet = Arc::new(Shared {
+        let fleet = Arc::new(FleetServiceInner {
             parts,
             state: Mutex::default(),
         });
-        if let Some(shared) = &fleet.parts.shared {
+        if let Some(shared) = &fleet.parts.cluster_fleet {
             let fleet = Arc::downgrade(&fleet);
-            shared.cluster.relay_over(Box::new(move |to, message| {
+            shared.cluster.set_relay_link(Box::new(move |to, message| {
                 fleet
                     .upgrade()
                     .and_then(|fleet| fleet.links())
@@ -147,45 +147,45 @@ impl FleetService {
     }
 
     /// Returns the fleet API for `caller`.
-    pub(crate) fn of(&self, caller: &Caller) -> Arc<dyn FleetControl> {
-        Arc::new(CallersFleet {
+    pub(crate) fn for_caller(&self, caller: &Caller) -> Arc<dyn FleetControl> {
+        Arc::new(CallerFleet {
             fleet: self.clone(),
             caller: caller.clone(),
         })
     }
 
     /// Maintains the links whenever the node belongs to a fleet, until the service is shut down.
-    pub(crate) async fn follow(self) {
+    pub(crate) async fn run(self) {
         let parts = &self.0.parts;
-        match &parts.shared {
+        match &parts.cluster_fleet {
             Some(shared) => tokio::select! {
-                () = self.follow_folder() => {}
+                () = self.watch_folder() => {}
                 () = shared.run(&parts.knowledge) => {}
             },
-            None => self.follow_folder().await,
+            None => self.watch_folder().await,
         }
     }
 
-    async fn follow_folder(&self) {
-        let mut rounds = every(LOOK_EVERY);
+    async fn watch_folder(&self) {
+        let mut rounds = delayed_interval(FOLDER_POLL_INTERVAL);
         // Start with new links: before a restart, this task may have read a revocation without applying it to the old
         // ones.
-        self.unlink().await;
-        let mut known = self.0.state().known.clone();
+        self.stop_links().await;
+        let mut known = self.0.state().credentials.clone();
         while !self.0.state().is_ended {
             rounds.tick().await;
-            let problem = self.look(&mut known).await.err();
-            self.0.state().known.clone_from(&known);
+            let problem = self.sync_with_folder(&mut known).await.err();
+            self.0.state().credentials.clone_from(&known);
             let told = mem::replace(&mut self.0.state().problem, problem.clone());
             if let Some(problem) = problem.filter(|problem| told.as_ref() != Some(problem)) {
                 tracing::warn!(%problem, "the node is not connected to its fleet");
             }
             let hindrance = self
-                .exclusion()
+                .exclusion_reason()
                 .map(|why| format!("the node cannot take part in its fleet: {why}"));
-            self.0.parts.vitals.report(Concern::Fleet, hindrance);
-            if let Some(shared) = &self.0.parts.shared {
-                let live = shared.live();
+            self.0.parts.vitals.report(ReadinessCondition::Fleet, hindrance);
+            if let Some(shared) = &self.0.parts.cluster_fleet {
+                let live = shared.live_nodes();
                 let address = self.0.state().linked.as_ref().map(|linked| {
                     linked.links.set_live(&live);
                     linked.address.clone()
@@ -197,8 +197,14 @@ impl FleetService {
 
     /// Returns the reason why this node is excluded from its fleet, without paths or addresses. Peers being down is not
     /// such a reason.
-    fn exclusion(&self) -> Option<String> {
-        if let Some(why) = self.0.parts.shared.as_ref().and_then(ClusterFleet::exclusion) {
+    fn exclusion_reason(&self) -> Option<String> {
+        if let Some(why) = self
+            .0
+            .parts
+            .cluster_fleet
+            .as_ref()
+            .and_then(ClusterFleet::exclusion_reason)
+        {
             return Some(why.to_owned());
         }
         if let Some(links) = self.0.links() {
@@ -209,32 +215,32 @@ impl FleetService {
             return Some("it cannot listen at its fleet address; the log has the details".to_owned());
         }
         let folder = self.0.parts.folder.display().to_string();
-        let message = problem.message.replace(&folder, anthill_fleet::FOLDER);
+        let message = problem.message.replace(&folder, anthill_fleet::FLEET_DIR);
         Some(format!("{}: {message}", problem.code.id))
     }
 
     /// Closes the links permanently.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn shutdown(&self) {
         self.0.state().is_ended = true;
-        self.unlink().await;
+        self.stop_links().await;
     }
 
     /// Reads the fleet folder and updates the links to match. `known` holds the previously loaded credentials.
-    async fn look(&self, known: &mut Option<Credentials>) -> Result<(), UserError> {
+    async fn sync_with_folder(&self, known: &mut Option<Credentials>) -> Result<(), UserError> {
         let shared = Arc::clone(&self.0);
         let before = known.clone();
-        let reading = spawn_blocking(move || shared.parts.read(before)).await;
+        let reading = spawn_blocking(move || shared.parts.read_folder(before)).await;
         let found = match reading.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error))) {
             // The operator has removed the folder in order to leave the fleet.
             Err(problem) if problem.code == &codes::FLEET_NONE => {
-                self.unlink().await;
+                self.stop_links().await;
                 return Ok(());
             }
             found => found?,
         };
         let Some(found) = found else { return Ok(()) };
         if known.is_none() {
-            self.begin_exchange(&found.credentials).await;
+            self.start_replication(&found.credentials).await;
             *known = Some(found.credentials.clone());
         }
         let links = {
@@ -244,11 +250,11 @@ impl FleetService {
             linked.map(|linked| linked.links.clone())
         };
         match links {
-            Some(links) if found.is_changed => links.revised(),
+            Some(links) if found.is_changed => links.apply_credentials(),
             Some(_) => {}
             None => {
-                self.unlink().await;
-                self.link(found).await?;
+                self.stop_links().await;
+                self.start_links(found).await?;
             }
         }
         Ok(())
@@ -256,12 +262,12 @@ impl FleetService {
 
     /// Starts the knowledge actor's replication over the current and future links. Returns once the actor has published
     /// its node number.
-    async fn begin_exchange(&self, credentials: &Credentials) {
+    async fn start_replication(&self, credentials: &Credentials) {
         let knowledge = &self.0.parts.knowledge;
         // The data directory's owner uses the default tenant, so replicate it even before the first job.
-        knowledge.work_for(&[TenantId::default()]);
-        knowledge.begin_exchange(ExchangeArguments {
-            transport: Arc::new(Carrier(Arc::downgrade(&self.0))),
+        knowledge.add_tenants(&[TenantId::default()]);
+        knowledge.start_replication(ReplicationArguments {
+            transport: Arc::new(FleetTransport(Arc::downgrade(&self.0))),
             signatures: Arc::new(credentials.clone()),
         });
         let mut cards = knowledge.card();
@@ -270,8 +276,8 @@ impl FleetService {
     }
 
     /// Binds the fleet listener and starts the links.
-    async fn link(&self, found: Found) -> Result<(), UserError> {
-        let Found {
+    async fn start_links(&self, found: FleetFolderContents) -> Result<(), UserError> {
+        let FleetFolderContents {
             credentials,
             endpoint,
             ..
@@ -289,14 +295,14 @@ impl FleetService {
             return Err(UserError::new(&codes::FLEET_INVALID, message));
         }
         let key = parts
-            .shared
+            .cluster_fleet
             .as_ref()
             .map_or("fleet.listen", |_| "--node-address` or `fleet.listen");
-        let refused = |error: io::Error| taken(&endpoint.listen, &error, key);
+        let refused = |error: io::Error| bind_error(&endpoint.listen, &error, key);
         let listener = parts.bind(&endpoint.listen).await.map_err(refused)?;
         let bound = listener.local_addr().map_err(refused)?;
         let address = parts.config.address.clone();
-        let address = address.unwrap_or_else(|| reached_at(&endpoint.listen, bound));
+        let address = address.unwrap_or_else(|| advertised_address(&endpoint.listen, bound));
         let reached = format!("the other nodes of the fleet reach this one at {address}");
         let arguments = LinksArguments {
             address: address.clone(),
@@ -306,11 +312,11 @@ impl FleetService {
             card,
             version: crate::version::with_commit(),
             events: Arc::new(EventRouter {
-                cluster: parts.shared.as_ref().map(|shared| shared.cluster.clone()),
+                cluster: parts.cluster_fleet.as_ref().map(|shared| shared.cluster.clone()),
                 knowledge: parts.knowledge.clone(),
                 models: Arc::clone(&parts.models),
             }),
-            desk: Arc::new(parts.knowledge.clone()),
+            handler: Arc::new(parts.knowledge.clone()),
             clock: Arc::clone(&parts.clock),
         };
         let mut state = self.0.state();
@@ -319,15 +325,15 @@ impl FleetService {
         }
         parts.models.enter_fleet(arguments.card.node);
         let links = Links::start(arguments);
-        if let Some(shared) = &parts.shared {
-            links.set_live(&shared.live());
+        if let Some(shared) = &parts.cluster_fleet {
+            links.set_live(&shared.live_nodes());
         }
-        let telling = parts.tell(&links, cards);
-        state.linked = Some(Linked {
+        let telling = parts.spawn_link_tasks(&links, cards);
+        state.linked = Some(ActiveLinks {
             links,
             endpoint,
             address,
-            _telling: telling,
+            _tasks: telling,
         });
         drop(state);
         notices::notice(&reached);
@@ -335,41 +341,41 @@ impl FleetService {
     }
 
     /// Stops the links, if any, and reports all peers as gone to the knowledge actor.
-    async fn unlink(&self) {
+    async fn stop_links(&self) {
         let linked = self.0.state().linked.take();
-        let Some(Linked { links, .. }) = linked else {
+        let Some(ActiveLinks { links, .. }) = linked else {
             return;
         };
         let nodes = links.nodes();
         links.stop().await;
-        for node in nodes.iter().filter_map(number) {
+        for node in nodes.iter().filter_map(node_number) {
             self.0.parts.knowledge.gone(node);
         }
     }
 
     async fn nodes(&self) -> Result<Vec<FleetNode>, UserError> {
         let mut nodes = self.linked_nodes().await?;
-        if let Some(shared) = &self.0.parts.shared {
-            shared.describe(&mut nodes);
+        if let Some(shared) = &self.0.parts.cluster_fleet {
+            shared.merge_cluster_nodes(&mut nodes);
         }
         Ok(nodes)
     }
 
     async fn linked_nodes(&self) -> Result<Vec<FleetNode>, UserError> {
         let Some(links) = self.0.links() else {
-            return self.recorded().await;
+            return self.stored_nodes().await;
         };
         let lags = self.0.parts.knowledge.lags();
         let mut nodes = links.nodes();
         for node in &mut nodes {
             // The lag of a disconnected node is unknown.
-            node.lag = number(node).and_then(|number| lags.get(&number)).copied();
+            node.lag = node_number(node).and_then(|number| lags.get(&number)).copied();
         }
         Ok(nodes)
     }
 
     /// Lists the fleet's nodes from the folder, for when the links are still starting or cannot start.
-    async fn recorded(&self) -> Result<Vec<FleetNode>, UserError> {
+    async fn stored_nodes(&self) -> Result<Vec<FleetNode>, UserError> {
         let problem = self.0.state().problem.clone();
         let why = problem.map_or_else(
             || "its links are starting".to_owned(),
@@ -380,7 +386,7 @@ impl FleetService {
             let FleetParts { folder, clock, .. } = &shared.parts;
             let credentials = Credentials::open(folder, Arc::clone(clock))?;
             credentials
-                .map(|known| recorded(&known, &why))
+                .map(|known| nodes_without_links(&known, &why))
                 .ok_or_else(no_fleet)
         });
         reading
@@ -393,7 +399,7 @@ impl FleetParts {
     /// Binds the fleet listener. A cluster node without a configured address falls back to any free port if the default
     /// one is in use.
     async fn bind(&self, listen: &str) -> io::Result<TcpListener> {
-        let is_free_to_move = self.shared.is_some()
+        let is_free_to_move = self.cluster_fleet.is_some()
             && (&self.config.listen, &self.config.address, listen) == (&None, &None, FleetConfig::LISTEN);
         match TcpListener::bind(listen).await {
             Err(_) if is_free_to_move => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await,
@@ -402,8 +408,8 @@ impl FleetParts {
     }
 
     /// Reads the fleet folder. Returns `None` if the node belongs to no fleet. Performs blocking I/O.
-    fn read(&self, known: Option<Credentials>) -> Result<Option<Found>, UserError> {
-        let listen = listens_at(&self.config, &self.folder)?;
+    fn read_folder(&self, known: Option<Credentials>) -> Result<Option<FleetFolderContents>, UserError> {
+        let listen = listen_address(&self.config, &self.folder)?;
         // A change is reported only once and may be a revocation, so nothing fallible may follow this.
         let (credentials, is_changed) = match known {
             Some(credentials) => {
@@ -416,11 +422,11 @@ impl FleetParts {
                 None => return Ok(None),
             },
         };
-        let endpoint = Endpoint {
-            fleet: credentials.fleet(),
+        let endpoint = FleetEndpoint {
+            ca_certificate: credentials.authority_certificate(),
             listen,
         };
-        Ok(Some(Found {
+        Ok(Some(FleetFolderContents {
             credentials,
             endpoint,
             is_changed,
@@ -429,18 +435,18 @@ impl FleetParts {
 
     /// Spawns the tasks that publish this node's card and provider status, subscribe to tenants, and record peer
     /// metrics.
-    fn tell(&self, links: &Links, cards: watch::Receiver<PeerCard>) -> JoinSet<()> {
+    fn spawn_link_tasks(&self, links: &Links, cards: watch::Receiver<PeerCard>) -> JoinSet<()> {
         let mut telling = JoinSet::new();
-        telling.spawn(tell_card(links.clone(), cards));
-        telling.spawn(tell_providers(links.clone(), Arc::clone(&self.models)));
-        telling.spawn(work_for_all(self.knowledge.clone(), self.tenants.clone()));
-        telling.spawn(measure_peers(links.clone(), self.knowledge.clone()));
+        telling.spawn(publish_card(links.clone(), cards));
+        telling.spawn(broadcast_provider_status(links.clone(), Arc::clone(&self.models)));
+        telling.spawn(subscribe_to_tenants(self.knowledge.clone(), self.tenants.clone()));
+        telling.spawn(record_peer_metrics(links.clone(), self.knowledge.clone()));
         telling
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl FleetServiceInner {
+    fn state(&self) -> MutexGuard<'_, FleetLinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -450,7 +456,7 @@ impl Shared {
 }
 
 /// Publishes the node's card, which lists the tenants that it serves, whenever it changes.
-async fn tell_card(links: Links, mut cards: watch::Receiver<PeerCard>) {
+async fn publish_card(links: Links, mut cards: watch::Receiver<PeerCard>) {
     while cards.changed().await.is_ok() {
         let card = cards.borrow_and_update().clone();
         links.set_card(card);
@@ -458,21 +464,21 @@ async fn tell_card(links: Links, mut cards: watch::Receiver<PeerCard>) {
 }
 
 /// Broadcasts this node's provider status updates as they occur.
-async fn tell_providers(links: Links, models: Arc<Registry>) {
-    let mut rounds = every(NEWS_EVERY);
+async fn broadcast_provider_status(links: Links, models: Arc<Registry>) {
+    let mut rounds = delayed_interval(PROVIDER_STATUS_INTERVAL);
     loop {
         rounds.tick().await;
-        if let Some(news) = models.news() {
-            links.tell_providers(news);
+        if let Some(news) = models.poll_peer_update() {
+            links.broadcast_provider_status(news);
         }
     }
 }
 
 /// Starts replicating a tenant's knowledge as soon as it has an API key, instead of at its first job.
-async fn work_for_all(knowledge: KnowledgeHandle, mut tenants: watch::Receiver<BTreeSet<TenantId>>) {
+async fn subscribe_to_tenants(knowledge: KnowledgeHandle, mut tenants: watch::Receiver<BTreeSet<TenantId>>) {
     loop {
         let known: Vec<TenantId> = tenants.borrow_and_update().iter().cloned().collect();
-        knowledge.work_for(&known);
+        knowledge.add_tenants(&known);
         if tenants.changed().await.is_err() {
             return;
         }
@@ -480,17 +486,17 @@ async fn work_for_all(knowledge: KnowledgeHandle, mut tenants: watch::Receiver<B
 }
 
 /// Periodically records each peer's round-trip time and the number of its facts that this node lacks.
-async fn measure_peers(links: Links, knowledge: KnowledgeHandle) {
-    let mut rounds = every(MEASURE_EVERY);
-    let _shown = ShownPeers;
+async fn record_peer_metrics(links: Links, knowledge: KnowledgeHandle) {
+    let mut rounds = delayed_interval(METRICS_INTERVAL);
+    let _shown = PeerMetricsGuard;
     loop {
         rounds.tick().await;
         let lags = knowledge.lags();
         let mut others = links.nodes();
         others.retain(|node| matches!(node.state, LinkState::Up | LinkState::Down));
-        let measured = others.iter().map(|node| Peer {
+        let measured = others.iter().map(|node| PeerMetrics {
             name: node.name.clone(),
-            missing_facts: number(node)
+            missing_facts: node_number(node)
                 .and_then(|number| lags.get(&number).copied())
                 .unwrap_or_default(),
             round_trip: Duration::from_micros(node.round_trip_us.unwrap_or_default()),
@@ -500,16 +506,16 @@ async fn measure_peers(links: Links, knowledge: KnowledgeHandle) {
 }
 
 /// A guard that removes all peers from the metrics when the links close.
-struct ShownPeers;
+struct PeerMetricsGuard;
 
-impl Drop for ShownPeers {
+impl Drop for PeerMetricsGuard {
     fn drop(&mut self) {
         peers::set(Vec::new());
     }
 }
 
 /// Returns an interval that does not catch up on missed ticks.
-fn every(period: Duration) -> Interval {
+fn delayed_interval(period: Duration) -> Interval {
     let mut rounds = time::interval(period);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     rounds
@@ -517,16 +523,16 @@ fn every(period: Duration) -> Interval {
 
 /// Returns the fleet listen address: the configured one, or else the one that a command stored in the folder, or else
 /// the default.
-pub fn listens_at(config: &FleetConfig, folder: &Path) -> Result<String, UserError> {
+pub fn listen_address(config: &FleetConfig, folder: &Path) -> Result<String, UserError> {
     let listen = match &config.listen {
         Some(listen) => Some(listen.clone()),
-        None => kept_listen(folder)?,
+        None => load_listen_address(folder)?,
     };
     Ok(listen.unwrap_or_else(|| FleetConfig::LISTEN.to_owned()))
 }
 
 /// Returns the error for a listen address that cannot be bound. `key` names the setting that changes it.
-pub fn taken(listen: &str, error: &io::Error, key: &str) -> UserError {
+pub fn bind_error(listen: &str, error: &io::Error, key: &str) -> UserError {
     let message = format!(
         "cannot listen for fleet links on {listen}: {error}: expected a free local address in `{key}`, \
          such as 127.0.0.1:7703"
@@ -535,16 +541,16 @@ pub fn taken(listen: &str, error: &io::Error, key: &str) -> UserError {
 }
 
 /// Returns the address to advertise: the host of `listen` with the bound port, since port 0 means any free port.
-fn reached_at(listen: &str, bound: SocketAddr) -> String {
+fn advertised_address(listen: &str, bound: SocketAddr) -> String {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
     format!("{host}:{}", bound.port())
 }
 
 /// Sends facts over the current links. The reference is weak to avoid a cycle: the links hold the knowledge actor's
 /// handle, and the actor holds this transport.
-struct Carrier(Weak<Shared>);
+struct FleetTransport(Weak<FleetServiceInner>);
 
-impl Transport for Carrier {
+impl Transport for FleetTransport {
     fn send(&self, to: u64, message: Vec<u8>) {
         // A message that is dropped for lack of links is requested again later.
         if let Some(links) = self.0.upgrade().and_then(|shared| shared.links()) {
@@ -580,7 +586,7 @@ impl PeerEvents for EventRouter {
     }
 
     fn provider_news(&self, from: u64, news: Vec<ProviderNews>) {
-        self.models.hear(from, news);
+        self.models.apply_peer_update(from, news);
     }
 }
 
@@ -591,7 +597,7 @@ impl FleetQuestions for FleetService {
                 let is_member = self.0.parts.folder.exists();
                 return is_member.then(|| Err("this node has no links to its fleet".to_owned()));
             };
-            match links.ask(node, question, ANSWERS_WITHIN).await {
+            match links.request(node, question, QUERY_TIMEOUT).await {
                 Ok(answer) => Some(Ok(answer)),
                 Err(error) => {
                     let is_other =
@@ -600,7 +606,7 @@ impl FleetQuestions for FleetService {
                     let issuer = nodes
                         .iter()
                         .filter(is_other)
-                        .find(|one| number(one) == Some(node))?;
+                        .find(|one| node_number(one) == Some(node))?;
                     Some(Err(format!("node `{}`: {error}", issuer.name)))
                 }
             }
@@ -612,8 +618,8 @@ impl FleetQuestions for FleetService {
             let Some(links) = self.0.links() else {
                 return Vec::new();
             };
-            let mut names = names(&links.nodes());
-            let answers = links.ask_all(question, ANSWERS_WITHIN).await.into_iter();
+            let mut names = node_names(&links.nodes());
+            let answers = links.request_all(question, QUERY_TIMEOUT).await.into_iter();
             let told = answers.map(|(node, answer)| {
                 let name = names.remove(&node).unwrap_or_else(|| format!("{node:016x}"));
                 (name, answer.map_err(|error| error.to_string()))
@@ -624,30 +630,30 @@ impl FleetQuestions for FleetService {
 }
 
 /// The fleet API of one caller.
-struct CallersFleet {
+struct CallerFleet {
     fleet: FleetService,
     caller: Caller,
 }
 
-impl CallersFleet {
+impl CallerFleet {
     /// Returns the cluster's fleet, if there is one. Fails if the caller may not modify the fleet.
-    fn shared(&self) -> Result<Option<&ClusterFleet>, UserError> {
+    fn cluster_fleet(&self) -> Result<Option<&ClusterFleet>, UserError> {
         check_all_tenants(&self.caller)?;
-        Ok(self.fleet.0.parts.shared.as_ref())
+        Ok(self.fleet.0.parts.cluster_fleet.as_ref())
     }
 
-    async fn members(&self) -> Result<Members<'_>, UserError> {
+    async fn members(&self) -> Result<FleetMembers<'_>, UserError> {
         let FleetParts { folder, clock, .. } = &self.fleet.0.parts;
-        Members::open(folder.clone(), &self.caller, Arc::clone(clock)).await
+        FleetMembers::open(folder.clone(), &self.caller, Arc::clone(clock)).await
     }
 }
 
-impl FleetControl for CallersFleet {
+impl FleetControl for CallerFleet {
     fn nodes(&self) -> BoxFuture<'_, Result<Vec<FleetNode>, UserError>> {
         Box::pin(async move {
             let mut nodes = self.fleet.nodes().await?;
-            if self.caller.tenant.is_some() || self.caller.role < Role::Operator {
-                nodes.iter_mut().for_each(leave_out_ways);
+            if self.caller.tenant.is_some() || self.caller.role < CallerRole::Operator {
+                nodes.iter_mut().for_each(redact_details);
             }
             if let Some(own) = &self.caller.tenant {
                 let named = nodes.iter_mut().filter_map(|node| node.tenants.as_mut());
@@ -658,43 +664,48 @@ impl FleetControl for CallersFleet {
     }
 
     fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>> {
-        let trail = &*self.fleet.0.parts.trail;
+        let trail = &*self.fleet.0.parts.audit_log;
         Box::pin(async move {
-            if self.shared()?.is_some() {
-                return Err(joins_by_itself());
+            if self.cluster_fleet()?.is_some() {
+                return Err(unneeded_in_cluster());
             }
             self.members().await?.create_token(request, trail).await
         })
     }
 
     fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>> {
-        let trail = &*self.fleet.0.parts.trail;
+        let trail = &*self.fleet.0.parts.audit_log;
         Box::pin(async move {
-            let Some(shared) = self.shared()? else {
+            let Some(shared) = self.cluster_fleet()? else {
                 return self.members().await?.revoke(&node, trail).await;
             };
             let listed = self.fleet.nodes().await?;
-            let all = self.fleet.recorded().await?;
+            let all = self.fleet.stored_nodes().await?;
             shared.revoke(&self.caller, &node, [&listed, &all]).await
         })
     }
 
     fn drain(&self, node: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>> {
         Box::pin(async move {
-            let shared = self.shared()?.ok_or_else(no_cluster)?;
+            let shared = self.cluster_fleet()?.ok_or_else(no_cluster)?;
             let listed = self.fleet.nodes().await?;
             shared.drain(&self.caller, node.as_deref(), &listed).await
         })
     }
 
     fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>> {
-        Box::pin(async move { self.shared()?.ok_or_else(no_cluster)?.rotate(&self.caller).await })
+        Box::pin(async move {
+            self.cluster_fleet()?
+                .ok_or_else(no_cluster)?
+                .rotate(&self.caller)
+                .await
+        })
     }
 }
 
 /// Redacts a node for an unprivileged caller, leaving its name and state. Addresses and problems are only for
 /// operators, and no tenant may see how much is written on a node.
-fn leave_out_ways(node: &mut FleetNode) {
+fn redact_details(node: &mut FleetNode) {
     node.address.clear();
     node.round_trip_us = None;
     node.lag = None;
@@ -703,20 +714,20 @@ fn leave_out_ways(node: &mut FleetNode) {
 }
 
 /// Parses the node number that identifies a node in facts.
-pub(crate) fn number(node: &FleetNode) -> Option<u64> {
+pub(crate) fn node_number(node: &FleetNode) -> Option<u64> {
     u64::from_str_radix(&node.node, 16).ok()
 }
 
 /// Maps node numbers to names.
-pub fn names(nodes: &[FleetNode]) -> BTreeMap<u64, String> {
+pub fn node_names(nodes: &[FleetNode]) -> BTreeMap<u64, String> {
     let named = nodes
         .iter()
-        .filter_map(|node| Some((number(node)?, node.name.clone())));
+        .filter_map(|node| Some((node_number(node)?, node.name.clone())));
     named.collect()
 }
 
 /// Lists the fleet's nodes from the credentials alone, with `why` as the reason that this node has no links.
-pub fn recorded(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
+pub fn nodes_without_links(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
     let mut nodes = credentials.nodes();
     for node in nodes.iter_mut().filter(|node| node.state == LinkState::Here) {
         node.problem = Some(why.to_owned());
@@ -735,7 +746,7 @@ fn unfinished_join(folder: &Path) -> UserError {
 }
 
 /// Returns the error for a fleet command that is unnecessary in a cluster.
-pub fn joins_by_itself() -> UserError {
+pub fn unneeded_in_cluster() -> UserError {
     let message = "a cluster creates its own authority and needs no tokens: a node joins when it is started with `anthill serve \
                    --store URL`, or with ANTHILL_STORE set";
     UserError::new(&codes::USAGE, message)

@@ -11,22 +11,22 @@ use anthill_actors::gate::workers::WorkerQueues;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, is_name};
-use anthill_contracts::job::protocol::Question;
+use anthill_contracts::job::protocol::AskRequest;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::{Answer, BundleControl};
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::gateway::{
-    Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply, PlainCall,
-    RoleDeclaration, TaskMessage, WorkerDirectory,
+    DeclarationOutcome, Gateway, Heartbeat, LeaseRequest, LeaseResponse, LostLeases, MessageResponse,
+    PendingReply, PlainCall, RoleDeclaration, TaskMessage, WorkerDirectory,
 };
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::WorkerGroup;
 use anthill_contracts::ports::model::DeltaSink;
+use anthill_contracts::ports::services::{BundleControl, PortFuture};
 use anthill_models::Registry;
 use tokio::sync::SetOnce;
 
 use self::leases::Leases;
-use self::routing::Hints;
+use self::routing::PeerDemands;
 use crate::config::LiveConfig;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
@@ -39,7 +39,7 @@ mod routing;
 mod streams;
 
 /// The interval between sweeps of ended leases.
-const SWEEP: Duration = Duration::from_secs(2);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The dependencies of the gateway.
 pub(crate) struct GatewayParts {
@@ -56,13 +56,13 @@ pub(crate) struct GatewayParts {
 /// A handle to a node's gateway.
 #[derive(Clone)]
 pub(crate) struct GatewayService {
-    shared: Arc<Shared>,
+    shared: Arc<GatewayInner>,
 }
 
-struct Shared {
+struct GatewayInner {
     parts: GatewayParts,
     leases: Leases,
-    hints: Mutex<Hints>,
+    hints: Mutex<PeerDemands>,
     /// Set when the daemon stops.
     stopping: SetOnce<()>,
 }
@@ -73,7 +73,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl GatewayService {
     pub(crate) fn new(parts: GatewayParts) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(GatewayInner {
             leases: Leases::new(parts.cluster.node_id()),
             hints: Mutex::new(BTreeMap::new()),
             stopping: SetOnce::new(),
@@ -84,8 +84,8 @@ impl GatewayService {
     }
 
     /// Returns the gateway API for `caller`.
-    pub(crate) fn of(&self, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<dyn Gateway> {
-        Arc::new(Desk {
+    pub(crate) fn for_caller(&self, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<dyn Gateway> {
+        Arc::new(CallerGateway {
             service: self.clone(),
             caller: caller.clone(),
             bundles,
@@ -99,7 +99,7 @@ impl GatewayService {
 
     /// Returns a weak handle to the directory of worker roles.
     pub(crate) fn directory(&self) -> Weak<dyn WorkerDirectory> {
-        Arc::<Shared>::downgrade(&self.shared)
+        Arc::<GatewayInner>::downgrade(&self.shared)
     }
 
     /// Ends all polls for new leases. Tasks that are already leased continue.
@@ -112,21 +112,21 @@ impl GatewayService {
     pub(crate) async fn run(self) {
         let sweeping = async {
             loop {
-                tokio::time::sleep(SWEEP).await;
+                tokio::time::sleep(SWEEP_INTERVAL).await;
                 self.shared.leases.sweep();
             }
         };
-        tokio::join!(sweeping, self.shared.keep_advertising());
+        tokio::join!(sweeping, self.shared.advertise_loop());
     }
 }
 
-struct Desk {
+struct CallerGateway {
     service: GatewayService,
     caller: Caller,
     bundles: Arc<dyn BundleControl>,
 }
 
-fn check(name: &str, is_valid: bool, expected: &str) -> Result<(), UserError> {
+fn check_field(name: &str, is_valid: bool, expected: &str) -> Result<(), UserError> {
     let invalid = || {
         UserError::new(
             &codes::REQUEST_INVALID,
@@ -140,25 +140,25 @@ fn check_version(version: Option<&str>) -> Result<(), UserError> {
     let is_valid = |version: &str| {
         (1..=100).contains(&version.len()) && version.bytes().all(|byte| byte.is_ascii_graphic())
     };
-    check(
+    check_field(
         "version",
         version.is_none_or(is_valid),
         "1 to 100 visible ASCII characters",
     )
 }
 
-impl Gateway for Desk {
-    fn declare(&self, role: RoleDeclaration) -> Answer<'_, Declared> {
+impl Gateway for CallerGateway {
+    fn declare(&self, role: RoleDeclaration) -> PortFuture<'_, DeclarationOutcome> {
         Box::pin(async move {
-            check("name", is_name(&role.name), "1 to 63 of a-z, 0-9, - and _")?;
+            check_field("name", is_name(&role.name), "1 to 63 of a-z, 0-9, - and _")?;
             check_version(role.version.as_deref())?;
-            check(
+            check_field(
                 "candidate",
                 role.version.is_some() || !role.candidate,
                 "a `version` with it",
             )?;
             let is_known = |output: &String| ["text", "json"].contains(&output.as_str());
-            check(
+            check_field(
                 "output",
                 role.output.as_ref().is_none_or(is_known),
                 "`text` or `json`",
@@ -167,24 +167,24 @@ impl Gateway for Desk {
         })
     }
 
-    fn lease(&self, request: LeaseRequest) -> Answer<'_, Leased> {
+    fn lease(&self, request: LeaseRequest) -> PortFuture<'_, LeaseResponse> {
         Box::pin(async move {
             let are_names = request.roles.iter().all(|role| is_name(role));
-            check(
+            check_field(
                 "roles",
                 are_names && (1..=64).contains(&request.roles.len()),
                 "1 to 64 names of roles",
             )?;
             check_version(request.version.as_deref())?;
             let held = request.holding.as_ref().map_or(0, BTreeSet::len);
-            check("holding", held <= 10_000, "at most 10000 tasks")?;
-            check(
+            check_field("holding", held <= 10_000, "at most 10000 tasks")?;
+            check_field(
                 "slots",
                 (usize::from(held == 0)..=1000).contains(&request.slots),
                 "1 to 1000",
             )?;
-            check("wait_seconds", request.wait_seconds <= 25, "0 to 25")?;
-            check(
+            check_field("wait_seconds", request.wait_seconds <= 25, "0 to 25")?;
+            check_field(
                 "lease_seconds",
                 (1..=300).contains(&request.lease_seconds),
                 "1 to 300",
@@ -193,31 +193,31 @@ impl Gateway for Desk {
         })
     }
 
-    fn send(&self, message: TaskMessage) -> Answer<'_, MessageResponse> {
+    fn send(&self, message: TaskMessage) -> PortFuture<'_, MessageResponse> {
         Box::pin(self.service.shared.send(&self.caller, message))
     }
 
-    fn heartbeat(&self, heartbeat: Heartbeat) -> Answer<'_, LostLeases> {
+    fn heartbeat(&self, heartbeat: Heartbeat) -> PortFuture<'_, LostLeases> {
         Box::pin(async move {
-            check("tokens", heartbeat.tokens.len() <= 10_000, "at most 10000")?;
+            check_field("tokens", heartbeat.tokens.len() <= 10_000, "at most 10000")?;
             Ok(self.service.shared.renew(&self.caller, heartbeat.tokens).await)
         })
     }
 
-    fn ask_in_task(&self, token: String, mut question: Question, deltas: DeltaSink) -> PendingReply {
+    fn ask_in_task(&self, token: String, mut question: AskRequest, deltas: DeltaSink) -> PendingReply {
         let shared = Arc::clone(&self.service.shared);
         let caller = self.caller.clone();
         if let Some(raw) = &mut question.raw {
-            raw.delivery.own_model = Some(shared.own_model(&caller, raw));
+            raw.delivery.own_model = Some(shared.requested_model(&caller, raw));
         }
-        Box::pin(async move { shared.ask(&caller, token, question, deltas).await })
+        Box::pin(async move { shared.call_model(&caller, token, question, deltas).await })
     }
 
     fn models(&self) -> Vec<ModelName> {
-        self.service.shared.models_of(&self.caller)
+        self.service.shared.allowed_models(&self.caller)
     }
 
-    fn ask(&self, call: PlainCall, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
+    fn ask(&self, call: PlainCall, deltas: DeltaSink) -> PortFuture<'_, (JobId, PendingReply)> {
         Box::pin(async move {
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
@@ -229,7 +229,7 @@ impl Gateway for Desk {
                 let reply = shared.make_call(caller, job_id, Box::new(call.question), deltas);
                 Ok(((job_id, reply), std::future::ready(())))
             };
-            jobs.carry_out(starting).await
+            jobs.run_detached(starting).await
         })
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::services::jobs::{JobService, JobServiceArguments};
-use anthill_actors::gate::disk::Disk;
+use anthill_actors::gate::disk::DiskQuotaTracker;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -29,50 +29,50 @@ use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
 use anthill_contracts::ports::store::{Scrub, StoreError};
 use anthill_knowledge::{KnowledgeHandle, ReceiptExpiry, collect_receipts};
-use anthill_programs::Host;
+use anthill_programs::ProgramHost;
 use anthill_store::Engine;
 use anthill_supervisors::metrics;
-use candidates::{JobPages, Listed, Surpluses};
-use rounds::Rounds;
+use candidates::{JobPages, RemovalCandidate, Surpluses};
+use rounds::BackgroundRounds;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
-use crate::bundles::LAID_OUT;
+use crate::bundles::PROGRAMS_DIR;
 use crate::config::{Config, LiveConfig};
+use crate::gate_config::GateComponents;
+use crate::services::admission::UnrestrictedAdmission;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::conversations::ConversationService;
-use crate::services::files::Files;
-use crate::services::intake::Unrestricted;
-use crate::services::{answers, rows};
-use crate::shares::Shares;
-use crate::{boot, words};
+use crate::services::files::DaemonFiles;
+use crate::services::{response_cache, rows};
+use crate::{boot, display};
 
-mod absent;
 mod candidates;
 mod erasure;
 mod leader;
 mod lessons;
 pub(crate) mod links;
+mod missed_erasures;
 mod rounds;
 mod selection;
 
 /// Minimum delay before each round. It also applies at startup, when the daemon has jobs to resume.
-const WAIT: Duration = Duration::from_mins(10);
+const ROUND_DELAY_MIN: Duration = Duration::from_mins(10);
 
 /// The additional delay between rounds. It is cut short if a tenant's disk quota causes a rejection.
-const CALM_WAIT: Duration = Duration::from_hours(6);
+const IDLE_DELAY: Duration = Duration::from_hours(6);
 
 /// Minimum retention of uploads and keys, regardless of the configuration, because their job may be about to be
 /// submitted.
-const ON_ITS_WAY: Millis = Millis(60 * 60 * 1000);
+const RETENTION_MIN: Millis = Millis(60 * 60 * 1000);
 
 /// The number of jobs read per page. A store with a damaged journal scans all jobs for each page, and a row takes a few
 /// KB.
 const PAGE_ROWS: usize = 500;
 
 /// The version of a keep marker's row, which is written only once.
-const WRITTEN: u64 = 1;
+const KEEP_MARKER_VERSION: u64 = 1;
 
 /// The dependencies of a collector.
 pub(crate) struct CollectorArguments {
@@ -81,20 +81,20 @@ pub(crate) struct CollectorArguments {
     /// The knowledge store, which contains the receipts.
     pub(crate) knowledge: Arc<dyn KnowledgeStore>,
     /// The knowledge actor.
-    pub(crate) lessons: KnowledgeHandle,
+    pub(crate) knowledge_actor: KnowledgeHandle,
     /// Retention period of receipts.
     pub(crate) keep_receipts: Millis,
     /// The control store, with the keep markers and the audit log.
     pub(crate) control: Arc<dyn AuditedControl>,
-    pub(crate) uploads: Files,
+    pub(crate) uploads: DaemonFiles,
     pub(crate) bundles: PushedBundles,
     /// The program host, which owns the unpacked bundle files.
-    pub(crate) programs: Arc<Host>,
+    pub(crate) programs: Arc<ProgramHost>,
     pub(crate) jobs: JobService,
     /// The settings with the retention periods.
     pub(crate) serve: LiveConfig,
     /// The tenants' disk quotas.
-    pub(crate) disk: Arc<Disk>,
+    pub(crate) disk: Arc<DiskQuotaTracker>,
     /// The membership that determines which node collects.
     pub(crate) cluster: Cluster,
     pub(crate) clock: Arc<dyn Clock>,
@@ -104,13 +104,13 @@ pub(crate) struct CollectorArguments {
 pub struct Collector {
     arguments: CollectorArguments,
     /// Ensures that only one round runs at a time.
-    round: Mutex<()>,
+    round_lock: Mutex<()>,
     /// Locked while deciding whether to retain a job.
-    deciding: Mutex<()>,
+    keep_lock: Mutex<()>,
     /// The collection rounds that callers have requested.
-    rounds: Rounds<bool, Collection>,
+    rounds: BackgroundRounds<bool, Collection>,
     /// The erasure rounds, by caller and request.
-    erasures: Rounds<String, ErasureReport>,
+    erasures: BackgroundRounds<String, ErasureReport>,
     /// Unset outside a daemon.
     pub(crate) conversations: OnceLock<Arc<ConversationService>>,
 }
@@ -118,63 +118,63 @@ pub struct Collector {
 /// The kind of operator that set a keep marker, which retains a job regardless of its age. A tenant's operator cannot
 /// release the marker of an operator of all tenants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keeper {
+enum KeepScope {
     /// An operator of all tenants.
-    OfAll,
+    AllTenants,
     /// An operator of the job's tenant.
-    OfTenant,
+    OwnTenant,
 }
 
-impl Keeper {
-    const ALL: [Self; 2] = [Self::OfAll, Self::OfTenant];
+impl KeepScope {
+    const ALL: [Self; 2] = [Self::AllTenants, Self::OwnTenant];
 
-    const fn of(caller: &Caller) -> Self {
+    const fn for_caller(caller: &Caller) -> Self {
         match caller.tenant {
-            None => Self::OfAll,
-            Some(_) => Self::OfTenant,
+            None => Self::AllTenants,
+            Some(_) => Self::OwnTenant,
         }
     }
 
     /// Returns the row name of this operator's keep marker for a job.
-    fn row(self, job_id: JobId) -> String {
+    fn row_name(self, job_id: JobId) -> String {
         match self {
-            Self::OfAll => job_id.to_string(),
-            Self::OfTenant => format!("{job_id}/tenant"),
+            Self::AllTenants => job_id.to_string(),
+            Self::OwnTenant => format!("{job_id}/tenant"),
         }
     }
 
     /// Parses the job ID from a keep marker's row name.
-    fn job_of(row: &str) -> Option<JobId> {
+    fn parse_job_id(row: &str) -> Option<JobId> {
         row.split('/').next()?.parse().ok()
     }
 }
 
 /// The reason for removing an ended job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum RemovalReason {
     /// Its retention period has ended.
     Age,
     /// Its tenant uses too much disk space.
-    Room,
+    DiskQuota,
 }
 
 /// Returns the reason to remove a job, given its age, its retention period and its tenant's excess bytes. Returns
 /// `None` to retain it.
-fn cause(age: Millis, keep: Millis, surplus: u64) -> Option<Cause> {
+fn removal_reason(age: Millis, keep: Millis, surplus: u64) -> Option<RemovalReason> {
     if age >= keep {
-        return Some(Cause::Age);
+        return Some(RemovalReason::Age);
     }
-    (surplus > 0).then_some(Cause::Room)
+    (surplus > 0).then_some(RemovalReason::DiskQuota)
 }
 
 impl Collector {
     pub(crate) fn new(arguments: CollectorArguments) -> Self {
         Self {
             arguments,
-            round: Mutex::default(),
-            deciding: Mutex::default(),
-            rounds: Rounds::new(),
-            erasures: Rounds::new(),
+            round_lock: Mutex::default(),
+            keep_lock: Mutex::default(),
+            rounds: BackgroundRounds::new(),
+            erasures: BackgroundRounds::new(),
             conversations: OnceLock::new(),
         }
     }
@@ -183,15 +183,15 @@ impl Collector {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut is_needed = false;
         loop {
-            tokio::time::sleep(WAIT).await;
+            tokio::time::sleep(ROUND_DELAY_MIN).await;
             let collected = if self.arguments.cluster.is_leader() {
-                self.collect_and_go_on(false).await.map(Some)
+                self.collect_and_resume(false).await.map(Some)
             } else if is_needed {
                 let caller = Caller {
                     name: "disk quota".to_owned(),
                     ..Caller::owner()
                 };
-                self.ask_leader(&caller, CollectionRequest::default())
+                self.collect_at_leader(&caller, CollectionRequest::default())
                     .await
                     .map(|_| None)
             } else {
@@ -206,14 +206,14 @@ impl Collector {
                 }
             }
             // Start another round after either the timeout or a quota rejection.
-            is_needed = tokio::time::timeout(CALM_WAIT, self.arguments.disk.refuses())
+            is_needed = tokio::time::timeout(IDLE_DELAY, self.arguments.disk.wait_for_rejection())
                 .await
                 .is_ok();
         }
     }
 
     /// Runs a collection for a caller. The round continues even if the caller stops waiting.
-    async fn ask(
+    async fn collect_in_round(
         self: &Arc<Self>,
         caller: &Caller,
         request: CollectionRequest,
@@ -222,8 +222,8 @@ impl Collector {
         let caller = caller.clone();
         let dry_run = request.dry_run;
         let collect = move || async move {
-            let collected = collector.collect_and_go_on(dry_run).await;
-            collector.recorded(&caller, dry_run, collected).await
+            let collected = collector.collect_and_resume(dry_run).await;
+            collector.audit_collection(&caller, dry_run, collected).await
         };
         let outcome = self.rounds.outcome(dry_run, request.round, collect).await?;
         Ok(outcome.unwrap_or_else(|round| Collection {
@@ -234,7 +234,7 @@ impl Collector {
 
     /// Records a round's outcome and its caller in the audit log, and returns the outcome. This is done last, because
     /// on a full disk the round frees the space for the entry.
-    pub async fn recorded(
+    pub async fn audit_collection(
         &self,
         caller: &Caller,
         dry_run: bool,
@@ -246,7 +246,7 @@ impl Collector {
         let outcome = match &collected {
             Ok(gone) => format!(
                 "{} removed, {} of them before the end of their retention period",
-                words::counted(gone.jobs, "job"),
+                display::counted(gone.jobs, "job"),
                 gone.early
             ),
             Err(UserError { code, message }) if *code == &codes::QUOTAS_UNCHECKED => {
@@ -264,26 +264,26 @@ impl Collector {
 
     /// Runs a round, then resumes the jobs that had paused for lack of disk space. Even a failed round may have freed
     /// some.
-    async fn collect_and_go_on(&self, dry_run: bool) -> Result<Collection, UserError> {
+    async fn collect_and_resume(&self, dry_run: bool) -> Result<Collection, UserError> {
         let collected = self.collect(dry_run).await;
         if !dry_run {
-            self.use_room().await;
+            self.resume_after_freeing().await;
             self.notify_peers().await;
         }
         collected
     }
 
     /// Recomputes disk usage, and resumes the jobs that were waiting for space.
-    async fn use_room(&self) {
+    async fn resume_after_freeing(&self) {
         // Tenant usage comes from the read models, so they must reflect the removals first.
-        self.arguments.store.projects().await;
-        self.arguments.disk.look_again().await;
-        self.arguments.jobs.go_on_with_held();
+        self.arguments.store.sync_projections().await;
+        self.arguments.disk.refresh_all().await;
+        self.arguments.jobs.resume_held_jobs();
     }
 
     /// Removes expired data, or only reports it if `dry_run` is set.
     pub async fn collect(&self, dry_run: bool) -> Result<Collection, UserError> {
-        let _round = self.round.lock().await;
+        let _round = self.round_lock.lock().await;
         let CollectorArguments {
             store,
             jobs,
@@ -305,26 +305,29 @@ impl Collector {
             .collect_jobs(now, dry_run, surpluses, &mut collection)
             .await?;
         if !dry_run {
-            self.demand_leader()?;
-            jobs.forget_submissions(ago(now, keep.jobs)).await?;
-            bundles.collect().await?;
-            answers::forget_old(&**control, now).await?;
+            self.ensure_leader()?;
+            jobs.prune_idempotency_keys(retention_cutoff(now, keep.jobs))
+                .await?;
+            bundles.collect_garbage().await?;
+            response_cache::remove_expired(&**control, now).await?;
             if !gone.is_empty() {
                 self.remove_responses(&gone).await?;
             }
-            control.forget_trail(ago(now, keep.audit)).await?;
+            control.forget_trail(retention_cutoff(now, keep.audit)).await?;
         }
         let laid_out = self.collect_programs(dry_run).await?;
         // Data that journals refer to is collected last: a damaged journal blocks its collection, and must not block
         // the rest too.
-        self.demand_leader()?;
-        let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
+        self.ensure_leader()?;
+        let (uploads, bytes) = self
+            .collect_uploads(retention_cutoff(now, keep.uploads), dry_run)
+            .await?;
         collection.program_folders = laid_out.0;
         collection.uploads = uploads;
         let freed = if dry_run {
             store.would_free(gone.iter().copied().collect()).await?
         } else {
-            self.demand_leader()?;
+            self.ensure_leader()?;
             store.sweep().await?
         };
         let receipts = self.collect_receipts(&gone, dry_run).await?;
@@ -332,11 +335,11 @@ impl Collector {
         collection.receipts = receipts.0;
         collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
         if !dry_run {
-            self.clear_files(collection.bytes > 0).await;
+            self.scrub_databases(collection.bytes > 0).await;
         }
         if checked.is_err() {
             let verb = if dry_run { "would remove" } else { "removed" };
-            let jobs = words::counted(collection.jobs, "job");
+            let jobs = display::counted(collection.jobs, "job");
             let message =
                 format!("{verb} {jobs}, but cannot read the current sizes of jobs to check the disk quotas");
             return Err(UserError::new(&codes::QUOTAS_UNCHECKED, message));
@@ -346,7 +349,7 @@ impl Collector {
 
     /// Scrubs removed data from this node's database files. Failures, for example on a full disk, are left to the next
     /// round.
-    async fn clear_files(&self, has_removed: bool) {
+    async fn scrub_databases(&self, has_removed: bool) {
         let CollectorArguments { store, control, .. } = &self.arguments;
         let mut results = vec![
             control.scrub(Scrub::Routine).await.map_err(UserError::from),
@@ -369,16 +372,16 @@ impl Collector {
     ) -> Result<(u64, u64), UserError> {
         let CollectorArguments { store, knowledge, .. } = &self.arguments;
         let gone_among = |jobs: Vec<JobId>| async move {
-            let mut gone = store.without_journal(jobs.clone()).await?;
+            let mut gone = store.jobs_without_journal(jobs.clone()).await?;
             gone.extend(jobs.into_iter().filter(|job_id| going.contains(job_id)));
             Ok(gone)
         };
         // If a damaged row prevents listing the keep markers, no receipt expires.
-        let kept = self.kept().await;
+        let kept = self.kept_jobs().await;
         let expiry = kept.map_or_else(
             |_| ReceiptExpiry::default(),
             |kept| ReceiptExpiry {
-                before: ago(self.arguments.clock.now(), self.arguments.keep_receipts),
+                before: retention_cutoff(self.arguments.clock.now(), self.arguments.keep_receipts),
                 exempt: BTreeSet::from_iter(kept),
             },
         );
@@ -388,16 +391,16 @@ impl Collector {
     /// Sets or releases a job's keep marker, which retains it regardless of its age.
     pub async fn keep(&self, caller: &Caller, job_id: JobId, is_kept: bool) -> Result<(), UserError> {
         let CollectorArguments { jobs, control, .. } = &self.arguments;
-        let _deciding = self.deciding.lock().await;
+        let _deciding = self.keep_lock.lock().await;
         let job = jobs.reads(caller).show(job_id).await?;
-        let own = Keeper::of(caller);
+        let own = KeepScope::for_caller(caller);
         let command = if is_kept { "job keep" } else { "job keep --release" };
         let by = (caller, self.arguments.clock.now());
         let mut entry = AuditEntry::new(by, command, &job_id.to_string(), AuditEntry::DONE);
         entry.tenant = Some(job.row.tenant);
         if is_kept {
             let row = ControlRow {
-                name: own.row(job_id),
+                name: own.row_name(job_id),
                 version: 0,
                 value: caller.name.clone().into_bytes(),
             };
@@ -406,12 +409,13 @@ impl Collector {
             control.record(entry, Some(change)).await?;
             return Ok(());
         }
-        if own == Keeper::OfTenant && self.is_kept_by(Keeper::OfAll, job_id).await? {
+        if own == KeepScope::OwnTenant && self.is_kept_by(KeepScope::AllTenants, job_id).await? {
             let message = format!("{job_id} is kept by an operator of all tenants, who must release it");
             return Err(UserError::new(&codes::CALLER_REFUSED, message));
         }
-        for keeper in Keeper::ALL {
-            let change = ControlChange::Remove(ControlSpace::Kept, keeper.row(job_id), WRITTEN);
+        for keeper in KeepScope::ALL {
+            let change =
+                ControlChange::Remove(ControlSpace::Kept, keeper.row_name(job_id), KEEP_MARKER_VERSION);
             control.record(entry.clone(), Some(change)).await?;
         }
         Ok(())
@@ -419,7 +423,7 @@ impl Collector {
 
     /// Whether a job has a keep marker.
     async fn is_kept(&self, job_id: JobId) -> Result<bool, StoreError> {
-        for keeper in Keeper::ALL {
+        for keeper in KeepScope::ALL {
             if self.is_kept_by(keeper, job_id).await? {
                 return Ok(true);
             }
@@ -429,9 +433,9 @@ impl Collector {
 
     /// Whether a job has a keep marker from this kind of operator. A damaged marker counts as present, and affects no
     /// other job.
-    async fn is_kept_by(&self, keeper: Keeper, job_id: JobId) -> Result<bool, StoreError> {
+    async fn is_kept_by(&self, keeper: KeepScope, job_id: JobId) -> Result<bool, StoreError> {
         let control = &self.arguments.control;
-        match control.get(ControlSpace::Kept, keeper.row(job_id)).await {
+        match control.get(ControlSpace::Kept, keeper.row_name(job_id)).await {
             Err(StoreError::Corrupt { .. }) => Ok(true),
             found => Ok(found?.is_some()),
         }
@@ -449,15 +453,19 @@ impl Collector {
         let serve = self.arguments.serve.now();
         // A dry run removes nothing, so it can list the keep markers once for all jobs. If a damaged row prevents that,
         // each job is looked up.
-        let kept = if dry_run { self.kept().await.ok() } else { None };
+        let kept = if dry_run {
+            self.kept_jobs().await.ok()
+        } else {
+            None
+        };
         let kept: Option<BTreeSet<JobId>> = kept.map(BTreeSet::from_iter);
         let mut gone = BTreeSet::new();
         let teachers = if dry_run {
             BTreeMap::new()
         } else {
-            self.teachers_with_origins().await?
+            self.lesson_sources_with_ancestors().await?
         };
-        for (tenant, mut ended) in self.ended(&serve, &surpluses, now).await? {
+        for (tenant, mut ended) in self.removal_candidates(&serve, &surpluses, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
             let (mut surplus, mut sizes) = surpluses.remove(&tenant).unwrap_or_default();
             for (child, parent) in ended.iter().filter_map(|job| Some((job.job_id, job.parent?))) {
@@ -465,7 +473,7 @@ impl Collector {
                 *sizes.entry(parent).or_default() += bytes;
             }
             ended.sort_unstable_by_key(|job| (job.job_id.is_child(), job.updated_at, job.job_id));
-            for Listed {
+            for RemovalCandidate {
                 job_id,
                 seq,
                 updated_at,
@@ -477,29 +485,28 @@ impl Collector {
                 let age = Millis(now.0.saturating_sub(updated_at.0));
                 let cause = match parent {
                     // A child job is removed with its parent.
-                    Some(parent) => {
-                        (gone.contains(&parent) || store.job(parent).await?.is_none()).then_some(Cause::Age)
-                    }
-                    None => cause(age, keep, surplus),
+                    Some(parent) => (gone.contains(&parent) || store.job(parent).await?.is_none())
+                        .then_some(RemovalReason::Age),
+                    None => removal_reason(age, keep, surplus),
                 };
                 let Some(cause) = cause else {
                     continue;
                 };
                 // A concurrent `job keep` either takes effect first or fails because the job no longer exists.
-                let _deciding = self.deciding.lock().await;
+                let _deciding = self.keep_lock.lock().await;
                 let is_kept = match &kept {
                     Some(kept) => kept.contains(&job_id),
                     None => self.is_kept(job_id).await?,
                 };
-                self.demand_leader()?;
+                self.ensure_leader()?;
                 if let Some(origins) = teachers.get(&job_id).filter(|_| !is_kept) {
-                    self.remember_teacher(job_id, origins).await?;
+                    self.record_lesson_source(job_id, origins).await?;
                 }
                 if is_kept {
                     collection.kept += 1;
                 } else if dry_run || jobs.remove(job_id, seq).await? {
                     gone.insert(job_id);
-                    collection.early += u64::from(cause == Cause::Room);
+                    collection.early += u64::from(cause == RemovalReason::DiskQuota);
                     surplus = surplus.saturating_sub(sizes.get(&job_id).copied().unwrap_or_default());
                 }
             }
@@ -511,14 +518,14 @@ impl Collector {
     /// Removes the unpacked bundle files that no program uses. Returns the number of folders and their size in bytes.
     async fn collect_programs(&self, dry_run: bool) -> Result<(u64, u64), UserError> {
         let programs = Arc::clone(&self.arguments.programs);
-        let removing = on_disk(move || {
+        let removing = run_blocking(move || {
             let unused = if dry_run {
                 programs.unused()
             } else {
                 programs.remove_unused()
             };
             unused.map_err(|error| StoreError::NotWritable {
-                path: LAID_OUT.to_owned(),
+                path: PROGRAMS_DIR.to_owned(),
                 detail: error.to_string(),
             })
         });
@@ -535,7 +542,7 @@ impl Collector {
             used_before: Some(since),
         };
         let mut unused = uploads.store.list(filter).await?;
-        self.leave_out_inputs(&mut unused).await?;
+        self.exclude_used_inputs(&mut unused).await?;
         let mut removed = 0;
         let mut freed = 0;
         for upload in unused {
@@ -552,24 +559,27 @@ impl Collector {
     }
 
     /// Returns the jobs that have a keep marker.
-    async fn kept(&self) -> Result<Vec<JobId>, StoreError> {
+    async fn kept_jobs(&self) -> Result<Vec<JobId>, StoreError> {
         let rows = rows::all(&*self.arguments.control, ControlSpace::Kept).await?;
-        Ok(rows.iter().filter_map(|row| Keeper::job_of(&row.name)).collect())
+        Ok(rows
+            .iter()
+            .filter_map(|row| KeepScope::parse_job_id(&row.name))
+            .collect())
     }
 
     /// Drops from `unused` the inputs of open jobs, which read them again when they resume, and of jobs with a keep
     /// marker. A job that resumes during this scan may be missed, but it marks its uploads as used beforehand.
-    async fn leave_out_inputs(&self, unused: &mut Vec<StoredFile>) -> Result<(), StoreError> {
+    async fn exclude_used_inputs(&self, unused: &mut Vec<StoredFile>) -> Result<(), StoreError> {
         if unused.is_empty() {
             return Ok(());
         }
         let mut used = BTreeSet::new();
         let mut jobs = Vec::new();
         let mut open = JobPages::new(|state| !state.is_terminal(), None);
-        while let Some(page) = open.next(&*self.arguments.store).await? {
+        while let Some(page) = open.next_page(&*self.arguments.store).await? {
             jobs.extend(page.iter().map(|job| job.job_id));
         }
-        for job_id in jobs.into_iter().chain(self.kept().await?) {
+        for job_id in jobs.into_iter().chain(self.kept_jobs().await?) {
             used.extend(self.uploads_of(job_id).await?);
         }
         unused.retain(|upload| !used.contains(&upload.key));
@@ -591,7 +601,7 @@ pub async fn offline<T>(
     let worked = async {
         let control = Arc::new(boot::open_control(dir)?);
         let serve = LiveConfig::new(config.serve.clone());
-        let uploads = Files::open(dir, None)?;
+        let uploads = DaemonFiles::open(dir, None)?;
         let bundles = PushedBundles::open(
             Arc::clone(&control) as _,
             uploads.clone(),
@@ -601,18 +611,18 @@ pub async fn offline<T>(
         let bundles = bundles.await?;
         let jobs = JobService::new(JobServiceArguments {
             node: own.node.clone(),
-            cluster: Cluster::alone(own.node.id(), Arc::clone(&own.clock)),
+            cluster: Cluster::standalone(own.node.id(), Arc::clone(&own.clock)),
             store: Arc::clone(&own.store) as _,
             control: Some(Arc::clone(&control) as Arc<dyn ControlStore>),
-            admission: Arc::new(Unrestricted),
+            admission: Arc::new(UnrestrictedAdmission),
             clock: Arc::clone(&own.clock),
             jobs_max: 1,
         });
-        let shares = Shares::new(config, Arc::clone(&own.store) as _, Arc::clone(&own.clock));
+        let shares = GateComponents::new(config, Arc::clone(&own.store) as _, Arc::clone(&own.clock));
         let collector = Collector::new(CollectorArguments {
             store: Arc::clone(&own.store),
             knowledge: Arc::clone(&own.knowledge) as _,
-            lessons: own.node.knowledge().clone(),
+            knowledge_actor: own.node.knowledge().clone(),
             keep_receipts: config.knowledge.keep_receipts,
             control,
             uploads,
@@ -621,7 +631,7 @@ pub async fn offline<T>(
             jobs,
             serve,
             disk: Arc::clone(&shares.disk),
-            cluster: Cluster::alone(boot::new_node_id(&*own.clock), Arc::clone(&own.clock)),
+            cluster: Cluster::standalone(boot::new_node_id(&*own.clock), Arc::clone(&own.clock)),
             clock: Arc::clone(&own.clock),
         });
         work(&collector).await
@@ -635,12 +645,12 @@ pub async fn offline<T>(
 }
 
 /// Returns the cutoff that is `time` before `now`, but at least the minimum retention ago.
-fn ago(now: Timestamp, time: Millis) -> Timestamp {
-    Timestamp(now.0.saturating_sub(time.max(ON_ITS_WAY).0))
+fn retention_cutoff(now: Timestamp, time: Millis) -> Timestamp {
+    Timestamp(now.0.saturating_sub(time.max(RETENTION_MIN).0))
 }
 
 /// Runs blocking disk I/O on the blocking thread pool.
-async fn on_disk<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, UserError> {
     let worked = tokio::task::spawn_blocking(work).await;

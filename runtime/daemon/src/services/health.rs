@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anthill_actors::gate::turns::Turns;
+use anthill_actors::gate::slots::SlotScheduler;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
-use anthill_contracts::ports::operations::Health;
+use anthill_contracts::ports::operations::DaemonHealth;
 use anthill_contracts::ports::store::JobFilter;
 use anthill_knowledge::KnowledgeHandle;
-use anthill_otp::tasks::Tasks;
+use anthill_otp::tasks::TaskSupervisorBuilder;
 use anthill_postgres::Database;
 use anthill_store::{Engine, SqliteStore};
 use anthill_supervisors::node::Node;
@@ -33,43 +33,43 @@ use crate::services::cluster::Cluster;
 pub(crate) mod integrity;
 
 /// The interval between heartbeats of the main loop.
-const TICK_EVERY: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum time without a heartbeat before the process counts as stalled.
 const TICK_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The interval between probes of each component.
-const PROBE_EVERY: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time since a component's last successful probe before the daemon is not ready.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The name of the control row that the write probe updates.
-const ROW: &str = "daemon";
+const PROBE_ROW: &str = "daemon";
 
 /// A shared handle to the health state of this process.
 #[derive(Clone)]
 pub struct Vitals {
     clock: Arc<dyn Clock>,
     /// The start time of the process, on the monotonic clock.
-    began: Duration,
-    signs: Arc<Mutex<Signs>>,
+    started_at: Duration,
+    state: Arc<Mutex<VitalsState>>,
 }
 
 /// The lifecycle phase that the process reports.
 #[derive(Debug, Default)]
-enum Phase {
+enum DaemonPhase {
     #[default]
     Starting,
-    Open,
+    Running,
     /// The process responds, but cannot do its work for the given reason.
-    Hindered(String),
+    NotReady(String),
     Stopping,
 }
 
 /// A readiness condition that its own task reports, and that takes effect immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Concern {
+pub(crate) enum ReadinessCondition {
     /// The store is not damaged.
     Store,
     /// The node can take part in its fleet, if it has one.
@@ -78,33 +78,33 @@ pub(crate) enum Concern {
 
 /// The mutable health state. Times are from the monotonic clock.
 #[derive(Default)]
-struct Signs {
-    phase: Phase,
+struct VitalsState {
+    phase: DaemonPhase,
     /// The running node, if any.
     node: Option<Node>,
     /// The node's membership and database, if it is part of a cluster.
     cluster: Option<(Cluster, Database)>,
     /// The time of the main loop's last heartbeat, or `None` if it is not monitored.
-    ticked: Option<Duration>,
-    probes: Vec<Probe>,
+    last_tick: Option<Duration>,
+    probes: Vec<HealthProbe>,
     /// The conditions that are not met, each with the reason.
-    concerns: BTreeMap<Concern, String>,
+    unmet_conditions: BTreeMap<ReadinessCondition, String>,
     /// Problems with the host that do not affect readiness.
     warnings: Vec<String>,
 }
 
 /// The state of one component's periodic probe.
 #[derive(Debug)]
-struct Probe {
-    part: Part,
+struct HealthProbe {
+    component: ProbedComponent,
     /// The time of the last success, or `None` if there has been none.
-    worked: Option<Duration>,
+    last_success: Option<Duration>,
     /// The error of the latest probe, if it failed.
-    trouble: Option<String>,
+    error: Option<String>,
 }
 
 /// The components that the probes exercise.
-pub(crate) struct Probed {
+pub(crate) struct ProbeTargets {
     pub(crate) node: Node,
     pub(crate) store: Arc<dyn Engine>,
     /// The concrete store underlying `store`, or `None` in a cluster.
@@ -113,28 +113,28 @@ pub(crate) struct Probed {
     pub(crate) cluster: Option<(Cluster, Database)>,
     pub(crate) control: Arc<dyn ControlStore>,
     /// The scheduler of agent slots.
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) scheduler: Arc<SlotScheduler>,
 }
 
-impl Probed {
-    async fn work(&self, part: Part, clock: &dyn Clock) -> Result<(), UserError> {
+impl ProbeTargets {
+    async fn probe(&self, part: ProbedComponent, clock: &dyn Clock) -> Result<(), UserError> {
         match part {
-            Part::Disk => {
+            ProbedComponent::Disk => {
                 // The journal has its own writer thread, which can hang independently.
-                self.store.writes().await?;
-                write(&*self.control, clock).await
+                self.store.flush().await?;
+                probe_write(&*self.control, clock).await
             }
-            Part::Journal => read(&*self.store).await,
-            Part::Projector => project(&*self.store).await,
-            Part::Scheduler => schedule(&self.turns),
-            Part::Knowledge => recall(self.node.knowledge()).await,
+            ProbedComponent::Journal => probe_read(&*self.store).await,
+            ProbedComponent::Projector => probe_projector(&*self.store).await,
+            ProbedComponent::Scheduler => probe_scheduler(&self.scheduler),
+            ProbedComponent::Knowledge => probe_knowledge(self.node.knowledge()).await,
         }
     }
 }
 
 /// A component that the daemon cannot work without.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum ProbedComponent {
     /// Durable writes to disk.
     Disk,
     /// Reads of stored jobs.
@@ -147,7 +147,7 @@ enum Part {
     Knowledge,
 }
 
-impl Part {
+impl ProbedComponent {
     const ALL: [Self; 5] = [
         Self::Disk,
         Self::Journal,
@@ -157,7 +157,7 @@ impl Part {
     ];
 
     /// Returns the start of the failure message, to which the duration is appended.
-    const fn omission(self) -> &'static str {
+    const fn failure_message(self) -> &'static str {
         match self {
             Self::Disk => "no durable write has succeeded",
             Self::Journal => "no journal read has succeeded",
@@ -168,10 +168,10 @@ impl Part {
     }
 }
 
-impl Signs {
+impl VitalsState {
     /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
     fn stall(&self, now: Duration) -> Option<String> {
-        let age = now.saturating_sub(self.ticked?);
+        let age = now.saturating_sub(self.last_tick?);
         (age > TICK_AGE_MAX).then(|| format!("the main loop has been stalled for {} s", age.as_secs()))
     }
 
@@ -181,20 +181,20 @@ impl Signs {
         if database.is_down() {
             return Some("the database is unavailable; the node continues when it is back".to_owned());
         }
-        (!cluster.is_trusted()).then(|| "the node has not renewed its lease in the database".to_owned())
+        (!cluster.is_lease_valid()).then(|| "the node has not renewed its lease in the database".to_owned())
     }
 
     /// Returns all reasons why the process is not ready; empty if it is ready.
-    fn hindrances(&self, now: Duration) -> Vec<String> {
+    fn unready_reasons(&self, now: Duration) -> Vec<String> {
         let told = match &self.phase {
-            Phase::Starting => return vec!["the daemon is starting".to_owned()],
-            Phase::Stopping => return vec!["the daemon is stopping".to_owned()],
-            Phase::Hindered(why) => Some(why.clone()),
-            Phase::Open => None,
+            DaemonPhase::Starting => return vec!["the daemon is starting".to_owned()],
+            DaemonPhase::Stopping => return vec!["the daemon is stopping".to_owned()],
+            DaemonPhase::NotReady(why) => Some(why.clone()),
+            DaemonPhase::Running => None,
         };
-        let probes = self.probes.iter().filter_map(|probe| probe.hindrance(now));
+        let probes = self.probes.iter().filter_map(|probe| probe.unready_reason(now));
         let concerns = self
-            .concerns
+            .unmet_conditions
             .values()
             .filter(|why| Some(*why) != told.as_ref())
             .cloned();
@@ -208,16 +208,16 @@ impl Signs {
     }
 }
 
-impl Probe {
-    fn hindrance(&self, now: Duration) -> Option<String> {
-        let omission = self.part.omission();
-        let since = match self.worked.map(|worked| now.saturating_sub(worked)) {
+impl HealthProbe {
+    fn unready_reason(&self, now: Duration) -> Option<String> {
+        let omission = self.component.failure_message();
+        let since = match self.last_success.map(|worked| now.saturating_sub(worked)) {
             Some(age) if age <= PROBE_AGE_MAX => return None,
             Some(age) => format!("for {} s", age.as_secs()),
             None => "yet".to_owned(),
         };
         let trouble = self
-            .trouble
+            .error
             .as_ref()
             .map_or_else(String::new, |trouble| format!(": {trouble}"));
         Some(format!("{omission} {since}{trouble}"))
@@ -228,26 +228,26 @@ impl Vitals {
     /// Creates the health state of a process that is starting.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
-            began: clock.mono(),
+            started_at: clock.mono(),
             clock,
-            signs: Arc::default(),
+            state: Arc::default(),
         }
     }
 
     /// Records that startup or recovery has finished.
     pub fn opened(&self) {
-        self.signs().phase = Phase::Open;
+        self.state().phase = DaemonPhase::Running;
     }
 
     /// Marks the process as not ready for the reason `why`, until [`Self::opened`] is called.
-    pub(crate) fn hindered(&self, why: String) {
-        self.signs().phase = Phase::Hindered(why);
+    pub(crate) fn set_not_ready(&self, why: String) {
+        self.state().phase = DaemonPhase::NotReady(why);
     }
 
     /// Records why a condition is not met, or clears it. Any caller may read the reason, so it must not contain paths
     /// or job IDs.
-    pub(crate) fn report(&self, concern: Concern, hindrance: Option<String>) {
-        let concerns = &mut self.signs().concerns;
+    pub(crate) fn report(&self, concern: ReadinessCondition, hindrance: Option<String>) {
+        let concerns = &mut self.state().unmet_conditions;
         match hindrance {
             Some(why) => concerns.insert(concern, why),
             None => concerns.remove(&concern),
@@ -255,44 +255,48 @@ impl Vitals {
     }
 
     /// Records the host problems that were found at startup.
-    pub(crate) fn warn_of(&self, warnings: Vec<String>) {
-        self.signs().warnings = warnings;
+    pub(crate) fn set_warnings(&self, warnings: Vec<String>) {
+        self.state().warnings = warnings;
     }
 
     /// Returns the host problems, each with its remedy.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.signs().warnings.clone()
+        self.state().warnings.clone()
     }
 
     /// Records that the process is stopping and accepts no new work.
     pub fn draining(&self) {
-        self.signs().phase = Phase::Stopping;
+        self.state().phase = DaemonPhase::Stopping;
     }
 
     /// Starts the heartbeat on the current runtime, which is the main loop. It stops when the returned set is dropped.
-    pub(crate) fn watch(&self) -> JoinSet<()> {
+    pub(crate) fn start_heartbeat(&self) -> JoinSet<()> {
         let mut watching = JoinSet::new();
-        watching.spawn(self.clone().tick());
+        watching.spawn(self.clone().heartbeat_loop());
         watching
     }
 
     /// Adds a probe task for each of a node's components, and discards the probe state of any earlier node.
-    pub(crate) fn probe(&self, probed: Probed, mut tasks: Tasks) -> Tasks {
+    pub(crate) fn add_probes(
+        &self,
+        probed: ProbeTargets,
+        mut tasks: TaskSupervisorBuilder,
+    ) -> TaskSupervisorBuilder {
         // In a cluster the lease shows that the database can be read and written.
         let parts = match probed.local {
-            Some(_) => &Part::ALL[..],
-            None => &[Part::Scheduler, Part::Knowledge],
+            Some(_) => &ProbedComponent::ALL[..],
+            None => &[ProbedComponent::Scheduler, ProbedComponent::Knowledge],
         };
-        self.begin(parts);
-        self.signs().node = Some(probed.node.clone());
-        self.signs().cluster.clone_from(&probed.cluster);
+        self.reset_probes(parts);
+        self.state().node = Some(probed.node.clone());
+        self.state().cluster.clone_from(&probed.cluster);
         self.report(
-            Concern::Fleet,
+            ReadinessCondition::Fleet,
             Some("the fleet credentials are being checked".to_owned()),
         );
         if let Some(local) = probed.local.clone() {
             let checking = "the store is being checked for damage".to_owned();
-            self.report(Concern::Store, Some(checking));
+            self.report(ReadinessCondition::Store, Some(checking));
             tasks = tasks.with("integrity", (self.clone(), local), |(vitals, store)| {
                 integrity::watch(vitals, store)
             });
@@ -305,7 +309,7 @@ impl Vitals {
                 with,
                 move |(vitals, probed)| async move {
                     let clock = Arc::clone(&vitals.clock);
-                    vitals.ask(part, || probed.work(part, &*clock)).await;
+                    vitals.probe_loop(part, || probed.probe(part, &*clock)).await;
                 },
             );
         }
@@ -313,11 +317,11 @@ impl Vitals {
     }
 
     /// Returns the health report for operators.
-    pub(crate) fn health(&self) -> Health {
-        let node = self.signs().node.clone();
-        let up = self.clock.mono().saturating_sub(self.began);
-        Health {
-            hindrances: self.hindrances(),
+    pub(crate) fn health(&self) -> DaemonHealth {
+        let node = self.state().node.clone();
+        let up = self.clock.mono().saturating_sub(self.started_at);
+        DaemonHealth {
+            hindrances: self.unready_reasons(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             up_ms: Millis::from(up).0,
             jobs: node.map_or(0, |node| node.leads() as u64),
@@ -328,56 +332,56 @@ impl Vitals {
 
     /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
     pub(crate) fn stall(&self) -> Option<String> {
-        self.signs().stall(self.clock.mono())
+        self.state().stall(self.clock.mono())
     }
 
     /// Returns the time since the main loop's last heartbeat, or zero if it is not monitored.
     pub(crate) fn loop_age(&self) -> Duration {
         let now = self.clock.mono();
-        self.signs()
-            .ticked
+        self.state()
+            .last_tick
             .map_or(Duration::ZERO, |ticked| now.saturating_sub(ticked))
     }
 
     /// Returns all reasons why the process is not ready; empty if it is ready.
-    pub(crate) fn hindrances(&self) -> Vec<String> {
-        self.signs().hindrances(self.clock.mono())
+    pub(crate) fn unready_reasons(&self) -> Vec<String> {
+        self.state().unready_reasons(self.clock.mono())
     }
 
-    fn signs(&self) -> MutexGuard<'_, Signs> {
-        self.signs.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, VitalsState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts monitoring the main loop and `parts`, resetting their probe state.
-    fn begin(&self, parts: &[Part]) {
+    fn reset_probes(&self, parts: &[ProbedComponent]) {
         let now = self.clock.mono();
-        let mut signs = self.signs();
-        signs.ticked = Some(now);
-        let probe = |part: &Part| Probe {
-            part: *part,
-            worked: None,
-            trouble: None,
+        let mut signs = self.state();
+        signs.last_tick = Some(now);
+        let probe = |part: &ProbedComponent| HealthProbe {
+            component: *part,
+            last_success: None,
+            error: None,
         };
         signs.probes = parts.iter().map(probe).collect();
     }
 
     /// Records a heartbeat of the main loop at every tick.
-    async fn tick(self) {
-        let mut ticks = every(TICK_EVERY);
+    async fn heartbeat_loop(self) {
+        let mut ticks = delayed_interval(TICK_INTERVAL);
         loop {
             ticks.tick().await;
-            metrics::count_tasks();
+            metrics::record_task_count();
             let now = self.clock.mono();
-            self.signs().ticked = Some(now);
+            self.state().last_tick = Some(now);
         }
     }
 
     /// Probes a component periodically.
-    async fn ask<A>(self, part: Part, work: impl Fn() -> A + Send)
+    async fn probe_loop<A>(self, part: ProbedComponent, work: impl Fn() -> A + Send)
     where
         A: Future<Output = Result<(), UserError>> + Send,
     {
-        let mut rounds = every(PROBE_EVERY);
+        let mut rounds = delayed_interval(PROBE_INTERVAL);
         loop {
             rounds.tick().await;
             let working = work();
@@ -385,7 +389,7 @@ impl Vitals {
             let error = outcome.as_ref().err();
             // Redact the error, because tenants and the health endpoint can see it.
             let trouble = error.map(|error| error.clone().for_callers().to_string());
-            let is_news = self.note(part, trouble);
+            let is_news = self.record_probe(part, trouble);
             if let Some(error) = error.filter(|_| is_news) {
                 warn!(?part, %error, "a health probe failed");
             }
@@ -394,33 +398,33 @@ impl Vitals {
 
     /// Records a probe's result, and returns whether it differs from the previous one. Logging is left to the caller,
     /// because a blocked log reader would otherwise block health checks on the lock.
-    fn note(&self, part: Part, trouble: Option<String>) -> bool {
+    fn record_probe(&self, part: ProbedComponent, trouble: Option<String>) -> bool {
         let now = self.clock.mono();
-        let mut signs = self.signs();
-        let Some(probe) = signs.probes.iter_mut().find(|probe| probe.part == part) else {
+        let mut signs = self.state();
+        let Some(probe) = signs.probes.iter_mut().find(|probe| probe.component == part) else {
             return false;
         };
         if trouble.is_none() {
-            probe.worked = Some(now);
+            probe.last_success = Some(now);
         }
-        let is_news = probe.trouble != trouble;
-        probe.trouble = trouble;
+        let is_news = probe.error != trouble;
+        probe.error = trouble;
         is_news
     }
 }
 
 /// Returns an interval that does not catch up on missed ticks.
-fn every(period: Duration) -> time::Interval {
+fn delayed_interval(period: Duration) -> time::Interval {
     let mut rounds = time::interval(period);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     rounds
 }
 
 /// Writes a control row, the same way that keys and submissions are written.
-async fn write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), UserError> {
-    let known = control.get(ControlSpace::Probes, ROW.to_owned()).await?;
+async fn probe_write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), UserError> {
+    let known = control.get(ControlSpace::Probes, PROBE_ROW.to_owned()).await?;
     let row = ControlRow {
-        name: ROW.to_owned(),
+        name: PROBE_ROW.to_owned(),
         version: known.map_or(0, |row| row.version),
         value: clock.now().0.to_be_bytes().to_vec(),
     };
@@ -432,8 +436,8 @@ async fn write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), User
 }
 
 /// Waits for the read models to be brought up to date.
-async fn project(store: &dyn Engine) -> Result<(), UserError> {
-    if store.projects().await {
+async fn probe_projector(store: &dyn Engine) -> Result<(), UserError> {
+    if store.sync_projections().await {
         return Ok(());
     }
     if let Some(failure) = store.failure() {
@@ -446,8 +450,8 @@ async fn project(store: &dyn Engine) -> Result<(), UserError> {
 }
 
 /// Fails if agents are queued although none is running.
-fn schedule(turns: &Turns) -> Result<(), UserError> {
-    if !turns.stand_still() {
+fn probe_scheduler(turns: &SlotScheduler) -> Result<(), UserError> {
+    if !turns.probe_stalled() {
         return Ok(());
     }
     let message = "agents are queued, but none is running: restart the daemon";
@@ -455,7 +459,7 @@ fn schedule(turns: &Turns) -> Result<(), UserError> {
 }
 
 /// Reads one row of the job tables.
-async fn read(store: &dyn Engine) -> Result<(), UserError> {
+async fn probe_read(store: &dyn Engine) -> Result<(), UserError> {
     let newest = JobFilter {
         rows_max: 1,
         ..JobFilter::default()
@@ -464,7 +468,7 @@ async fn read(store: &dyn Engine) -> Result<(), UserError> {
 }
 
 /// Reads one receipt through the knowledge actor.
-async fn recall(knowledge: &KnowledgeHandle) -> Result<(), UserError> {
+async fn probe_knowledge(knowledge: &KnowledgeHandle) -> Result<(), UserError> {
     Ok(knowledge.open_receipts(1).await.map(drop)?)
 }
 

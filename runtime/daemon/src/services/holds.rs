@@ -13,19 +13,19 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use anthill_actors::gate::holds::Holds;
-use anthill_actors::gate::levels::Levels;
+use anthill_actors::gate::degradation::DegradationLevels;
+use anthill_actors::gate::holds::HoldRegistry;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::event::LABELS_FORMAT;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
-use anthill_contracts::ports::identity::{Caller, Role, caller_id};
+use anthill_contracts::ports::identity::{Caller, CallerRole, caller_id};
 use anthill_contracts::ports::operations::{
-    AuditEntry, Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
+    AuditEntry, Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, WorkScope,
 };
+use anthill_contracts::ports::services::PortFuture;
 use anthill_contracts::ports::store::JobStatus;
 use futures::future::{OptionFuture, join};
 use serde::Serialize;
@@ -36,7 +36,7 @@ use super::cluster::Cluster;
 use super::jobs::JobService;
 use crate::boot;
 
-mod levels;
+mod degradation;
 mod names;
 mod restore;
 mod sync;
@@ -44,7 +44,7 @@ mod sync;
 pub(crate) use names::NameCheckedHolds;
 pub use restore::hold_restored;
 pub(crate) use restore::restored_at;
-use sync::Applied;
+use sync::AppliedHolds;
 pub(crate) use sync::stored_holds;
 
 /// The dependencies of the hold service.
@@ -52,9 +52,9 @@ pub struct HoldServiceArguments {
     /// The store that persists holds.
     pub control: Arc<dyn ControlStore>,
     /// The in-memory holds, which agents check.
-    pub holds: Arc<Holds>,
+    pub holds: Arc<HoldRegistry>,
     /// The in-memory degradation levels, which leads check.
-    pub levels: Arc<Levels>,
+    pub levels: Arc<DegradationLevels>,
     /// The job service, which resumes jobs when a hold is lifted.
     pub jobs: JobService,
     /// The cluster whose nodes must apply each hold.
@@ -65,19 +65,19 @@ pub struct HoldServiceArguments {
 /// A handle to the daemon's hold service.
 #[derive(Clone)]
 pub struct HoldService {
-    shared: Arc<Shared>,
+    shared: Arc<HoldServiceInner>,
 }
 
 /// The state shared by all callers.
-struct Shared {
+struct HoldServiceInner {
     control: Arc<dyn ControlStore>,
-    holds: Arc<Holds>,
-    levels: Arc<Levels>,
+    holds: Arc<HoldRegistry>,
+    levels: Arc<DegradationLevels>,
     jobs: JobService,
     cluster: Cluster,
     clock: Arc<dyn Clock>,
     /// Locked from reading the current holds until memory and store agree again.
-    changing: Mutex<Applied>,
+    applied: Mutex<AppliedHolds>,
 }
 
 impl HoldService {
@@ -95,14 +95,14 @@ impl HoldService {
             cluster,
             clock,
         } = arguments;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(HoldServiceInner {
             control,
             holds,
             levels,
             jobs,
             cluster,
             clock,
-            changing: Mutex::default(),
+            applied: Mutex::default(),
         });
         shared.sync().await?;
         let follower = Arc::clone(&shared);
@@ -117,22 +117,22 @@ impl HoldService {
 
     /// Returns the API for holds and degradation levels for `caller`.
     pub fn control(&self, caller: &Caller) -> Arc<dyn HoldControl> {
-        Arc::new(HoldDesk {
+        Arc::new(CallerHolds {
             service: self.clone(),
             caller: caller.clone(),
         })
     }
 }
 
-impl Shared {
+impl HoldServiceInner {
     async fn sync(&self) -> Result<(), UserError> {
-        let mut applied = self.changing.lock().await;
+        let mut applied = self.applied.lock().await;
         self.sync_holds(&mut applied).await?;
         self.sync_levels().await.map(drop)
     }
 
     async fn hold(&self, request: HoldRequest, caller: &Caller) -> Result<Hold, UserError> {
-        let mut applied = self.changing.lock().await;
+        let mut applied = self.applied.lock().await;
         loop {
             self.sync_holds(&mut applied).await?;
             if let Some(hold) = self.try_hold(&request, caller, &mut applied).await? {
@@ -147,19 +147,21 @@ impl Shared {
         &self,
         request: &HoldRequest,
         caller: &Caller,
-        applied: &mut Applied,
+        applied: &mut AppliedHolds,
     ) -> Result<Option<Hold>, UserError> {
         let scope = &request.scope;
         let cuts_off = request.cuts_off;
         // Count job holds separately, so that an operator can stop everything however many jobs developers have paused.
-        let is_alike = |other: &Scope| matches!(other, Scope::Job(_)) == matches!(scope, Scope::Job(_));
+        let is_alike =
+            |other: &WorkScope| matches!(other, WorkScope::Job(_)) == matches!(scope, WorkScope::Job(_));
         let mut standing = self.holds.list();
         standing.retain(|hold| hold.tenant == caller.tenant && is_alike(&hold.scope));
         let known = standing.iter().find(|hold| hold.scope == *scope);
         // An operator replaces someone else's hold. Otherwise a developer could lift their own hold, and the operator's
         // with it.
-        let stands = known
-            .filter(|known| caller_id(&known.by) == caller_id(&caller.name) || caller.role < Role::Operator);
+        let stands = known.filter(|known| {
+            caller_id(&known.by) == caller_id(&caller.name) || caller.role < CallerRole::Operator
+        });
         let hold = match stands {
             Some(stands) if !cuts_off => return Ok(Some(stands.clone())),
             Some(stands) => stands.clone(),
@@ -179,7 +181,7 @@ impl Shared {
                 warning: None,
             },
         };
-        let name = name_of(hold.tenant.as_ref(), scope);
+        let name = row_name(hold.tenant.as_ref(), scope);
         let mut stored = applied.get(&name).copied().unwrap_or_default();
         if cuts_off && self.cluster.is_shared() {
             stored.kill = Some(boot::random());
@@ -187,19 +189,19 @@ impl Shared {
         let row = ControlRow {
             name: name.clone(),
             version: stored.version,
-            value: sync::value_of(hold.clone(), stored.kill)?,
+            value: sync::encode_hold(hold.clone(), stored.kill)?,
         };
         // If the hold already exists, abort its calls before writing, so that this works even if the disk is full.
         match stands {
-            Some(_) => self.holds.cut_off(&hold),
+            Some(_) => self.holds.kill(&hold),
             None => self.holds.set(hold.clone()),
         }
-        let entry = self.entry(if cuts_off { "kill" } else { "pause" }, scope, caller);
+        let entry = self.audit_entry(if cuts_off { "kill" } else { "pause" }, scope, caller);
         let change = ControlChange::Swap(ControlSpace::Holds, row);
         let written = self.control.record(entry, Some(change)).await;
         match known {
             _ if stands.is_some() => {}
-            _ if written == Ok(true) && (cuts_off || stored.kill.is_some()) => self.holds.cut_off(&hold),
+            _ if written == Ok(true) && (cuts_off || stored.kill.is_some()) => self.holds.kill(&hold),
             _ if written.is_ok() => {}
             Some(known) => self.holds.set(known.clone()),
             None => self.holds.remove(&hold),
@@ -213,24 +215,24 @@ impl Shared {
 
     /// Builds the audit log entry for a command on a scope. An entry about one tenant is visible to that tenant, even
     /// if an operator of all tenants acted.
-    fn entry(&self, command: &str, scope: &Scope, caller: &Caller) -> AuditEntry {
+    fn audit_entry(&self, command: &str, scope: &WorkScope, caller: &Caller) -> AuditEntry {
         let by = (caller, self.clock.now());
         let mut entry = AuditEntry::new(by, command, &scope.to_string(), AuditEntry::DONE);
-        if let Scope::Tenant(tenant) = scope {
+        if let WorkScope::Tenant(tenant) = scope {
             entry.tenant = Some(tenant.clone());
         }
         entry
     }
 
-    async fn lift(&self, scope: &Scope, caller: &Caller) -> Result<(), UserError> {
-        let mut applied = self.changing.lock().await;
+    async fn lift(&self, scope: &WorkScope, caller: &Caller) -> Result<(), UserError> {
+        let mut applied = self.applied.lock().await;
         loop {
             self.sync_holds(&mut applied).await?;
             let hold = self.liftable(scope, caller)?;
-            let name = name_of(hold.tenant.as_ref(), scope);
+            let name = row_name(hold.tenant.as_ref(), scope);
             let version = applied.get(&name).map_or(0, |stored| stored.version);
             let change = ControlChange::Remove(ControlSpace::Holds, name, version);
-            let entry = self.entry("resume", scope, caller);
+            let entry = self.audit_entry("resume", scope, caller);
             if self.control.record(entry, Some(change)).await? {
                 self.holds.remove(&hold);
                 info!(%scope, by = caller.name, "lifted a hold");
@@ -240,7 +242,7 @@ impl Shared {
     }
 
     /// Returns the hold on a scope, if the caller may lift it.
-    fn liftable(&self, scope: &Scope, caller: &Caller) -> Result<Hold, UserError> {
+    fn liftable(&self, scope: &WorkScope, caller: &Caller) -> Result<Hold, UserError> {
         let standing = self.holds.list();
         let known = standing
             .iter()
@@ -262,25 +264,25 @@ impl Shared {
             return Err(UserError::new(&codes::HOLD_NOT_FOUND, message));
         };
         if caller_id(&hold.by) != caller_id(&caller.name) {
-            demand_operator(caller)?;
+            require_operator(caller)?;
         }
         Ok(hold.clone())
     }
 }
 
 /// Returns the row name of a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
-fn name_of(tenant: Option<&TenantId>, scope: &Scope) -> String {
+fn row_name(tenant: Option<&TenantId>, scope: &WorkScope) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{tenant}/{scope}")
 }
 
-fn encoded(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
     rmp_serde::to_vec(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
 /// Rejects callers below the operator role, who may pause only individual jobs.
-fn demand_operator(caller: &Caller) -> Result<(), UserError> {
-    if caller.role >= Role::Operator {
+fn require_operator(caller: &Caller) -> Result<(), UserError> {
+    if caller.role >= CallerRole::Operator {
         return Ok(());
     }
     let message = format!(
@@ -291,26 +293,33 @@ fn demand_operator(caller: &Caller) -> Result<(), UserError> {
 }
 
 /// Whether `caller` may see a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
-fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &Scope) -> bool {
+fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &WorkScope) -> bool {
     let Some(own) = &caller.tenant else { return true };
     match (tenant, scope) {
-        (Some(tenant), _) | (None, Scope::Tenant(tenant)) => tenant == own,
-        (None, Scope::All | Scope::Effects | Scope::Draft | Scope::Triggers | Scope::Provider(_)) => true,
+        (Some(tenant), _) | (None, WorkScope::Tenant(tenant)) => tenant == own,
+        (
+            None,
+            WorkScope::All
+            | WorkScope::Effects
+            | WorkScope::Draft
+            | WorkScope::Triggers
+            | WorkScope::Provider(_),
+        ) => true,
         // The name may belong to another tenant. An affected job reports the hold itself.
-        (None, Scope::Job(_) | Scope::Bundle(_) | Scope::Role(_) | Scope::Tool(_)) => false,
+        (None, WorkScope::Job(_) | WorkScope::Bundle(_) | WorkScope::Role(_) | WorkScope::Tool(_)) => false,
     }
 }
 
 /// The hold API of one caller.
-struct HoldDesk {
+struct CallerHolds {
     service: HoldService,
     caller: Caller,
 }
 
-impl HoldDesk {
+impl CallerHolds {
     /// Rejects a scope that this caller may not hold or degrade, or a reason that is too long. Another tenant's
     /// resources are reported as nonexistent.
-    async fn check(&self, scope: &Scope, because: &str) -> Result<(), UserError> {
+    async fn check(&self, scope: &WorkScope, because: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         if because.chars().count() > HoldRequest::BECAUSE_CHARS_MAX {
             return refused(format!(
@@ -318,14 +327,14 @@ impl HoldDesk {
                 HoldRequest::BECAUSE_CHARS_MAX
             ));
         }
-        if !matches!(scope, Scope::Job(_)) {
-            demand_operator(&self.caller)?;
+        if !matches!(scope, WorkScope::Job(_)) {
+            require_operator(&self.caller)?;
         }
         match scope {
-            Scope::Tenant(tenant) if !self.caller.sees(tenant) => {
+            WorkScope::Tenant(tenant) if !self.caller.sees(tenant) => {
                 refused(format!("no such tenant `{tenant}`"))
             }
-            Scope::Job(job_id) => {
+            WorkScope::Job(job_id) => {
                 let jobs = self.service.shared.jobs.reads(&self.caller);
                 jobs.show(*job_id).await.map(drop)
             }
@@ -335,7 +344,7 @@ impl HoldDesk {
 
     /// If the hold limit is reached, lifts the caller's holds on jobs that were cancelled or no longer exist, so that
     /// old holds do not prevent a new one.
-    async fn make_room(&self) {
+    async fn prune_stale_holds(&self) {
         let shared = &self.service.shared;
         let mut standing = shared.holds.list();
         standing.retain(|hold| hold.tenant == self.caller.tenant);
@@ -344,7 +353,9 @@ impl HoldDesk {
         }
         let jobs = self.service.shared.jobs.reads(&self.caller);
         for hold in standing {
-            let Scope::Job(job_id) = &hold.scope else { continue };
+            let WorkScope::Job(job_id) = &hold.scope else {
+                continue;
+            };
             let is_over = match jobs.show(*job_id).await {
                 Ok(job) => job.row.status == JobStatus::Cancelled,
                 Err(problem) => problem.code == &codes::JOB_NOT_FOUND,
@@ -357,57 +368,63 @@ impl HoldDesk {
     }
 }
 
-impl HoldControl for HoldDesk {
-    fn list(&self) -> Answer<'_, Vec<Hold>> {
+impl HoldControl for CallerHolds {
+    fn list(&self) -> PortFuture<'_, Vec<Hold>> {
         let mut shown = self.service.shared.holds.list();
         shown.retain(|hold| is_shown_to(&self.caller, hold.tenant.as_ref(), &hold.scope));
         shown.sort_by_key(|hold| hold.since);
         Box::pin(ready(Ok(shown)))
     }
 
-    fn hold(&self, request: HoldRequest) -> Answer<'_, Hold> {
+    fn hold(&self, request: HoldRequest) -> PortFuture<'_, Hold> {
         Box::pin(async move {
-            if request.cuts_off && request.scope == Scope::Draft {
+            if request.cuts_off && request.scope == WorkScope::Draft {
                 let message =
                     "draft mode cannot be killed: switch it on with a pause, or kill the scope `effects`";
                 return Err(UserError::new(&codes::REQUEST_INVALID, message));
             }
-            if request.scope == Scope::Triggers {
+            if request.scope == WorkScope::Triggers {
                 let cluster = &self.service.shared.cluster;
                 cluster
                     .require_format(LABELS_FORMAT, "a hold on triggers")
                     .await?;
             }
             self.check(&request.scope, &request.because).await?;
-            self.make_room().await;
+            self.prune_stale_holds().await;
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
             let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
-            let held = self.service.shared.jobs.carry_out(holding).await;
+            let held = self.service.shared.jobs.run_detached(holding).await;
             if held.is_err() {
                 // Jobs may have paused on the hold before it was rolled back.
-                self.service.shared.jobs.go_on_with_held();
+                self.service.shared.jobs.resume_held_jobs();
             }
             let placed = held?;
-            self.service.shared.cluster.applied_everywhere().await?;
+            self.service.shared.cluster.wait_until_applied().await?;
             Ok(placed)
         })
     }
 
-    fn lift(&self, scope: Scope) -> Answer<'_, ()> {
+    fn lift(&self, scope: WorkScope) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
-            let going_on = self.service.shared.jobs.going_on_with_held();
+            let going_on = self.service.shared.jobs.resume_held_jobs_future();
             let stopped = match &scope {
-                Scope::Provider(name) => self.service.shared.jobs.going_on_after(name, &caller).await?,
+                WorkScope::Provider(name) => {
+                    self.service
+                        .shared
+                        .jobs
+                        .resume_provider_jobs_future(name, &caller)
+                        .await?
+                }
                 _ => None,
             };
             let lifting = async move {
                 match shared.lift(&scope, &caller).await {
                     // There is no hold: the jobs paused because the provider failed.
                     Err(problem) if problem.code == &codes::HOLD_NOT_FOUND && stopped.is_some() => {
-                        let entry = shared.entry("resume", &scope, &caller);
+                        let entry = shared.audit_entry("resume", &scope, &caller);
                         shared.control.record(entry, None).await?;
                     }
                     lifted => lifted?,
@@ -417,25 +434,25 @@ impl HoldControl for HoldDesk {
                 };
                 Ok(((), both))
             };
-            self.service.shared.jobs.carry_out(lifting).await
+            self.service.shared.jobs.run_detached(lifting).await
         })
     }
 
-    fn degraded(&self) -> Answer<'_, Vec<Degradation>> {
+    fn degraded(&self) -> PortFuture<'_, Vec<Degradation>> {
         let mut shown = self.service.shared.levels.list();
         shown.retain(|known| is_shown_to(&self.caller, known.tenant.as_ref(), &known.scope));
         shown.sort_by_key(|known| known.since);
         Box::pin(ready(Ok(shown)))
     }
 
-    fn degrade(&self, request: DegradeRequest) -> Answer<'_, Degradation> {
+    fn degrade(&self, request: DegradeRequest) -> PortFuture<'_, Degradation> {
         Box::pin(async move {
-            levels::check(&request.scope)?;
+            degradation::check_scope(&request.scope)?;
             self.check(&request.scope, &request.because).await?;
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
             let degrading = async move { Ok((shared.degrade(request, &caller).await?, ready(()))) };
-            self.service.shared.jobs.carry_out(degrading).await
+            self.service.shared.jobs.run_detached(degrading).await
         })
     }
 }

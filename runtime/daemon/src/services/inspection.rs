@@ -6,12 +6,12 @@ use anthill_brief::brief::{Brief, Citation};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId};
-use anthill_contracts::knowledge::report::Reach;
-use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::knowledge::report::RevocationImpact;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::{
-    Activity, CitedSource, Inspection, JobLease, ProviderStatus, Spending,
+    CitedSource, DaemonActivity, Inspection, JobLease, ProviderStatus, SpendingReport,
 };
+use anthill_contracts::ports::services::PortFuture;
 use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_models::Registry;
@@ -20,8 +20,8 @@ use anthill_text::encoding::decode;
 
 use super::gateway::GatewayService;
 use super::knowledge::KnowledgeService;
-use super::triggers::Schedules;
-use super::webhooks::Webhooks;
+use super::triggers::ScheduleService;
+use super::webhooks::WebhookService;
 
 mod spending;
 
@@ -30,8 +30,8 @@ const CONTEXT_BYTES: u64 = 2048;
 
 /// The services that the reports come from.
 pub(crate) struct Inspector {
-    pub(crate) schedules: Schedules,
-    pub(crate) webhooks: Webhooks,
+    pub(crate) schedules: ScheduleService,
+    pub(crate) webhooks: WebhookService,
     pub(crate) gateway: GatewayService,
     pub(crate) knowledge: (KnowledgeService, KnowledgeHandle),
     pub(crate) models: Arc<Registry>,
@@ -72,13 +72,13 @@ impl Inspector {
 }
 
 /// The reports for one caller.
-pub(crate) struct Reports(pub(crate) Arc<Inspector>, pub(crate) Caller);
+pub(crate) struct CallerReports(pub(crate) Arc<Inspector>, pub(crate) Caller);
 
-impl Inspection for Reports {
-    fn activity(&self) -> Answer<'_, Activity> {
+impl Inspection for CallerReports {
+    fn activity(&self) -> PortFuture<'_, DaemonActivity> {
         Box::pin(async move {
             let Self(inspector, caller) = self;
-            let mut activity = Activity::default();
+            let mut activity = DaemonActivity::default();
             let cards = inspector.schedules.cluster.cards();
             for row in inspector.schedules.cluster.coordinator().owned().await? {
                 let node = row
@@ -115,14 +115,14 @@ impl Inspection for Reports {
         })
     }
 
-    fn spending(&self, days: u16) -> Answer<'_, Spending> {
+    fn spending(&self, days: u16) -> PortFuture<'_, SpendingReport> {
         Box::pin(async move {
-            let Webhooks { store, clock, .. } = &self.0.webhooks;
+            let WebhookService { store, clock, .. } = &self.0.webhooks;
             Ok(spending::read(&**store, &self.1, clock.now(), days).await?)
         })
     }
 
-    fn citation(&self, job_id: JobId, number: u32) -> Answer<'_, CitedSource> {
+    fn citation(&self, job_id: JobId, number: u32) -> PortFuture<'_, CitedSource> {
         Box::pin(async move {
             let service = &self.0.schedules.jobs;
             let missing = || {
@@ -151,8 +151,8 @@ impl Inspection for Reports {
                 let body = jobs.body(job_id, text.digest).await?;
                 body.bytes()
                     .iter()
-                    .skip(index(from))
-                    .take(index(length))
+                    .skip(offset_to_usize(from))
+                    .take(offset_to_usize(length))
                     .copied()
                     .collect()
             } else {
@@ -167,14 +167,15 @@ impl Inspection for Reports {
                     }
                     open(&spec)
                         .and_then(|sources| sources.bytes(&path, from, length))
-                        .map_err(|_| changed(&path))
+                        .map_err(|_| input_changed_error(&path))
                 });
                 reading
                     .await
                     .map_err(|error| UserError::new(&codes::DEFECT, error))??
             };
             Ok(CitedSource {
-                text: in_context(&cited, &bytes, from).ok_or_else(|| changed(&cited.path))?,
+                text: split_around_quote(&cited, &bytes, from)
+                    .ok_or_else(|| input_changed_error(&cited.path))?,
                 document: cited.path,
                 location: cited.provenance.location,
                 start: cited.start,
@@ -182,26 +183,26 @@ impl Inspection for Reports {
         })
     }
 
-    fn reach(&self, signal: SignalId) -> Answer<'_, Reach> {
+    fn reach(&self, signal: SignalId) -> PortFuture<'_, RevocationImpact> {
         let (service, handle) = &self.0.knowledge;
-        Box::pin(service.preview(handle.clone(), &self.1, signal))
+        Box::pin(service.preview_revocation(handle.clone(), &self.1, signal))
     }
 }
 
-fn index(offset: u64) -> usize {
+fn offset_to_usize(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }
 
-fn changed(path: &str) -> UserError {
+fn input_changed_error(path: &str) -> UserError {
     let message = format!("`{path}` has changed since the job read it, or this node cannot read it");
     UserError::new(&codes::INPUT_CHANGED, message)
 }
 
 /// Splits `bytes`, which start at offset `from`, into the preceding text, the quotation and the following text. Returns
 /// `None` if the quotation is not at its recorded position.
-fn in_context(cited: &Citation, bytes: &[u8], from: u64) -> Option<[String; 3]> {
-    let (before, rest) = bytes.split_at_checked(index(cited.start - from))?;
-    let (quote, after) = rest.split_at_checked(index(cited.end.checked_sub(cited.start)?))?;
+fn split_around_quote(cited: &Citation, bytes: &[u8], from: u64) -> Option<[String; 3]> {
+    let (before, rest) = bytes.split_at_checked(offset_to_usize(cited.start - from))?;
+    let (quote, after) = rest.split_at_checked(offset_to_usize(cited.end.checked_sub(cited.start)?))?;
     let quote = decode(quote, cited.encoding).filter(|quote| *quote == cited.quote)?;
     // The outer ends may split a character.
     let before = (0..4).find_map(|cut| decode(before.get(cut..)?, cited.encoding));

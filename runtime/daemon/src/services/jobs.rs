@@ -1,6 +1,6 @@
 //! The job service: submission, the concurrency limit, resumption after a restart, and draining.
 //!
-//! Tenant isolation is enforced in one module, [`wall`]. Every method that takes a job id goes through it, and a job
+//! Tenant isolation is enforced in one module, [`tenant_scope`]. Every method that takes a job id goes through it, and a job
 //! that the caller may not see is reported as missing. Operations that start or end a run execute in a detached task,
 //! because a request's future is dropped when its connection breaks, and a run must not be left half started.
 
@@ -9,80 +9,80 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use acting::Acting;
 use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::calls::OpenCalls;
+use anthill_contracts::ports::calls::OpenCallCounts;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::cluster::Assignment;
-use anthill_contracts::ports::colony::{Admission, JobControl, JobReads};
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{JobAdmission, JobControl, JobReads};
 use anthill_contracts::ports::store::{JobRow, OpenJobs, Store, StoreError};
 use anthill_text::line;
-use bodies::Bodies;
-use claims::Claims;
-use control::Control;
+use blob_access::JobBlobIndex;
+use claims::ClaimLoop;
+use control::CallerJobControl;
+use crash_loop::CrashLoopGuard;
+use detached::DetachedTasks;
 use futures::future::BoxFuture;
-use leads::Leads;
-use ownership::{Held, Ownership};
-use places::{Full, Place, Places, Pool};
-use reads::Reads;
-use routing::Router;
-use starts::Starts;
-use submissions::Submissions;
-use tasks::Tasks;
+use idempotency::IdempotencyKeys;
+use leads::LeadProcess;
+use local_commands::LocalJobCommands;
+use locks::KeyedLock;
+use ownership::{HeldJobPolicy, Ownership};
+use reads::CallerJobReads;
+use routing::JobRouter;
+use slots::{JobSlot, JobSlotPool, JobSlots, NoSlotReason};
+use tenant_scope::TenantScope;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tracing::{info, warn};
-use turns::Turns;
-use wall::Wall;
 
 use crate::services::cluster::Cluster;
 use crate::services::rollouts::Rollouts;
-use anthill_supervisors::node::{CallClaim, JobRun, LedJob, Node};
+use anthill_supervisors::node::{CallClaim, JobRun, Node, RunningJob};
 
-mod acting;
 mod actor_tree;
 mod audit;
 mod batches;
-mod bodies;
+mod blob_access;
 mod calls;
 mod children;
 mod claims;
-mod commands;
-mod comparing;
+mod comparison;
 mod control;
-mod copies;
-mod draining;
+mod crash_loop;
+mod detached;
+mod drain;
+mod forks;
+mod idempotency;
 mod leads;
 mod lessons;
-mod opening;
+mod local_commands;
+mod locks;
 mod ownership;
 mod peers;
-mod places;
+mod pending_writes;
 mod queue;
 mod reads;
+mod remote_commands;
 mod remote_text;
 mod routing;
-mod starts;
-mod submissions;
+mod slots;
 mod suspects;
-mod tasks;
+mod tenant_scope;
 #[cfg(test)]
 pub(super) mod testing;
-mod turns;
-mod wall;
-mod watching;
+mod wakeup;
+mod watch;
 mod why;
-mod writers;
 
 /// The end of the error message for a tenant that holds most of a node's slots.
-const RESERVED: &str = "the remaining slots are reserved for other tenants";
+const SLOTS_RESERVED: &str = "the remaining slots are reserved for other tenants";
 
 /// The prefix of the detail of a job that a single daemon failed to run. The job waits for a person or the daemon's
 /// next start.
@@ -105,7 +105,7 @@ pub struct JobServiceArguments {
     /// idempotency keys are ignored.
     pub control: Option<Arc<dyn ControlStore>>,
     /// Decides which jobs each caller may submit.
-    pub admission: Arc<dyn Admission>,
+    pub admission: Arc<dyn JobAdmission>,
     pub clock: Arc<dyn Clock>,
     /// Maximum number of concurrent jobs, at least 1. Further jobs are rejected with [`codes::SERVER_BUSY`].
     pub jobs_max: usize,
@@ -114,87 +114,87 @@ pub struct JobServiceArguments {
 /// The service through which callers submit, read and change a node's jobs. Clones share their state.
 #[derive(Clone)]
 pub struct JobService {
-    shared: Arc<Shared>,
-    tasks: Tasks,
+    shared: Arc<JobServiceInner>,
+    tasks: DetachedTasks,
 }
 
 /// The state that all callers of a [`JobService`] share.
-struct Shared {
+struct JobServiceInner {
     node: Node,
     cluster: Cluster,
     store: Arc<dyn Store>,
     control: Option<Arc<dyn ControlStore>>,
-    submissions: Option<Submissions>,
-    starts: Starts,
-    admission: Arc<dyn Admission>,
+    idempotency_keys: Option<IdempotencyKeys>,
+    crash_loop: CrashLoopGuard,
+    admission: Arc<dyn JobAdmission>,
     clock: Arc<dyn Clock>,
-    places: Arc<Places>,
-    /// A separate slot pool for the model endpoint's plain calls, which do not count against `places`.
-    call_places: Arc<Places>,
-    turns: Turns,
+    slots: Arc<JobSlots>,
+    /// A separate slot pool for the model endpoint's plain calls, which do not count against `slots`.
+    call_slots: Arc<JobSlots>,
+    locks: KeyedLock,
     ownership: Ownership,
     /// Wakes the claim loop.
-    claiming: Notify,
+    claim_wakeup: Notify,
     /// Wakes the watchers of jobs that are not running, when a job starts or is released.
-    changed: Notify,
+    job_changed: Notify,
     /// Whether the service was opened and is not shutting down.
     is_serving: AtomicBool,
     /// The number of times that held jobs have been woken.
-    liftings: AtomicU64,
+    hold_releases: AtomicU64,
     /// The number of child jobs that this node has assigned to a node.
     placements: AtomicUsize,
-    bodies: Arc<Bodies>,
+    blob_index: Arc<JobBlobIndex>,
     /// Only a daemon has rollouts.
     rollouts: OnceLock<Arc<Rollouts>>,
 }
 
 /// A permit for one run of a job, which holds the run's slot.
-struct Room {
-    shared: Arc<Shared>,
+struct JobPermit {
+    shared: Arc<JobServiceInner>,
     /// The number of hold releases when this permit was acquired. If it has changed by the end of the run, the job may
     /// have missed its wake-up while it was pausing.
-    liftings: u64,
-    place: Place,
+    hold_releases: u64,
+    slot: JobSlot,
 }
 
-impl Room {
-    fn new(shared: &Arc<Shared>, place: Place) -> Self {
+impl JobPermit {
+    fn new(shared: &Arc<JobServiceInner>, slot: JobSlot) -> Self {
         Self {
             shared: Arc::clone(shared),
-            liftings: shared.liftings.load(Ordering::SeqCst),
-            place,
+            hold_releases: shared.hold_releases.load(Ordering::SeqCst),
+            slot,
         }
     }
 
     /// Waits for a run to end, releases its job, and reports the outcome to its rollout.
-    async fn follow(self, JobRun { job_id, watch }: JobRun) {
+    async fn hold_until_end(self, JobRun { job_id, watch }: JobRun) {
         let rollouts = self.shared.rollouts.get().cloned();
-        self.shared.changed.notify_waiters();
+        self.shared.job_changed.notify_waiters();
         let end = watch.into_end().await;
         let rivalled = end
             .detail
-            .contains(Obstacle::RIVAL_TABLE)
+            .contains(Blocker::RIVAL_TABLE)
             .then(|| Arc::downgrade(&self.shared));
         // Boxed, so that these futures take no memory while the job runs.
         Box::pin(self.release(job_id, end)).await;
         if let Some(rollouts) = rollouts {
-            Box::pin(rollouts.ended(job_id)).await;
+            Box::pin(rollouts.record_end(job_id)).await;
         }
         if let Some(shared) = rivalled {
-            Box::pin(writers::resume_after_rival(shared, job_id)).await;
+            Box::pin(pending_writes::resume_after_rival(shared, job_id)).await;
         }
     }
 
     async fn release(self, job_id: JobId, end: JobEnd) {
         let shared = &self.shared;
-        let tenant = self.place.tenant.clone();
+        let tenant = self.slot.tenant.clone();
         // Free the slot first: a CLI command has only one, and may already be responding to this job's pause.
-        drop(self.place);
+        drop(self.slot);
         if let Some(problem) = &end.problem {
             return shared.release_failed(job_id, &tenant, problem).await;
         }
-        shared.ownership.forgive(job_id);
-        let _turn = shared.turn_with(job_id).await;
+        shared.ownership.reset_failures(job_id);
+        let _turn = shared.lock_job(job_id).await;
         if shared.node.is_leading(job_id) {
             return;
         }
@@ -206,8 +206,12 @@ impl Room {
         }
         // A hold may have been released while the job's last calls finished. The job was not paused yet, so the wake-up
         // skipped it.
-        let is_missed = shared.liftings.load(Ordering::SeqCst) != self.liftings;
-        let held = if is_missed { Held::MayResume } else { Held::Waits };
+        let is_missed = shared.hold_releases.load(Ordering::SeqCst) != self.hold_releases;
+        let held = if is_missed {
+            HeldJobPolicy::MayResume
+        } else {
+            HeldJobPolicy::Wait
+        };
         // Acquire the job again, because a caller may have locked and released it since the run ended.
         if shared.acquire(job_id, &tenant).await.is_ok() {
             shared.release(job_id, &tenant, held).await;
@@ -219,45 +223,45 @@ impl JobService {
     /// Creates the service for a node that has already started.
     pub fn new(arguments: JobServiceArguments) -> Self {
         let is_alone = !arguments.cluster.is_shared();
-        let shared = Shared {
+        let shared = JobServiceInner {
             node: arguments.node,
             cluster: arguments.cluster,
             store: arguments.store,
             control: arguments.control.clone(),
-            submissions: arguments.control.clone().map(Submissions::new),
-            starts: Starts::new(arguments.control.filter(|_| is_alone)),
-            call_places: Arc::new(Places::new(arguments.admission.calls_max())),
+            idempotency_keys: arguments.control.clone().map(IdempotencyKeys::new),
+            crash_loop: CrashLoopGuard::new(arguments.control.filter(|_| is_alone)),
+            call_slots: Arc::new(JobSlots::new(arguments.admission.calls_max())),
             admission: arguments.admission,
             clock: arguments.clock,
-            places: Arc::new(Places::new(arguments.jobs_max)),
-            turns: Turns::default(),
+            slots: Arc::new(JobSlots::new(arguments.jobs_max)),
+            locks: KeyedLock::default(),
             ownership: Ownership::default(),
-            claiming: Notify::new(),
-            changed: Notify::new(),
+            claim_wakeup: Notify::new(),
+            job_changed: Notify::new(),
             is_serving: AtomicBool::default(),
-            liftings: AtomicU64::default(),
+            hold_releases: AtomicU64::default(),
             placements: AtomicUsize::default(),
-            bodies: Arc::default(),
+            blob_index: Arc::default(),
             rollouts: OnceLock::new(),
         };
         let service = Self {
             shared: Arc::new(shared),
-            tasks: Tasks::default(),
+            tasks: DetachedTasks::default(),
         };
         service.host_children();
         service
     }
 
     /// Enables rollouts, which then choose the bundle version of new jobs and count their outcomes.
-    pub(crate) fn roll_out(&self, rollouts: Arc<Rollouts>) {
+    pub(crate) fn set_rollouts(&self, rollouts: Arc<Rollouts>) {
         self.shared.rollouts.get_or_init(|| rollouts);
     }
 
     /// Changes the limit on concurrent jobs. Jobs above a lowered limit keep running, and their slots disappear when
     /// they end.
     pub fn set_jobs_max(&self, jobs_max: usize) {
-        self.shared.places.set_jobs_max(jobs_max);
-        self.shared.claiming.notify_one();
+        self.shared.slots.set_jobs_max(jobs_max);
+        self.shared.claim_wakeup.notify_one();
     }
 
     /// Starts the claim loop, and returns the number of jobs that earlier daemons left open.
@@ -270,61 +274,61 @@ impl JobService {
         let shared = &self.shared;
         let mut count = 0;
         if shared.cluster.is_shared() {
-            commands::serve(self);
+            remote_commands::serve(self);
             self.serve_children();
             self.serve_interrupts();
             shared.publish_card().await?;
-            self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
+            self.tasks.spawn(claims::refresh_card(Arc::clone(shared)));
             self.tasks.spawn(claims::stranded::watch(Arc::clone(shared)));
             self.tasks.spawn(claims::record_outages(Arc::clone(shared)));
             // This node may have started with a higher budget.
-            self.go_on_with_held();
+            self.resume_held_jobs();
         } else {
             let began = shared.clock.mono();
-            let (jobs, admitting_groups) = starts::seed(Arc::clone(shared)).await?;
+            let (jobs, admitting_groups) = crash_loop::seed_open_jobs(Arc::clone(shared)).await?;
             let took = shared.clock.mono().saturating_sub(began);
             info!(jobs, ?took, "found the open jobs of earlier daemons");
             self.tasks.spawn(admitting_groups);
             count = jobs;
         }
         shared.is_serving.store(true, Ordering::SeqCst);
-        self.tasks.spawn(Claims::new(Arc::clone(shared)).run());
+        self.tasks.spawn(ClaimLoop::new(Arc::clone(shared)).run());
         Ok(count)
     }
 
     /// Resumes, in the background, the jobs that wait because of a hold, an exhausted tenant budget or their tenant's
     /// job limit. The claim loop's slot limit applies, and jobs that would only pause again are skipped. Several nodes
     /// may call this for the same cause.
-    pub fn go_on_with_held(&self) {
-        self.shared.claiming.notify_one();
-        self.tasks.spawn(self.going_on_with_held());
+    pub fn resume_held_jobs(&self) {
+        self.shared.claim_wakeup.notify_one();
+        self.tasks.spawn(self.resume_held_jobs_future());
     }
 
-    /// Like [`Self::go_on_with_held`], but returns the work as a future, for example to follow [other
-    /// work](Self::carry_out).
-    pub(super) fn going_on_with_held(&self) -> impl Future<Output = ()> + Send + use<> {
-        opening::wake_held(Arc::clone(&self.shared))
+    /// Like [`Self::resume_held_jobs`], but returns the work as a future, for example to follow [other
+    /// work](Self::run_detached).
+    pub(super) fn resume_held_jobs_future(&self) -> impl Future<Output = ()> + Send + use<> {
+        wakeup::wake_held(Arc::clone(&self.shared))
     }
 
     /// Returns a future that resumes the caller's jobs that paused because `provider` failed, or `None` if there are no
     /// such jobs.
-    pub(super) async fn going_on_after(
+    pub(super) async fn resume_provider_jobs_future(
         &self,
         provider: &str,
         caller: &Caller,
     ) -> Result<Option<BoxFuture<'static, ()>>, UserError> {
-        let jobs = opening::stopped_by(&self.shared, provider, caller).await?;
+        let jobs = wakeup::paused_by_provider(&self.shared, provider, caller).await?;
         if jobs.is_empty() {
             return Ok(None);
         }
         let shared = Arc::clone(&self.shared);
         let provider = provider.to_owned();
-        let going_on = async move { opening::wake(&shared, jobs, Some(&provider)).await };
+        let going_on = async move { wakeup::wake(&shared, jobs, Some(&provider)).await };
         Ok(Some(Box::pin(going_on)))
     }
 
     /// Runs `work` to completion even if the caller stops waiting, then runs the follow-up future that it returns.
-    pub(super) async fn carry_out<T, R>(
+    pub(super) async fn run_detached<T, R>(
         &self,
         work: impl Future<Output = Result<(T, R), UserError>> + Send + 'static,
     ) -> Result<T, UserError>
@@ -332,12 +336,12 @@ impl JobService {
         T: Send + 'static,
         R: Future<Output = ()> + Send + 'static,
     {
-        self.tasks.carry_out(work).await
+        self.tasks.run_detached(work).await
     }
 
     /// Returns the number of running or starting jobs of each tenant.
-    pub fn running(&self) -> BTreeMap<TenantId, usize> {
-        self.shared.places.counts()
+    pub fn running_counts(&self) -> BTreeMap<TenantId, usize> {
+        self.shared.slots.counts_by_tenant()
     }
 
     /// Counts the open jobs by tenant and pause reason.
@@ -346,7 +350,7 @@ impl JobService {
     }
 
     /// Returns the calls that wait for a person, by tenant.
-    pub(super) async fn open_calls(&self) -> Result<BTreeMap<TenantId, OpenCalls>, StoreError> {
+    pub(super) async fn open_calls(&self) -> Result<BTreeMap<TenantId, OpenCallCounts>, StoreError> {
         self.shared.store.open_calls().await
     }
 
@@ -356,22 +360,22 @@ impl JobService {
     }
 
     /// Returns the number of a tenant's jobs that are due and have no owner.
-    pub(super) async fn queued(&self, tenant: &TenantId) -> Result<usize, StoreError> {
-        Ok(self.shared.queue_of(tenant).await?.waiting)
+    pub(super) async fn queue_length(&self, tenant: &TenantId) -> Result<usize, StoreError> {
+        Ok(self.shared.tenant_queue(tenant).await?.waiting)
     }
 
-    pub(super) fn led(&self) -> Vec<LedJob> {
-        self.shared.node.led()
+    pub(super) fn running_jobs(&self) -> Vec<RunningJob> {
+        self.shared.node.running_jobs()
     }
 
     /// Whether any open job of `tenant` uses a bundle with this name.
-    pub async fn runs_on(&self, tenant: &TenantId, bundle: &str) -> Result<bool, UserError> {
+    pub async fn is_bundle_in_use(&self, tenant: &TenantId, bundle: &str) -> Result<bool, UserError> {
         let is_its = |job: &JobRow| job.tenant == *tenant && job.bundle.as_deref() == Some(bundle);
-        let found = opening::find_open(&*self.shared.store, is_its).await?;
+        let found = wakeup::find_open(&*self.shared.store, is_its).await?;
         Ok(!found.is_empty())
     }
 
-    pub(super) fn admission(&self) -> &dyn Admission {
+    pub(super) fn admission(&self) -> &dyn JobAdmission {
         &*self.shared.admission
     }
 
@@ -387,17 +391,17 @@ impl JobService {
 
     /// Returns read access to the jobs that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn JobReads> {
-        Arc::new(Reads(self.shared.wall(caller)))
+        Arc::new(CallerJobReads(self.shared.tenant_scope(caller)))
     }
 
     /// Returns a handle with which `caller` submits, resumes, cancels and judges jobs.
     pub fn control(&self, caller: &Caller) -> Arc<dyn JobControl> {
-        Arc::new(Control(self.router(caller.clone())))
+        Arc::new(CallerJobControl(self.router(caller.clone())))
     }
 
-    fn router(&self, caller: Caller) -> Router {
-        Router {
-            acting: Arc::new(Acting::new(caller, Arc::clone(&self.shared))),
+    fn router(&self, caller: Caller) -> JobRouter {
+        JobRouter {
+            local: Arc::new(LocalJobCommands::new(caller, Arc::clone(&self.shared))),
             tasks: self.tasks.clone(),
         }
     }
@@ -407,7 +411,7 @@ impl JobService {
     pub async fn remove(&self, job_id: JobId, last_seq: u64) -> Result<bool, UserError> {
         let shared = &self.shared;
         // Lock the job, because a person may invalidate one of its tasks, which starts a new run.
-        let _turn = shared.turn_with(job_id).await;
+        let _turn = shared.lock_job(job_id).await;
         let tenant = match shared.store.job(job_id).await {
             Ok(Some(row)) if !shared.node.is_leading(job_id) => row.tenant,
             // The removal below reports the corruption.
@@ -420,7 +424,9 @@ impl JobService {
         };
         let removed = shared.store.remove(job_id, last_seq).await;
         match removed {
-            Err(StoreError::OutOfOrder { .. }) => shared.release(job_id, &tenant, Held::MayResume).await,
+            Err(StoreError::OutOfOrder { .. }) => {
+                shared.release(job_id, &tenant, HeldJobPolicy::MayResume).await;
+            }
             _ => shared.assign(Assignment::new(job_id, tenant)).await,
         }
         match removed {
@@ -435,9 +441,9 @@ impl JobService {
     }
 
     /// Deletes the idempotency keys of jobs that were created before `before` and no longer exist.
-    pub async fn forget_submissions(&self, before: Timestamp) -> Result<(), UserError> {
-        match &self.shared.submissions {
-            Some(submissions) => submissions.forget(&*self.shared.store, before).await,
+    pub async fn prune_idempotency_keys(&self, before: Timestamp) -> Result<(), UserError> {
+        match &self.shared.idempotency_keys {
+            Some(submissions) => submissions.prune(&*self.shared.store, before).await,
             None => Ok(()),
         }
     }
@@ -445,39 +451,39 @@ impl JobService {
 
 /// Returns the data directory owner's read access to the stored jobs, which another process may be running. `is_held`
 /// returns whether such a process exists, and may block on the disk.
-pub fn recorded(
+pub fn stored_job_reads(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     is_held: Arc<dyn Fn() -> bool + Send + Sync>,
 ) -> Arc<dyn JobReads> {
-    Arc::new(Reads(Wall::new(
+    Arc::new(CallerJobReads(TenantScope::new(
         Caller::owner(),
         store,
         Arc::default(),
-        Leads::Other(is_held, clock),
+        LeadProcess::External(is_held, clock),
     )))
 }
 
-impl Shared {
+impl JobServiceInner {
     /// Returns the caller's view of the jobs.
-    fn wall(self: &Arc<Self>, caller: &Caller) -> Wall {
-        Wall::new(
+    fn tenant_scope(self: &Arc<Self>, caller: &Caller) -> TenantScope {
+        TenantScope::new(
             caller.clone(),
             Arc::clone(&self.store),
-            Arc::clone(&self.bodies),
-            Leads::Own(Arc::clone(self)),
+            Arc::clone(&self.blob_index),
+            LeadProcess::Local(Arc::clone(self)),
         )
     }
 
     /// Takes the lock that serializes changes to a job and its ownership.
-    async fn turn_with(&self, job_id: JobId) -> OwnedMutexGuard<()> {
-        self.turns.take(&job_id.to_string()).await
+    async fn lock_job(&self, job_id: JobId) -> OwnedMutexGuard<()> {
+        self.locks.lock(&job_id.to_string()).await
     }
 
     /// Runs an admission query on a blocking thread, because it may access the disk.
-    async fn ask_admission<T: Send + 'static>(
+    async fn with_admission<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&dyn Admission) -> T + Send + 'static,
+        question: impl FnOnce(&dyn JobAdmission) -> T + Send + 'static,
     ) -> Result<T, UserError> {
         let admission = Arc::clone(&self.admission);
         let asking = tokio::task::spawn_blocking(move || question(&*admission));
@@ -487,64 +493,71 @@ impl Shared {
     }
 
     /// Takes a permit for a run of this job. A plain model call uses the separate call pool.
-    fn room_of(
+    fn take_permit(
         self: &Arc<Self>,
         job_id: JobId,
         caller: &Caller,
         tenant: &TenantId,
-    ) -> Result<Room, UserError> {
-        if !job_id.is_call() || self.places.is_closed() {
-            return self.room(caller, tenant);
+    ) -> Result<JobPermit, UserError> {
+        if !job_id.is_call() || self.slots.is_closed() {
+            return self.take_job_permit(caller, tenant);
         }
-        let place = self.call_places.take(Pool::All, tenant, None).map_err(|_| {
-            let most = self.call_places.jobs_max();
-            let message = format!(
-                "the limit of {most} concurrent model calls is reached: raise `serve.connections_max`"
-            );
-            UserError::new(&codes::SERVER_BUSY, message)
-        })?;
-        if caller.tenant.is_some() && !places::leaves_room(place.number, self.call_places.free(Pool::All)) {
+        let place = self
+            .call_slots
+            .take(JobSlotPool::All, tenant, None)
+            .map_err(|_| {
+                let most = self.call_slots.jobs_max();
+                let message = format!(
+                    "the limit of {most} concurrent model calls is reached: raise `serve.connections_max`"
+                );
+                UserError::new(&codes::SERVER_BUSY, message)
+            })?;
+        if caller.tenant.is_some()
+            && !slots::leaves_enough_free(place.tenant_jobs, self.call_slots.available(JobSlotPool::All))
+        {
             refused_action(tenant, "quota");
             let message = format!(
-                "tenant `{tenant}` is making {} model calls, and {RESERVED}",
-                place.number - 1
+                "tenant `{tenant}` is making {} model calls, and {SLOTS_RESERVED}",
+                place.tenant_jobs - 1
             );
             return Err(UserError::new(&codes::TENANT_LIMIT, message));
         }
-        Ok(Room::new(self, place))
+        Ok(JobPermit::new(self, place))
     }
 
     /// Takes a permit for one more job of `tenant`. A caller with access to all tenants may use every slot; one that is
     /// limited to a tenant must leave some for the others.
-    fn room(self: &Arc<Self>, caller: &Caller, tenant: &TenantId) -> Result<Room, UserError> {
+    fn take_job_permit(self: &Arc<Self>, caller: &Caller, tenant: &TenantId) -> Result<JobPermit, UserError> {
         let most = self.admission.jobs_max(tenant);
-        let place = self.places.take(Pool::All, tenant, most).map_err(|full| {
+        let place = self.slots.take(JobSlotPool::All, tenant, most).map_err(|full| {
             let message = match full {
-                Full::Tenant => {
+                NoSlotReason::Tenant => {
                     refused_action(tenant, "quota");
                     return ownership::tenant_full(tenant, most);
                 }
-                Full::Closed => "the node is stopping and accepts no new jobs".to_owned(),
-                Full::Node => format!(
+                NoSlotReason::Closed => "the node is stopping and accepts no new jobs".to_owned(),
+                NoSlotReason::Node => format!(
                     "the limit of {} concurrent jobs is reached",
-                    self.places.jobs_max()
+                    self.slots.jobs_max()
                 ),
             };
             UserError::new(&codes::SERVER_BUSY, message)
         })?;
-        if caller.tenant.is_some() && !places::leaves_room(place.number, self.places.free(Pool::All)) {
+        if caller.tenant.is_some()
+            && !slots::leaves_enough_free(place.tenant_jobs, self.slots.available(JobSlotPool::All))
+        {
             refused_action(tenant, "quota");
             let message = format!(
-                "tenant `{tenant}` is running {} jobs, and {RESERVED}",
-                place.number - 1
+                "tenant `{tenant}` is running {} jobs, and {SLOTS_RESERVED}",
+                place.tenant_jobs - 1
             );
             return Err(UserError::new(&codes::TENANT_LIMIT, message));
         }
-        Ok(Room::new(self, place))
+        Ok(JobPermit::new(self, place))
     }
 }
 
 /// Flattens a job's text to one line and truncates it to [`TEXT_CHARS_MAX`].
-fn shortened(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     line::shortened(text, TEXT_CHARS_MAX)
 }

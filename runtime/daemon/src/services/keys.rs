@@ -4,7 +4,7 @@
 //! key that fails against the cache is read from the store once more, because a command may have created it while the
 //! daemon was starting. That lookup is the same whatever is wrong with the key, so a rejection reveals nothing; a
 //! mistyped key fails its checksum earlier. A key's text is neither stored nor logged. In a cluster, such lookups are
-//! [shared and rate-limited](nodes), and a revocation is acknowledged once every node has applied it or lost its lease.
+//! [shared and rate-limited](cluster_sync), and a revocation is acknowledged once every node has applied it or lost its lease.
 //!
 //! A key with a corrupt record is invalid. It does not prevent startup, so the other keys keep working.
 
@@ -20,7 +20,7 @@ use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::{
-    Caller, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey, Role,
+    Caller, CallerRole, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey,
 };
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::{codes, stored};
@@ -34,16 +34,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use super::peers::Peers;
+use super::peers::CurrentMembership;
 use super::rows;
 use crate::boot;
 use crate::config::{self, Config};
 use crate::read_file;
 
-mod nodes;
+mod cluster_sync;
 mod tokens;
 
-pub(crate) use tokens::KeysAndTokens;
+pub(crate) use tokens::KeyAndTokenAuthenticator;
 
 /// Maximum number of keys in a data directory.
 const KEYS_MAX: usize = 10_000;
@@ -53,22 +53,22 @@ const TENANT_KEYS_MAX: usize = 500;
 
 /// The environment variable that names a file with the first admin's key. Containers receive secrets this way, and
 /// nobody reads their data directory.
-const GIVEN_KEY_FILE: &str = "ANTHILL_ADMIN_KEY_FILE";
+const ADMIN_KEY_FILE_VAR: &str = "ANTHILL_ADMIN_KEY_FILE";
 
 /// Maximum size of that file, in bytes.
-const GIVEN_KEY_BYTES_MAX: u64 = 4096;
+const ADMIN_KEY_FILE_BYTES_MAX: u64 = 4096;
 
 /// The minimum interval between updates of a key's last-used time, in milliseconds.
-const USE_NOTED_EVERY: u64 = 60_000;
+const USE_RECORD_INTERVAL_MS: u64 = 60_000;
 
 /// The user id of root, who can read every file anyway.
 const ROOT: u32 = 0;
 
 /// The stored record of an API key. New fields must be appended and have a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+struct ApiKeyRecord {
     name: String,
-    role: Role,
+    role: CallerRole,
     tenant: Option<TenantId>,
     created_at: Timestamp,
     expires_at: Option<Timestamp>,
@@ -83,32 +83,32 @@ struct Record {
     evidence: Option<EvidenceClass>,
 }
 
-impl Record {
-    fn read(row: &ControlRow) -> Result<Self, UserError> {
+impl ApiKeyRecord {
+    fn from_row(row: &ControlRow) -> Result<Self, UserError> {
         let what = format!("the record of the key `{}`", row.name);
         Ok(stored::decode(what, &row.value)?)
     }
 
-    fn write(&self) -> Result<Vec<u8>, UserError> {
+    fn encode(&self) -> Result<Vec<u8>, UserError> {
         rmp_serde::to_vec(self).map_err(|error| UserError::new(&codes::DEFECT, error))
     }
 
-    fn has_ended(&self, now: Timestamp) -> bool {
+    fn is_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
     /// Whether this is an unexpired key of an admin of all tenants.
-    fn opens_all(&self, now: Timestamp) -> bool {
-        self.role == Role::Admin && self.tenant.is_none() && !self.has_ended(now)
+    fn is_global_admin(&self, now: Timestamp) -> bool {
+        self.role == CallerRole::Admin && self.tenant.is_none() && !self.is_expired(now)
     }
 
     /// Whether a caller may list and revoke this key.
-    fn is_shown_to(&self, caller: &Caller) -> bool {
+    fn is_visible_to(&self, caller: &Caller) -> bool {
         caller.tenant.is_none() || caller.tenant == self.tenant
     }
 
     /// Builds the audit log entry for creating or revoking this key.
-    fn entry(&self, id: &str, by: (&Caller, Timestamp), command: &str) -> AuditEntry {
+    fn audit_entry(&self, id: &str, by: (&Caller, Timestamp), command: &str) -> AuditEntry {
         let permission = if self.approver { ", approver" } else { "" };
         let evidence = self
             .evidence
@@ -142,24 +142,24 @@ impl Record {
 
 /// The API keys of a data directory, and the identity of its owner. Clones share their state.
 #[derive(Clone)]
-pub struct Keys(Arc<Shared>);
+pub struct Keys(Arc<KeysInner>);
 
-struct Shared {
+struct KeysInner {
     store: Arc<dyn ControlStore>,
     clock: Arc<dyn Clock>,
     /// The user whose process holds the data directory.
     owner: u32,
-    known: Mutex<BTreeMap<String, Record>>,
+    cache: Mutex<BTreeMap<String, ApiKeyRecord>>,
     /// The ids of unreadable keys, with the versions of their rows.
     damaged: Mutex<BTreeMap<String, u64>>,
     /// The tenants of every key that this process has seen.
     tenants: watch::Sender<BTreeSet<TenantId>>,
     /// Held from reading the store until memory is updated, so that the two stay consistent.
-    changing: tokio::sync::Mutex<()>,
+    update_lock: tokio::sync::Mutex<()>,
     /// The background tasks that record when keys were used.
-    notes: Mutex<JoinSet<()>>,
-    peers: Peers,
-    checks: nodes::Checks,
+    usage_tasks: Mutex<JoinSet<()>>,
+    peers: CurrentMembership,
+    checks: cluster_sync::KeyChecks,
 }
 
 impl Keys {
@@ -169,24 +169,24 @@ impl Keys {
         clock: Arc<dyn Clock>,
         owner: u32,
     ) -> Result<Self, UserError> {
-        let shared = Shared {
+        let shared = KeysInner {
             store,
             clock,
             owner,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             damaged: Mutex::default(),
             tenants: watch::Sender::default(),
-            changing: tokio::sync::Mutex::default(),
-            notes: Mutex::default(),
-            peers: Peers::default(),
-            checks: nodes::Checks::default(),
+            update_lock: tokio::sync::Mutex::default(),
+            usage_tasks: Mutex::default(),
+            peers: CurrentMembership::default(),
+            checks: cluster_sync::KeyChecks::default(),
         };
         shared.reload().await?;
         Ok(Self(Arc::new(shared)))
     }
 
     /// Returns the cluster membership with which the keys are synchronized.
-    pub(crate) fn peers(&self) -> Peers {
+    pub(crate) fn peers(&self) -> CurrentMembership {
         self.0.peers.clone()
     }
 
@@ -201,7 +201,7 @@ impl Keys {
         if self.0.has_admin() {
             return ensuring.await;
         }
-        self.0.as_creator(ensuring).await
+        self.0.with_creator_lock(ensuring).await
     }
 
     async fn ensure_admin(
@@ -210,28 +210,28 @@ impl Keys {
         given: Option<&Path>,
     ) -> Result<Option<PathBuf>, UserError> {
         if self.0.has_admin() {
-            if let Some(problem) = given.and_then(|file| self.0.why_unused(file)) {
+            if let Some(problem) = given.and_then(|file| self.0.why_key_file_ignored(file)) {
                 warn!(problem, "ignoring the API key provided for the first admin");
             }
             return Ok(None);
         }
         let request = KeyRequest {
             name: "first admin".to_owned(),
-            role: Role::Admin,
+            role: CallerRole::Admin,
             tenant: None,
             expires_at: None,
             approver: false,
             evidence: None,
         };
         if let Some(file) = given
-            && self.0.take_given(&given_key(file)?, &request).await?
+            && self.0.import_admin_key(&read_admin_key(file)?, &request).await?
         {
             return Ok(None);
         }
-        let (text, id, record) = self.0.draw(request);
+        let (text, id, record) = self.0.generate(request);
         // Write the file first: if the process is killed in between, its next start generates another key.
         let file = ControlDb::keep_admin_key(data_dir, &text)?;
-        self.0.add(&id, record, &Caller::owner()).await?;
+        self.0.add_key(&id, record, &Caller::owner()).await?;
         Ok(Some(file))
     }
 
@@ -247,7 +247,7 @@ impl Keys {
 
     /// Returns a handle with which `caller` manages keys.
     pub fn control(&self, caller: &Caller) -> Arc<dyn KeyControl> {
-        Arc::new(KeyDesk {
+        Arc::new(CallerKeys {
             keys: Arc::clone(&self.0),
             caller: caller.clone(),
         })
@@ -256,7 +256,7 @@ impl Keys {
 
 /// Whether an earlier caller used an API key that no longer exists.
 pub(super) async fn is_revoked(store: &dyn ControlStore, caller: &Caller) -> Result<bool, UserError> {
-    let Some(id) = caller.name.strip_prefix(&holder_of("")) else {
+    let Some(id) = caller.name.strip_prefix(&caller_name("")) else {
         return Ok(false);
     };
     Ok(store.get(ControlSpace::Keys, id.to_owned()).await?.is_none())
@@ -267,18 +267,18 @@ impl Identities for Keys {
         Box::pin(async move {
             match credential {
                 Credential::Key(text) | Credential::SignIn { token: text, .. } => {
-                    self.0.holder(&text).await?.ok_or_else(|| {
+                    self.0.authenticate_key(&text).await?.ok_or_else(|| {
                         UserError::new(&codes::CALLER_UNKNOWN, "invalid, expired or revoked API key")
                     })
                 }
-                Credential::User(user) => self.0.user(user),
+                Credential::User(user) => self.0.authenticate_user(user),
             }
         })
     }
 }
 
-impl Shared {
-    fn user(&self, user: u32) -> Result<Caller, UserError> {
+impl KeysInner {
+    fn authenticate_user(&self, user: u32) -> Result<Caller, UserError> {
         if ![self.owner, ROOT].contains(&user) {
             let message = format!("the socket accepts only the daemon's own user, not user {user}");
             return Err(UserError::new(&codes::CALLER_UNKNOWN, message));
@@ -289,11 +289,11 @@ impl Shared {
         })
     }
 
-    async fn holder(self: &Arc<Self>, text: &str) -> Result<Option<Caller>, UserError> {
-        let Ok(parts) = KeyText::read(text) else {
+    async fn authenticate_key(self: &Arc<Self>, text: &str) -> Result<Option<Caller>, UserError> {
+        let Ok(parts) = KeyText::parse(text) else {
             return Ok(None);
         };
-        if let Some(caller) = self.known_holder(&parts) {
+        if let Some(caller) = self.authenticate_cached(&parts) {
             return Ok(Some(caller));
         }
         match self.peers.cluster() {
@@ -301,18 +301,18 @@ impl Shared {
             Some(cluster) => self.catch_up(&cluster).await?,
             None => self.refresh(&parts.id).await,
         }
-        Ok(self.known_holder(&parts))
+        Ok(self.authenticate_cached(&parts))
     }
 
     /// Replaces the cached keys with the stored ones.
     async fn reload(&self) -> Result<(), UserError> {
-        let _alone = self.changing.lock().await;
+        let _alone = self.update_lock.lock().await;
         let mut stored = BTreeSet::new();
         let mut damaged = BTreeMap::new();
         for row in rows::all(&*self.store, ControlSpace::Keys).await? {
-            match Record::read(&row) {
+            match ApiKeyRecord::from_row(&row) {
                 Ok(record) => {
-                    self.learn(&row.name, record);
+                    self.cache_key(&row.name, record);
                     stored.insert(row.name);
                 }
                 Err(problem) if problem.code == &codes::DATA_TOO_NEW => return Err(problem),
@@ -322,23 +322,23 @@ impl Shared {
                 }
             }
         }
-        self.known().retain(|id, _| stored.contains(id));
+        self.cache().retain(|id, _| stored.contains(id));
         *self.damaged() = damaged;
         Ok(())
     }
 
     /// Authenticates a key against the cache only.
-    fn known_holder(self: &Arc<Self>, parts: &KeyParts) -> Option<Caller> {
+    fn authenticate_cached(self: &Arc<Self>, parts: &KeyParts) -> Option<Caller> {
         let now = self.clock.now();
-        let mut known = self.known();
+        let mut known = self.cache();
         let record = known.get_mut(&parts.id)?;
         // Both sides are hashes, and they compare in constant time.
         let is_its = parts.hash == *record.hash.as_bytes();
-        if !is_its || record.has_ended(now) {
+        if !is_its || record.is_expired(now) {
             return None;
         }
         let caller = Caller {
-            name: holder_of(&parts.id),
+            name: caller_name(&parts.id),
             role: record.role,
             tenant: record.tenant.clone(),
             is_owner: false,
@@ -346,18 +346,18 @@ impl Shared {
             evidence: record.evidence.unwrap_or_default(),
         };
         let noted = record.used_at;
-        if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_NOTED_EVERY) {
+        if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_RECORD_INTERVAL_MS) {
             record.used_at = Some(now);
             drop(known);
-            self.note_use(parts.id.clone(), now);
+            self.spawn_store_use(parts.id.clone(), now);
         }
         Some(caller)
     }
 
     /// Records the time of a key's use in the background.
-    fn note_use(self: &Arc<Self>, id: String, at: Timestamp) {
+    fn spawn_store_use(self: &Arc<Self>, id: String, at: Timestamp) {
         let shared = Arc::clone(self);
-        let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notes = self.usage_tasks.lock().unwrap_or_else(PoisonError::into_inner);
         while notes.try_join_next().is_some() {}
         notes.spawn(async move {
             if shared.peers.cluster().is_none() {
@@ -371,7 +371,7 @@ impl Shared {
 
     async fn store_use(&self, id: &str, at: Timestamp) -> Result<(), UserError> {
         let stored = self.store.get(ControlSpace::KeyUses, id.to_owned()).await?;
-        if stored.as_ref().and_then(time_of_use) < Some(at) && self.known().contains_key(id) {
+        if stored.as_ref().and_then(time_of_use) < Some(at) && self.cache().contains_key(id) {
             let row = ControlRow {
                 name: id.to_owned(),
                 version: stored.map_or(0, |row| row.version),
@@ -385,40 +385,40 @@ impl Shared {
 
     /// Reloads one key from the store, so that this process soon sees keys that a separate command created or revoked.
     async fn refresh(&self, id: &str) {
-        let _alone = self.changing.lock().await;
-        if let Err(problem) = self.refresh_alone(id).await {
+        let _alone = self.update_lock.lock().await;
+        if let Err(problem) = self.refresh_locked(id).await {
             warn!(key_id = id, %problem, "cannot read an API key; its previous state still applies");
         }
     }
 
-    async fn refresh_alone(&self, id: &str) -> Result<(), UserError> {
+    async fn refresh_locked(&self, id: &str) -> Result<(), UserError> {
         match self.store.get(ControlSpace::Keys, id.to_owned()).await? {
-            Some(row) => self.learn(id, Record::read(&row)?),
-            None => drop(self.known().remove(id)),
+            Some(row) => self.cache_key(id, ApiKeyRecord::from_row(&row)?),
+            None => drop(self.cache().remove(id)),
         }
         Ok(())
     }
 
     fn has_admin(&self) -> bool {
         let now = self.clock.now();
-        self.known().values().any(|key| key.opens_all(now))
+        self.cache().values().any(|key| key.is_global_admin(now))
     }
 
     /// Explains why the operator's key file is ignored when an admin already exists, and what to do instead. Returns
     /// `None` if the file contains a valid key of an admin of all tenants.
-    fn why_unused(&self, file: &Path) -> Option<String> {
-        let why = match given_key(file) {
+    fn why_key_file_ignored(&self, file: &Path) -> Option<String> {
+        let why = match read_admin_key(file) {
             Ok(parts) => {
-                let known = self.known();
+                let known = self.cache();
                 let now = self.clock.now();
                 let own = known
                     .get(&parts.id)
                     .filter(|key| parts.hash == *key.hash.as_bytes());
-                if own.is_some_and(|key| key.opens_all(now)) {
+                if own.is_some_and(|key| key.is_global_admin(now)) {
                     return None;
                 }
                 format!(
-                    "the API key in `{}` (set by `{GIVEN_KEY_FILE}`) does not belong to an admin",
+                    "the API key in `{}` (set by `{ADMIN_KEY_FILE_VAR}`) does not belong to an admin",
                     file.display()
                 )
             }
@@ -432,16 +432,16 @@ impl Shared {
     }
 
     /// Generates a key without storing it. Returns its text, id and record.
-    fn draw(&self, request: KeyRequest) -> (String, String, Record) {
+    fn generate(&self, request: KeyRequest) -> (String, String, ApiKeyRecord) {
         let random = [boot::random(), boot::random()];
-        let (text, parts) = KeyText::make(request.role == Role::Admin, random);
-        let record = self.record(&parts, request);
+        let (text, parts) = KeyText::generate(request.role == CallerRole::Admin, random);
+        let record = self.new_record(&parts, request);
         (text, parts.id, record)
     }
 
     /// Builds the record of a key that is created now.
-    fn record(&self, parts: &KeyParts, request: KeyRequest) -> Record {
-        Record {
+    fn new_record(&self, parts: &KeyParts, request: KeyRequest) -> ApiKeyRecord {
+        ApiKeyRecord {
             name: request.name,
             role: request.role,
             tenant: request.tenant,
@@ -458,14 +458,14 @@ impl Shared {
 
     /// Imports the operator's key, and returns whether it was added. Each key is imported only once, so an expired or
     /// revoked key does not return at the next start although its file still exists.
-    async fn take_given(&self, parts: &KeyParts, request: &KeyRequest) -> Result<bool, UserError> {
+    async fn import_admin_key(&self, parts: &KeyParts, request: &KeyRequest) -> Result<bool, UserError> {
         let space = ControlSpace::GivenKeys;
-        let is_known = self.known().contains_key(&parts.id) || self.damaged().contains_key(&parts.id);
+        let is_known = self.cache().contains_key(&parts.id) || self.damaged().contains_key(&parts.id);
         if is_known || self.store.get(space, parts.id.clone()).await?.is_some() {
             return Ok(false);
         }
-        let record = self.record(parts, request.clone());
-        self.add(&parts.id, record, &Caller::owner()).await?;
+        let record = self.new_record(parts, request.clone());
+        self.add_key(&parts.id, record, &Caller::owner()).await?;
         let taken = ControlRow {
             name: parts.id.clone(),
             version: 0,
@@ -476,42 +476,42 @@ impl Shared {
     }
 
     /// Adds a key that a caller has created. It is durable and valid when this returns.
-    async fn add(&self, id: &str, record: Record, caller: &Caller) -> Result<(), UserError> {
-        let _alone = self.changing.lock().await;
-        self.make_room(record.tenant.as_ref()).await?;
+    async fn add_key(&self, id: &str, record: ApiKeyRecord, caller: &Caller) -> Result<(), UserError> {
+        let _alone = self.update_lock.lock().await;
+        self.ensure_capacity(record.tenant.as_ref()).await?;
         let row = ControlRow {
             name: id.to_owned(),
             version: 0,
-            value: record.write()?,
+            value: record.encode()?,
         };
-        let entry = record.entry(id, (caller, self.clock.now()), "key create");
+        let entry = record.audit_entry(id, (caller, self.clock.now()), "key create");
         let change = ControlChange::Swap(ControlSpace::Keys, row);
         if !self.store.record(entry, Some(change)).await? {
             let message = format!("the id `{id}` of the new API key is already in use");
             return Err(UserError::new(&codes::DEFECT, message));
         }
         info!(key_id = id, role = record.role.as_str(), "created an API key");
-        self.learn(id, record);
+        self.cache_key(id, record);
         Ok(())
     }
 
     /// Caches a stored key.
-    fn learn(&self, id: &str, mut record: Record) {
+    fn cache_key(&self, id: &str, mut record: ApiKeyRecord) {
         if let Some(tenant) = &record.tenant {
             self.tenants
                 .send_if_modified(|tenants| tenants.insert(tenant.clone()));
         }
-        let mut known = self.known();
+        let mut known = self.cache();
         record.used_at = record.used_at.max(known.get(id).and_then(|known| known.used_at));
         known.insert(id.to_owned(), record);
     }
 
     /// Checks the key limits before a key is added, and removes expired keys if the overall limit is reached.
-    async fn make_room(&self, tenant: Option<&TenantId>) -> Result<(), UserError> {
+    async fn ensure_capacity(&self, tenant: Option<&TenantId>) -> Result<(), UserError> {
         let now = self.clock.now();
         let ended: Vec<String> = {
-            let known = self.known();
-            let holds = |key: &&Record| key.tenant.as_ref() == tenant && !key.has_ended(now);
+            let known = self.cache();
+            let holds = |key: &&ApiKeyRecord| key.tenant.as_ref() == tenant && !key.is_expired(now);
             if let Some(tenant) = tenant.filter(|_| known.values().filter(holds).count() >= TENANT_KEYS_MAX) {
                 let message = format!(
                     "tenant `{tenant}` has reached the limit of {TENANT_KEYS_MAX} API keys; revoke some first"
@@ -521,7 +521,7 @@ impl Shared {
             if known.len() < KEYS_MAX {
                 return Ok(());
             }
-            let ended = known.iter().filter(|(_, key)| key.has_ended(now));
+            let ended = known.iter().filter(|(_, key)| key.is_expired(now));
             ended.map(|(id, _)| id.clone()).collect()
         };
         if ended.is_empty() {
@@ -549,7 +549,7 @@ impl Shared {
                 break;
             }
         }
-        self.known().remove(id);
+        self.cache().remove(id);
         // A leftover row is harmless.
         if let Ok(Some(row)) = self.store.get(ControlSpace::KeyUses, id.to_owned()).await {
             let _ = self
@@ -569,8 +569,8 @@ impl Shared {
         Ok(())
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Record>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, BTreeMap<String, ApiKeyRecord>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn damaged(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
@@ -579,21 +579,21 @@ impl Shared {
 }
 
 /// Returns the path of the operator's file with the first admin's key, if one is set.
-pub fn given_key_file() -> Option<PathBuf> {
-    let file = config::environment().remove(GIVEN_KEY_FILE);
+pub fn admin_key_file() -> Option<PathBuf> {
+    let file = config::environment().remove(ADMIN_KEY_FILE_VAR);
     file.filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
 /// Reads an admin key from a file, which must have private permissions.
-fn given_key(file: &Path) -> Result<KeyParts, UserError> {
-    read_file::demand_private(file, &codes::SPEC_VALUE)?;
-    let text = read_file::text(file, GIVEN_KEY_BYTES_MAX);
-    let text = text.map_err(|error| error.of(file, &codes::SPEC_VALUE))?;
+fn read_admin_key(file: &Path) -> Result<KeyParts, UserError> {
+    read_file::ensure_private(file, &codes::SPEC_VALUE)?;
+    let text = read_file::text(file, ADMIN_KEY_FILE_BYTES_MAX);
+    let text = text.map_err(|error| error.to_user_error(file, &codes::SPEC_VALUE))?;
     let refused = |why: &str| {
-        let message = format!("`{}` (set by `{GIVEN_KEY_FILE}`): {why}", file.display());
+        let message = format!("`{}` (set by `{ADMIN_KEY_FILE_VAR}`): {why}", file.display());
         UserError::new(&codes::SPEC_VALUE, message)
     };
-    let parts = KeyText::read(text.trim()).map_err(|error| refused(&error.to_string()))?;
+    let parts = KeyText::parse(text.trim()).map_err(|error| refused(&error.to_string()))?;
     if !parts.is_admin {
         return Err(refused(
             "expected an admin API key, as printed by `anthill key create NAME --role admin`",
@@ -609,19 +609,19 @@ fn time_of_use(row: &ControlRow) -> Option<Timestamp> {
 }
 
 /// Returns the caller name of a key's holder.
-fn holder_of(id: &str) -> String {
+fn caller_name(id: &str) -> String {
     format!("key {id}")
 }
 
 /// One caller's handle for managing API keys.
-struct KeyDesk {
-    keys: Arc<Shared>,
+struct CallerKeys {
+    keys: Arc<KeysInner>,
     caller: Caller,
 }
 
-impl KeyDesk {
-    fn demand_admin(&self) -> Result<(), UserError> {
-        if self.caller.role == Role::Admin {
+impl CallerKeys {
+    fn require_admin(&self) -> Result<(), UserError> {
+        if self.caller.role == CallerRole::Admin {
             return Ok(());
         }
         let name = &self.caller.name;
@@ -632,7 +632,7 @@ impl KeyDesk {
 
     /// Validates a request and resolves its tenant. The requested role needs no check against the caller's, because
     /// admin is the highest.
-    fn checked(&self, request: KeyRequest) -> Result<KeyRequest, UserError> {
+    fn validate(&self, request: KeyRequest) -> Result<KeyRequest, UserError> {
         let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         let letters = request.name.chars().count();
         let is_plain = !request.name.chars().any(char::is_control) && !request.name.trim().is_empty();
@@ -644,12 +644,12 @@ impl KeyDesk {
         if request.expires_at.is_some_and(|end| end <= self.keys.clock.now()) {
             return refused("invalid API key expiry: the time is in the past".to_owned());
         }
-        if request.approver && request.role < Role::Viewer {
+        if request.approver && request.role < CallerRole::Viewer {
             let message = "a metrics key cannot be an approver: approvers must read the calls, so use the role viewer or \
                            a higher one";
             return refused(message.to_owned());
         }
-        if request.evidence.is_some() && request.role < Role::Developer {
+        if request.evidence.is_some() && request.role < CallerRole::Developer {
             return refused(
                 "a key that reports outcomes needs the role developer or a higher one".to_owned(),
             );
@@ -663,7 +663,7 @@ impl KeyDesk {
             None if request.role.may_be_for_all_tenants() => self.caller.tenant.clone(),
             None => Some(self.caller.acting_tenant()),
         };
-        if request.role == Role::Metrics && tenant.is_some() {
+        if request.role == CallerRole::Metrics && tenant.is_some() {
             let message = "a metrics key cannot have a tenant: metrics cover all tenants, so an admin of all tenants \
              must create it without `--tenant`";
             return refused(message.to_owned());
@@ -672,26 +672,26 @@ impl KeyDesk {
     }
 }
 
-impl KeyControl for KeyDesk {
+impl KeyControl for CallerKeys {
     fn create(&self, request: KeyRequest) -> BoxFuture<'_, Result<NewKey, UserError>> {
         Box::pin(async move {
-            self.demand_admin()?;
-            let (key, id, record) = self.keys.draw(self.checked(request)?);
+            self.require_admin()?;
+            let (key, id, record) = self.keys.generate(self.validate(request)?);
             let row = record.row(&id);
-            self.keys.add(&id, record, &self.caller).await?;
+            self.keys.add_key(&id, record, &self.caller).await?;
             Ok(NewKey { key, row })
         })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, UserError>> {
         Box::pin(async move {
-            self.demand_admin()?;
+            self.require_admin()?;
             if let Some(cluster) = self.keys.peers.cluster() {
                 self.keys.catch_up(&cluster).await?;
             }
             let uses = rows::all(&*self.keys.store, ControlSpace::KeyUses).await?;
             let now = self.keys.clock.now();
-            let mut known = self.keys.known();
+            let mut known = self.keys.cache();
             for row in &uses {
                 if let Some(key) = known.get_mut(&row.name) {
                     key.used_at = key.used_at.max(time_of_use(row));
@@ -699,7 +699,7 @@ impl KeyControl for KeyDesk {
             }
             let shown = known
                 .iter()
-                .filter(|(_, key)| key.is_shown_to(&self.caller) && !key.has_ended(now));
+                .filter(|(_, key)| key.is_visible_to(&self.caller) && !key.is_expired(now));
             let mut rows: Vec<KeyRow> = shown.map(|(id, key)| key.row(id)).collect();
             rows.sort_by(|one, other| other.created_at.cmp(&one.created_at).then(one.id.cmp(&other.id)));
             Ok(rows)
@@ -708,18 +708,18 @@ impl KeyControl for KeyDesk {
 
     fn revoke(&self, id: String) -> BoxFuture<'_, Result<(), UserError>> {
         Box::pin(async move {
-            self.demand_admin()?;
-            if self.caller.name == holder_of(&id) {
+            self.require_admin()?;
+            if self.caller.name == caller_name(&id) {
                 let message = format!(
                     "{} cannot revoke itself: it may belong to the last admin",
                     self.caller.name
                 );
                 return Err(UserError::new(&codes::CALLER_REFUSED, message));
             }
-            let alone = self.keys.changing.lock().await;
+            let alone = self.keys.update_lock.lock().await;
             let damaged = self.keys.damaged().get(&id).copied();
             match damaged {
-                None => self.keys.refresh_alone(&id).await?,
+                None => self.keys.refresh_locked(&id).await?,
                 // The key's tenant is unknown, so only a caller with access to all tenants may remove it.
                 Some(version) if self.caller.tenant.is_none() => {
                     info!(key_id = id, by = self.caller.name, "removed a damaged API key");
@@ -729,9 +729,9 @@ impl KeyControl for KeyDesk {
             }
             let by = (&self.caller, self.keys.clock.now());
             let entry = {
-                let known = self.keys.known();
-                let shown = known.get(&id).filter(|key| key.is_shown_to(&self.caller));
-                shown.map(|key| key.entry(&id, by, "key revoke"))
+                let known = self.keys.cache();
+                let shown = known.get(&id).filter(|key| key.is_visible_to(&self.caller));
+                shown.map(|key| key.audit_entry(&id, by, "key revoke"))
             };
             if entry.is_none() {
                 return Err(UserError::new(
@@ -743,7 +743,7 @@ impl KeyControl for KeyDesk {
             info!(key_id = id, by = self.caller.name, "revoked an API key");
             drop(alone);
             if let Some(cluster) = self.keys.peers.cluster() {
-                cluster.applied_everywhere().await?;
+                cluster.wait_until_applied().await?;
             }
             Ok(())
         })
@@ -752,7 +752,7 @@ impl KeyControl for KeyDesk {
 
 /// Opens a data directory's keys for its owner while no daemon runs. Fails if a daemon is present but unresponsive,
 /// because it would keep using its cached keys.
-pub async fn offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> {
+pub async fn open_offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> {
     let dir = &config.data.dir;
     if let Ok(socket) = boot::socket_of(dir) {
         let is_free = UnixStream::connect(socket).await.is_err_and(|error| {

@@ -17,33 +17,33 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::SignalId;
 use anthill_contracts::id::{JobId, ScopePath, TenantId};
-use anthill_contracts::knowledge::report::Reach;
-use anthill_contracts::knowledge::signal::{GuardMode, Origin};
+use anthill_contracts::knowledge::report::RevocationImpact;
+use anthill_contracts::knowledge::signal::{FactOrigin, GuardMode};
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::FleetQuestions;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::services::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::store::Store;
 use anthill_knowledge::{Builtin, KnowledgeHandle, KnowledgeReport, Params};
-use anthill_signals::base::Opening;
-use control::Control;
-use reads::Reads;
+use anthill_signals::base::KnowledgeInit;
+use control::CallerKnowledgeControl;
+use reads::CallerKnowledgeReads;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 mod control;
 mod external;
-mod reach;
+mod impact;
 mod reads;
 mod reflection;
 
-pub use reflection::Reflection;
+pub use reflection::ReflectionService;
 
 /// Maximum number of concurrent reports; further ones wait. Each holds all facts in memory.
-const LOOKS: usize = 2;
+const CONCURRENT_VIEWS_MAX: usize = 2;
 
 /// The dependencies of a [`KnowledgeService`].
 pub struct KnowledgeServiceArguments {
@@ -64,7 +64,7 @@ pub struct KnowledgeServiceArguments {
     /// The model providers, which supply prices.
     pub models: Arc<dyn Models>,
     /// The built-in bundle, whose roles a query assumes for a run.
-    pub usual: Arc<Roles>,
+    pub builtin_roles: Arc<Roles>,
     /// The bundles that tenants have pushed or declared; `None` without a daemon.
     pub bundles: Option<super::bundles::PushedBundles>,
     /// The other nodes, for reporting a revocation's impact there; `None` on a standalone node.
@@ -72,59 +72,63 @@ pub struct KnowledgeServiceArguments {
     /// The store of the audit log; `None` for a read-only service.
     pub control: Option<Arc<dyn ControlStore>>,
     /// The service that runs lesson-writing jobs; `None` without a daemon or a model for them.
-    pub reflection: Option<Arc<Reflection>>,
+    pub reflection: Option<Arc<ReflectionService>>,
     pub clock: Arc<dyn Clock>,
 }
 
 /// The service through which callers read and change the knowledge base. Clones share their state.
 #[derive(Clone)]
-pub struct KnowledgeService(Arc<Shared>);
+pub struct KnowledgeService(Arc<KnowledgeServiceInner>);
 
 /// The state that all callers of a [`KnowledgeService`] share.
-struct Shared {
+struct KnowledgeServiceInner {
     arguments: KnowledgeServiceArguments,
-    looks: Arc<Semaphore>,
+    view_permits: Arc<Semaphore>,
 }
 
 impl KnowledgeService {
     pub fn new(arguments: KnowledgeServiceArguments) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(KnowledgeServiceInner {
             arguments,
-            looks: Arc::new(Semaphore::new(LOOKS)),
+            view_permits: Arc::new(Semaphore::new(CONCURRENT_VIEWS_MAX)),
         }))
     }
 
     /// Returns read access to the knowledge that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn KnowledgeReads> {
-        Arc::new(Reads::new(caller, Arc::clone(&self.0)))
+        Arc::new(CallerKnowledgeReads::new(caller, Arc::clone(&self.0)))
     }
 
     /// Returns a handle with which `caller` adds and revokes knowledge, through the actor at `handle`.
     pub fn control(&self, handle: KnowledgeHandle, caller: &Caller) -> Arc<dyn KnowledgeControl> {
-        Arc::new(Control::new(caller.clone(), handle, Arc::clone(&self.0)))
+        Arc::new(CallerKnowledgeControl::new(
+            caller.clone(),
+            handle,
+            Arc::clone(&self.0),
+        ))
     }
 
     /// Returns the impact that revoking a signal would have.
-    pub(crate) async fn preview(
+    pub(crate) async fn preview_revocation(
         &self,
         handle: KnowledgeHandle,
         caller: &Caller,
         signal: SignalId,
-    ) -> Result<Reach, UserError> {
-        Control::new(caller.clone(), handle, Arc::clone(&self.0))
+    ) -> Result<RevocationImpact, UserError> {
+        CallerKnowledgeControl::new(caller.clone(), handle, Arc::clone(&self.0))
             .preview(signal)
             .await
     }
 
     /// Adds the lessons that reflection jobs write, and periodically consolidates the lessons of `tenants`. Runs for as
     /// long as it is polled.
-    pub(crate) async fn keep_reflecting(self, tenants: watch::Receiver<BTreeSet<TenantId>>) {
+    pub(crate) async fn run_reflection(self, tenants: watch::Receiver<BTreeSet<TenantId>>) {
         let Some(reflection) = &self.0.arguments.reflection else {
             return std::future::pending().await;
         };
         let consolidating = async {
             loop {
-                tokio::time::sleep(reflection.consolidate_every()).await;
+                tokio::time::sleep(reflection.consolidation_interval()).await;
                 let mut all = tenants.borrow().clone();
                 all.insert(TenantId::default());
                 for tenant in all {
@@ -136,7 +140,7 @@ impl KnowledgeService {
         };
         let control = self.0.arguments.control.as_deref();
         tokio::join!(
-            reflection.collect(),
+            reflection.collect_lessons(),
             reflection.reflect_on_runs(control),
             consolidating
         );
@@ -144,26 +148,26 @@ impl KnowledgeService {
 }
 
 /// A copy of the knowledge base at one moment.
-struct Look {
+struct KnowledgeView {
     report: KnowledgeReport,
     /// The time of the copy, in milliseconds since the Unix epoch.
     now: u64,
 }
 
-impl Shared {
+impl KnowledgeServiceInner {
     /// Runs `read` on a copy of the knowledge base, restricted to `tenant` if one is given. A query passes its `scope`.
-    async fn look<T: Send + 'static>(
+    async fn with_view<T: Send + 'static>(
         self: &Arc<Self>,
         tenant: Option<TenantId>,
         scope: Option<ScopePath>,
-        read: impl FnOnce(&mut Look) -> Result<T, UserError> + Send + 'static,
+        read: impl FnOnce(&mut KnowledgeView) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
         let shared = Arc::clone(self);
-        let room = Arc::clone(&self.looks).acquire_owned().await;
+        let room = Arc::clone(&self.view_permits).acquire_owned().await;
         let looking = tokio::task::spawn_blocking(move || {
             // Hold the permit until the read ends, even if the caller stops waiting.
             let _room = room;
-            let mut look = Handle::current().block_on(shared.open(tenant.as_ref(), scope))?;
+            let mut look = Handle::current().block_on(shared.open_view(tenant.as_ref(), scope))?;
             read(&mut look)
         });
         looking
@@ -178,17 +182,17 @@ impl Shared {
                 "consolidation needs a running daemon with `knowledge.reflection.model` in its configuration";
             UserError::new(&codes::REQUEST_INVALID, message)
         })?;
-        let number = Origin::tenant_number(&tenant);
-        let find = move |look: &mut Look| Ok(look.report.base.mergeable(number, look.now));
-        let groups = self.look(Some(tenant.clone()), None, find).await?;
+        let number = FactOrigin::tenant_number(&tenant);
+        let find = move |look: &mut KnowledgeView| Ok(look.report.base.duplicate_groups(number, look.now));
+        let groups = self.with_view(Some(tenant.clone()), None, find).await?;
         reflection.consolidate(&tenant, groups).await
     }
 
-    async fn open(
+    async fn open_view(
         &self,
         tenant: Option<&TenantId>,
         scope: Option<ScopePath>,
-    ) -> Result<Look, KnowledgeError> {
+    ) -> Result<KnowledgeView, KnowledgeError> {
         let live = match &self.arguments.live {
             Some(handle) => handle.report(scope).await.ok(),
             None => None,
@@ -196,21 +200,21 @@ impl Shared {
         let now = self.arguments.clock.now().0;
         let mut report = match live {
             Some(report) => report,
-            None => KnowledgeReport::open(&*self.arguments.store, self.opening(now)).await?,
+            None => KnowledgeReport::open(&*self.arguments.store, self.open_options(now)).await?,
         };
         if let Some(tenant) = tenant {
-            report.base.restrict(Origin::tenant_number(tenant));
+            report.base.restrict(FactOrigin::tenant_number(tenant));
         }
-        Ok(Look { report, now })
+        Ok(KnowledgeView { report, now })
     }
 
-    fn opening(&self, now: u64) -> Opening {
-        Opening {
+    fn open_options(&self, now: u64) -> KnowledgeInit {
+        KnowledgeInit {
             builtins: self.arguments.builtins.to_vec(),
             params: self.arguments.params.clone(),
             groups: self.arguments.groups.clone(),
             now,
-            ..Opening::default()
+            ..KnowledgeInit::default()
         }
     }
 }

@@ -17,7 +17,7 @@ use anthill_contracts::ports::store::{
     AuditReport, Close as _, JobStatus, JournalStore as _, ReadModels as _, StoreError,
 };
 use anthill_postgres::control::PgControl;
-use anthill_postgres::migration::{self, Target};
+use anthill_postgres::migration::{self, MigrationTarget};
 use anthill_postgres::store::PgStore;
 use anthill_postgres::{Database, DatabaseUrl};
 use anthill_store::{ControlDb, NodeDirectory, SqliteStore, StoreOptions};
@@ -29,7 +29,7 @@ use crate::boot;
 use crate::config::Config;
 
 /// Number of journals that are copied concurrently.
-const JOURNALS_AT_ONCE: usize = 4;
+const CONCURRENT_COPIES: usize = 4;
 
 /// The prefixes of the directory's marker, each followed by the migration's id.
 const MOVING: &str = "moving ";
@@ -38,7 +38,7 @@ const MOVED: &str = "moved ";
 /// The verified counts of a migration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Summary {
+pub struct MigrationSummary {
     pub jobs: u64,
     /// Jobs that have not ended.
     pub open_jobs: u64,
@@ -63,7 +63,7 @@ pub struct Summary {
 
 /// The next step of a migration.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum MigrationStep {
     Start,
     Resume { origin: String },
     Report { origin: String, summary: String },
@@ -75,7 +75,7 @@ pub async fn migrate(
     url: &DatabaseUrl,
     clock: Arc<dyn Clock>,
     progress: &(dyn Fn(String) + Sync),
-) -> Result<Summary, UserError> {
+) -> Result<MigrationSummary, UserError> {
     let dir = &config.data.dir;
     drop(SqliteStore::open_read_only(dir)?);
     boot::check_formats(config)?;
@@ -85,11 +85,11 @@ pub async fn migrate(
     let source = SqliteStore::open(dir, Arc::clone(&clock), StoreOptions::default())?;
     let _knowledge = boot::open_knowledge(config)?;
     let (origin, summary) = match next_step(dir, &database).await? {
-        Step::Report { origin, summary } => {
+        MigrationStep::Report { origin, summary } => {
             let summary = serde_json::from_str(&summary).unwrap_or_default();
             (
                 origin,
-                Summary {
+                MigrationSummary {
                     was_finished: true,
                     ..summary
                 },
@@ -97,10 +97,10 @@ pub async fn migrate(
         }
         step => {
             let origin = match step {
-                Step::Resume { origin } => origin,
+                MigrationStep::Resume { origin } => origin,
                 _ => boot::new_node_id(&*clock).to_string(),
             };
-            let moving = Move {
+            let moving = DirectoryMigration {
                 config,
                 source: &source,
                 control: ControlDb::open(dir)?,
@@ -117,30 +117,32 @@ pub async fn migrate(
     Ok(summary)
 }
 
-async fn next_step(dir: &Path, database: &Database) -> Result<Step, UserError> {
+async fn next_step(dir: &Path, database: &Database) -> Result<MigrationStep, UserError> {
     let note = NodeDirectory::note(dir)?.unwrap_or_default();
     decide(&note, migration::target(database).await?)
         .map_err(|why| UserError::new(&codes::DATABASE_UNUSABLE, why))
 }
 
-fn decide(note: &str, target: Target) -> Result<Step, &'static str> {
+fn decide(note: &str, target: MigrationTarget) -> Result<MigrationStep, &'static str> {
     let own = note.strip_prefix(MOVING).or_else(|| note.strip_prefix(MOVED));
     match (target.origin, target.summary) {
-        (Some(origin), Some(summary)) if own == Some(&origin) => Ok(Step::Report { origin, summary }),
+        (Some(origin), Some(summary)) if own == Some(&origin) => {
+            Ok(MigrationStep::Report { origin, summary })
+        }
         _ if target.nodes > 0 => Err("the database already has nodes: move into an empty one"),
-        (Some(origin), None) if own == Some(&origin) => Ok(Step::Resume { origin }),
+        (Some(origin), None) if own == Some(&origin) => Ok(MigrationStep::Resume { origin }),
         (Some(_), _) => Err("the database holds another move of a data directory: move into an empty one"),
         _ if target.has_data => Err("the database already holds a cluster's data: move into an empty one"),
         _ if note.starts_with(MOVED) => Err(
             "the data directory was already moved to another database, and its open jobs would run twice: if that \
              database is no longer used, remove the file `cluster` from the directory",
         ),
-        _ => Ok(Step::Start),
+        _ => Ok(MigrationStep::Start),
     }
 }
 
 /// A migration from a locked directory to a database.
-struct Move<'a> {
+struct DirectoryMigration<'a> {
     config: &'a Config,
     source: &'a SqliteStore,
     control: ControlDb,
@@ -149,14 +151,14 @@ struct Move<'a> {
     progress: &'a (dyn Fn(String) + Sync),
 }
 
-impl Move<'_> {
-    async fn run(&self, origin: &str) -> Result<Summary, UserError> {
+impl DirectoryMigration<'_> {
+    async fn run(&self, origin: &str) -> Result<MigrationSummary, UserError> {
         let dir = &self.config.data.dir;
         let database = &self.database;
         (self.progress)("verifying the data directory".to_owned());
         let journals = self.source.verify(None).await?;
         let trail = self.control.verify_trail().await?;
-        if let Some(flaw) = first_flaw(&journals).or_else(|| trail.flaws.first().cloned()) {
+        if let Some(flaw) = first_corruption(&journals).or_else(|| trail.flaws.first().cloned()) {
             let message = format!("the data directory is damaged, so it was not moved: {flaw}");
             return Err(UserError::new(&codes::DATA_CORRUPT, message));
         }
@@ -179,13 +181,13 @@ impl Move<'_> {
         let copy = self.target.verify(None).await?;
         // Job counts are not compared, because the directory also counts jobs that got a lease but no frame.
         let counts = |report: &AuditReport| (report.frames, report.events);
-        let difference = first_flaw(&copy).or_else(|| {
+        let difference = first_corruption(&copy).or_else(|| {
             (counts(&copy) != counts(&journals)).then(|| "the numbers of frames or events".to_owned())
         });
         if let Some(difference) = difference {
-            return Err(differs(&difference));
+            return Err(mismatch_error(&difference));
         }
-        let summary = Summary {
+        let summary = MigrationSummary {
             jobs: copy.jobs,
             open_jobs,
             frames: copy.frames,
@@ -208,7 +210,7 @@ impl Move<'_> {
         let total = job_ids.len();
         let mut open = 0;
         let copies = stream::iter(job_ids).map(|job_id| self.copy_journal(job_id));
-        let mut copies = copies.buffer_unordered(JOURNALS_AT_ONCE).enumerate();
+        let mut copies = copies.buffer_unordered(CONCURRENT_COPIES).enumerate();
         while let Some((done, is_open)) = copies.next().await {
             open += u64::from(is_open?);
             (self.progress)(format!("moving jobs: {} of {total}", done + 1));
@@ -235,12 +237,12 @@ impl Move<'_> {
     }
 }
 
-fn first_flaw(report: &AuditReport) -> Option<String> {
+fn first_corruption(report: &AuditReport) -> Option<String> {
     let flaw = report.flaws.first()?;
     Some(format!("frame {} of {}: {}", flaw.seq, flaw.job_id, flaw.detail))
 }
 
-fn differs(what: &str) -> UserError {
+fn mismatch_error(what: &str) -> UserError {
     let message =
         format!("the copy differs from the data directory ({what}): move again into an empty database");
     UserError::new(&codes::DATABASE_UNUSABLE, message)

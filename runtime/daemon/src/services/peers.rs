@@ -9,9 +9,9 @@ use super::cluster::Cluster;
 
 /// The cluster membership of the latest incarnation; empty on a single daemon. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Peers(Arc<Mutex<Option<Cluster>>>);
+pub(crate) struct CurrentMembership(Arc<Mutex<Option<Cluster>>>);
 
-impl Peers {
+impl CurrentMembership {
     /// Replaces the membership.
     pub(crate) fn set(&self, cluster: &Cluster) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = cluster.is_shared().then(|| cluster.clone());
@@ -23,13 +23,13 @@ impl Peers {
     }
 
     /// Returns this node's id in the cluster.
-    pub(crate) fn own_id(&self) -> Option<NodeId> {
+    pub(crate) fn local_id(&self) -> Option<NodeId> {
         self.cluster().map(|cluster| cluster.node_id())
     }
 
     /// Whether `node_id` is another live node. This queries the store, because the last poll would miss a node that has
     /// just joined.
-    pub(crate) async fn has(&self, node_id: NodeId) -> Result<bool, StoreError> {
+    pub(crate) async fn is_live_peer(&self, node_id: NodeId) -> Result<bool, StoreError> {
         match self.cluster().filter(|cluster| cluster.node_id() != node_id) {
             Some(cluster) => Ok(cluster.coordinator().cards().await?.contains_key(&node_id)),
             None => Ok(false),

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::colony::PrivatePath;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::PrivatePath;
 use anthill_contracts::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -25,7 +25,7 @@ use crate::services::cluster::Cluster;
 use crate::services::rows;
 
 /// The subdirectories of the data directory that jobs refer to, with their replacement names.
-const IN_DATA: [(&str, &str); 5] = [
+const DATA_SUBDIRS: [(&str, &str); 5] = [
     ("cache/uploads/*/*", "upload/b3:*"),
     ("cache/bundles/*/*", "[bundle]"),
     ("uploads/*/*", "upload/b3:*"),
@@ -34,7 +34,7 @@ const IN_DATA: [(&str, &str); 5] = [
 ];
 
 /// The name prefix of the settings rows that hold paths. The rest of the name is the hash of the row's value.
-const ROWS: &str = "paths/";
+const ROW_PREFIX: &str = "paths/";
 
 /// The number of paths in one row.
 const ENTRIES_PER_ROW: usize = 50;
@@ -46,13 +46,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct PrivatePaths {
     /// The paths that do not change while the daemon runs.
-    fixed: Arc<[Entry]>,
-    of_cluster: Arc<Mutex<BTreeSet<Entry>>>,
+    fixed: Arc<[PrivatePathEntry]>,
+    cluster_entries: Arc<Mutex<BTreeSet<PrivatePathEntry>>>,
 }
 
 /// The stored form of a private path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Entry {
+struct PrivatePathEntry {
     path: String,
     name: String,
     is_common: bool,
@@ -67,33 +67,36 @@ impl PrivatePaths {
         let scripts = config.models.scripts.values().map(PathBuf::as_path);
         // The parent of a bare file name is empty, and means the working directory.
         let parents = scripts.chain(file).filter_map(Path::parent);
-        for directory in parents.chain([Path::new(".")]).flat_map(spellings) {
-            paths.push(private(&directory, "[daemon]"));
+        for directory in parents.chain([Path::new(".")]).flat_map(path_variants) {
+            paths.push(new_entry(&directory, "[daemon]"));
         }
-        for data in spellings(&config.data.dir) {
-            paths.push(private(&data, "[data]"));
-            paths.extend(IN_DATA.map(|(below, name)| Entry {
+        for data in path_variants(&config.data.dir) {
+            paths.push(new_entry(&data, "[data]"));
+            paths.extend(DATA_SUBDIRS.map(|(below, name)| PrivatePathEntry {
                 is_common: is_top_level(&data),
-                ..private(&data.join(below), name)
+                ..new_entry(&data.join(below), name)
             }));
         }
         Self {
             fixed: paths.into(),
-            of_cluster: Arc::default(),
+            cluster_entries: Arc::default(),
         }
     }
 
     /// Returns the paths to hide from a caller. Of two equal paths, the later one applies.
-    pub(crate) fn of(&self, caller: &Caller, serve: &ServeConfig) -> Arc<[PrivatePath]> {
+    pub(crate) fn for_caller(&self, caller: &Caller, serve: &ServeConfig) -> Arc<[PrivatePath]> {
         if caller.is_owner {
             return Arc::default();
         }
-        let is_visible = |entry: &Entry| {
+        let is_visible = |entry: &PrivatePathEntry| {
             let limited = entry.tenants.as_ref().zip(caller.tenant.as_ref());
             entry.path != "/" && limited.is_none_or(|(tenants, tenant)| tenants.contains(tenant))
         };
-        let own = self.own(serve);
-        let of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = self.local_entries(serve);
+        let of_cluster = self
+            .cluster_entries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let others = of_cluster.iter().filter(|entry| !own.contains(entry));
         let visible = others.chain(&own).filter(|entry| is_visible(entry));
         let paths = visible.map(|entry| PrivatePath {
@@ -104,14 +107,14 @@ impl PrivatePaths {
         paths.collect()
     }
 
-    fn own(&self, serve: &ServeConfig) -> Vec<Entry> {
+    fn local_entries(&self, serve: &ServeConfig) -> Vec<PrivatePathEntry> {
         let listed = serve
             .bundles
             .iter()
             .chain(&serve.folders)
-            .map(|(name, entry)| Entry {
+            .map(|(name, entry)| PrivatePathEntry {
                 tenants: entry.tenants.clone(),
-                ..private(&entry.resolved, name)
+                ..new_entry(&entry.resolved, name)
             });
         self.fixed.iter().cloned().chain(listed).collect()
     }
@@ -149,10 +152,10 @@ impl PrivatePaths {
     }
 
     async fn store(&self, control: &dyn ControlStore, serve: &ServeConfig) -> Result<(), StoreError> {
-        for entries in self.own(serve).chunks(ENTRIES_PER_ROW) {
+        for entries in self.local_entries(serve).chunks(ENTRIES_PER_ROW) {
             let value = serde_json::to_vec(entries).expect("names and flags are valid JSON");
             let row = ControlRow {
-                name: format!("{ROWS}{}", Digest::of(&value)),
+                name: format!("{ROW_PREFIX}{}", Digest::of(&value)),
                 version: 0,
                 value,
             };
@@ -162,18 +165,21 @@ impl PrivatePaths {
     }
 
     async fn load(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
-        let rows = rows::with_prefix(control, ControlSpace::Settings, ROWS).await?;
+        let rows = rows::with_prefix(control, ControlSpace::Settings, ROW_PREFIX).await?;
         let read = rows
             .iter()
-            .filter_map(|row| serde_json::from_slice::<Vec<Entry>>(&row.value).ok());
-        let mut of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+            .filter_map(|row| serde_json::from_slice::<Vec<PrivatePathEntry>>(&row.value).ok());
+        let mut of_cluster = self
+            .cluster_entries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         of_cluster.extend(read.flatten());
         Ok(())
     }
 }
 
-fn private(path: &Path, name: &str) -> Entry {
-    Entry {
+fn new_entry(path: &Path, name: &str) -> PrivatePathEntry {
+    PrivatePathEntry {
         path: path.to_string_lossy().into_owned(),
         name: name.to_owned(),
         is_common: true,
@@ -182,7 +188,7 @@ fn private(path: &Path, name: &str) -> Entry {
 }
 
 /// Returns a directory's absolute path, both with and without symbolic links resolved.
-fn spellings(directory: &Path) -> BTreeSet<PathBuf> {
+fn path_variants(directory: &Path) -> BTreeSet<PathBuf> {
     let directory = Path::new(".").join(directory);
     let absolute = std::path::absolute(&directory).map(|path| path.components().collect());
     absolute.into_iter().chain(directory.canonicalize()).collect()

@@ -19,11 +19,11 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::rollouts::{RolloutState, Tally};
+use anthill_contracts::ports::rollouts::{RolloutState, RolloutTally};
 use anthill_contracts::ports::store::{Store, StoreError};
 use anthill_contracts::stored;
 use anthill_supervisors::node::Node;
-use record::{Record, Subject};
+use record::{RolloutRecord, RolloutSubject};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -43,12 +43,12 @@ mod stages;
 /// Maximum number of attempts to change a row that other nodes are changing too.
 const ATTEMPTS_MAX: usize = 64;
 /// The delay before a failed withdrawal is retried.
-const RETRY_WAIT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-type Ended = (JobId, Trial, Tally, Option<u64>);
+type PendingOutcome = (JobId, Trial, RolloutTally, Option<u64>);
 
 /// The dependencies of [`Rollouts`].
-pub(crate) struct RolloutParts {
+pub(crate) struct RolloutDeps {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) bundles: PushedBundles,
@@ -60,25 +60,25 @@ pub(crate) struct RolloutParts {
 
 /// The rollouts of a daemon or its cluster.
 pub(crate) struct Rollouts {
-    parts: RolloutParts,
+    deps: RolloutDeps,
     /// The cached rows, with their versions.
-    records: Mutex<BTreeMap<Subject, (u64, Arc<Record>)>>,
+    records: Mutex<BTreeMap<RolloutSubject, (u64, Arc<RolloutRecord>)>>,
     /// Serializes this node's changes to rows.
-    changing: tokio::sync::Mutex<()>,
+    update_lock: tokio::sync::Mutex<()>,
     /// Job outcomes that are waiting to be counted. Outcomes that arrive during a write are batched into the next one.
-    ends: Mutex<BTreeMap<Subject, Vec<Ended>>>,
+    pending_outcomes: Mutex<BTreeMap<RolloutSubject, Vec<PendingOutcome>>>,
     changed: Notify,
 }
 
 /// The bundle version that a new job runs on.
 #[derive(Default)]
-pub(super) struct Placement {
+pub(super) struct VersionAssignment {
     /// If set, replaces the job's bundle.
     bundle: Option<String>,
     pub(super) provenance: Provenance,
 }
 
-impl Placement {
+impl VersionAssignment {
     pub(super) fn apply(&self, mut spec: JobSpec) -> JobSpec {
         if let Some(name) = &self.bundle {
             spec.bundle = Some(BundleRef::Folder(name.into()));
@@ -89,18 +89,18 @@ impl Placement {
 
 impl Rollouts {
     /// Loads the rows, and subscribes to their changes.
-    pub(crate) async fn open(parts: RolloutParts) -> Result<Arc<Self>, UserError> {
+    pub(crate) async fn open(deps: RolloutDeps) -> Result<Arc<Self>, UserError> {
         let rollouts = Arc::new(Self {
-            parts,
+            deps,
             records: Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
-            ends: Mutex::default(),
+            update_lock: tokio::sync::Mutex::default(),
+            pending_outcomes: Mutex::default(),
             changed: Notify::new(),
         });
         rollouts.sync().await?;
         let follower = Arc::clone(&rollouts);
         rollouts
-            .parts
+            .deps
             .cluster
             .on_change(&[ControlSpace::Rollouts], move || {
                 let rollouts = Arc::clone(&follower);
@@ -111,11 +111,11 @@ impl Rollouts {
 
     /// Runs this node's background work for rollouts. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.keep_withdrawing(), self.keep_advancing());
+        tokio::join!(self.withdrawal_loop(), self.advance_loop());
     }
 
     /// Withdraws the lessons that this node learned from rolled-back versions. Never returns.
-    async fn keep_withdrawing(&self) {
+    async fn withdrawal_loop(&self) {
         let mut done = BTreeSet::new();
         loop {
             let due: Vec<Digest> = lock(&self.records)
@@ -125,7 +125,7 @@ impl Rollouts {
             let mut has_failed = false;
             for key in due {
                 if !done.contains(&key) {
-                    match self.parts.node.knowledge().withdraw(key).await {
+                    match self.deps.node.knowledge().withdraw(key).await {
                         Ok(()) => drop(done.insert(key)),
                         Err(error) => {
                             warn!(%error, "cannot withdraw what a rolled-back version taught; retrying");
@@ -135,7 +135,7 @@ impl Rollouts {
                 }
             }
             if has_failed {
-                tokio::time::sleep(RETRY_WAIT).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             } else {
                 self.changed.notified().await;
             }
@@ -143,31 +143,31 @@ impl Rollouts {
     }
 
     /// Resolves a bundle name for a tenant, or for a caller with access to all tenants.
-    fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> Subject {
+    fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> RolloutSubject {
         let is_listed = self
-            .parts
+            .deps
             .serve
             .now()
             .bundles
             .get(name)
             .is_some_and(|entry| sees_all || entry.is_for(tenant));
-        Subject {
+        RolloutSubject {
             tenant: (!is_listed).then(|| tenant.clone()),
             name: name.to_owned(),
         }
     }
 
-    fn subject_of(&self, spec: &JobSpec) -> Option<Subject> {
+    fn subject_of(&self, spec: &JobSpec) -> Option<RolloutSubject> {
         let Some(BundleRef::Folder(name)) = &spec.bundle else {
             return None;
         };
         let name = name.to_str().filter(|name| {
-            anthill_contracts::id::is_name(name) && crate::bundles::built_in(name).is_none()
+            anthill_contracts::id::is_name(name) && crate::bundles::built_in_path(name).is_none()
         })?;
         Some(self.subject(&spec.tenant, name, false))
     }
 
-    fn record(&self, subject: &Subject) -> Arc<Record> {
+    fn record(&self, subject: &RolloutSubject) -> Arc<RolloutRecord> {
         lock(&self.records)
             .get(subject)
             .map(|(_, record)| Arc::clone(record))
@@ -175,35 +175,35 @@ impl Rollouts {
     }
 
     /// Returns the stable version for a new job, and also the candidate if the job is assigned to it.
-    pub(super) async fn place(
+    pub(super) async fn assign_version(
         &self,
         job_id: JobId,
         spec: &JobSpec,
-    ) -> Result<(Placement, Option<Placement>), UserError> {
+    ) -> Result<(VersionAssignment, Option<VersionAssignment>), UserError> {
         let Some(subject) = self.subject_of(spec) else {
             return Ok(Default::default());
         };
         let mut record = self.record(&subject);
-        let mut stable = Placement::default();
+        let mut stable = VersionAssignment::default();
         if let Some(tenant) = &subject.tenant {
-            let Some(versions) = self.parts.bundles.versions(tenant, &subject.name).await? else {
+            let Some(versions) = self.deps.bundles.versions(tenant, &subject.name).await? else {
                 return Ok(Default::default());
             };
-            if record.verdict(&versions).is_some() || record.is_due() {
+            if record.end_state(&versions).is_some() || record.is_ready_to_promote() {
                 record = self.reconcile(&subject).await?;
                 // A promotion changes the version in use.
                 if record.active().is_none()
                     && self
-                        .parts
+                        .deps
                         .bundles
                         .versions(tenant, &subject.name)
                         .await?
                         .is_some_and(|now| now.in_use != versions.in_use)
                 {
-                    return Box::pin(self.place(job_id, spec)).await;
+                    return Box::pin(self.assign_version(job_id, spec)).await;
                 }
             }
-            stable = record.placement(
+            stable = record.assignment(
                 &subject,
                 subject.label(versions.in_use.number),
                 versions.in_use.address,
@@ -211,7 +211,7 @@ impl Rollouts {
         }
         let Some(course) = record
             .active()
-            .filter(|course| self.offers(&subject, &course.rollout.candidate, &spec.tenant))
+            .filter(|course| self.has_candidate(&subject, &course.rollout.candidate, &spec.tenant))
         else {
             return Ok((stable, None));
         };
@@ -227,16 +227,16 @@ impl Rollouts {
             stable.provenance.trial = trial;
             return Ok((stable, None));
         }
-        let mut candidate = record.placement(&subject, course.rollout.candidate.clone(), record.candidate());
+        let mut candidate = record.assignment(&subject, course.rollout.candidate.clone(), record.candidate());
         candidate.provenance.trial = trial;
         Ok((stable, Some(candidate)))
     }
 
     /// Whether the candidate is available to a tenant on this node.
-    fn offers(&self, subject: &Subject, candidate: &str, tenant: &TenantId) -> bool {
+    fn has_candidate(&self, subject: &RolloutSubject, candidate: &str, tenant: &TenantId) -> bool {
         subject.tenant.is_some()
             || self
-                .parts
+                .deps
                 .serve
                 .now()
                 .bundles
@@ -246,16 +246,16 @@ impl Rollouts {
 
     /// Promotes a pushed candidate that has passed every stage, and ends a rollout whose bundle's versions have changed
     /// meanwhile.
-    async fn reconcile(&self, subject: &Subject) -> Result<Arc<Record>, UserError> {
+    async fn reconcile(&self, subject: &RolloutSubject) -> Result<Arc<RolloutRecord>, UserError> {
         let record = self.record(subject);
         let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {
             return Ok(record);
         };
-        let versions = || self.parts.bundles.versions(tenant, &subject.name);
-        if record.is_due()
+        let versions = || self.deps.bundles.versions(tenant, &subject.name);
+        if record.is_ready_to_promote()
             && versions()
                 .await?
-                .is_some_and(|versions| record.verdict(&versions).is_none())
+                .is_some_and(|versions| record.end_state(&versions).is_none())
         {
             let caller = Caller {
                 name: "rollout".to_owned(),
@@ -263,7 +263,7 @@ impl Rollouts {
                 ..Caller::owner()
             };
             let bundles = self
-                .parts
+                .deps
                 .bundles
                 .control(&caller, Arc::new(|_, _| Box::pin(async { Ok(true) })));
             bundles.promote(subject.name.clone(), record.candidate()).await?;
@@ -271,7 +271,7 @@ impl Rollouts {
         let removed = (RolloutState::Superseded, "the bundle was removed");
         let Some((state, why)) = versions()
             .await?
-            .map_or(Some(removed), |versions| record.verdict(&versions))
+            .map_or(Some(removed), |versions| record.end_state(&versions))
         else {
             return Ok(record);
         };
@@ -292,13 +292,13 @@ impl Rollouts {
     /// Changes a row durably. Writes an audit log entry if a caller requested the change or a rollout ends.
     async fn change(
         &self,
-        subject: &Subject,
+        subject: &RolloutSubject,
         asked: Option<(&Caller, &str)>,
-        mut change: impl FnMut(&mut Record) -> Result<(), UserError> + Send,
-    ) -> Result<Arc<Record>, UserError> {
-        let _alone = self.changing.lock().await;
-        let control = &self.parts.control;
-        let name = subject.row();
+        mut change: impl FnMut(&mut RolloutRecord) -> Result<(), UserError> + Send,
+    ) -> Result<Arc<RolloutRecord>, UserError> {
+        let _alone = self.update_lock.lock().await;
+        let control = &self.deps.control;
+        let name = subject.row_name();
         for _ in 0..ATTEMPTS_MAX {
             let (version, old) = self.load(&name).await?;
             let mut record = old.clone();
@@ -314,7 +314,7 @@ impl Rollouts {
                 record.withdraw(record.candidate());
             }
             if record == old {
-                return Ok(self.remember(subject.clone(), version, record));
+                return Ok(self.cache_record(subject.clone(), version, record));
             }
             let value = serde_json::to_vec(&record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
             let row = ControlRow {
@@ -333,7 +333,7 @@ impl Rollouts {
                         .as_ref()
                         .map_or(AuditEntry::DONE, |rollout| rollout.state.as_str());
                     let entry =
-                        AuditEntry::new((caller, self.parts.clock.now()), command, &subject.name, outcome);
+                        AuditEntry::new((caller, self.deps.clock.now()), command, &subject.name, outcome);
                     let entry = AuditEntry {
                         tenant: subject.tenant.clone(),
                         ..entry
@@ -351,9 +351,9 @@ impl Rollouts {
                         why = rollout.why,
                         "a rollout ended"
                     );
-                    metrics::rollout_ended(rollout.state);
+                    metrics::record_rollout_end(rollout.state);
                 }
-                return Ok(self.remember(subject.clone(), version + 1, record));
+                return Ok(self.cache_record(subject.clone(), version + 1, record));
             }
         }
         Err(UserError::new(
@@ -363,15 +363,15 @@ impl Rollouts {
     }
 
     /// Returns a row with its version. A corrupt one counts as empty, so that it can be replaced.
-    async fn load(&self, name: &str) -> Result<(u64, Record), StoreError> {
-        match rows::load(&*self.parts.control, ControlSpace::Rollouts, name).await {
+    async fn load(&self, name: &str) -> Result<(u64, RolloutRecord), StoreError> {
+        match rows::load(&*self.deps.control, ControlSpace::Rollouts, name).await {
             Err(StoreError::Corrupt { .. }) => {
-                let all = rows::all(&*self.parts.control, ControlSpace::Rollouts).await?;
+                let all = rows::all(&*self.deps.control, ControlSpace::Rollouts).await?;
                 Ok((
                     all.iter()
                         .find(|row| row.name == name)
                         .map_or(0, |row| row.version),
-                    Record::default(),
+                    RolloutRecord::default(),
                 ))
             }
             loaded => loaded.map(|(version, record)| (version, record.unwrap_or_default())),
@@ -379,10 +379,11 @@ impl Rollouts {
     }
 
     async fn sync(&self) -> Result<(), UserError> {
-        for row in rows::all(&*self.parts.control, ControlSpace::Rollouts).await? {
-            let known = |subject: &Subject| lock(&self.records).get(subject).map(|(version, _)| *version);
+        for row in rows::all(&*self.deps.control, ControlSpace::Rollouts).await? {
+            let known =
+                |subject: &RolloutSubject| lock(&self.records).get(subject).map(|(version, _)| *version);
             let Some(subject) =
-                Subject::of_row(&row.name).filter(|subject| known(subject) < Some(row.version))
+                RolloutSubject::from_row_name(&row.name).filter(|subject| known(subject) < Some(row.version))
             else {
                 continue;
             };
@@ -392,13 +393,18 @@ impl Rollouts {
                     .inspect_err(|error| warn!(rollout = row.name, %error, "ignoring a damaged rollout"))
                     .unwrap_or_default(),
             };
-            self.remember(subject, row.version, record);
+            self.cache_record(subject, row.version, record);
         }
         Ok(())
     }
 
     /// Caches a row unless a newer one is cached, and returns it.
-    fn remember(&self, subject: Subject, version: u64, record: Record) -> Arc<Record> {
+    fn cache_record(
+        &self,
+        subject: RolloutSubject,
+        version: u64,
+        record: RolloutRecord,
+    ) -> Arc<RolloutRecord> {
         let mut records = lock(&self.records);
         let record = Arc::new(record);
         let known = records.entry(subject).or_default();
@@ -407,7 +413,7 @@ impl Rollouts {
                 self.changed.notify_one();
             }
             *known = (version, Arc::clone(&record));
-            metrics::rollouts_active(
+            metrics::set_active_rollouts(
                 records
                     .values()
                     .filter(|(_, record)| record.active().is_some())
@@ -418,14 +424,14 @@ impl Rollouts {
     }
 }
 
-impl Record {
-    fn placement(&self, subject: &Subject, label: String, version: Digest) -> Placement {
+impl RolloutRecord {
+    fn assignment(&self, subject: &RolloutSubject, label: String, version: Digest) -> VersionAssignment {
         let provenance = Provenance {
             version: Some(label.clone()),
-            teaches_as: Some(self.key(subject, version)),
+            teaches_as: Some(self.lesson_key(subject, version)),
             ..Provenance::default()
         };
-        Placement {
+        VersionAssignment {
             bundle: Some(label),
             provenance,
         }

@@ -18,13 +18,13 @@ use crate::config::Config;
 use crate::metrics::SETTINGS_DIFFERING;
 
 /// Hashes of settings, by configuration key.
-pub(crate) type Hashes = BTreeMap<String, Digest>;
+pub(crate) type SettingHashes = BTreeMap<String, Digest>;
 
 /// The interval between comparisons of the cached node cards.
-const COMPARE_EVERY: Duration = Duration::from_millis(250);
+const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the hashes of the limits and prices. Limits that depend on a machine's size are omitted.
-pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> Hashes {
+pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> SettingHashes {
     let serve = &config.serve;
     let models = &config.models;
     // Ignore the date of an import.
@@ -48,7 +48,7 @@ pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> Hashes {
 }
 
 /// Returns the keys whose values differ between nodes. A node that does not publish a key is ignored for that key.
-pub fn differing(cards: &BTreeMap<NodeId, NodeCard>) -> Vec<String> {
+pub fn differing_keys(cards: &BTreeMap<NodeId, NodeCard>) -> Vec<String> {
     let mut values: BTreeMap<&String, Vec<&Digest>> = BTreeMap::new();
     for (key, hash) in cards.values().flat_map(|card| &card.settings) {
         values.entry(key).or_default().push(hash);
@@ -59,7 +59,7 @@ pub fn differing(cards: &BTreeMap<NodeId, NodeCard>) -> Vec<String> {
 
 /// Describes the differences between nodes, with the remedy, if there are any.
 pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
-    let keys = differing(cards);
+    let keys = differing_keys(cards);
     let is_differing = |(key, _): &(&String, &Digest)| keys.contains(key);
     let mut groups: BTreeMap<Vec<_>, Vec<&str>> = BTreeMap::new();
     for card in cards.values().filter(|card| !card.settings.is_empty()) {
@@ -82,22 +82,22 @@ pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
 }
 
 /// Publishes this node's hashes in its card, and reports differences in the log and a gauge. Never returns.
-pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<Hashes>) {
+pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<SettingHashes>) {
     let mut reported = None;
     loop {
         let hashes = own.borrow().clone();
-        if cluster.card().settings != hashes && cluster.is_trusted() {
+        if cluster.card().settings != hashes && cluster.is_lease_valid() {
             // The next round retries a failure.
             let _ = cluster.update_card(|card| card.settings = hashes).await;
         }
         let cards = cluster.cards();
-        gauge!(SETTINGS_DIFFERING).set(u32::try_from(differing(&cards).len()).unwrap_or(u32::MAX));
+        gauge!(SETTINGS_DIFFERING).set(u32::try_from(differing_keys(&cards).len()).unwrap_or(u32::MAX));
         let found = warning(&cards);
         if let Some(problem) = found.as_ref().filter(|_| found != reported) {
             warn!(problem, "the nodes of the cluster have different settings");
         }
         reported = found;
-        tokio::time::sleep(COMPARE_EVERY).await;
+        tokio::time::sleep(COMPARE_INTERVAL).await;
     }
 }
 

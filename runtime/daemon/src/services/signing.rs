@@ -15,9 +15,9 @@ use crate::config::SignatureForm;
 const TOLERANCE_SECONDS: u64 = 300;
 
 /// The signing secrets of one endpoint.
-pub(super) struct Secrets(Vec<Key>);
+pub(super) struct WebhookSecrets(Vec<Key>);
 
-impl Secrets {
+impl WebhookSecrets {
     /// Reads secrets from the environment or from files.
     pub(super) async fn read(
         vault: &Arc<dyn Vault>,

@@ -6,21 +6,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anthill_actors::gate::accounts::{Accounts, Statement};
-use anthill_actors::gate::disk::Disk;
-use anthill_actors::gate::levels::Levels;
-use anthill_actors::gate::turns::Turns;
+use anthill_actors::gate::budgets::{SpendingStatement, TenantBudgets};
+use anthill_actors::gate::degradation::DegradationLevels;
+use anthill_actors::gate::disk::DiskQuotaTracker;
+use anthill_actors::gate::slots::SlotScheduler;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{TenantReads, TenantRow};
+use anthill_contracts::ports::services::PortFuture;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::watch;
 
 use super::cluster::Cluster;
 use super::jobs::JobService;
-use activity::Activity;
+use activity::TenantActivity;
 
 mod activity;
 mod census;
@@ -30,29 +30,29 @@ mod census;
 pub struct TenantService {
     pub jobs: JobService,
     /// The scheduler of agent slots.
-    pub turns: Arc<Turns>,
+    pub scheduler: Arc<SlotScheduler>,
     /// The tenants' budgets and spending.
-    pub accounts: Arc<Accounts>,
+    pub budgets: Arc<TenantBudgets>,
     /// The disk usage of the tenants' jobs.
-    pub disk: Arc<Disk>,
+    pub disk: Arc<DiskQuotaTracker>,
     /// The current degradation level of each tenant.
-    pub levels: Arc<Levels>,
+    pub degradation: Arc<DegradationLevels>,
     pub cluster: Cluster,
 }
 
 impl TenantService {
     /// Exports the activity of all tenants as metrics, for as long as it is polled. The tenants in `keys`, which have
     /// API keys, appear even before their first job.
-    pub async fn watch(self, keys: watch::Receiver<BTreeSet<TenantId>>, clock: Arc<dyn Clock>) {
+    pub async fn export_metrics(self, keys: watch::Receiver<BTreeSet<TenantId>>, clock: Arc<dyn Clock>) {
         if self.cluster.is_shared() {
-            activity::serve(&self.cluster, self.jobs.clone(), Arc::clone(&self.turns));
+            activity::serve(&self.cluster, self.jobs.clone(), Arc::clone(&self.scheduler));
         }
-        census::keep(self, keys, clock).await;
+        census::run(self, keys, clock).await;
     }
 
     /// Returns read access to the tenants that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn TenantReads> {
-        Arc::new(Reads {
+        Arc::new(CallerTenantReads {
             service: self.clone(),
             caller: caller.clone(),
         })
@@ -61,12 +61,12 @@ impl TenantService {
     async fn row(
         &self,
         tenant: TenantId,
-        activity: Activity,
-        statement: &Statement,
+        activity: TenantActivity,
+        statement: &SpendingStatement,
     ) -> Result<TenantRow, StoreError> {
         let (bytes, bytes_max) = self.disk.usage(&tenant).await;
         Ok(TenantRow {
-            queued_jobs: self.jobs.queued(&tenant).await? as u64,
+            queued_jobs: self.jobs.queue_length(&tenant).await? as u64,
             jobs: activity.jobs,
             agents: activity.agents,
             waiting: activity.waiting,
@@ -74,8 +74,8 @@ impl TenantService {
             today: statement.today,
             month: statement.month,
             budget: statement.budget,
-            weight: self.turns.weight(&tenant),
-            level: self.levels.of(&tenant),
+            weight: self.scheduler.weight(&tenant),
+            level: self.degradation.level_for(&tenant),
             unknown: statement.unknown,
             month_unknown: statement.month_unknown,
             bytes,
@@ -85,19 +85,22 @@ impl TenantService {
     }
 }
 
-struct Reads {
+struct CallerTenantReads {
     service: TenantService,
     caller: Caller,
 }
 
-impl TenantReads for Reads {
-    fn tenants(&self) -> Answer<'_, Vec<TenantRow>> {
+impl TenantReads for CallerTenantReads {
+    fn tenants(&self) -> PortFuture<'_, Vec<TenantRow>> {
         Box::pin(async move {
-            let mut statements = self.service.accounts.statements().await?;
+            let mut statements = self.service.budgets.statements().await?;
             let TenantService {
-                jobs, turns, cluster, ..
+                jobs,
+                scheduler,
+                cluster,
+                ..
             } = &self.service;
-            let mut active = activity::local(jobs, turns);
+            let mut active = activity::local(jobs, scheduler);
             if cluster.is_shared() {
                 let owned = cluster.coordinator().owned().await?.into_iter();
                 let owners = owned

@@ -19,7 +19,7 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::{ControlDb, Engine, Grown, NewFrame};
+use anthill_store::{ControlDb, Engine, JobAppends, NewFrame};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::resource::v1::Resource;
@@ -30,8 +30,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use self::collector::{Answer, Collector};
-use self::spans::{Bodies, Finished, JobSpans};
+use self::collector::{CollectorClient, SpanBatchOutcome};
+use self::spans::{FinishedSpan, JobSpans, SpanBlobs};
 use crate::config::{Config, ExportOptions, Sampler};
 use crate::{metrics, notices};
 
@@ -44,43 +44,43 @@ const BATCH_SPANS: usize = 512;
 const BATCH_SPANS_WITH_CONTENT: usize = 32;
 
 /// Number of frames in one read.
-const FRAMES_AT_ONCE: usize = 64;
+const PAGE_FRAMES: usize = 64;
 
 /// The time for which spans are batched, so that a busy job causes few requests.
-const GATHERING: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// The assumed maximum duration of an append. After a complete export, every frame older than this is known to be sent.
-const APPEND_TIME: Duration = Duration::from_secs(5);
+const APPEND_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The interval at which the cursor is saved.
-const NOTE_EVERY: Duration = Duration::from_secs(10);
+const CURSOR_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum age of the unsent spans that a starting process exports, since tracing may have been off for a long
 /// time.
-const LOOKS_BACK: Duration = Duration::from_hours(24);
+const LOOKBACK_MAX: Duration = Duration::from_hours(24);
 
 /// The first retry delay for an unavailable collector. It doubles with each retry.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// The maximum retry delay.
-const LONGEST_WAIT: Duration = Duration::from_mins(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_mins(1);
 
 /// The time for which an exiting process waits for its last spans to be accepted. The next process sends the rest.
-const LAST_SPANS: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The name of the row with the cursor: the time up to which everything was sent.
 const ROW: &str = "sent";
 
 /// A handle to the trace export task. Dropping the last clone stops the task.
 #[derive(Clone)]
-pub struct Traces {
+pub struct TraceExportHandle {
     task: Arc<Mutex<JoinSet<()>>>,
-    ending: watch::Sender<bool>,
+    shutdown: watch::Sender<bool>,
     /// The collector's address, for messages.
     address: String,
 }
 
-impl Traces {
+impl TraceExportHandle {
     /// Starts exporting a store's journals. Must be called before any job runs on that store. Returns `None` if no
     /// collector is configured. The cursor is stored in `control`, by default in the data directory.
     pub fn start(
@@ -93,15 +93,15 @@ impl Traces {
         for warning in &traces.options.warnings {
             notices::warning(warning);
         }
-        let Some(collector) = Collector::of(traces)? else {
+        let Some(collector) = CollectorClient::from_config(traces)? else {
             return Ok(None);
         };
         for outcome in ["sent", "refused", "delayed"] {
-            metrics::spans(outcome, 0);
+            metrics::record_spans(outcome, 0);
         }
-        let (ending, told) = watch::channel(false);
+        let (shutdown, told) = watch::channel(false);
         let address = collector.address();
-        let exporter = Exporter {
+        let exporter = TraceExporter {
             collector,
             store,
             row: match control {
@@ -116,56 +116,56 @@ impl Traces {
             content: traces.content,
             resource: resource(&traces.options),
             sampler: traces.options.sampler,
-            is_refused: false,
-            ending: told,
+            is_rejected: false,
+            shutdown: told,
             jobs: HashMap::new(),
             batch: Vec::new(),
             sent_until: clock.now(),
-            noted_at: clock.mono(),
+            saved_at: clock.mono(),
         };
         let mut task = JoinSet::new();
         task.spawn(exporter.run());
         Ok(Some(Self {
             task: Arc::new(Mutex::new(task)),
-            ending,
+            shutdown,
             address,
         }))
     }
 
     /// Sends the remaining spans and stops. Call it once nothing more is appended to the store.
-    pub async fn end(&self) {
-        self.ending.send_replace(true);
+    pub async fn shut_down(&self) {
+        self.shutdown.send_replace(true);
         let mut task = mem::take(&mut *self.task.lock().unwrap_or_else(PoisonError::into_inner));
-        if timeout(LAST_SPANS, task.join_next()).await.is_err() {
+        if timeout(SHUTDOWN_TIMEOUT, task.join_next()).await.is_err() {
             report_delay(&self.address, "it did not respond in time");
         }
     }
 }
 
 /// The error with which the export stops, because the process or its store is shutting down.
-struct Ended;
+struct ExportShutdown;
 
 /// The export state of one job's journal.
-struct Followed {
+struct TracedJob {
     spans: JobSpans,
     next_seq: u64,
     /// Spans that ended before this time were sent by an earlier process, or before the job was evicted.
     sent_until: Timestamp,
     /// The time of the job's last frame.
-    grown_at: Timestamp,
+    last_frame_at: Timestamp,
 }
 
-impl Followed {
+impl TracedJob {
     /// Whether to retain the job once everything before `sent_until` is sent, because it may continue soon. An evicted
     /// job is read again if it resumes.
     fn is_needed(&self, sent_until: Timestamp) -> bool {
-        !self.spans.is_at_rest() || self.grown_at >= sent_until
+        !self.spans.is_stopped() || self.last_frame_at >= sent_until
     }
 }
 
 /// The task that turns new frames into spans and sends them.
-struct Exporter {
-    collector: Collector,
+struct TraceExporter {
+    collector: CollectorClient,
     store: Arc<dyn Engine>,
     control: Arc<dyn ControlStore>,
     /// The name of the cursor's row. Each node of a cluster has its own.
@@ -175,37 +175,37 @@ struct Exporter {
     resource: Resource,
     sampler: Sampler,
     /// Whether the last batch was rejected, which is logged only once.
-    is_refused: bool,
-    ending: watch::Receiver<bool>,
+    is_rejected: bool,
+    shutdown: watch::Receiver<bool>,
     /// The jobs that are running or have only just stopped.
-    jobs: HashMap<JobId, Followed>,
+    jobs: HashMap<JobId, TracedJob>,
     batch: Vec<Span>,
     /// Everything that was appended before this time has been sent.
     sent_until: Timestamp,
     /// The time at which the cursor was last saved.
-    noted_at: Duration,
+    saved_at: Duration,
 }
 
-impl Exporter {
+impl TraceExporter {
     async fn run(mut self) {
-        if let Err(error) = self.find_place().await {
+        if let Err(error) = self.load_cursor().await {
             warn!(%error, "cannot export traces: cannot determine which jobs are open");
             return;
         }
         let mut is_quiet = false;
         while let Ok(is_last) = self.wait(is_quiet).await {
             // No append is in flight on a store that is about to close.
-            let on_its_way = if is_last { Duration::ZERO } else { APPEND_TIME };
+            let on_its_way = if is_last { Duration::ZERO } else { APPEND_TIME_MAX };
             let sent_until = before(self.clock.now(), on_its_way);
-            let grown = self.store.grown();
+            let grown = self.store.take_appends();
             is_quiet = grown.is_empty();
-            if self.tell(grown, sent_until).await.is_err() {
+            if self.export(grown, sent_until).await.is_err() {
                 return;
             }
             self.sent_until = sent_until;
-            let since = self.clock.mono().saturating_sub(self.noted_at);
-            if is_last || is_quiet || since >= NOTE_EVERY {
-                self.note().await;
+            let since = self.clock.mono().saturating_sub(self.saved_at);
+            if is_last || is_quiet || since >= CURSOR_SAVE_INTERVAL {
+                self.save_cursor().await;
             }
             if is_last {
                 return;
@@ -215,42 +215,42 @@ impl Exporter {
 
     /// Loads the cursor, and asks the store to track the journals that have grown since. Without a stored cursor, the
     /// export starts at this process's start.
-    async fn find_place(&mut self) -> Result<(), StoreError> {
+    async fn load_cursor(&mut self) -> Result<(), StoreError> {
         let started = self.sent_until;
         let row = self.control.get(ControlSpace::Traces, self.row.clone()).await;
         let noted = row.ok().flatten().map(|row| <[u8; 8]>::try_from(row.value));
         if let Some(Ok(noted)) = noted {
             let noted = Timestamp(u64::from_be_bytes(noted));
-            self.sent_until = noted.clamp(before(started, LOOKS_BACK), started);
+            self.sent_until = noted.clamp(before(started, LOOKBACK_MAX), started);
         }
-        self.note().await;
-        self.store.follow(self.sent_until).await
+        self.save_cursor().await;
+        self.store.start_change_feed(self.sent_until).await
     }
 
     /// Waits until a journal grows or shutdown is requested. Returns `true` for a shutdown.
-    async fn wait(&mut self, is_quiet: bool) -> Result<bool, Ended> {
+    async fn wait(&mut self, is_quiet: bool) -> Result<bool, ExportShutdown> {
         let store = Arc::clone(&self.store);
-        let ending = &mut self.ending;
+        let ending = &mut self.shutdown;
         let growing = async {
             if is_quiet {
-                store.grows().await;
+                store.wait_for_appends().await;
             } else {
                 // Time out once after a quiet period, so that the cursor is saved. It is not saved again until
                 // something happens.
-                let _ = timeout(NOTE_EVERY, store.grows()).await;
+                let _ = timeout(CURSOR_SAVE_INTERVAL, store.wait_for_appends()).await;
             }
-            sleep(GATHERING).await;
+            sleep(BATCH_DELAY).await;
         };
         tokio::select! {
-            told = ending.wait_for(|is_ending| *is_ending) => told.map(|_| true).map_err(|_| Ended),
+            told = ending.wait_for(|is_ending| *is_ending) => told.map(|_| true).map_err(|_| ExportShutdown),
             () = growing => Ok(false),
         }
     }
 
     /// Sends the new spans of these jobs, after which everything before `sent_until` has been sent.
-    async fn tell(&mut self, grown: Grown, sent_until: Timestamp) -> Result<(), Ended> {
+    async fn export(&mut self, grown: JobAppends, sent_until: Timestamp) -> Result<(), ExportShutdown> {
         for (job_id, frames) in grown {
-            let followed = self.follow(job_id, frames).await?;
+            let followed = self.process_frames(job_id, frames).await?;
             // Evict immediately: a hundred thousand jobs may have ended while the collector was unavailable.
             if let Some(job) = followed.filter(|job| job.is_needed(sent_until)) {
                 self.jobs.insert(job_id, job);
@@ -263,22 +263,26 @@ impl Exporter {
 
     /// Processes a journal's new `frames`, reading from the store instead if earlier ones are missing. Returns `None`
     /// if the job should no longer be tracked, for example because it is unreadable.
-    async fn follow(&mut self, job_id: JobId, frames: Vec<NewFrame>) -> Result<Option<Followed>, Ended> {
-        let begin = || Followed {
+    async fn process_frames(
+        &mut self,
+        job_id: JobId,
+        frames: Vec<NewFrame>,
+    ) -> Result<Option<TracedJob>, ExportShutdown> {
+        let begin = || TracedJob {
             spans: JobSpans::new(job_id, self.content),
             next_seq: 1,
             sent_until: self.sent_until,
-            grown_at: Timestamp::default(),
+            last_frame_at: Timestamp::default(),
         };
         let mut job = self.jobs.remove(&job_id).unwrap_or_else(begin);
         if frames.first().is_some_and(|first| first.seq <= job.next_seq) {
             for frame in frames {
                 // The first frames may already have been read from the store.
                 if frame.seq == job.next_seq {
-                    self.take(&mut job, &frame).await?;
+                    self.process_frame(&mut job, &frame).await?;
                 }
             }
-        } else if !self.read(job_id, &mut job).await? {
+        } else if !self.process_stored_frames(job_id, &mut job).await? {
             return Ok(None);
         }
         // All later frames are new, regardless of their timestamps.
@@ -289,11 +293,15 @@ impl Exporter {
 
     /// Processes a journal's remaining frames from the store. Returns `false` if it is unreadable, or another node has
     /// continued it.
-    async fn read(&mut self, job_id: JobId, job: &mut Followed) -> Result<bool, Ended> {
+    async fn process_stored_frames(
+        &mut self,
+        job_id: JobId,
+        job: &mut TracedJob,
+    ) -> Result<bool, ExportShutdown> {
         let mut is_own = true;
         loop {
             let reading = async {
-                let frames = self.store.frames(job_id, job.next_seq, FRAMES_AT_ONCE).await?;
+                let frames = self.store.frames(job_id, job.next_seq, PAGE_FRAMES).await?;
                 let seqs = job.next_seq..job.next_seq + frames.len() as u64;
                 Ok::<_, StoreError>((frames, self.store.foreign_frames(job_id, seqs).await?))
             };
@@ -305,16 +313,16 @@ impl Exporter {
                     return Ok(false);
                 }
             };
-            let is_last = frames.len() < FRAMES_AT_ONCE;
+            let is_last = frames.len() < PAGE_FRAMES;
             for Frame { seq, at, events, .. } in frames {
                 is_own = !foreign.contains(&seq);
                 if is_own {
                     let events = events.into();
-                    self.take(job, &NewFrame { seq, at, events }).await?;
+                    self.process_frame(job, &NewFrame { seq, at, events }).await?;
                 } else {
                     // The node that appended the frame exports its spans.
                     job.next_seq = seq + 1;
-                    drop(job.spans.take(&events, at));
+                    drop(job.spans.apply(&events, at));
                 }
             }
             if is_last {
@@ -324,18 +332,20 @@ impl Exporter {
     }
 
     /// Processes a job's next frame, and sends the batch whenever it is full.
-    async fn take(&mut self, job: &mut Followed, frame: &NewFrame) -> Result<(), Ended> {
+    async fn process_frame(&mut self, job: &mut TracedJob, frame: &NewFrame) -> Result<(), ExportShutdown> {
         job.next_seq = frame.seq + 1;
-        job.grown_at = frame.at;
-        let finished = job.spans.take(&frame.events, frame.at);
+        job.last_frame_at = frame.at;
+        let finished = job.spans.apply(&frame.events, frame.at);
         if frame.at < job.sent_until || !job.spans.is_sampled(self.sampler) {
             return Ok(());
         }
         // One frame may hold the ends of thousands of tasks.
-        for Finished { mut span, bodies } in finished {
-            span.attributes.extend(match bodies {
-                Some(Bodies::All(request, answer)) => content::of_step(&*self.store, request, answer).await,
-                Some(Bodies::Reply(answer)) => content::of_reply(&*self.store, answer).await,
+        for FinishedSpan { mut span, blobs } in finished {
+            span.attributes.extend(match blobs {
+                Some(SpanBlobs::All(request, answer)) => {
+                    content::step_attributes(&*self.store, request, answer).await
+                }
+                Some(SpanBlobs::Reply(answer)) => content::reply_attributes(&*self.store, answer).await,
                 None => Vec::new(),
             });
             self.batch.push(span);
@@ -355,7 +365,7 @@ impl Exporter {
     }
 
     /// Sends the current batch, retrying while the collector is unavailable.
-    async fn send(&mut self) -> Result<(), Ended> {
+    async fn send(&mut self) -> Result<(), ExportShutdown> {
         let spans = mem::take(&mut self.batch);
         if spans.is_empty() {
             return Ok(());
@@ -365,40 +375,40 @@ impl Exporter {
         self.send_batch(batch, count).await
     }
 
-    async fn send_batch(&mut self, batch: Vec<u8>, count: u64) -> Result<(), Ended> {
-        let mut wait = FIRST_WAIT;
+    async fn send_batch(&mut self, batch: Vec<u8>, count: u64) -> Result<(), ExportShutdown> {
+        let mut wait = RETRY_DELAY_MIN;
         loop {
             let (why, asked) = match self.collector.send(batch.clone()).await {
-                Answer::Taken(refused) => {
-                    self.report_refusal(
+                SpanBatchOutcome::Accepted(refused) => {
+                    self.report_rejection(
                         (refused > 0).then(|| format!("it dropped {refused} of {count} spans")),
                     );
-                    metrics::spans("sent", count.saturating_sub(refused));
-                    metrics::spans("refused", refused);
+                    metrics::record_spans("sent", count.saturating_sub(refused));
+                    metrics::record_spans("refused", refused);
                     return Ok(());
                 }
-                Answer::Refused(why) => {
-                    self.report_refusal(Some(why));
-                    metrics::spans("refused", count);
+                SpanBatchOutcome::Rejected(why) => {
+                    self.report_rejection(Some(why));
+                    metrics::record_spans("refused", count);
                     return Ok(());
                 }
-                Answer::Away(why, asked) => (why, asked),
+                SpanBatchOutcome::Unavailable(why, asked) => (why, asked),
             };
-            if wait == FIRST_WAIT {
+            if wait == RETRY_DELAY_MIN {
                 report_delay(&self.collector.address(), &why);
             }
-            metrics::spans("delayed", count);
-            let waiting = sleep(wait.max(asked).min(LONGEST_WAIT));
+            metrics::record_spans("delayed", count);
+            let waiting = sleep(wait.max(asked).min(RETRY_DELAY_MAX));
             tokio::select! {
-                _ = self.ending.wait_for(|is_ending| *is_ending) => return Err(Ended),
-                () = waiting => wait = LONGEST_WAIT.min(wait * 2),
+                _ = self.shutdown.wait_for(|is_ending| *is_ending) => return Err(ExportShutdown),
+                () = waiting => wait = RETRY_DELAY_MAX.min(wait * 2),
             }
         }
     }
 
     /// Records why the last batch was rejected, if it was, and reports the first of consecutive rejections.
-    fn report_refusal(&mut self, why: Option<String>) {
-        let was_refused = mem::replace(&mut self.is_refused, why.is_some());
+    fn report_rejection(&mut self, why: Option<String>) {
+        let was_refused = mem::replace(&mut self.is_rejected, why.is_some());
         if let Some(why) = why.filter(|_| !was_refused) {
             let address = self.collector.address();
             notices::warning(&format!(
@@ -408,8 +418,8 @@ impl Exporter {
     }
 
     /// Saves the cursor. If that fails, the next process sends more duplicates.
-    async fn note(&mut self) {
-        self.noted_at = self.clock.mono();
+    async fn save_cursor(&mut self) {
+        self.saved_at = self.clock.mono();
         let noting = async {
             let name = self.row.clone();
             let known = self.control.get(ControlSpace::Traces, name.clone()).await?;

@@ -5,6 +5,6 @@ mod job;
 mod schedules;
 mod timetable;
 
-pub(crate) use incoming::Incoming;
+pub(crate) use incoming::IncomingWebhooks;
 pub(crate) use job::check_files;
-pub(crate) use schedules::Schedules;
+pub(crate) use schedules::ScheduleService;

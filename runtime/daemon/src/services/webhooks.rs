@@ -18,12 +18,12 @@ mod events;
 mod scanner;
 mod sender;
 
-pub(crate) use sender::Webhooks;
+pub(crate) use sender::WebhookService;
 
 /// The interval between checks of the configuration and the leadership.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-impl Webhooks {
+impl WebhookService {
     /// Sends webhooks for as long as it is polled.
     pub(crate) async fn run(self) {
         let mut since = self.started_at;
@@ -34,7 +34,7 @@ impl Webhooks {
             let first = since;
             let sending = async {
                 if is_leader {
-                    if let Err(error) = self.forget(&previous, &endpoints).await {
+                    if let Err(error) = self.remove_stale_rows(&previous, &endpoints).await {
                         debug!(%error, "cannot remove the state of former webhook endpoints");
                     }
                     sender::run(&self, &endpoints, first).await;
@@ -44,7 +44,7 @@ impl Webhooks {
             let changed = async {
                 while self.cluster.is_leader() == is_leader && self.serve.now().webhooks == endpoints {
                     since = self.clock.now();
-                    sleep(CHECK_EVERY).await;
+                    sleep(CHECK_INTERVAL).await;
                 }
             };
             tokio::select! {
@@ -57,7 +57,7 @@ impl Webhooks {
 
     /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for the whole retry
     /// period. Other rows stay, so that starting with a different configuration loses no messages.
-    async fn forget(
+    async fn remove_stale_rows(
         &self,
         previous: &BTreeMap<String, WebhookConfig>,
         endpoints: &BTreeMap<String, WebhookConfig>,
@@ -65,7 +65,7 @@ impl Webhooks {
         let rows = rows::all(&*self.control, ControlSpace::Webhooks).await?;
         let now = self.clock.now();
         let is_stale = |row: &&ControlRow| {
-            serde_json::from_slice::<cursor::Cursor>(&row.value)
+            serde_json::from_slice::<cursor::WebhookCursor>(&row.value)
                 .is_ok_and(|cursor| cursor.until.0 + sender::RETRY_MS_MAX < now.0)
         };
         let stale: Vec<&String> = rows
@@ -92,7 +92,7 @@ impl Webhooks {
         for (name, config) in &self.serve.now().webhooks {
             let target = self.target(config).await;
             let (_, cursor) =
-                rows::load::<cursor::Cursor>(&*self.control, ControlSpace::Webhooks, name).await?;
+                rows::load::<cursor::WebhookCursor>(&*self.control, ControlSpace::Webhooks, name).await?;
             all.push(WebhookStatus {
                 name: name.clone(),
                 retrying: sender::retries(&*self.control, name, 1000).await?.len() as u64,

@@ -12,10 +12,10 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 /// Maximum number of peers that have their own label.
 const LABELS_MAX: usize = 64;
 
-static PEERS: Mutex<Vec<Peer>> = Mutex::new(Vec::new());
+static PEERS: Mutex<Vec<PeerMetrics>> = Mutex::new(Vec::new());
 
 /// The measurements of another node.
-pub(crate) struct Peer {
+pub(crate) struct PeerMetrics {
     pub(crate) name: String,
     /// The number of the peer's facts that this node lacks.
     pub(crate) missing_facts: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Peer {
 }
 
 /// Replaces the peers that the metrics show.
-pub(crate) fn set(peers: Vec<Peer>) {
+pub(crate) fn set(peers: Vec<PeerMetrics>) {
     *PEERS.lock().unwrap_or_else(PoisonError::into_inner) = peers;
 }
 
@@ -32,7 +32,7 @@ pub(super) fn page() -> String {
     render(&PEERS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-fn render(peers: &[Peer]) -> String {
+fn render(peers: &[PeerMetrics]) -> String {
     if peers.is_empty() {
         return String::new();
     }
@@ -46,8 +46,8 @@ fn render(peers: &[Peer]) -> String {
             } else {
                 OTHER
             };
-            anthill_knowledge::metrics::missing_facts(label.into(), peer.missing_facts);
-            anthill_fleet::metrics::peer_round_trip(label.into(), peer.round_trip);
+            anthill_knowledge::metrics::record_missing_facts(label.into(), peer.missing_facts);
+            anthill_fleet::metrics::record_peer_round_trip(label.into(), peer.round_trip);
         }
     });
     // Describing the metrics also registers others at zero, so filter those out.

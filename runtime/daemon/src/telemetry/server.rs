@@ -20,7 +20,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{io, net};
 
-use anthill_api::metrics::MetricsPage;
+use anthill_api::metrics::MetricsRenderer;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_supervisors::metrics::SPENT_DOLLARS;
@@ -38,9 +38,9 @@ use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time;
 
-use crate::manager::Manager;
 use crate::metrics::{self, CPU_SECONDS};
 use crate::services::health::Vitals;
+use crate::systemd::SystemdNotifier;
 
 /// Maximum number of concurrent connections. A further one closes the oldest, so that idle connections cannot lock out
 /// a probe.
@@ -50,7 +50,7 @@ const CONNECTIONS_MAX: usize = 64;
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The interval at which recorded samples are drained into histogram buckets between scrapes.
-const UPKEEP_EVERY: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The running metrics and health server, which stops when dropped.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub struct MetricsServer {
 
 /// The data that the server reports.
 #[derive(Clone)]
-struct Told {
+struct MetricsServerState {
     metrics: PrometheusHandle,
     vitals: Vitals,
     /// Whether the server listens on a loopback address.
@@ -89,12 +89,12 @@ impl MetricsServer {
         let (stop, stopped) = oneshot::channel();
         let (tell, heard) = mpsc::sync_channel(1);
         let rendered = metrics.clone();
-        let told = Told {
+        let told = MetricsServerState {
             metrics,
             vitals,
             is_local: bound.ip().is_loopback(),
         };
-        let run = move || match opened(listener) {
+        let run = move || match create_runtime(listener) {
             Ok((runtime, listener)) => {
                 // This cannot fail, because `start` is waiting for it.
                 let _ = tell.send(Ok(()));
@@ -131,7 +131,7 @@ impl MetricsServer {
     }
 
     /// Returns a renderer of the same metrics for the authenticated API.
-    pub(crate) fn page(&self, vitals: Vitals) -> MetricsPage {
+    pub(crate) fn page(&self, vitals: Vitals) -> MetricsRenderer {
         let metrics = self.metrics.clone();
         Arc::new(move || page(&metrics, &vitals))
     }
@@ -148,7 +148,7 @@ impl Drop for MetricsServer {
 }
 
 /// Creates this thread's runtime, and registers the listener with it.
-fn opened(listener: net::TcpListener) -> io::Result<(Runtime, TcpListener)> {
+fn create_runtime(listener: net::TcpListener) -> io::Result<(Runtime, TcpListener)> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {
         let _within = runtime.enter();
@@ -157,11 +157,13 @@ fn opened(listener: net::TcpListener) -> io::Result<(Runtime, TcpListener)> {
     Ok((runtime, listener))
 }
 
-async fn serve(listener: TcpListener, told: Told) {
+async fn serve(listener: TcpListener, told: MetricsServerState) {
     let mut connections = JoinSet::new();
     let mut open: VecDeque<AbortHandle> = VecDeque::new();
-    let manager = Manager::of_environment();
-    let every = manager.beat().map_or(UPKEEP_EVERY, |beat| beat.min(UPKEEP_EVERY));
+    let manager = SystemdNotifier::from_environment();
+    let every = manager
+        .watchdog_interval()
+        .map_or(UPKEEP_INTERVAL, |beat| beat.min(UPKEEP_INTERVAL));
     let mut upkeep = time::interval(every);
     let mut stands_still = false;
     loop {
@@ -172,7 +174,7 @@ async fn serve(listener: TcpListener, told: Told) {
                     if open.len() >= CONNECTIONS_MAX && let Some(oldest) = open.pop_front() {
                         oldest.abort();
                     }
-                    open.push_back(connections.spawn(answer(stream, told.clone())));
+                    open.push_back(connections.spawn(serve_connection(stream, told.clone())));
                     // Yield, so that pending requests are served and closed connections free their descriptors.
                     tokio::task::yield_now().await;
                 }
@@ -185,7 +187,7 @@ async fn serve(listener: TcpListener, told: Told) {
             Some(_) = connections.join_next() => {}
             _ = upkeep.tick() => {
                 told.metrics.run_upkeep();
-                stands_still = look(&told.vitals, &manager, stands_still);
+                stands_still = check_liveness(&told.vitals, &manager, stands_still);
             }
         }
     }
@@ -193,17 +195,17 @@ async fn serve(listener: TcpListener, told: Told) {
 
 /// Sends the watchdog heartbeat unless the main loop is stalled. Returns whether it is, and logs a stall when it
 /// starts.
-fn look(vitals: &Vitals, manager: &Manager, stood_still: bool) -> bool {
+fn check_liveness(vitals: &Vitals, manager: &SystemdNotifier, stood_still: bool) -> bool {
     let stall = vitals.stall();
     match &stall {
-        None => manager.alive(),
+        None => manager.ping_watchdog(),
         Some(why) if !stood_still => tracing::error!(why, "the daemon is unresponsive"),
         Some(_) => {}
     }
     stall.is_some()
 }
 
-async fn answer(stream: TcpStream, told: Told) {
+async fn serve_connection(stream: TcpStream, told: MetricsServerState) {
     let service = service_fn(move |request| {
         let response = respond(&request, &told);
         async move { Ok::<_, Infallible>(response) }
@@ -217,7 +219,7 @@ async fn answer(stream: TcpStream, told: Told) {
     }
 }
 
-fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
+fn respond(request: &Request<Incoming>, told: &MetricsServerState) -> Response<Full<Bytes>> {
     let host = request.headers().get(HOST);
     let (status, body) = match (request.uri().path(), request.method()) {
         _ if told.is_local && host.is_some_and(|host| !is_this_machine(host)) => {
@@ -228,8 +230,8 @@ fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
             (StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n".to_owned())
         }
         ("/metrics", _) => (StatusCode::OK, page(&told.metrics, &told.vitals)),
-        ("/healthz", _) => verdict(told.vitals.stall().as_slice(), "alive"),
-        ("/readyz", _) => verdict(&told.vitals.hindrances(), "ready"),
+        ("/healthz", _) => probe_response(told.vitals.stall().as_slice(), "alive"),
+        ("/readyz", _) => probe_response(&told.vitals.unready_reasons(), "ready"),
         _ => {
             let text = "metrics are at /metrics, health is at /healthz and /readyz\n";
             (StatusCode::NOT_FOUND, text.to_owned())
@@ -248,7 +250,7 @@ fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
 
 /// Renders the current metrics.
 fn page(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
-    metrics::measure(&vitals.hindrances(), vitals.loop_age());
+    metrics::sample_gauges(&vitals.unready_reasons(), vitals.loop_age());
     // The exporter supports only integer counters. Fractional ones are recorded as gauges, and relabelled as counters
     // here.
     let recorded = metrics.render() + &super::peers::page();
@@ -270,7 +272,7 @@ fn is_this_machine(host: &HeaderValue) -> bool {
 }
 
 /// Builds a probe's response: one line per problem in `wrong`, or the text `well` if there are none.
-fn verdict(wrong: &[String], well: &str) -> (StatusCode, String) {
+fn probe_response(wrong: &[String], well: &str) -> (StatusCode, String) {
     if wrong.is_empty() {
         return (StatusCode::OK, format!("{well}\n"));
     }

@@ -29,7 +29,7 @@ fn get(address: SocketAddr, path: &str) -> String {
 }
 
 #[test]
-fn a_filter_that_is_named_goes_above_the_usual_one() {
+fn a_configured_log_filter_overrides_the_default() {
     for (named, expected) in [(None, "warn"), (Some("off"), "off"), (Some("info"), "info")] {
         let config = TelemetryConfig {
             log: named.map(str::to_owned),
@@ -63,7 +63,7 @@ fn prometheus_gets_the_metrics_and_nothing_else() {
 
 /// `run --metrics-addr` has no probes: what it says of itself is what counts.
 #[test]
-fn health_is_told_from_the_start_to_the_stop() {
+fn health_is_served_from_startup_to_shutdown() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let vitals = vitals();
@@ -82,7 +82,7 @@ fn health_is_told_from_the_start_to_the_stop() {
 }
 
 #[test]
-fn a_port_in_use_is_told_in_one_line() {
+fn a_port_in_use_is_reported() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let first = MetricsServer::start(any, recorder.handle(), vitals()).expect("a free port");
@@ -95,7 +95,7 @@ fn a_port_in_use_is_told_in_one_line() {
 }
 
 #[test]
-fn a_server_that_is_dropped_gives_its_port_back() {
+fn dropping_the_server_frees_its_port() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let first = MetricsServer::start(any, recorder.handle(), vitals()).expect("a free port");
@@ -158,7 +158,7 @@ fn fill() {
 }
 
 #[test]
-fn a_page_for_many_tenants_is_short_and_soon_written() {
+fn page_for_many_tenants_is_small_and_fast() {
     let recorder = recorder().expect("the buckets are in order");
     metrics::with_local_recorder(&recorder, fill);
     let handle = recorder.handle();

@@ -3,19 +3,19 @@
 use super::*;
 
 fn check(bytes: &[u8], base: u64, encoding: Encoding, text: &str, places: &[u64]) {
-    let decoded = Decoded::new(bytes.to_vec(), base, encoding).expect("the bytes are in this encoding");
+    let decoded = DecodedRange::new(bytes.to_vec(), base, encoding).expect("the bytes are in this encoding");
     assert_eq!(decoded.text(), text);
     let borders = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    let found: Vec<u64> = borders.map(|at| decoded.start(at)).collect();
+    let found: Vec<u64> = borders.map(|at| decoded.file_start(at)).collect();
     assert_eq!(found, places, "{encoding:?}");
     let ends = text
         .char_indices()
-        .map(|(at, letter)| decoded.end(at + letter.len_utf8()));
+        .map(|(at, letter)| decoded.file_end(at + letter.len_utf8()));
     assert_eq!(ends.collect::<Vec<_>>(), places[1..], "{encoding:?}");
 }
 
 #[test]
-fn places_lead_back_to_bytes_in_every_kind_of_encoding() {
+fn positions_map_to_bytes_in_every_encoding() {
     check(
         b"\xe4b\xf6d",
         100,
@@ -48,10 +48,10 @@ fn places_lead_back_to_bytes_in_every_kind_of_encoding() {
 }
 
 #[test]
-fn the_byte_order_mark_is_no_text_but_keeps_its_room() {
+fn bom_is_stripped_but_counted_in_offsets() {
     check(b"\xef\xbb\xbfab", 0, Encoding::Utf8, "ab", &[3, 4, 5]);
     check(b"\xfe\xff\0a\0b", 0, Encoding::Utf16Be, "ab", &[2, 4, 6]);
-    let later = Decoded::new(b"\xef\xbb\xbfab".to_vec(), 9, Encoding::Utf8).expect("this is UTF-8");
+    let later = DecodedRange::new(b"\xef\xbb\xbfab".to_vec(), 9, Encoding::Utf8).expect("this is UTF-8");
     assert_eq!(
         later.text(),
         "\u{feff}ab",

@@ -5,10 +5,10 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anthill_contracts::job::document::{DocumentSlice, SkipReason};
-use anthill_contracts::job::extracted::TextRef;
+use anthill_contracts::job::extracted_text::TextRef;
 use anthill_contracts::job::spec::InputSpec;
-use anthill_contracts::ports::extractor::Part;
-use anthill_contracts::ports::sources::{Document, SourceError, Sources as _};
+use anthill_contracts::ports::extractor::DocumentPart;
+use anthill_contracts::ports::sources::{Document, InputSources as _, SourceError};
 use tempfile::TempDir;
 
 use super::*;
@@ -27,13 +27,13 @@ impl Extractor for Books {
             .is_some_and(|extension| extension == "book")
     }
 
-    fn extract(&self, _: &str, bytes: &[u8]) -> Result<Extracted, SkipReason> {
+    fn extract(&self, _: &str, bytes: &[u8]) -> Result<ExtractedText, SkipReason> {
         self.extractions.fetch_add(1, Ordering::Relaxed);
         let content = String::from_utf8_lossy(bytes).replace("\r\n\r\n", "\0");
-        let mut book = Extracted::default();
+        let mut book = ExtractedText::default();
         for (number, page) in (1..).zip(content.split('\0').skip(1)) {
             let start = book.text.len() as u64;
-            let part = Part::Page(number);
+            let part = DocumentPart::Page(number);
             book.locations.push(Location { start, part });
             write!(book.text, "{page}\n\n").expect("a string grows");
         }
@@ -68,7 +68,7 @@ impl Shelf {
         self.books.extractions.load(Ordering::Relaxed)
     }
 
-    fn place(&self, path: &str, quote: &str) -> Place {
+    fn place(&self, path: &str, quote: &str) -> SourceRange {
         let found = self.sources.locate(path, quote).expect("it can be read");
         found.expect("the quotation is there").place
     }
@@ -84,7 +84,7 @@ fn whole(document: &Document) -> DocumentSlice {
 }
 
 #[test]
-fn every_offset_refers_to_the_text_that_was_extracted_once() {
+fn offsets_refer_to_text_extracted_once() {
     let mut long = String::from("cover");
     for page in 1..=700 {
         write!(
@@ -141,7 +141,7 @@ fn a_change_is_detected_even_if_the_text_is_the_same() {
 }
 
 #[test]
-fn a_file_that_cannot_be_extracted_is_skipped_with_its_reason() {
+fn unextractable_file_is_skipped_with_a_reason() {
     let shelf = Shelf::of(&[
         ("blank.book", "\0 "),
         ("plain.txt", "Plain text."),
@@ -164,7 +164,7 @@ fn a_file_that_cannot_be_extracted_is_skipped_with_its_reason() {
 }
 
 #[test]
-fn a_file_that_was_listed_as_plain_text_stays_plain_text() {
+fn file_listed_as_plain_text_is_not_extracted() {
     let mail = "Subject: Gate\r\n\r\nThe gate shuts at nine.\n";
     let shelf = Shelf::of(&[("a.book", mail)]);
     let extracted = whole(&shelf.sources.list().expect("a listing").documents[0]);
@@ -192,7 +192,7 @@ fn a_listing_stops_when_it_has_enough() {
 }
 
 #[test]
-fn a_quoted_row_has_its_header_in_extracted_and_in_plain_files() {
+fn quoted_row_has_its_header_in_any_format() {
     let shelf = Shelf::of(&[
         (
             "a.book",

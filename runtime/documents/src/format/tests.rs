@@ -4,14 +4,14 @@ use super::*;
 
 fn check(path: &str, head: &str, expected: DocumentKind) {
     assert_eq!(
-        Format::of(path, head.as_bytes()).kind(),
+        InputFormat::detect(path, head.as_bytes()).document_kind(),
         expected,
         "{path} with {head:?}"
     );
 }
 
 #[test]
-fn the_name_decides_and_content_fills_in() {
+fn kind_comes_from_the_name_then_the_content() {
     check("a/README.md", "<p align=center>", DocumentKind::Markdown);
     check("INDEX.HTM", "", DocumentKind::Html);
     check("src/lib.rs", "", DocumentKind::Source);
@@ -24,9 +24,15 @@ fn the_name_decides_and_content_fills_in() {
 }
 
 #[test]
-fn a_page_has_tags_up_to_the_bound() {
+fn page_with_too_many_tags_is_plain_text() {
     let mut tags = vec![b'<'; TAGS_MAX];
-    assert_eq!(Format::of("a.html", &tags).kind(), DocumentKind::Html);
+    assert_eq!(
+        InputFormat::detect("a.html", &tags).document_kind(),
+        DocumentKind::Html
+    );
     tags.push(b'<');
-    assert_eq!(Format::of("a.html", &tags).kind(), DocumentKind::Text);
+    assert_eq!(
+        InputFormat::detect("a.html", &tags).document_kind(),
+        DocumentKind::Text
+    );
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Names the place of `quote` in `text`, whose parts start at the given words.
-fn named(text: &str, parts: &[(&str, Part)], quote: &str) -> Option<String> {
+fn named(text: &str, parts: &[(&str, DocumentPart)], quote: &str) -> Option<String> {
     let offset = |words: &str| text.find(words).expect("the words are in the text") as u64;
     let locations = parts.iter().map(|(words, part)| Location {
         start: offset(words),
@@ -12,24 +12,24 @@ fn named(text: &str, parts: &[(&str, Part)], quote: &str) -> Option<String> {
     let start = offset(quote);
     let end = offset(quote) + quote.len() as u64;
     let from = |start: u64| &text.as_bytes()[usize::try_from(start).expect("a short text")..];
-    name(&locations.collect::<Vec<_>>(), Place { start, end }, from).expect("memory can be read")
+    describe(&locations.collect::<Vec<_>>(), SourceRange { start, end }, from).expect("memory can be read")
 }
 
-fn rows(sheet: &str, row: u32, column: u32) -> Part {
+fn rows(sheet: &str, row: u32, column: u32) -> DocumentPart {
     let sheet = sheet.to_owned();
-    Part::Rows { sheet, row, column }
+    DocumentPart::Rows { sheet, row, column }
 }
 
 #[test]
 fn pages_slides_and_named_parts() {
     let text = "Cover. One. Two. Three. Four. Five. Six.";
     let parts = [
-        ("One", Part::Page(3)),
-        ("Two", Part::Page(4)),
-        ("Three", Part::Slide(1)),
-        ("Four", Part::Slide(2)),
-        ("Five", Part::Named("message 2".to_owned())),
-        ("Six", Part::Named(String::new())),
+        ("One", DocumentPart::Page(3)),
+        ("Two", DocumentPart::Page(4)),
+        ("Three", DocumentPart::Slide(1)),
+        ("Four", DocumentPart::Slide(2)),
+        ("Five", DocumentPart::Named("message 2".to_owned())),
+        ("Six", DocumentPart::Named(String::new())),
     ];
     for (quote, expected) in [
         ("Cover", None),

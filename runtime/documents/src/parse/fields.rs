@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use anthill_text::word;
 
-use super::Page;
-use super::lines::{Lines, Style};
-use crate::render::Range;
+use super::PassageWriter;
+use super::lines::{LineReader, LineStyle};
+use crate::render::TextRange;
 
 /// Minimum number of words for a value to become its own passage.
 const PROSE_WORDS: usize = 4;
@@ -18,53 +18,53 @@ const PROSE_WORDS: usize = 4;
 const BLOB_CHARS: usize = 4000;
 
 /// The corresponding minimum length for a Base64 fragment that is alone in its chunk.
-const PIECE_CHARS: usize = 256;
+const BLOB_FRAGMENT_CHARS: usize = 256;
 
 /// A name that is used as a heading is truncated to this length.
 const NAME_CHARS_MAX: usize = 80;
 
 /// Characters with their source ranges.
-pub(super) type Letters = Vec<(char, Range)>;
+pub(super) type SpannedChars = Vec<(char, TextRange)>;
 
 /// Pairs each character of `text`, which starts at offset `start`, with its source range.
-pub(super) fn letters(text: &str, start: usize) -> Letters {
+pub(super) fn spanned_chars(text: &str, start: usize) -> SpannedChars {
     text.char_indices()
         .map(|(at, letter)| (letter, (start + at, start + at + letter.len_utf8())))
         .collect()
 }
 
-fn text_of(letters: &[(char, Range)]) -> String {
+fn text_of(letters: &[(char, TextRange)]) -> String {
     letters.iter().map(|(letter, _)| *letter).collect()
 }
 
 /// Writes named values as passages.
 #[derive(Default)]
-pub(super) struct Fields {
-    name: Option<Letters>,
+pub(super) struct FieldWriter {
+    name: Option<SpannedChars>,
 }
 
-impl Fields {
+impl FieldWriter {
     /// Sets the name of the next value.
-    pub(super) fn name(&mut self, name: Letters) {
+    pub(super) fn set_name(&mut self, name: SpannedChars) {
         self.name = Some(name);
     }
 
     /// Writes a pending name that has no value, or whose nested values have their own names.
-    pub(super) fn end_name(&mut self, page: &mut Page) {
+    pub(super) fn flush_name(&mut self, page: &mut PassageWriter) {
         let Some(name) = self.name.take() else {
             return;
         };
         let text = text_of(&name);
         if is_prose(&text) {
-            self.prose(&name, page);
+            self.write_prose(&name, page);
         } else if !is_blob(&text) {
             self.name = Some(name);
-            self.short(&[], page);
+            self.write_short(&[], page);
         }
     }
 
     /// Discards the pending name, for text that uses it as a heading.
-    pub(super) fn forget_name(&mut self) {
+    pub(super) fn clear_name(&mut self) {
         self.name = None;
     }
 
@@ -81,20 +81,20 @@ impl Fields {
     }
 
     /// Writes a value as prose, as a short field, or as a placeholder if it is encoded data.
-    pub(super) fn value(&mut self, value: &[(char, Range)], page: &mut Page) {
+    pub(super) fn write_value(&mut self, value: &[(char, TextRange)], page: &mut PassageWriter) {
         page.work += value.len() as u64;
         let text = text_of(value);
         if is_blob(&text) {
-            self.short(&omission(&text, value[0].1.0), page);
+            self.write_short(&blob_placeholder(&text, value[0].1.0), page);
         } else if is_prose(&text) {
-            self.prose(value, page);
+            self.write_prose(value, page);
         } else {
-            self.short(value, page);
+            self.write_short(value, page);
         }
     }
 
     /// Writes a value as its own passage.
-    pub(super) fn prose(&mut self, value: &[(char, Range)], page: &mut Page) {
+    pub(super) fn write_prose(&mut self, value: &[(char, TextRange)], page: &mut PassageWriter) {
         page.end_block();
         let heading = self.heading();
         self.name = None;
@@ -102,7 +102,7 @@ impl Fields {
         if heading.is_some() {
             page.heading = heading;
         }
-        let mut lines = Lines::new(Style::Prose);
+        let mut lines = LineReader::new(LineStyle::Prose);
         for (letter, place) in value {
             lines.push(*letter, *place, page);
         }
@@ -111,7 +111,7 @@ impl Fields {
         page.heading = above;
     }
 
-    fn short(&mut self, value: &[(char, Range)], page: &mut Page) {
+    fn write_short(&mut self, value: &[(char, TextRange)], page: &mut PassageWriter) {
         let name = self.name.take();
         let first = name.as_deref().unwrap_or(value).first().copied();
         let Some((_, (start, _))) = first else {
@@ -152,7 +152,7 @@ pub(super) fn is_blob(text: &str) -> bool {
 }
 
 /// Returns the placeholder for encoded data at `start`.
-pub(super) fn omission(data: &str, start: usize) -> Letters {
+pub(super) fn blob_placeholder(data: &str, start: usize) -> SpannedChars {
     format!("[{} characters omitted]", data.len())
         .chars()
         .map(|letter| (letter, (start, start)))
@@ -166,7 +166,7 @@ pub(crate) fn is_only_data(passage: &str, is_json: bool) -> bool {
         .strip_suffix(" characters omitted]")
         .and_then(|rest| rest.rsplit_once('['));
     let is_piece = is_json
-        && passage.len() >= PIECE_CHARS
+        && passage.len() >= BLOB_FRAGMENT_CHARS
         && passage
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
@@ -174,21 +174,21 @@ pub(crate) fn is_only_data(passage: &str, is_json: bool) -> bool {
 }
 
 /// Decodes a JSON, YAML or TOML escape sequence. Returns the character and the sequence's length in bytes.
-pub(super) fn unescaped(escape: &str) -> Option<(char, usize)> {
+pub(super) fn unescape(escape: &str) -> Option<(char, usize)> {
     let kind = escape.chars().nth(1)?;
     let plain = match kind {
         'n' | 'N' => '\n',
         't' | 'r' | 'b' | 'f' => ' ',
         '"' | '\\' | '/' | '\'' => kind,
-        'u' => return unicode(escape, 4),
-        'U' => return unicode(escape, 8),
-        'x' => return unicode(escape, 2),
+        'u' => return unescape_unicode(escape, 4),
+        'U' => return unescape_unicode(escape, 8),
+        'x' => return unescape_unicode(escape, 2),
         _ => return None,
     };
     Some((plain, 1 + kind.len_utf8()))
 }
 
-fn unicode(escape: &str, digits: usize) -> Option<(char, usize)> {
+fn unescape_unicode(escape: &str, digits: usize) -> Option<(char, usize)> {
     let unit = |text: &str| u32::from_str_radix(text.get(2..2 + digits)?, 16).ok();
     let first = unit(escape)?;
     if let Some(letter) = char::from_u32(first) {

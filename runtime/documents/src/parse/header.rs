@@ -9,7 +9,7 @@ pub(crate) const SAMPLE_ROWS: usize = 100;
 
 /// Returns the indices of the one or two rows that may be the header. Expects non-empty rows with trimmed cells.
 pub(crate) fn find(rows: &[Vec<String>]) -> Range<usize> {
-    let first = first_wide(rows);
+    let first = first_table_row(rows);
     let upper = (first.saturating_sub(1)..=first).find(
         |upper| matches!(&rows[*upper..], [groups, names, data, ..] if has_groups(groups, names, data)),
     );
@@ -24,7 +24,7 @@ fn extent(row: &[String]) -> usize {
 }
 
 /// Returns the index of the first row of the table itself. Comments and much narrower rows before it are titles.
-fn first_wide(rows: &[Vec<String>]) -> usize {
+fn first_table_row(rows: &[Vec<String>]) -> usize {
     let is_comment = |row: &[String]| row[0].starts_with("# ");
     let mut extents: Vec<usize> = rows
         .iter()
@@ -73,12 +73,12 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
         });
     span.is_some()
         && !is_title
-        && (is_staggered || names_numbers(names, data))
+        && (is_staggered || has_label_above_value(names, data))
         && !pairs().any(|(group, name)| is_number(group) || is_value(name))
 }
 
 /// Whether `names` has a label above a number or an address in `data`, which is rare between two data rows.
-pub(crate) fn names_numbers(names: &[String], data: &[String]) -> bool {
+pub(crate) fn has_label_above_value(names: &[String], data: &[String]) -> bool {
     names.iter().zip(data).any(|(name, cell)| {
         !name.is_empty()
             && !name.contains(char::is_numeric)

@@ -20,7 +20,7 @@ pub(crate) struct Headings {
 /// The style of an underlined title.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Underline {
-    pub(super) sign: char,
+    pub(super) character: char,
     pub(super) has_overline: bool,
 }
 

@@ -7,9 +7,9 @@
 
 use html5gum::{Token, Tokenizer};
 
-use super::Page;
-use super::lines::{Lines, Style};
-use crate::render::Range;
+use super::PassageWriter;
+use super::lines::{LineReader, LineStyle};
+use crate::render::TextRange;
 
 mod element;
 mod mask;
@@ -17,16 +17,16 @@ mod outline;
 mod rows;
 mod tree;
 
-pub(super) use self::element::{Element, raised};
-pub(crate) use self::mask::is_program;
-pub(crate) use self::outline::{Around, Begins, Dialect, Outline};
-use self::outline::{Item, Kind};
-pub(super) use self::rows::Merged;
-use self::rows::{OpenRow, Section};
-use self::tree::Place;
+pub(super) use self::element::{ElementKind, superscript};
+pub(crate) use self::mask::is_php_only;
+pub(crate) use self::outline::{MarkupBoundary, MarkupContext, MarkupDialect, MarkupOutline};
+use self::outline::{MarkupItem, MarkupItemKind};
+pub(super) use self::rows::MergedCells;
+use self::rows::{OpenRow, TableSection};
+use self::tree::TextPlacement;
 
 /// Maximum number of open inline elements that are tracked.
-const OPEN_MAX: usize = 64;
+const OPEN_INLINE_MAX: usize = 64;
 
 /// Link texts of the permalinks that site generators append to headings.
 const PERMALINKS: [&str; 8] = [
@@ -41,23 +41,28 @@ const PERMALINKS: [&str; 8] = [
 ];
 
 /// Parses a page, or a part of one.
-pub(super) fn parse(text: &str, dialect: Dialect, around: Option<&Around>, page: &mut Page) {
-    let outline = Outline::new(text, dialect, around);
-    let mut reader = Reader {
+pub(super) fn parse(
+    text: &str,
+    dialect: MarkupDialect,
+    around: Option<&MarkupContext>,
+    page: &mut PassageWriter,
+) {
+    let outline = MarkupOutline::new(text, dialect, around);
+    let mut reader = MarkupReader {
         text: outline.text(),
         outline: &outline,
         page,
-        open: Vec::new(),
-        place: Place::default(),
-        lines: Lines::new(Style::Listing),
-        is_raised: false,
+        open_inlines: Vec::new(),
+        placement: TextPlacement::default(),
+        lines: LineReader::new(LineStyle::Listing),
+        is_superscript: false,
         row: None,
-        section: Section::Body,
+        section: TableSection::Body,
     };
     let mut items = outline.items();
     while let [item, rest @ ..] = items {
-        reader.follow_table(item, rest);
-        reader.take(&item.kind, item.range, outline.place(item));
+        reader.track_table(item, rest);
+        reader.handle_item(&item.kind, item.range, outline.placement(item));
         items = rest;
     }
     reader.end_row();
@@ -66,45 +71,45 @@ pub(super) fn parse(text: &str, dialect: Dialect, around: Option<&Around>, page:
     page.work += outline.work;
 }
 
-struct Reader<'a> {
+struct MarkupReader<'a> {
     text: &'a str,
-    outline: &'a Outline<'a>,
-    page: &'a mut Page,
-    open: Vec<Inline>,
+    outline: &'a MarkupOutline<'a>,
+    page: &'a mut PassageWriter,
+    open_inlines: Vec<OpenInline>,
     /// The placement of the most recently read text.
-    place: Place,
-    lines: Lines,
-    is_raised: bool,
+    placement: TextPlacement,
+    lines: LineReader,
+    is_superscript: bool,
     /// The open data row. Each of its cells is a single line of text.
     row: Option<OpenRow>,
-    section: Section,
+    section: TableSection,
 }
 
-struct Inline {
+struct OpenInline {
     name: String,
     start: usize,
-    is_raised: bool,
+    is_superscript: bool,
 }
 
-impl Reader<'_> {
+impl MarkupReader<'_> {
     /// Starts and ends tables, rows and cells. `rest` holds the items after `item`.
-    fn follow_table(&mut self, item: &Item, rest: &[Item]) {
+    fn track_table(&mut self, item: &MarkupItem, rest: &[MarkupItem]) {
         match &item.kind {
-            Kind::Open(name) if element::is_cell(name) => {
+            MarkupItemKind::Open(name) if element::is_cell(name) => {
                 if let Some(row) = &mut self.row {
                     row.start_cell(item.span, self.page);
                 }
             }
-            Kind::Open(name) if element::is_row(name) => {
+            MarkupItemKind::Open(name) if element::is_row(name) => {
                 self.end_row();
                 self.end_block();
                 self.row = OpenRow::start(rest, self.outline, self.section, self.page);
-                self.place = Place::default();
+                self.placement = TextPlacement::default();
                 self.page.is_code = false;
             }
-            Kind::Open(name) | Kind::Close(name) if element::ends_row(name) => {
+            MarkupItemKind::Open(name) | MarkupItemKind::Close(name) if element::ends_row(name) => {
                 self.end_row();
-                let is_start = matches!(item.kind, Kind::Open(_));
+                let is_start = matches!(item.kind, MarkupItemKind::Open(_));
                 match (&**name, is_start) {
                     ("table", true) => self.page.tables.open(),
                     ("table", false) => self.page.tables.close(),
@@ -112,8 +117,12 @@ impl Reader<'_> {
                 }
                 if !element::is_row(name) {
                     let is_head = is_start && &**name == "thead";
-                    self.section = if is_head { Section::Head } else { Section::Body };
-                    self.page.merged = Merged::default();
+                    self.section = if is_head {
+                        TableSection::Head
+                    } else {
+                        TableSection::Body
+                    };
+                    self.page.merged_cells = MergedCells::default();
                 }
             }
             _ => {}
@@ -127,85 +136,89 @@ impl Reader<'_> {
     }
 
     /// Whether the text at `range` is a heading's link to itself.
-    fn is_permalink(&self, range: Range, place: Place) -> bool {
+    fn is_permalink(&self, range: TextRange, place: TextPlacement) -> bool {
         let is_link = self.text[range.1..].starts_with("</a>");
         place.heading.is_some() && is_link && PERMALINKS.contains(&self.text[range.0..range.1].trim())
     }
 
-    fn take(&mut self, kind: &Kind, range: Range, place: Place) {
+    fn handle_item(&mut self, kind: &MarkupItemKind, range: TextRange, place: TextPlacement) {
         match kind {
-            Kind::Open(name) => self.open(name, range),
-            Kind::Close(name) => self.close(name, range),
-            Kind::White => self.text(range),
-            Kind::Text if self.outline.is_shown(place) && self.row.is_some() => self.text(range),
-            Kind::Text if self.outline.is_shown(place) && !self.is_permalink(range, place) => {
-                if place.block != self.place.block || place.keeps_lines != self.place.keeps_lines {
+            MarkupItemKind::Open(name) => self.open(name, range),
+            MarkupItemKind::Close(name) => self.close(name, range),
+            MarkupItemKind::Whitespace => self.write_text(range),
+            MarkupItemKind::Text if self.outline.is_shown(place) && self.row.is_some() => {
+                self.write_text(range);
+            }
+            MarkupItemKind::Text if self.outline.is_shown(place) && !self.is_permalink(range, place) => {
+                if place.block != self.placement.block
+                    || place.is_preformatted != self.placement.is_preformatted
+                {
                     self.end_block();
                 }
-                self.place = place;
-                self.page.is_code = place.keeps_lines;
-                self.text(range);
+                self.placement = place;
+                self.page.is_code = place.is_preformatted;
+                self.write_text(range);
             }
             // Comments and ruby annotations can occur within a sentence. Other invisible text separates passages
             // through its tags.
-            Kind::Text | Kind::Unseen => {}
+            MarkupItemKind::Text | MarkupItemKind::Ignored => {}
         }
     }
 
     /// Whether an XML element is inline, which is assumed if text directly precedes it.
-    fn is_inline_by_place(&self, start: usize) -> bool {
+    fn is_inline_by_position(&self, start: usize) -> bool {
         let before = self.text[..start].chars().next_back();
-        self.outline.dialect() == Dialect::Xml
+        self.outline.dialect() == MarkupDialect::Xml
             && before.is_some_and(|letter| letter != '>' && !letter.is_control())
             && self.page.current.has_text()
     }
 
-    fn open(&mut self, name: &str, range: Range) {
-        match Element::of(name) {
-            Element::Inline => self.open_inline(name, range),
-            Element::Break => self.line_break(range),
-            Element::Reading => {}
-            _ if self.is_inline_by_place(range.0) => self.open_inline(name, range),
-            _ => self.part(range),
+    fn open(&mut self, name: &str, range: TextRange) {
+        match ElementKind::from_name(name) {
+            ElementKind::Inline => self.open_inline(name, range),
+            ElementKind::Break => self.line_break(range),
+            ElementKind::RubyAnnotation => {}
+            _ if self.is_inline_by_position(range.0) => self.open_inline(name, range),
+            _ => self.handle_block_tag(range),
         }
     }
 
-    fn open_inline(&mut self, name: &str, range: Range) {
-        if self.open.len() < OPEN_MAX && !Element::is_void(name) {
-            self.open.push(Inline {
+    fn open_inline(&mut self, name: &str, range: TextRange) {
+        if self.open_inlines.len() < OPEN_INLINE_MAX && !ElementKind::is_void(name) {
+            self.open_inlines.push(OpenInline {
                 name: name.to_owned(),
                 start: range.0,
-                is_raised: name == "sup",
+                is_superscript: name == "sup",
             });
         }
     }
 
-    fn line_break(&mut self, range: Range) {
-        if self.place.keeps_lines {
+    fn line_break(&mut self, range: TextRange) {
+        if self.placement.is_preformatted {
             self.lines.push('\n', range, self.page);
         } else {
             self.page.current.push_line_end(range);
         }
     }
 
-    fn close(&mut self, name: &str, range: Range) {
-        if let Some(at) = self.open.iter().rposition(|open| open.name == name) {
-            let start = self.open[at].start;
-            self.open.truncate(at);
+    fn close(&mut self, name: &str, range: TextRange) {
+        if let Some(at) = self.open_inlines.iter().rposition(|open| open.name == name) {
+            let start = self.open_inlines[at].start;
+            self.open_inlines.truncate(at);
             // The second child of `<msup>` is the exponent.
-            if let Some(power) = self.open.last_mut().filter(|above| above.name == "msup") {
-                power.is_raised = true;
+            if let Some(power) = self.open_inlines.last_mut().filter(|above| above.name == "msup") {
+                power.is_superscript = true;
             }
             self.page.current.mark_inline((start, range.1));
-        } else if Element::of(name).parts_passages() {
-            self.part(range);
+        } else if ElementKind::from_name(name).separates_passages() {
+            self.handle_block_tag(range);
         }
     }
 
     /// Handles a tag that ends a passage or, within a table row, a word.
-    fn part(&mut self, range: Range) {
+    fn handle_block_tag(&mut self, range: TextRange) {
         if self.row.is_some() {
-            self.open.clear();
+            self.open_inlines.clear();
             self.page.current.push(' ', range);
         } else {
             self.end_block();
@@ -213,35 +226,39 @@ impl Reader<'_> {
     }
 
     fn end_block(&mut self) {
-        self.open.clear();
+        self.open_inlines.clear();
         self.lines.finish(self.page);
-        match self.place.heading {
+        match self.placement.heading {
             Some(level) => self.page.end_heading(level.into()),
             None => self.page.end_block(),
         }
     }
 
-    fn text(&mut self, range: Range) {
-        self.is_raised = self.open.iter().any(|inline| inline.is_raised);
+    fn write_text(&mut self, range: TextRange) {
+        self.is_superscript = self.open_inlines.iter().any(|inline| inline.is_superscript);
         let text = self.text;
         let mut done = range.0;
         while done < range.1 {
             let rest = &text[done..range.1];
             let plain = rest.find('&').unwrap_or(rest.len());
             for (at, letter) in rest[..plain].char_indices() {
-                self.letter(letter, (done + at, done + at + letter.len_utf8()));
+                self.write_char(letter, (done + at, done + at + letter.len_utf8()));
             }
             done += plain;
             if plain < rest.len() {
-                done += self.reference(&rest[plain..], done);
+                done += self.write_reference(&rest[plain..], done);
             }
         }
     }
 
-    fn letter(&mut self, plain: char, place: Range) {
+    fn write_char(&mut self, plain: char, place: TextRange) {
         self.page.work += 1;
-        let letter = if self.is_raised { raised(plain) } else { plain };
-        if self.place.keeps_lines {
+        let letter = if self.is_superscript {
+            superscript(plain)
+        } else {
+            plain
+        };
+        if self.placement.is_preformatted {
             self.lines.push(letter, place, self.page);
         } else {
             self.page.current.push(letter, place);
@@ -250,15 +267,15 @@ impl Reader<'_> {
 
     /// Writes the character reference at the start of `rest`, or a literal ampersand if it is not one. Returns the
     /// number of bytes consumed.
-    fn reference(&mut self, rest: &str, at: usize) -> usize {
+    fn write_reference(&mut self, rest: &str, at: usize) -> usize {
         let length = reference_length(rest);
         if let Some(decoded) = decode(&rest[..length]) {
             for letter in decoded.chars() {
-                self.letter(letter, (at, at + length));
+                self.write_char(letter, (at, at + length));
             }
             return length;
         }
-        self.letter('&', (at, at + 1));
+        self.write_char('&', (at, at + 1));
         1
     }
 }

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use super::Page;
-use super::fields::{Fields, Letters, letters, unescaped};
+use super::PassageWriter;
+use super::fields::{FieldWriter, SpannedChars, spanned_chars, unescape};
 
-pub(crate) use self::grammar::is_data;
+pub(crate) use self::grammar::is_json_like;
 
 mod grammar;
 
@@ -22,17 +22,17 @@ pub(crate) struct OpenString {
 
 /// Parses a segment, which starts inside the string `open` if that is set. Returns the string that the segment leaves
 /// open.
-pub(super) fn parse(text: &str, open: Option<&OpenString>, page: &mut Page) -> Option<OpenString> {
-    let mut reader = Reader {
+pub(super) fn parse(text: &str, open: Option<&OpenString>, page: &mut PassageWriter) -> Option<OpenString> {
+    let mut reader = JsonReader {
         text,
         at: 0,
         page,
-        fields: Fields::default(),
-        lines: Letters::new(),
+        fields: FieldWriter::default(),
+        lines: SpannedChars::new(),
     };
     if let Some(open) = open {
         let heading = std::mem::replace(&mut reader.page.heading, open.name.clone());
-        let left = reader.string(open.quote, open.name.clone());
+        let left = reader.read_string(open.quote, open.name.clone());
         reader.flush();
         reader.page.heading = heading;
         if left.is_some() {
@@ -44,23 +44,23 @@ pub(super) fn parse(text: &str, open: Option<&OpenString>, page: &mut Page) -> O
     left
 }
 
-struct Reader<'a> {
+struct JsonReader<'a> {
     text: &'a str,
     at: usize,
-    page: &'a mut Page,
-    fields: Fields,
+    page: &'a mut PassageWriter,
+    fields: FieldWriter,
     /// Consecutive strings of an array that are the lines of one text.
-    lines: Letters,
+    lines: SpannedChars,
 }
 
-impl Reader<'_> {
+impl JsonReader<'_> {
     fn run(&mut self) -> Option<OpenString> {
         while let Some(letter) = self.text[self.at..].chars().next() {
             match letter {
                 '"' | '\'' => {
                     self.at += 1;
                     let name = self.fields.heading();
-                    let left = self.string(letter, name);
+                    let left = self.read_string(letter, name);
                     if left.is_some() {
                         return left;
                     }
@@ -68,16 +68,16 @@ impl Reader<'_> {
                 '{' | '}' | '[' | ']' => {
                     self.flush();
                     if matches!(letter, '}' | ']') {
-                        self.fields.end_name(self.page);
+                        self.fields.flush_name(self.page);
                     }
                     self.page.end_block();
                     // The elements of an array use the array's name.
                     if letter == '{' {
-                        self.fields.end_name(self.page);
+                        self.fields.flush_name(self.page);
                     }
                     self.at += 1;
                 }
-                '/' if self.comment() => {}
+                '/' if self.read_comment() => {}
                 ',' => {
                     if self.page.current.has_text() {
                         self.page.current.push(',', (self.at, self.at + 1));
@@ -86,15 +86,15 @@ impl Reader<'_> {
                     self.at += 1;
                 }
                 _ if letter == ':' || letter.is_whitespace() => self.at += letter.len_utf8(),
-                _ => self.bare(),
+                _ => self.read_unquoted(),
             }
         }
         None
     }
 
     /// Reads a string, starting after its opening quote. Returns its state if the text ends first.
-    fn string(&mut self, quote: char, name: Option<Arc<str>>) -> Option<OpenString> {
-        let mut value = Letters::new();
+    fn read_string(&mut self, quote: char, name: Option<Arc<str>>) -> Option<OpenString> {
+        let mut value = SpannedChars::new();
         let mut is_closed = false;
         while let Some(letter) = self.text[self.at..].chars().next() {
             if letter == quote {
@@ -103,7 +103,7 @@ impl Reader<'_> {
                 break;
             }
             let escape = (letter == '\\')
-                .then(|| unescaped(&self.text[self.at..]))
+                .then(|| unescape(&self.text[self.at..]))
                 .flatten();
             let (meant, length) = escape.unwrap_or((letter, letter.len_utf8()));
             value.push((meant, (self.at, self.at + length)));
@@ -112,14 +112,14 @@ impl Reader<'_> {
         let is_name = is_closed && self.text[self.at..].trim_start().starts_with(':');
         if is_name {
             self.flush();
-            self.fields.name(value);
+            self.fields.set_name(value);
         } else {
-            self.value(value);
+            self.write_value(value);
         }
         (!is_closed).then_some(OpenString { quote, name })
     }
 
-    fn value(&mut self, value: Letters) {
+    fn write_value(&mut self, value: SpannedChars) {
         let ends_line = value.last().is_some_and(|(letter, _)| *letter == '\n');
         if ends_line || !self.lines.is_empty() {
             self.lines.extend(value);
@@ -127,7 +127,7 @@ impl Reader<'_> {
                 self.flush();
             }
         } else {
-            self.fields.value(&value, self.page);
+            self.fields.write_value(&value, self.page);
         }
     }
 
@@ -135,12 +135,12 @@ impl Reader<'_> {
     fn flush(&mut self) {
         if !self.lines.is_empty() {
             let lines = std::mem::take(&mut self.lines);
-            self.fields.prose(&lines, self.page);
+            self.fields.write_prose(&lines, self.page);
         }
     }
 
     /// Reads a `//` or `/*` comment. Returns `false` if none starts here.
-    fn comment(&mut self) -> bool {
+    fn read_comment(&mut self) -> bool {
         let rest = &self.text[self.at..];
         let (end, skipped) = if rest.starts_with("//") {
             (rest.find('\n').unwrap_or(rest.len()), 0)
@@ -149,16 +149,16 @@ impl Reader<'_> {
         } else {
             return false;
         };
-        self.fields.end_name(self.page);
+        self.fields.flush_name(self.page);
         self.page.end_block();
-        let words = letters(&rest[2.min(end)..end], self.at + 2.min(end));
-        self.fields.prose(&words, self.page);
+        let words = spanned_chars(&rest[2.min(end)..end], self.at + 2.min(end));
+        self.fields.write_prose(&words, self.page);
         self.at += end + skipped;
         true
     }
 
     /// Reads a number, a literal such as `true`, or an unquoted name.
-    fn bare(&mut self) {
+    fn read_unquoted(&mut self) {
         let rest = &self.text[self.at..];
         let is_end = |letter: char| {
             letter.is_whitespace() || matches!(letter, ',' | ':' | '{' | '}' | '[' | ']' | '"')
@@ -167,13 +167,13 @@ impl Reader<'_> {
             .find(is_end)
             .unwrap_or(rest.len())
             .max(rest.chars().next().map_or(1, char::len_utf8));
-        let word = letters(&rest[..end], self.at);
+        let word = spanned_chars(&rest[..end], self.at);
         self.at += end;
         if self.text[self.at..].trim_start().starts_with(':') {
             self.flush();
-            self.fields.name(word);
+            self.fields.set_name(word);
         } else if &rest[..end] != "null" || self.fields.heading().is_some() {
-            self.fields.value(&word, self.page);
+            self.fields.write_value(&word, self.page);
         }
     }
 }

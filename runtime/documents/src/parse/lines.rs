@@ -7,15 +7,15 @@
 
 use anthill_text::sentence;
 
-use super::Page;
+use super::PassageWriter;
 use super::headings::Underline;
-use crate::render::Range;
+use crate::render::TextRange;
 
 /// Longer lines cannot be titles.
 const TITLE_BYTES_MAX: usize = 200;
 
 /// Number of characters by which an underline may be shorter than its title, since authors miscount.
-const UNDERLINE_SHORT_BY: usize = 2;
+const UNDERLINE_TOLERANCE: usize = 2;
 
 /// A listing's line of at least this length may be hard-wrapped, and then continues on the next line.
 const FULL_LINE_CHARS: usize = 45;
@@ -25,7 +25,7 @@ pub(crate) type Line<'a> = (usize, &'a str);
 
 /// The meaning of a line break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Style {
+pub(super) enum LineStyle {
     /// A line break is whitespace within a paragraph.
     Prose,
     /// Like prose, but for a whole document, whose titles form its outline.
@@ -37,35 +37,35 @@ pub(super) enum Style {
 }
 
 /// Groups lines into passages.
-pub(super) struct Lines {
-    style: Style,
-    line: Vec<(char, Range)>,
+pub(super) struct LineReader {
+    style: LineStyle,
+    line: Vec<(char, TextRange)>,
     /// Number of lines in the current paragraph.
-    paragraph: usize,
+    paragraph_lines: usize,
     /// The range of the previous line's ending, and whether that line looks wrapped.
-    end: Option<(Range, Goes)>,
+    previous_end: Option<(TextRange, LineBreak)>,
     /// The character of the horizontal rule directly above the paragraph.
     overline: Option<char>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Goes {
-    On,
-    NotOn,
+enum LineBreak {
+    Wrapped,
+    Intentional,
 }
 
-impl Lines {
-    pub(super) const fn new(style: Style) -> Self {
+impl LineReader {
+    pub(super) const fn new(style: LineStyle) -> Self {
         Self {
             style,
             line: Vec::new(),
-            paragraph: 0,
-            end: None,
+            paragraph_lines: 0,
+            previous_end: None,
             overline: None,
         }
     }
 
-    pub(super) fn push(&mut self, letter: char, place: Range, page: &mut Page) {
+    pub(super) fn push(&mut self, letter: char, place: TextRange, page: &mut PassageWriter) {
         if letter == '\n' {
             self.end_line(place, page);
         } else {
@@ -74,67 +74,70 @@ impl Lines {
     }
 
     /// Pushes `text`, which starts at offset `start`.
-    pub(super) fn push_str(&mut self, text: &str, start: usize, page: &mut Page) {
+    pub(super) fn push_str(&mut self, text: &str, start: usize, page: &mut PassageWriter) {
         for (at, letter) in text.char_indices() {
             self.push(letter, (start + at, start + at + letter.len_utf8()), page);
         }
     }
 
     /// Ends the last line, leaving the passage open.
-    pub(super) fn finish(&mut self, page: &mut Page) {
+    pub(super) fn finish(&mut self, page: &mut PassageWriter) {
         if let Some((_, place)) = self.line.last().copied() {
             self.end_line((place.1, place.1), page);
         }
-        self.paragraph = 0;
-        self.end = None;
+        self.paragraph_lines = 0;
+        self.previous_end = None;
     }
 
-    fn end_line(&mut self, end: Range, page: &mut Page) {
+    fn end_line(&mut self, end: TextRange, page: &mut PassageWriter) {
         let line = std::mem::take(&mut self.line);
         page.work += line.len() as u64 + 1;
-        let is_white = |(letter, _): &&(char, Range)| letter.is_whitespace();
+        let is_white = |(letter, _): &&(char, TextRange)| letter.is_whitespace();
         let indent = line.iter().take_while(is_white).count();
         let trailing = line[indent..].iter().rev().take_while(is_white).count();
         let content = &line[indent..line.len() - trailing];
         if content.is_empty() {
             page.end_block();
-            self.paragraph = 0;
-            self.end = None;
+            self.paragraph_lines = 0;
+            self.previous_end = None;
             self.overline = None;
         } else if is_underline(content) {
-            self.rule(content[0].0, content.len(), page);
-            self.paragraph = 0;
-            self.end = None;
+            self.handle_rule(content[0].0, content.len(), page);
+            self.paragraph_lines = 0;
+            self.previous_end = None;
         } else {
-            self.content(content, indent, page);
-            self.end = Some((end, goes_on(content)));
+            self.handle_content(content, indent, page);
+            self.previous_end = Some((end, classify_break(content)));
         }
         // Reuse the allocation.
         self.line = line;
         self.line.clear();
     }
 
-    fn rule(&mut self, sign: char, length: usize, page: &mut Page) {
-        let has_overline = self.overline.take() == Some(sign);
-        if self.paragraph != 1 || !is_title(page.current.text(), length) {
+    fn handle_rule(&mut self, character: char, length: usize, page: &mut PassageWriter) {
+        let has_overline = self.overline.take() == Some(character);
+        if self.paragraph_lines != 1 || !is_title(page.current.text(), length) {
             page.end_block();
-            self.overline = Some(sign);
-        } else if self.style == Style::Document {
-            let level = page.headings.level_of(Underline { sign, has_overline });
+            self.overline = Some(character);
+        } else if self.style == LineStyle::Document {
+            let level = page.headings.level_of(Underline {
+                character,
+                has_overline,
+            });
             page.end_heading(level);
         } else {
             page.end_title();
         }
     }
 
-    fn content(&mut self, content: &[(char, Range)], indent: usize, page: &mut Page) {
+    fn handle_content(&mut self, content: &[(char, TextRange)], indent: usize, page: &mut PassageWriter) {
         let bullet = bullet_length(content);
-        let is_record = self.style == Style::Records && indent == 0;
+        let is_record = self.style == LineStyle::Records && indent == 0;
         if bullet > 0 || is_record {
             page.end_block();
-            self.paragraph = 0;
-        } else if let Some((end, goes)) = self.end.filter(|_| self.paragraph > 0) {
-            if self.style == Style::Listing && goes == Goes::NotOn {
+            self.paragraph_lines = 0;
+        } else if let Some((end, goes)) = self.previous_end.filter(|_| self.paragraph_lines > 0) {
+            if self.style == LineStyle::Listing && goes == LineBreak::Intentional {
                 page.current.push_break(end);
             } else {
                 page.current.push_line_end(end);
@@ -143,12 +146,12 @@ impl Lines {
         for (letter, place) in &content[bullet..] {
             page.current.push(*letter, *place);
         }
-        self.paragraph += 1;
+        self.paragraph_lines += 1;
     }
 }
 
 /// Returns the lines of a text with their offsets.
-pub(crate) fn of(text: &str) -> impl Iterator<Item = Line<'_>> {
+pub(crate) fn with_offsets(text: &str) -> impl Iterator<Item = Line<'_>> {
     let mut start = 0;
     text.split_inclusive('\n').map(move |line| {
         let at = start;
@@ -166,7 +169,7 @@ pub(crate) fn is_rule(line: &str) -> bool {
 }
 
 /// Guesses whether a line is hard-wrapped: it is long, consists mostly of words, and does not end like a line of code.
-fn goes_on(content: &[(char, Range)]) -> Goes {
+fn classify_break(content: &[(char, TextRange)]) -> LineBreak {
     let words = content
         .iter()
         .filter(|(letter, _)| letter.is_alphabetic() || *letter == ' ')
@@ -175,20 +178,20 @@ fn goes_on(content: &[(char, Range)]) -> Goes {
         .last()
         .is_some_and(|(letter, _)| matches!(letter, '{' | '}' | ';' | '(' | '[' | '\\' | '|' | '='));
     if content.len() >= FULL_LINE_CHARS && words * 10 >= content.len() * 8 && !is_code_end {
-        Goes::On
+        LineBreak::Wrapped
     } else {
-        Goes::NotOn
+        LineBreak::Intentional
     }
 }
 
 /// Whether a line with an underline of this length is a title, rather than text above a horizontal rule.
 fn is_title(line: &str, underline: usize) -> bool {
     line.len() <= TITLE_BYTES_MAX
-        && line.chars().count() <= underline + UNDERLINE_SHORT_BY
-        && !sentence::is_ended(line)
+        && line.chars().count() <= underline + UNDERLINE_TOLERANCE
+        && !sentence::has_terminator(line)
 }
 
-fn is_underline(content: &[(char, Range)]) -> bool {
+fn is_underline(content: &[(char, TextRange)]) -> bool {
     let first = content[0].0;
     "=-~^\"'`#*+.:_".contains(first)
         && content.len() >= 3
@@ -196,7 +199,7 @@ fn is_underline(content: &[(char, Range)]) -> bool {
 }
 
 /// Returns the length of a leading bullet and its space, or 0.
-fn bullet_length(content: &[(char, Range)]) -> usize {
+fn bullet_length(content: &[(char, TextRange)]) -> usize {
     match content {
         [('-' | '*' | '+' | '\u{2022}', _), (' ', _), ..] => 2,
         _ => 0,

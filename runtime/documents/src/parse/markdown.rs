@@ -12,32 +12,32 @@ use std::sync::Arc;
 use pulldown_cmark::{CodeBlockKind, CowStr, Event, MetadataBlockKind, Options, Parser, Tag, TagEnd};
 
 use super::headings::TITLE_LEVEL;
-use super::html::{self, Dialect, Element, raised};
-use super::lines::Style;
-use super::table::{self, Row, RowKind};
-use super::{Page, Position, plain, settings};
+use super::html::{self, ElementKind, MarkupDialect, superscript};
+use super::lines::LineStyle;
+use super::table::{self, RowBuilder, RowKind};
+use super::{PassageWriter, SegmentPosition, plain, settings};
 
 mod extensions;
 
-pub(super) use self::extensions::{Indented, is_admonition};
+pub(super) use self::extensions::{IndentMode, is_admonition};
 
 /// Maximum depth of Markdown nested in Markdown code blocks.
 const NESTED_MAX: usize = 2;
 
 /// The blocks that a segment leaves open for the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Open {
+pub(crate) struct MarkdownContext {
     /// The number of columns of the open table.
     columns: Option<usize>,
-    pub(super) indented: Indented,
+    pub(super) indented: IndentMode,
     /// Whether the current segment ends inside a fenced code block.
-    is_in_listing: bool,
-    is_in_line: bool,
+    ends_in_code_block: bool,
+    starts_mid_line: bool,
 }
 
 /// The fenced code blocks that cross a segment's boundaries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Fences {
+pub(crate) struct OpenFences {
     /// The fence of the code block in which the segment starts.
     pub(crate) open: Option<Arc<str>>,
     /// Whether the segment ends in a code block that a later segment closes.
@@ -45,30 +45,40 @@ pub(crate) struct Fences {
 }
 
 /// Parses one segment.
-pub(super) fn parse(text: &str, place: Position, fences: &Fences, page: &mut Page) {
-    page.markdown.is_in_listing = fences.continues;
-    page.markdown.is_in_line = page.is_in_line && fences.open.is_none();
-    let listing = fences.open.as_deref().map_or(0, |fence| listing_end(text, fence));
+pub(super) fn parse(text: &str, place: SegmentPosition, fences: &OpenFences, page: &mut PassageWriter) {
+    page.markdown.ends_in_code_block = fences.continues;
+    page.markdown.starts_mid_line = page.starts_mid_line && fences.open.is_none();
+    let listing = fences
+        .open
+        .as_deref()
+        .map_or(0, |fence| code_block_end(text, fence));
     if listing > 0 {
-        page.code(|page| plain::parse(without_fence(&text[..listing]), Style::Listing, page));
+        page.write_code(|page| plain::parse(without_fence(&text[..listing]), LineStyle::Listing, page));
     }
     page.markdown = parse_at(text, listing, place, page.markdown, page, 0);
 }
 
 /// Parses the text from offset `from`, and returns the blocks that it leaves open.
-fn parse_at(text: &str, from: usize, place: Position, open: Open, page: &mut Page, nested: usize) -> Open {
+fn parse_at(
+    text: &str,
+    from: usize,
+    place: SegmentPosition,
+    open: MarkdownContext,
+    page: &mut PassageWriter,
+    nested: usize,
+) -> MarkdownContext {
     page.current.shift_by(from);
-    let bare = unwrapped(&text[from..]);
+    let bare = blank_outer_fences(&text[from..]);
     let rewritten = extensions::rewrite(&bare, open);
-    let mut reader = Reader {
+    let mut reader = MarkdownReader {
         text: &rewritten.text,
         title_ends: &rewritten.title_ends,
         page,
-        images: 0,
+        open_images: 0,
         block: None,
         nested,
-        inline: Inline::Plain,
-        row: Row::default(),
+        inline: InlineStyle::Plain,
+        row: RowBuilder::default(),
         columns: open.columns,
     };
     // The parser needs a header to continue a table. Its events are skipped.
@@ -81,15 +91,15 @@ fn parse_at(text: &str, from: usize, place: Position, open: Open, page: &mut Pag
         let is_table_end = event == Event::End(TagEnd::Table);
         if range.start >= header.len() || is_table_end {
             let [start, end] = [range.start, range.end].map(|at| at.saturating_sub(header.len()));
-            reader.take(event, start..end);
+            reader.handle_event(event, start..end);
         }
     }
     let columns = reader.columns;
     page.end_block();
     page.current.shift_back(from);
-    Open {
+    MarkdownContext {
         columns,
-        indented: rewritten.next,
+        indented: rewritten.next_indent_mode,
         ..open
     }
 }
@@ -101,24 +111,24 @@ fn empty_header(columns: usize, rows: &str) -> String {
     format!("{quote}|{labels}\n{quote}|{rule}\n")
 }
 
-fn options(place: Position) -> Options {
+fn options(place: SegmentPosition) -> Options {
     // Task list markers (`[x]`) remain text, because whether a task is done is part of the content.
     let body = Options::ENABLE_TABLES
         | Options::ENABLE_FOOTNOTES
         | Options::ENABLE_STRIKETHROUGH
         | Options::ENABLE_DEFINITION_LIST;
     match place {
-        Position::First => {
+        SegmentPosition::First => {
             body | Options::ENABLE_YAML_STYLE_METADATA_BLOCKS
                 | Options::ENABLE_PLUSES_DELIMITED_METADATA_BLOCKS
         }
         // In later segments, a paragraph between two horizontal rules must not be mistaken for front matter.
-        Position::Later => body,
+        SegmentPosition::Later => body,
     }
 }
 
 /// Splits a fence line into its run of backticks or tildes and its info string.
-pub(crate) fn fence_of(line: &str) -> Option<(&str, &str)> {
+pub(crate) fn parse_fence(line: &str) -> Option<(&str, &str)> {
     let content = line.trim();
     let sign = content.chars().next().filter(|sign| matches!(sign, '`' | '~'))?;
     let behind = content.trim_start_matches(sign);
@@ -128,8 +138,8 @@ pub(crate) fn fence_of(line: &str) -> Option<(&str, &str)> {
 }
 
 /// Whether a line closes the code block that the fence `opened` started.
-pub(crate) fn closes(line: &str, opened: &str) -> bool {
-    fence_of(line).is_some_and(|(marker, behind)| behind.is_empty() && marker.starts_with(opened))
+pub(crate) fn closes_fence(line: &str, opened: &str) -> bool {
+    parse_fence(line).is_some_and(|(marker, behind)| behind.is_empty() && marker.starts_with(opened))
 }
 
 /// Whether a fence's info string names Markdown.
@@ -142,11 +152,11 @@ pub(crate) fn is_markdown(info: &str) -> bool {
 
 /// Returns the end of the code block that is open at the start of `text`: after its closing fence, or at the end of the
 /// text.
-fn listing_end(text: &str, fence: &str) -> usize {
+fn code_block_end(text: &str, fence: &str) -> usize {
     let mut end = 0;
     for line in text.split_inclusive('\n') {
         end += line.len();
-        if closes(line, fence) {
+        if closes_fence(line, fence) {
             break;
         }
     }
@@ -155,7 +165,7 @@ fn listing_end(text: &str, fence: &str) -> usize {
 
 fn without_fence(listing: &str) -> &str {
     let last = listing.trim_end().rfind('\n').map_or(0, |at| at + 1);
-    if fence_of(&listing[last..]).is_some() {
+    if parse_fence(&listing[last..]).is_some() {
         &listing[..last]
     } else {
         listing
@@ -163,18 +173,18 @@ fn without_fence(listing: &str) -> &str {
 }
 
 /// Replaces fences that enclose the whole text with spaces.
-fn unwrapped(text: &str) -> Cow<'_, str> {
+fn blank_outer_fences(text: &str) -> Cow<'_, str> {
     let first = text.len() - text.trim_start().len();
     let line_end = |from: usize| text[from..].find('\n').map_or(text.len(), |at| from + at);
     let first_end = line_end(first);
-    let Some((marker, info)) = fence_of(&text[first..first_end]) else {
+    let Some((marker, info)) = parse_fence(&text[first..first_end]) else {
         return Cow::Borrowed(text);
     };
     let last = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
-    let is_closed = last >= first_end && closes(&text[last..], marker);
+    let is_closed = last >= first_end && closes_fence(&text[last..], marker);
     let bare_fences = text[first_end..]
         .lines()
-        .filter(|line| closes(line, marker))
+        .filter(|line| closes_fence(line, marker))
         .count();
     let is_report = is_markdown(info) && (is_closed || bare_fences == 0);
     let is_bare = info.is_empty() && is_closed && bare_fences == 1;
@@ -194,46 +204,46 @@ fn unwrapped(text: &str) -> Cow<'_, str> {
 }
 
 /// A block whose lines are collected before it is parsed.
-struct Gathered {
-    kind: BlockKind,
+struct BufferedBlock {
+    kind: BufferedBlockKind,
     range: ops::Range<usize>,
     pieces: Vec<ops::Range<usize>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BlockKind {
+enum BufferedBlockKind {
     Html,
-    Listing,
+    Code,
     Markdown,
     Yaml,
     Toml,
 }
 
-struct Reader<'a> {
+struct MarkdownReader<'a> {
     text: &'a str,
     /// The offsets of line ends that also end a passage.
     title_ends: &'a [usize],
-    page: &'a mut Page,
-    images: usize,
-    block: Option<Gathered>,
+    page: &'a mut PassageWriter,
+    open_images: usize,
+    block: Option<BufferedBlock>,
     nested: usize,
-    inline: Inline,
-    row: Row,
+    inline: InlineStyle,
+    row: RowBuilder,
     /// The number of columns of the open table.
     columns: Option<usize>,
 }
 
 /// The effect of inline HTML tags on the following text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Inline {
+enum InlineStyle {
     Plain,
-    Raised,
+    Superscript,
     /// A pronunciation guide for the preceding characters, which is omitted.
-    Reading,
+    RubyAnnotation,
 }
 
-impl Reader<'_> {
-    fn take(&mut self, event: Event<'_>, range: ops::Range<usize>) {
+impl MarkdownReader<'_> {
+    fn handle_event(&mut self, event: Event<'_>, range: ops::Range<usize>) {
         match event {
             Event::Start(tag) => self.start(&tag, &range),
             Event::End(tag) => self.end(tag, range.end),
@@ -243,14 +253,14 @@ impl Reader<'_> {
                     block.pieces.push(range);
                 }
             }
-            Event::InlineHtml(tag) => self.tag(&tag, &range),
-            _ if self.images > 0 || self.inline == Inline::Reading => {}
-            Event::Text(words) => self.words(&words, range.start, &range),
+            Event::InlineHtml(tag) => self.handle_inline_tag(&tag, &range),
+            _ if self.open_images > 0 || self.inline == InlineStyle::RubyAnnotation => {}
+            Event::Text(words) => self.write_words(&words, range.start, &range),
             Event::Code(words) => {
                 let raw = &self.text[range.clone()];
                 let inside = raw.find(words.as_ref()).unwrap_or(0);
                 self.page.current.mark_inline((range.start, range.end));
-                self.words(&words, range.start + inside, &range);
+                self.write_words(&words, range.start + inside, &range);
             }
             Event::SoftBreak | Event::HardBreak if self.ends_title(range.end) => self.page.end_block(),
             Event::SoftBreak | Event::HardBreak => self.page.current.push_line_end((range.start, range.end)),
@@ -264,28 +274,28 @@ impl Reader<'_> {
         self.title_ends.binary_search(&line_end).is_ok()
     }
 
-    fn tag(&mut self, tag: &str, range: &ops::Range<usize>) {
+    fn handle_inline_tag(&mut self, tag: &str, range: &ops::Range<usize>) {
         let name = tag.trim_start_matches(['<', '/']);
         let end = name.find(|letter: char| !letter.is_ascii_alphanumeric());
         let name = name[..end.unwrap_or(name.len())].to_ascii_lowercase();
         let is_end = tag.starts_with("</");
-        match Element::of(&name) {
-            Element::Break if self.images == 0 => {
+        match ElementKind::from_name(&name) {
+            ElementKind::Break if self.open_images == 0 => {
                 self.page.current.push_line_end((range.start, range.end));
             }
-            Element::Reading if !is_end => self.inline = Inline::Reading,
-            _ if name == "sup" && !is_end => self.inline = Inline::Raised,
-            _ if is_end => self.inline = Inline::Plain,
+            ElementKind::RubyAnnotation if !is_end => self.inline = InlineStyle::RubyAnnotation,
+            _ if name == "sup" && !is_end => self.inline = InlineStyle::Superscript,
+            _ if is_end => self.inline = InlineStyle::Plain,
             _ => {}
         }
     }
 
     /// Writes `words`. Their characters map to the source at `start` if they appear there verbatim, and otherwise to
     /// the whole of `range`.
-    fn words(&mut self, words: &CowStr<'_>, start: usize, range: &ops::Range<usize>) {
+    fn write_words(&mut self, words: &CowStr<'_>, start: usize, range: &ops::Range<usize>) {
         self.page.work += words.len() as u64;
         let stands_there = self.text[start..].starts_with(words.as_ref());
-        if self.inline == Inline::Raised {
+        if self.inline == InlineStyle::Superscript {
             for (at, letter) in words.char_indices() {
                 let place = (start + at, start + at + letter.len_utf8());
                 let place = if stands_there {
@@ -293,7 +303,7 @@ impl Reader<'_> {
                 } else {
                     (range.start, range.end)
                 };
-                self.page.current.push(raised(letter), place);
+                self.page.current.push(superscript(letter), place);
             }
         } else if stands_there {
             self.page.current.push_str(words, start);
@@ -307,17 +317,21 @@ impl Reader<'_> {
             tag,
             Tag::Paragraph | Tag::Heading { .. } | Tag::Item | Tag::TableCell
         ) {
-            self.inline = Inline::Plain;
+            self.inline = InlineStyle::Plain;
         }
         match tag {
             Tag::CodeBlock(kind) => {
-                let kind = self.listing_kind(kind, range);
-                self.gather(kind, range);
+                let kind = self.code_block_kind(kind, range);
+                self.start_buffering(kind, range);
             }
-            Tag::HtmlBlock => self.gather(BlockKind::Html, range),
-            Tag::MetadataBlock(MetadataBlockKind::YamlStyle) => self.gather(BlockKind::Yaml, range),
-            Tag::MetadataBlock(MetadataBlockKind::PlusesStyle) => self.gather(BlockKind::Toml, range),
-            Tag::Image { .. } => self.images += 1,
+            Tag::HtmlBlock => self.start_buffering(BufferedBlockKind::Html, range),
+            Tag::MetadataBlock(MetadataBlockKind::YamlStyle) => {
+                self.start_buffering(BufferedBlockKind::Yaml, range);
+            }
+            Tag::MetadataBlock(MetadataBlockKind::PlusesStyle) => {
+                self.start_buffering(BufferedBlockKind::Toml, range);
+            }
+            Tag::Image { .. } => self.open_images += 1,
             Tag::Table(columns) => {
                 self.page.end_block();
                 self.page.tables.open();
@@ -333,9 +347,9 @@ impl Reader<'_> {
         }
     }
 
-    fn gather(&mut self, kind: BlockKind, range: &ops::Range<usize>) {
+    fn start_buffering(&mut self, kind: BufferedBlockKind, range: &ops::Range<usize>) {
         self.page.end_block();
-        self.block = Some(Gathered {
+        self.block = Some(BufferedBlock {
             kind,
             range: range.clone(),
             pieces: Vec::new(),
@@ -346,11 +360,11 @@ impl Reader<'_> {
         match tag {
             TagEnd::CodeBlock | TagEnd::HtmlBlock | TagEnd::MetadataBlock(_) => {
                 if let Some(block) = self.block.take() {
-                    self.read(&block);
+                    self.parse_buffered(&block);
                     self.page.end_block();
                 }
             }
-            TagEnd::Image => self.images = self.images.saturating_sub(1),
+            TagEnd::Image => self.open_images = self.open_images.saturating_sub(1),
             TagEnd::Heading(level) => self.page.end_heading(level as usize),
             TagEnd::TableCell => self.row.end_cell(self.page),
             TagEnd::TableHead => table::end_row(std::mem::take(&mut self.row), RowKind::Header, self.page),
@@ -371,26 +385,31 @@ impl Reader<'_> {
     }
 
     /// Decides how to parse the content of a code block.
-    fn listing_kind(&self, kind: &CodeBlockKind<'_>, range: &ops::Range<usize>) -> BlockKind {
+    fn code_block_kind(&self, kind: &CodeBlockKind<'_>, range: &ops::Range<usize>) -> BufferedBlockKind {
         let CodeBlockKind::Fenced(info) = kind else {
-            return BlockKind::Listing;
+            return BufferedBlockKind::Code;
         };
         let block = self.text[range.clone()].trim_end();
-        let opened = block.lines().next().and_then(fence_of).map(|(marker, _)| marker);
+        let opened = block
+            .lines()
+            .next()
+            .and_then(parse_fence)
+            .map(|(marker, _)| marker);
         let is_closed = block.rsplit_once('\n').is_some_and(|(_, last)| {
-            opened.is_some_and(|opened| closes(last.trim_start_matches(['>', ' ']), opened))
+            opened.is_some_and(|opened| closes_fence(last.trim_start_matches(['>', ' ']), opened))
         });
         let directive = info.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         let is_note = directive.is_some_and(|(name, _)| is_admonition(name));
-        let is_markdown = is_markdown(info) || is_note || !(is_closed || self.page.markdown.is_in_listing);
+        let is_markdown =
+            is_markdown(info) || is_note || !(is_closed || self.page.markdown.ends_in_code_block);
         if is_markdown && self.nested < NESTED_MAX {
-            BlockKind::Markdown
+            BufferedBlockKind::Markdown
         } else {
-            BlockKind::Listing
+            BufferedBlockKind::Code
         }
     }
 
-    fn read(&mut self, block: &Gathered) {
+    fn parse_buffered(&mut self, block: &BufferedBlock) {
         let (Some(first), Some(last)) = (block.pieces.first(), block.pieces.last()) else {
             return;
         };
@@ -401,14 +420,14 @@ impl Reader<'_> {
         let source = if block.pieces.windows(2).all(|pair| pair[0].end == pair[1].start) {
             Cow::Borrowed(&text[start..end])
         } else {
-            Cow::Owned(pieces_alone(text, &block.pieces, start..end))
+            Cow::Owned(blank_outside(text, &block.pieces, start..end))
         };
-        if block.kind == BlockKind::Markdown {
+        if block.kind == BufferedBlockKind::Markdown {
             parse_at(
                 &text[..end],
                 start,
-                Position::Later,
-                Open::default(),
+                SegmentPosition::Later,
+                MarkdownContext::default(),
                 self.page,
                 self.nested + 1,
             );
@@ -416,17 +435,32 @@ impl Reader<'_> {
         }
         self.page.current.shift_by(start);
         match block.kind {
-            BlockKind::Html => html::parse(&source, Dialect::Html, None, self.page),
-            BlockKind::Yaml => drop(settings::parse(settings::Dialect::Yaml, &source, None, self.page)),
-            BlockKind::Toml => drop(settings::parse(settings::Dialect::Toml, &source, None, self.page)),
-            BlockKind::Listing | BlockKind::Markdown => {
-                self.page.code(|page| plain::parse(&source, Style::Listing, page));
+            BufferedBlockKind::Html => html::parse(&source, MarkupDialect::Html, None, self.page),
+            BufferedBlockKind::Yaml => drop(settings::parse(
+                settings::SettingsDialect::Yaml,
+                &source,
+                None,
+                self.page,
+            )),
+            BufferedBlockKind::Toml => drop(settings::parse(
+                settings::SettingsDialect::Toml,
+                &source,
+                None,
+                self.page,
+            )),
+            BufferedBlockKind::Code | BufferedBlockKind::Markdown => {
+                self.page
+                    .write_code(|page| plain::parse(&source, LineStyle::Listing, page));
             }
         }
         self.page.end_block();
         self.page.current.shift_back(start);
-        if let (BlockKind::Yaml | BlockKind::Toml, Some(title)) = (block.kind, front_matter_title(&source)) {
-            self.page.headings.open(TITLE_LEVEL, super::heading(title));
+        if let (BufferedBlockKind::Yaml | BufferedBlockKind::Toml, Some(title)) =
+            (block.kind, front_matter_title(&source))
+        {
+            self.page
+                .headings
+                .open(TITLE_LEVEL, super::truncate_heading(title));
         }
     }
 }
@@ -440,7 +474,7 @@ fn front_matter_title(source: &str) -> Option<&str> {
 }
 
 /// Returns `range` of the text, with everything outside `pieces` replaced by spaces of the same length.
-fn pieces_alone(text: &str, pieces: &[ops::Range<usize>], range: ops::Range<usize>) -> String {
+fn blank_outside(text: &str, pieces: &[ops::Range<usize>], range: ops::Range<usize>) -> String {
     let mut alone = String::with_capacity(range.len());
     let mut at = range.start;
     for piece in pieces {

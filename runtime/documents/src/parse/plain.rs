@@ -1,11 +1,11 @@
 //! Parser for plain text without markup.
 
-use super::Page;
-use super::lines::{Lines, Style};
+use super::PassageWriter;
+use super::lines::{LineReader, LineStyle};
 
 /// Parses one segment.
-pub(super) fn parse(text: &str, style: Style, page: &mut Page) {
-    let mut lines = Lines::new(style);
+pub(super) fn parse(text: &str, style: LineStyle, page: &mut PassageWriter) {
+    let mut lines = LineReader::new(style);
     lines.push_str(text, 0, page);
     lines.finish(page);
 }

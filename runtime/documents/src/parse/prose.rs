@@ -4,42 +4,42 @@
 
 use std::sync::Arc;
 
-use super::Page;
-use super::lines::{self, Line, Lines, Style};
+use super::PassageWriter;
+use super::lines::{self, Line, LineReader, LineStyle};
 
 mod asciidoc;
 mod drawn;
-mod rest;
+mod rst;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum ProseDialect {
     Plain,
     AsciiDoc,
 }
 
 /// A code block or table. It may continue in the next segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Block {
+pub(crate) enum ProseBlock {
     /// Code that is indented by more than this many columns.
     Literal(usize),
     /// An interactive Python session, up to the next blank line.
-    Session,
+    Doctest,
     /// Code up to this closing line.
     Delimited(Arc<str>),
-    Drawn(drawn::Table),
-    ListTable(rest::ListTable),
-    AsciiDocTable(asciidoc::Table),
+    Drawn(drawn::DrawnTable),
+    ListTable(rst::ListTable),
+    AsciiDocTable(asciidoc::AsciiDocTable),
 }
 
-struct Opening {
+struct BlockStart {
     /// Number of markup lines before the block's content.
-    markup: usize,
-    block: Block,
+    markup_lines: usize,
+    block: ProseBlock,
 }
 
 /// The result of passing lines to a block.
 #[derive(Debug, Clone, Copy)]
-enum Extent {
+enum BlockExtent {
     /// The block ended after this many lines.
     Closed(usize),
     /// The block consumed all lines and may continue.
@@ -49,46 +49,50 @@ enum Extent {
 /// Parses one segment that starts in `block`, and returns the block in which it ends.
 pub(super) fn parse(
     text: &str,
-    dialect: Dialect,
-    mut block: Option<Block>,
-    page: &mut Page,
-) -> Option<Block> {
-    let all: Vec<Line<'_>> = lines::of(text).collect();
+    dialect: ProseDialect,
+    mut block: Option<ProseBlock>,
+    page: &mut PassageWriter,
+) -> Option<ProseBlock> {
+    let all: Vec<Line<'_>> = lines::with_offsets(text).collect();
     let mut rest = all.as_slice();
     loop {
         if let Some(open) = &mut block {
-            let Extent::Closed(count) = open.read(rest, page) else {
+            let BlockExtent::Closed(count) = open.read(rest, page) else {
                 return block;
             };
             page.tables.close();
             rest = &rest[count..];
         }
-        let (count, opening) = paragraphs(rest, dialect, page)?;
-        rest = &rest[count + opening.markup..];
+        let (count, opening) = parse_paragraphs(rest, dialect, page)?;
+        rest = &rest[count + opening.markup_lines..];
         block = Some(opening.block);
     }
 }
 
 /// Parses prose up to the next block. Returns that block and the number of lines before it.
-fn paragraphs(all: &[Line<'_>], dialect: Dialect, page: &mut Page) -> Option<(usize, Opening)> {
-    let mut prose = Lines::new(Style::Document);
+fn parse_paragraphs(
+    all: &[Line<'_>],
+    dialect: ProseDialect,
+    page: &mut PassageWriter,
+) -> Option<(usize, BlockStart)> {
+    let mut prose = LineReader::new(LineStyle::Document);
     let mut found = None;
     for number in 0..all.len() {
         let lines = &all[number..];
         let opening = match dialect {
-            Dialect::Plain => rest::opening(lines, page).or_else(|| drawn::opening(lines)),
-            Dialect::AsciiDoc => asciidoc::opening(lines, page),
+            ProseDialect::Plain => rst::block_start(lines, page).or_else(|| drawn::block_start(lines)),
+            ProseDialect::AsciiDoc => asciidoc::block_start(lines, page),
         };
         if let Some(opening) = opening {
             found = Some((number, opening));
             break;
         }
-        if dialect == Dialect::AsciiDoc {
-            asciidoc::push(lines[0], &mut prose, page);
+        if dialect == ProseDialect::AsciiDoc {
+            asciidoc::push_line(lines[0], &mut prose, page);
             continue;
         }
-        rest::push(lines[0], &mut prose, page);
-        if let Some(opening) = rest::literal_after(lines) {
+        rst::push_line(lines[0], &mut prose, page);
+        if let Some(opening) = rst::literal_after(lines) {
             found = Some((number, opening));
             break;
         }
@@ -98,25 +102,25 @@ fn paragraphs(all: &[Line<'_>], dialect: Dialect, page: &mut Page) -> Option<(us
     found
 }
 
-impl Block {
-    fn read(&mut self, lines: &[Line<'_>], page: &mut Page) -> Extent {
+impl ProseBlock {
+    fn read(&mut self, lines: &[Line<'_>], page: &mut PassageWriter) -> BlockExtent {
         let count_until = |ends: &dyn Fn(&str) -> bool| lines.iter().position(|(_, line)| ends(line));
         let (count, closing) = match self {
             Self::Drawn(table) => return table.read(lines, page),
             Self::ListTable(table) => return table.read(lines, page),
             Self::AsciiDocTable(table) => return table.read(lines, page),
             Self::Literal(outer) => (end_of_indented(lines, *outer, page), 0),
-            Self::Session => (count_until(&is_blank), 0),
+            Self::Doctest => (count_until(&is_blank), 0),
             Self::Delimited(marker) => (count_until(&|line| line.trim_end() == &**marker), 1),
         };
-        page.code(|page| {
-            let mut listing = Lines::new(Style::Listing);
+        page.write_code(|page| {
+            let mut listing = LineReader::new(LineStyle::Listing);
             for (start, line) in &lines[..count.unwrap_or(lines.len())] {
                 listing.push_str(line, *start, page);
             }
             listing.finish(page);
         });
-        count.map_or(Extent::Open, |count| Extent::Closed(count + closing))
+        count.map_or(BlockExtent::Open, |count| BlockExtent::Closed(count + closing))
     }
 }
 
@@ -131,15 +135,15 @@ fn indent(line: &str) -> usize {
 }
 
 /// Returns the number of lines in a block whose marker has the indentation `outer`, if the block ends in these lines.
-fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &Page) -> Option<usize> {
+fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &PassageWriter) -> Option<usize> {
     lines.iter().position(|(start, line)| {
-        let is_continued = *start == 0 && page.is_in_line;
+        let is_continued = *start == 0 && page.starts_mid_line;
         !(is_continued || is_blank(line) || indent(line) > outer)
     })
 }
 
 /// Appends `tail`, a suffix of the line, to the current text.
-fn push_tail((start, line): Line<'_>, tail: &str, page: &mut Page) {
+fn push_tail((start, line): Line<'_>, tail: &str, page: &mut PassageWriter) {
     page.current.push_str(tail, start + line.len() - tail.len());
 }
 

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use super::Page;
-use super::fields::{Fields, Letters, is_prose, letters, unescaped};
-use super::lines::{Lines, Style};
+use super::PassageWriter;
+use super::fields::{FieldWriter, SpannedChars, is_prose, spanned_chars, unescape};
+use super::lines::{LineReader, LineStyle};
 
 /// The syntax of a settings file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum SettingsDialect {
     /// `name: value`, with multi-line strings marked by indentation.
     Yaml,
     /// `name = value`, with sections in brackets and triple-quoted strings.
@@ -22,7 +22,7 @@ pub(crate) enum Dialect {
 
 /// A multi-line string that continues into the next segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum OpenText {
+pub(crate) enum OpenMultilineString {
     /// Ends before the first line with at most this indentation.
     Indented(usize),
     /// Ends at these quotes.
@@ -32,60 +32,60 @@ pub(crate) enum OpenText {
 /// Parses a segment, which starts inside the string `open` if that is set. Returns the string that the segment leaves
 /// open.
 pub(super) fn parse(
-    dialect: Dialect,
+    dialect: SettingsDialect,
     text: &str,
-    open: Option<OpenText>,
-    page: &mut Page,
-) -> Option<OpenText> {
-    let mut reader = Reader {
+    open: Option<OpenMultilineString>,
+    page: &mut PassageWriter,
+) -> Option<OpenMultilineString> {
+    let mut reader = SettingsReader {
         dialect,
         page,
-        fields: Fields::default(),
+        fields: FieldWriter::default(),
         open,
-        lines: Lines::new(Style::Prose),
-        above: Above::Same,
+        lines: LineReader::new(LineStyle::Prose),
+        saved_heading: SavedHeading::Unchanged,
         in_comment: false,
     };
     let mut start = 0;
     let mut lines = text.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
-        reader.line(line, start, lines.peek().copied());
+        reader.parse_line(line, start, lines.peek().copied());
         start += line.len();
     }
-    reader.fields.end_name(reader.page);
-    reader.end_text();
+    reader.fields.flush_name(reader.page);
+    reader.end_multiline();
     reader.open
 }
 
-struct Reader<'a> {
-    dialect: Dialect,
-    page: &'a mut Page,
-    fields: Fields,
-    open: Option<OpenText>,
-    lines: Lines,
+struct SettingsReader<'a> {
+    dialect: SettingsDialect,
+    page: &'a mut PassageWriter,
+    fields: FieldWriter,
+    open: Option<OpenMultilineString>,
+    lines: LineReader,
     /// Saved while a multi-line string uses its name as the heading.
-    above: Above,
+    saved_heading: SavedHeading,
     in_comment: bool,
 }
 
 /// The heading to restore when a multi-line string ends.
-enum Above {
-    Same,
-    Was(Option<Arc<str>>),
+enum SavedHeading {
+    Unchanged,
+    Restore(Option<Arc<str>>),
 }
 
-impl Reader<'_> {
-    fn line(&mut self, line: &str, start: usize, next: Option<&str>) {
+impl SettingsReader<'_> {
+    fn parse_line(&mut self, line: &str, start: usize, next: Option<&str>) {
         self.page.work += line.len() as u64;
         match self.open.clone() {
-            Some(OpenText::Indented(indent)) => {
+            Some(OpenMultilineString::Indented(indent)) => {
                 if line.trim().is_empty() || indent_of(line) > indent {
                     return self.lines.push_str(line, start, self.page);
                 }
-                self.end_text();
+                self.end_multiline();
                 self.open = None;
             }
-            Some(OpenText::Quoted(quotes)) => return self.quoted_line(line, start, quotes),
+            Some(OpenMultilineString::Quoted(quotes)) => return self.parse_quoted_line(line, start, quotes),
             None => {}
         }
         let content = line.trim();
@@ -93,27 +93,27 @@ impl Reader<'_> {
         if content.is_empty() || matches!(content, "---" | "...") {
             self.end_record();
         } else if let Some(length) = self.comment_marker(content) {
-            self.fields.end_name(self.page);
-            self.comment(&content[length..], at + length);
-        } else if let Some((section, behind)) = self.section(content) {
-            self.fields.end_name(self.page);
+            self.fields.flush_name(self.page);
+            self.write_comment(&content[length..], at + length);
+        } else if let Some((section, behind)) = self.parse_section(content) {
+            self.fields.flush_name(self.page);
             self.end_record();
             let brackets = content.len() - content.trim_start_matches('[').len();
             self.page.current.push_str(section, at + brackets);
             self.page.end_title();
             if !behind.is_empty() {
                 let at = at + content.len() - behind.len();
-                self.line(behind, at, next);
+                self.parse_line(behind, at, next);
             }
         } else {
-            self.entry(content, at, indent_of(line), next);
+            self.parse_entry(content, at, indent_of(line), next);
         }
     }
 
     fn comment_marker(&self, content: &str) -> Option<usize> {
         let markers: &[&str] = match self.dialect {
-            Dialect::Yaml | Dialect::Toml => &["#"],
-            Dialect::Ini => &["#", ";", "//"],
+            SettingsDialect::Yaml | SettingsDialect::Toml => &["#"],
+            SettingsDialect::Ini => &["#", ";", "//"],
         };
         let marker = markers.iter().find(|marker| content.starts_with(**marker))?;
         let sign = marker.chars().next()?;
@@ -121,7 +121,7 @@ impl Reader<'_> {
     }
 
     /// Adds a comment line. Consecutive comment lines form one passage.
-    fn comment(&mut self, words: &str, at: usize) {
+    fn write_comment(&mut self, words: &str, at: usize) {
         if !self.in_comment || !words.contains(char::is_alphanumeric) {
             self.end_record();
         }
@@ -133,13 +133,15 @@ impl Reader<'_> {
 
     /// Parses a section header into its name and the rest of the line. A TOML array element looks similar, and is
     /// rejected.
-    fn section<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
+    fn parse_section<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
         let (inner, behind) = content.strip_prefix('[')?.split_once(']')?;
         let behind = behind.trim_start_matches(']').trim_start();
         let is_section = match self.dialect {
-            Dialect::Yaml => false,
-            Dialect::Toml => !inner.contains([',', ' ']) && (behind.is_empty() || behind.starts_with('#')),
-            Dialect::Ini => !content.contains('='),
+            SettingsDialect::Yaml => false,
+            SettingsDialect::Toml => {
+                !inner.contains([',', ' ']) && (behind.is_empty() || behind.starts_with('#'))
+            }
+            SettingsDialect::Ini => !content.contains('='),
         };
         // A second bracket indicates a nested array, since one section header cannot follow another on a line.
         (is_section && !behind.starts_with('[')).then(|| (inner.trim_start_matches('['), behind))
@@ -150,12 +152,15 @@ impl Reader<'_> {
         self.page.end_block();
     }
 
-    fn entry(&mut self, content: &str, mut at: usize, mut indent: usize, next: Option<&str>) {
+    fn parse_entry(&mut self, content: &str, mut at: usize, mut indent: usize, next: Option<&str>) {
         if self.in_comment {
             self.end_record();
         }
         let mut rest = content;
-        while let Some(item) = rest.strip_prefix("- ").filter(|_| self.dialect == Dialect::Yaml) {
+        while let Some(item) = rest
+            .strip_prefix("- ")
+            .filter(|_| self.dialect == SettingsDialect::Yaml)
+        {
             self.end_record();
             let inner = item.trim_start();
             let skipped = rest.len() - inner.len();
@@ -163,30 +168,30 @@ impl Reader<'_> {
             indent += skipped;
             rest = inner;
         }
-        if let Some((name, value)) = self.split(rest) {
-            self.fields.end_name(self.page);
+        if let Some((name, value)) = self.split_entry(rest) {
+            self.fields.flush_name(self.page);
             let value_at = at + (rest.len() - value.len());
-            self.fields.name(letters(
+            self.fields.set_name(spanned_chars(
                 unquoted(name),
                 at + (name.len() - name.trim_start_matches(['"', '\'']).len()),
             ));
-            self.value(value, value_at, indent, next);
+            self.parse_value(value, value_at, indent, next);
         } else {
             // The value belongs to the preceding name, if that has no value yet.
             if self.page.current.has_text() && self.fields.heading().is_none() {
                 self.page.current.push_break((at, at));
             }
-            self.value(rest, at, indent.saturating_sub(1), next);
+            self.parse_value(rest, at, indent.saturating_sub(1), next);
         }
     }
 
     /// Splits a line into its trimmed name and value.
-    fn split<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
+    fn split_entry<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
         let is_separator = |at: usize, sign: char| match (self.dialect, sign) {
-            (Dialect::Yaml, ':') => {
+            (SettingsDialect::Yaml, ':') => {
                 content[at + 1..].is_empty() || content[at + 1..].starts_with([' ', '\t'])
             }
-            (Dialect::Toml | Dialect::Ini, '=') | (Dialect::Ini, ':') => true,
+            (SettingsDialect::Toml | SettingsDialect::Ini, '=') | (SettingsDialect::Ini, ':') => true,
             _ => false,
         };
         let mut quote = None;
@@ -202,36 +207,36 @@ impl Reader<'_> {
         None
     }
 
-    fn value(&mut self, value: &str, at: usize, indent: usize, next: Option<&str>) {
-        let is_yaml = self.dialect == Dialect::Yaml;
+    fn parse_value(&mut self, value: &str, at: usize, indent: usize, next: Option<&str>) {
+        let is_yaml = self.dialect == SettingsDialect::Yaml;
         if is_yaml && is_block_header(value) {
-            return self.begin_text(OpenText::Indented(indent));
+            return self.start_multiline(OpenMultilineString::Indented(indent));
         }
         for quotes in ["\"\"\"", "'''"].into_iter().filter(|_| !is_yaml) {
             if let Some(first) = value.strip_prefix(quotes) {
-                self.begin_text(OpenText::Quoted(quotes));
-                return self.quoted_line(first, at + quotes.len(), quotes);
+                self.start_multiline(OpenMultilineString::Quoted(quotes));
+                return self.parse_quoted_line(first, at + quotes.len(), quotes);
             }
         }
         let goes_on = is_yaml && next.is_some_and(|next| self.is_continued(next, indent));
         if goes_on && !value.is_empty() && !value.starts_with(['[', '{', '&', '*', '!']) {
-            self.begin_text(OpenText::Indented(indent));
+            self.start_multiline(OpenMultilineString::Indented(indent));
             return self.lines.push_str(&format!("{value}\n"), at, self.page);
         }
         // A lone bracket opens or closes a list, whose items use the preceding name.
         if value.contains(char::is_alphanumeric) {
-            let (plain, remark) = self.plain(value, at);
-            self.fields.value(&plain, self.page);
-            self.remark(remark, at + value.len() - remark.len());
+            let (plain, remark) = self.unquote_value(value, at);
+            self.fields.write_value(&plain, self.page);
+            self.write_trailing_comment(remark, at + value.len() - remark.len());
         }
     }
 
     /// Writes the comment after a value. It becomes its own passage unless it is very short.
-    fn remark(&mut self, remark: &str, at: usize) {
+    fn write_trailing_comment(&mut self, remark: &str, at: usize) {
         let words = remark.trim_start_matches('#');
         if is_prose(words) {
             self.fields
-                .prose(&letters(words, at + remark.len() - words.len()), self.page);
+                .write_prose(&spanned_chars(words, at + remark.len() - words.len()), self.page);
         } else if !remark.is_empty() {
             self.page.current.push(' ', (at, at));
             self.page.current.push_str(remark, at);
@@ -239,20 +244,20 @@ impl Reader<'_> {
     }
 
     /// Returns a value with its quotes and escapes removed, and the comment after it.
-    fn plain<'b>(&self, value: &'b str, at: usize) -> (Letters, &'b str) {
+    fn unquote_value<'b>(&self, value: &'b str, at: usize) -> (SpannedChars, &'b str) {
         let (mut plain, behind) = match value.chars().next() {
-            Some(quote @ ('"' | '\'')) => quoted(value, quote, at),
-            _ => (Letters::new(), value),
+            Some(quote @ ('"' | '\'')) => parse_quoted(value, quote, at),
+            _ => (SpannedChars::new(), value),
         };
         // In INI, `#` is part of the value.
-        let remark = (self.dialect != Dialect::Ini)
-            .then(|| remark_start(behind))
+        let remark = (self.dialect != SettingsDialect::Ini)
+            .then(|| trailing_comment_start(behind))
             .flatten()
             .unwrap_or(behind.len());
         let rest = behind[..remark].trim_end();
         // Preserve text after the closing quote, because the line may not be a setting.
         if plain.is_empty() || !matches!(rest.trim(), "," | ";") {
-            plain.extend(letters(rest, at + value.len() - behind.len()));
+            plain.extend(spanned_chars(rest, at + value.len() - behind.len()));
         }
         (plain, &behind[remark..])
     }
@@ -263,33 +268,35 @@ impl Reader<'_> {
         let is_own = content.is_empty()
             || content.starts_with("- ")
             || content.starts_with('#')
-            || self.split(content).is_some();
+            || self.split_entry(content).is_some();
         !is_own && indent_of(next) > indent
     }
 
-    fn begin_text(&mut self, open: OpenText) {
+    fn start_multiline(&mut self, open: OpenMultilineString) {
         self.end_record();
-        self.above = Above::Was(self.page.heading.clone());
+        self.saved_heading = SavedHeading::Restore(self.page.heading.clone());
         if let Some(name) = self.fields.heading() {
             self.page.heading = Some(name);
         }
-        self.fields.forget_name();
+        self.fields.clear_name();
         self.open = Some(open);
     }
 
     /// Flushes the multi-line string read so far, and restores the heading.
-    fn end_text(&mut self) {
+    fn end_multiline(&mut self) {
         self.lines.finish(self.page);
         self.page.end_block();
-        if let Above::Was(heading) = std::mem::replace(&mut self.above, Above::Same) {
+        if let SavedHeading::Restore(heading) =
+            std::mem::replace(&mut self.saved_heading, SavedHeading::Unchanged)
+        {
             self.page.heading = heading;
         }
     }
 
-    fn quoted_line(&mut self, line: &str, start: usize, quotes: &'static str) {
+    fn parse_quoted_line(&mut self, line: &str, start: usize, quotes: &'static str) {
         if let Some(end) = line.find(quotes) {
             self.lines.push_str(&line[..end], start, self.page);
-            self.end_text();
+            self.end_multiline();
             self.open = None;
         } else {
             self.lines.push_str(line, start, self.page);
@@ -317,20 +324,18 @@ fn is_block_header(value: &str) -> bool {
 }
 
 /// Returns the offset of a trailing comment, which starts with `#` after a space.
-fn remark_start(text: &str) -> Option<usize> {
+fn trailing_comment_start(text: &str) -> Option<usize> {
     text.find(" #").map(|at| at + 1)
 }
 
 /// Parses a quoted string. Returns its unescaped content and the text after it.
-fn quoted(value: &str, quote: char, at: usize) -> (Letters, &str) {
-    let mut plain = Letters::new();
+fn parse_quoted(value: &str, quote: char, at: usize) -> (SpannedChars, &str) {
+    let mut plain = SpannedChars::new();
     let mut place = 1;
     while let Some(letter) = value[place..].chars().next() {
         let rest = &value[place..];
         let doubled = quote == '\'' && rest.starts_with("''");
-        let escape = (quote == '"' && letter == '\\')
-            .then(|| unescaped(rest))
-            .flatten();
+        let escape = (quote == '"' && letter == '\\').then(|| unescape(rest)).flatten();
         let (meant, length) = match escape {
             Some(escape) => escape,
             None if doubled => ('\'', 2),

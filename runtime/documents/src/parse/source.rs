@@ -3,12 +3,12 @@
 //! Only comments that start a line are read. A marker later in the line could be inside a string, and recognizing
 //! strings would need a lexer for each language. Trailing comments are therefore lost.
 
-use super::Page;
-use crate::format::Comments;
+use super::PassageWriter;
+use crate::format::CommentSyntax;
 
 /// A comment or string that continues on the next line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Inside {
+pub(crate) enum OpenSourceToken {
     /// A comment or docstring that ends with this marker.
     Comment(&'static str),
     /// A string, other than a docstring, that ends with this marker.
@@ -18,20 +18,20 @@ pub(crate) enum Inside {
 /// Parses a segment, which starts in the construct `inside` if that is set. Returns the construct that the segment
 /// leaves open.
 pub(super) fn parse(
-    comments: &'static Comments,
+    comments: &'static CommentSyntax,
     text: &str,
-    inside: Option<Inside>,
-    page: &mut Page,
-) -> Option<Inside> {
-    let mut reader = Reader {
+    inside: Option<OpenSourceToken>,
+    page: &mut PassageWriter,
+) -> Option<OpenSourceToken> {
+    let mut reader = SourceCommentReader {
         comments,
         page,
         inside,
-        listing: Listing::Outside,
+        fence: FenceState::Outside,
     };
     let mut start = 0;
     for line in text.split_inclusive('\n') {
-        reader.line(line, start);
+        reader.handle_line(line, start);
         start += line.len();
     }
     reader.inside
@@ -39,48 +39,48 @@ pub(super) fn parse(
 
 /// Whether a line is in a fenced code block within a comment.
 #[derive(PartialEq, Eq)]
-enum Listing {
+enum FenceState {
     Inside,
     Outside,
 }
 
-struct Reader<'a> {
-    comments: &'static Comments,
-    page: &'a mut Page,
-    inside: Option<Inside>,
-    listing: Listing,
+struct SourceCommentReader<'a> {
+    comments: &'static CommentSyntax,
+    page: &'a mut PassageWriter,
+    inside: Option<OpenSourceToken>,
+    fence: FenceState,
 }
 
-impl Reader<'_> {
-    fn line(&mut self, line: &str, start: usize) {
+impl SourceCommentReader<'_> {
+    fn handle_line(&mut self, line: &str, start: usize) {
         match self.inside {
-            Some(Inside::Comment(close)) => self.comment_goes_on(line, start, close),
-            Some(Inside::Literal(close)) => {
+            Some(OpenSourceToken::Comment(close)) => self.continue_block_comment(line, start, close),
+            Some(OpenSourceToken::Literal(close)) => {
                 if line.contains(close) {
                     self.inside = None;
                 }
             }
-            None => self.code(line, start),
+            None => self.parse_code_line(line, start),
         }
     }
 
-    fn comment_goes_on(&mut self, line: &str, start: usize, close: &'static str) {
+    fn continue_block_comment(&mut self, line: &str, start: usize, close: &'static str) {
         if let Some(end) = line.find(close) {
-            self.comment_line(&line[..end], start);
+            self.write_comment_line(&line[..end], start);
             self.end_comment();
             self.inside = None;
         } else {
-            self.comment_line(line, start);
+            self.write_comment_line(line, start);
         }
     }
 
-    fn code(&mut self, line: &str, start: usize) {
+    fn parse_code_line(&mut self, line: &str, start: usize) {
         let content = line.trim_start();
         let at = start + line.len() - content.len();
         if let Some((open, close)) = self.block_opening(content) {
             self.end_comment();
-            self.inside = Some(Inside::Comment(close));
-            self.comment_goes_on(&content[open..], at + open, close);
+            self.inside = Some(OpenSourceToken::Comment(close));
+            self.continue_block_comment(&content[open..], at + open, close);
         } else if let Some(marker) = self
             .comments
             .line
@@ -89,7 +89,7 @@ impl Reader<'_> {
         {
             let shebang = start == 0 && content.starts_with("#!");
             if !shebang {
-                self.comment_line(&content[marker.len()..], at + marker.len());
+                self.write_comment_line(&content[marker.len()..], at + marker.len());
             }
         } else {
             self.end_comment();
@@ -125,31 +125,31 @@ impl Reader<'_> {
     fn open_literal(&mut self, content: &str) {
         for quote in self.comments.docstrings {
             if content.matches(quote).count() % 2 == 1 {
-                self.inside = Some(Inside::Literal(quote));
+                self.inside = Some(OpenSourceToken::Literal(quote));
                 return;
             }
         }
     }
 
-    fn comment_line(&mut self, line: &str, start: usize) {
-        let remark = Remark::of(line);
+    fn write_comment_line(&mut self, line: &str, start: usize) {
+        let remark = CommentLine::parse(line);
         let at = start + line.len() - remark.text.len();
         if remark.text.starts_with("```") {
             self.page.end_block();
-            self.listing = match self.listing {
-                Listing::Inside => Listing::Outside,
-                Listing::Outside => Listing::Inside,
+            self.fence = match self.fence {
+                FenceState::Inside => FenceState::Outside,
+                FenceState::Outside => FenceState::Inside,
             };
-        } else if self.listing == Listing::Inside {
+        } else if self.fence == FenceState::Inside {
             // Skip the content of code blocks.
         } else if !remark.text.contains(char::is_alphanumeric) {
             self.page.end_block();
-        } else if remark.kind == RemarkKind::Title && self.comments.line.contains(&"//") {
+        } else if remark.kind == CommentLineKind::Title && self.comments.line.contains(&"//") {
             self.page.end_block();
             self.page.current.push_str(remark.text, at);
             self.page.end_title();
         } else {
-            if remark.kind == RemarkKind::Item {
+            if remark.kind == CommentLineKind::Item {
                 self.page.end_block();
             }
             self.page.current.push_str(remark.text, at);
@@ -160,36 +160,36 @@ impl Reader<'_> {
     }
 
     fn end_comment(&mut self) {
-        self.listing = Listing::Outside;
+        self.fence = FenceState::Outside;
         self.page.end_block();
     }
 }
 
 #[derive(PartialEq, Eq)]
-enum RemarkKind {
+enum CommentLineKind {
     Text,
     Item,
     Title,
 }
 
 /// One line of a comment without its markers.
-struct Remark<'a> {
-    kind: RemarkKind,
+struct CommentLine<'a> {
+    kind: CommentLineKind,
     text: &'a str,
 }
 
-impl<'a> Remark<'a> {
-    fn of(line: &'a str) -> Self {
+impl<'a> CommentLine<'a> {
+    fn parse(line: &'a str) -> Self {
         // Strip the rest of markers such as `///`, `//!`, `/**`, `#:` and `-- |`.
         let unmarked = line.trim_start_matches(['/', '!', '*', '#', '-', ';', '%', '|', '^', ':']);
         let mut text = unmarked.trim_start();
         if unmarked.len() == line.len() {
-            text = continuation(text);
+            text = strip_leading_star(text);
         }
         let untitled = text.trim_start_matches('#');
         if untitled.len() < text.len() && untitled.starts_with(' ') {
             return Self {
-                kind: RemarkKind::Title,
+                kind: CommentLineKind::Title,
                 text: untitled.trim_start(),
             };
         }
@@ -198,11 +198,11 @@ impl<'a> Remark<'a> {
             .find_map(|bullet| text.strip_prefix(bullet))
         {
             Some(item) => Self {
-                kind: RemarkKind::Item,
+                kind: CommentLineKind::Item,
                 text: item.trim_start(),
             },
             None => Self {
-                kind: RemarkKind::Text,
+                kind: CommentLineKind::Text,
                 text,
             },
         }
@@ -210,7 +210,7 @@ impl<'a> Remark<'a> {
 }
 
 /// Strips the `*` that many styles put before each line of a block comment.
-fn continuation(text: &str) -> &str {
+fn strip_leading_star(text: &str) -> &str {
     match text.strip_prefix('*') {
         Some(rest) if rest.starts_with(char::is_whitespace) || rest.is_empty() => rest.trim_start(),
         _ => text,

@@ -3,13 +3,13 @@
 
 use anthill_text::sentence;
 
-use super::Page;
+use super::PassageWriter;
 
 /// A passage of at least this size ends with the current cue, even in the middle of a sentence.
 const PASSAGE_BYTES: usize = 1500;
 
 /// Parses one segment.
-pub(super) fn parse(text: &str, page: &mut Page) {
+pub(super) fn parse(text: &str, page: &mut PassageWriter) {
     let mut start = 0;
     let mut lines = text.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str, page: &mut Page) {
         let is_mark_of_time = content.contains("-->") || content.starts_with("WEBVTT");
         if content.is_empty() {
             let so_far = page.current.text();
-            if sentence::is_ended(so_far) || so_far.len() >= PASSAGE_BYTES {
+            if sentence::has_terminator(so_far) || so_far.len() >= PASSAGE_BYTES {
                 page.end_block();
             }
         } else if !(is_mark_of_time || is_number && before_times) {
@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str, page: &mut Page) {
 }
 
 /// Adds a line without its tags in angle brackets.
-fn push_words(line: &str, start: usize, page: &mut Page) {
+fn push_words(line: &str, start: usize, page: &mut PassageWriter) {
     page.work += line.len() as u64;
     let last_end = line.rfind('>').unwrap_or(0);
     let mut is_mark = false;

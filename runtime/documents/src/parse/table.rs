@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use super::Page;
+use super::PassageWriter;
 use crate::parse::header::is_header;
-use crate::render::{Builder, CELL_SEPARATOR};
+use crate::render::{CELL_SEPARATOR, RenderedBlockBuilder};
 
 /// Longer headers are truncated.
 const HEADER_BYTES_MAX: usize = 4096;
@@ -22,57 +22,57 @@ const NESTED_MAX: usize = 8;
 
 /// A row under construction.
 #[derive(Debug, Default)]
-pub(super) struct Row {
+pub(super) struct RowBuilder {
     /// The non-empty cells, with their columns.
-    cells: Vec<(usize, Cell)>,
-    column: usize,
+    cells: Vec<(usize, RowCell)>,
+    next_column: usize,
 }
 
 #[derive(Debug)]
-enum Cell {
-    Own(Builder),
+enum RowCell {
+    Source(RenderedBlockBuilder),
     /// The text of a merged cell that starts in another row or column.
     Repeated(Arc<str>),
 }
 
-impl Cell {
+impl RowCell {
     fn text(&self) -> &str {
         match self {
-            Self::Own(cell) => cell.text(),
+            Self::Source(cell) => cell.text(),
             Self::Repeated(text) => text,
         }
     }
 }
 
-impl Row {
+impl RowBuilder {
     /// Starts a row at `column`.
-    pub(super) fn at(column: usize) -> Self {
+    pub(super) fn starting_at(column: usize) -> Self {
         Self {
             cells: Vec::new(),
-            column: column.min(COLUMNS_MAX),
+            next_column: column.min(COLUMNS_MAX),
         }
     }
 
-    pub(super) const fn column(&self) -> usize {
-        self.column
+    pub(super) const fn next_column(&self) -> usize {
+        self.next_column
     }
 
     /// Takes the current text of `page` as the next cell.
-    pub(super) fn end_cell(&mut self, page: &mut Page) {
+    pub(super) fn end_cell(&mut self, page: &mut PassageWriter) {
         let cell = page.current.take_cell();
-        self.add(Cell::Own(cell));
+        self.add(RowCell::Source(cell));
     }
 
     /// Adds a cell that repeats text from another cell. The text may be empty.
-    pub(super) fn repeat(&mut self, text: Arc<str>) {
-        self.add(Cell::Repeated(text));
+    pub(super) fn push_repeated(&mut self, text: Arc<str>) {
+        self.add(RowCell::Repeated(text));
     }
 
-    fn add(&mut self, cell: Cell) {
+    fn add(&mut self, cell: RowCell) {
         if !cell.text().is_empty() {
-            self.cells.push((self.column, cell));
+            self.cells.push((self.next_column, cell));
         }
-        self.column += 1;
+        self.next_column += 1;
     }
 
     /// Whether any cell has text that is not repeated from another cell.
@@ -90,34 +90,34 @@ impl Row {
         let mut labels = Vec::new();
         for (column, cell) in self.cells.iter().take_while(|(column, _)| *column < COLUMNS_MAX) {
             labels.resize(*column, String::new());
-            labels.push(shortened(cell.text(), LABEL_BYTES_MAX).to_owned());
+            labels.push(truncate(cell.text(), LABEL_BYTES_MAX).to_owned());
         }
         labels
     }
 
     /// Ends the row as a passage without a header.
-    pub(super) fn end(self, page: &mut Page) {
-        self.end_under(None, page);
+    pub(super) fn end(self, page: &mut PassageWriter) {
+        self.end_with_header(None, page);
     }
 
     fn start(&self) -> Option<usize> {
         self.cells.iter().find_map(|(_, cell)| match cell {
-            Cell::Own(cell) => cell.start(),
-            Cell::Repeated(_) => None,
+            RowCell::Source(cell) => cell.start(),
+            RowCell::Repeated(_) => None,
         })
     }
 
-    fn end_under(self, header: Option<Arc<str>>, page: &mut Page) {
+    fn end_with_header(self, header: Option<Arc<str>>, page: &mut PassageWriter) {
         let Some(start) = self.start() else {
             return;
         };
         let mut last = 0;
         for (column, cell) in self.cells {
             page.current
-                .push_unplaced(&CELL_SEPARATOR.repeat(column - last), start);
+                .push_synthetic(&CELL_SEPARATOR.repeat(column - last), start);
             match cell {
-                Cell::Own(cell) => page.current.append(cell),
-                Cell::Repeated(text) => page.current.push_unplaced(&text, start),
+                RowCell::Source(cell) => page.current.append(cell),
+                RowCell::Repeated(text) => page.current.push_synthetic(&text, start),
             }
             last = column;
         }
@@ -129,15 +129,15 @@ impl Row {
 
 /// The open tables, outermost first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Tables(Vec<Table>);
+pub(crate) struct TableStack(Vec<OpenTable>);
 
-impl Tables {
+impl TableStack {
     /// Opens a table inside the open ones.
     pub(super) fn open(&mut self) {
         if self.0.len() == NESTED_MAX {
             self.0.remove(0);
         }
-        self.0.push(Table::default());
+        self.0.push(OpenTable::default());
     }
 
     /// Closes the innermost table.
@@ -150,10 +150,10 @@ impl Tables {
     }
 
     pub(super) fn has_marked_header(&self) -> bool {
-        self.0.last().is_some_and(|table| table.is_marked)
+        self.0.last().is_some_and(|table| table.has_marked_header)
     }
 
-    fn innermost(&mut self) -> &mut Table {
+    fn innermost(&mut self) -> &mut OpenTable {
         if !self.is_open() {
             self.open();
         }
@@ -162,14 +162,14 @@ impl Tables {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Table {
-    state: State,
+struct OpenTable {
+    state: HeaderState,
     header: Option<Arc<str>>,
-    is_marked: bool,
+    has_marked_header: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-enum State {
+enum HeaderState {
     #[default]
     Empty,
     /// One unmarked row has been read. The next row decides whether it is the header.
@@ -191,31 +191,31 @@ pub(super) enum RowKind {
 }
 
 /// Ends a row of the innermost table.
-pub(super) fn end_row(row: Row, kind: RowKind, page: &mut Page) {
+pub(super) fn end_row(row: RowBuilder, kind: RowKind, page: &mut PassageWriter) {
     if !row.has_text() {
         return;
     }
-    let header = page.tables.innermost().take(&row, kind);
-    row.end_under(header, page);
+    let header = page.tables.innermost().header_for_next_row(&row, kind);
+    row.end_with_header(header, page);
 }
 
-impl Table {
+impl OpenTable {
     /// Updates the state with the next row, and returns the header that applies to it.
-    fn take(&mut self, row: &Row, kind: RowKind) -> Option<Arc<str>> {
-        match (std::mem::replace(&mut self.state, State::Body), kind) {
+    fn header_for_next_row(&mut self, row: &RowBuilder, kind: RowKind) -> Option<Arc<str>> {
+        match (std::mem::replace(&mut self.state, HeaderState::Body), kind) {
             (above, RowKind::Header) => {
                 let labels = match above {
-                    State::Header(above) => stacked(above, row.labels()),
+                    HeaderState::Header(above) => merge_labels(above, row.labels()),
                     _ => row.labels(),
                 };
-                self.state = State::Header(labels);
-                self.is_marked = true;
+                self.state = HeaderState::Header(labels);
+                self.has_marked_header = true;
                 return None;
             }
-            (State::Empty, RowKind::Unmarked) => self.state = State::FirstRow(row.labels()),
-            (State::Header(labels), _) => self.header = joined(&labels),
-            (State::FirstRow(first), _) if is_header(&first, &row.labels()) => {
-                self.header = joined(&first);
+            (HeaderState::Empty, RowKind::Unmarked) => self.state = HeaderState::FirstRow(row.labels()),
+            (HeaderState::Header(labels), _) => self.header = join_labels(&labels),
+            (HeaderState::FirstRow(first), _) if is_header(&first, &row.labels()) => {
+                self.header = join_labels(&first);
             }
             _ => {}
         }
@@ -224,24 +224,24 @@ impl Table {
 }
 
 /// Joins the labels of two header rows by column.
-fn stacked(mut above: Vec<String>, below: Vec<String>) -> Vec<String> {
+fn merge_labels(mut above: Vec<String>, below: Vec<String>) -> Vec<String> {
     above.resize(above.len().max(below.len()), String::new());
     for (upper, lower) in above.iter_mut().zip(below) {
         if *upper != lower && !lower.is_empty() {
             let both = format!("{upper} {lower}");
-            shortened(both.trim_start(), LABEL_BYTES_MAX).clone_into(upper);
+            truncate(both.trim_start(), LABEL_BYTES_MAX).clone_into(upper);
         }
     }
     above
 }
 
-fn joined(labels: &[String]) -> Option<Arc<str>> {
+fn join_labels(labels: &[String]) -> Option<Arc<str>> {
     let header = labels.join(CELL_SEPARATOR);
-    let header = shortened(header.trim_start(), HEADER_BYTES_MAX);
+    let header = truncate(header.trim_start(), HEADER_BYTES_MAX);
     header.contains(char::is_alphanumeric).then(|| header.into())
 }
 
-fn shortened(text: &str, bytes_max: usize) -> &str {
+fn truncate(text: &str, bytes_max: usize) -> &str {
     text[..text.floor_char_boundary(bytes_max)].trim_end()
 }
 

@@ -1,11 +1,15 @@
 //! Extraction of prose, and only prose, from every kind of document.
 
 use super::*;
-use crate::format::Format;
+use crate::format::InputFormat;
 
 /// The passages of a document as (heading, text), one per line.
 fn check(path: &str, text: &str, expected: &[(&str, &str)]) {
-    let parsed = parse(Format::of(path, text.as_bytes()), text, &Context::default());
+    let parsed = parse(
+        InputFormat::detect(path, text.as_bytes()),
+        text,
+        &ParseContext::default(),
+    );
     let found: Vec<(&str, &str)> = parsed
         .renderings
         .iter()
@@ -20,12 +24,12 @@ fn check(path: &str, text: &str, expected: &[(&str, &str)]) {
 }
 
 /// Returns the passages of a document as `outline > heading: {header} text`, with code in backticks.
-pub(super) fn described(format: Format, text: &str) -> Vec<String> {
-    let renderings = parse(format, text, &Context::default()).renderings;
+pub(super) fn described(format: InputFormat, text: &str) -> Vec<String> {
+    let renderings = parse(format, text, &ParseContext::default()).renderings;
     renderings.iter().map(describe).collect()
 }
 
-fn describe(rendering: &Rendering) -> String {
+fn describe(rendering: &RenderedBlock) -> String {
     let mut structure = rendering.structure();
     structure
         .outline
@@ -43,7 +47,7 @@ fn describe(rendering: &Rendering) -> String {
 #[track_caller]
 pub(super) fn check_structure(path: &str, text: &str, expected: &[&str]) {
     for text in [text.to_owned(), text.replace('\n', "\r\n")] {
-        let found = described(Format::of(path, text.as_bytes()), &text);
+        let found = described(InputFormat::detect(path, text.as_bytes()), &text);
         assert_eq!(found, expected, "{path}: {text}");
     }
 }
@@ -62,12 +66,12 @@ fn extracted_text_has_headings_tables_and_no_other_markup() {
         "Lease > End: One",
         "Lease > End: {One} 1",
     ];
-    assert_eq!(described(Format::Extracted, text), expected);
+    assert_eq!(described(InputFormat::Extracted, text), expected);
 }
 
 #[test]
 fn a_source_file_without_comments_is_code() {
-    assert_eq!(described(Format::Listing, "dig();\n"), ["`dig();`"]);
+    assert_eq!(described(InputFormat::Listing, "dig();\n"), ["`dig();`"]);
 }
 
 #[test]
@@ -88,7 +92,7 @@ fn markdown_gives_paragraphs_items_quotes_and_rows() {
 
 /// An example that looks for open boxes had found none: they were left out as marks of the list.
 #[test]
-fn markdown_says_which_tasks_are_done() {
+fn markdown_keeps_task_list_markers() {
     check(
         "a.md",
         "- [x] Prune the tree\n- [ ] Mend the fence\n",
@@ -97,7 +101,7 @@ fn markdown_says_which_tasks_are_done() {
 }
 
 #[test]
-fn markdown_reads_code_html_and_front_matter_and_leaves_out_images() {
+fn markdown_keeps_code_html_and_front_matter_but_not_images() {
     check(
         "a.md",
         "---\ntitle: secret words\n---\n\nKept `code` &amp; \\*kept\\*.\n\n```rust\nlet hidden = 1;\n```\n\n    indented code\n\n<div>raw</div>\n\nSee ![an image](x.png) here.\n",
@@ -113,7 +117,7 @@ fn markdown_reads_code_html_and_front_matter_and_leaves_out_images() {
 }
 
 #[test]
-fn html_gives_blocks_and_leaves_out_what_is_not_for_readers() {
+fn html_yields_blocks_and_omits_non_content() {
     check(
         "a.html",
         "<!DOCTYPE html><html><head><title>T</title><style>p {}</style></head><body><nav><div>menu</div></nav>\
@@ -131,7 +135,7 @@ fn html_gives_blocks_and_leaves_out_what_is_not_for_readers() {
 }
 
 #[test]
-fn html_that_is_never_closed_still_reads() {
+fn unclosed_html_is_still_read() {
     check(
         "a.html",
         "<head><title>t</title><body><p>one <b>two<p>three <a href='x",
@@ -150,7 +154,7 @@ fn html_that_is_never_closed_still_reads() {
 }
 
 #[test]
-fn html_elements_that_close_themselves_hide_nothing() {
+fn self_closing_elements_hide_nothing() {
     check(
         "a.html",
         "<p>one</p><svg/><p>two</p><svg><svg/>x</svg><p>three</p>",
@@ -209,16 +213,16 @@ fn plain_text_gives_paragraphs_items_and_titles() {
 
 #[test]
 fn a_segment_inherits_heading_and_open_comment() {
-    let format = Format::of("a.rs", b"");
-    let first = parse(format, "//! # Title\n/* open\n", &Context::default());
+    let format = InputFormat::detect("a.rs", b"");
+    let first = parse(format, "//! # Title\n/* open\n", &ParseContext::default());
     let second = parse(format, "still comment */\ncode();\n", &first.context);
     assert_eq!(second.renderings[0].text, "still comment");
     assert_eq!(second.renderings[0].heading.as_deref(), Some("Title"));
-    assert_eq!(second.context.inside, None);
+    assert_eq!(second.context.open_construct, None);
 }
 
 #[test]
-fn every_line_end_ends_lines() {
+fn all_line_endings_are_recognized() {
     let text = "Food\n====\n\nAnts find food.\n\nOther\n=====\n\n- A scout walks.\n- Nothing.\n";
     let expected: &[(&str, &str)] = &[
         ("Food", "Ants find food."),
@@ -238,7 +242,7 @@ fn every_line_end_ends_lines() {
 }
 
 #[test]
-fn reports_between_fences_are_read_as_markdown() {
+fn fenced_reports_are_read_as_markdown() {
     let report = "# Food\n\nAnts find **food**.\n\n## Scouts\n\n- They walk home.\n";
     let expected: &[(&str, &str)] = &[("Food", "Ants find food."), ("Scouts", "They walk home.")];
     for (before, after) in [
@@ -325,7 +329,7 @@ fn json_gives_its_values_under_their_names() {
 
 /// Texts that begin like data, or have its name, lost their spaces and all that stood behind a quote.
 #[test]
-fn what_is_no_data_throughout_is_text_as_it_stands() {
+fn invalid_json_is_read_as_plain_text() {
     for (path, text) in [
         ("NOTES", "{draft} Ants find food by trails."),
         ("a.wikitext", "{{Infobox insect}} Ants find food by trails."),
@@ -394,7 +398,7 @@ fn tables_subtitles_and_logs_give_their_lines() {
 }
 
 #[test]
-fn a_text_of_headings_alone_is_read() {
+fn document_with_only_headings_is_read() {
     check("a.md", "# Words\n", &[("", "Words")]);
     check("a.html", "<h1>Words</h1>", &[("", "Words")]);
 }
@@ -431,7 +435,7 @@ fn headings_with_nothing_under_them_are_read() {
 
 /// Notes between rules were taken for titles, and only the last one was read.
 #[test]
-fn notes_above_rules_are_no_titles() {
+fn lines_above_horizontal_rules_are_not_titles() {
     for rule in ["***", "---", "===", "--------------------------------------"] {
         check(
             "a.txt",
@@ -446,7 +450,7 @@ fn notes_above_rules_are_no_titles() {
 }
 
 #[test]
-fn names_without_a_value_of_their_own_are_read() {
+fn keys_without_a_scalar_value_are_read() {
     check(
         "a.json",
         r#"{"How do ants find food?": {"short": "by trails"}, "scout": {"role": "finds"}, "queen": null, "foes": []}"#,
@@ -471,7 +475,7 @@ fn names_without_a_value_of_their_own_are_read() {
 }
 
 #[test]
-fn lines_of_settings_are_read_to_their_ends() {
+fn trailing_text_on_config_lines_is_read() {
     check(
         "a.ini",
         "note = Ants #1 of the nest find food\n[trails] Ants walk on them all day.\n",
@@ -498,7 +502,7 @@ fn lines_of_settings_are_read_to_their_ends() {
 }
 
 #[test]
-fn powers_and_marks_of_notes_are_no_digits_of_a_number() {
+fn superscripts_do_not_merge_into_numbers() {
     let expected: &[(&str, &str)] = &[(
         "",
         "In 2019\u{b9} ants found 10\u{207b}\u{2075} seeds, the 1st time.",
@@ -515,7 +519,7 @@ fn powers_and_marks_of_notes_are_no_digits_of_a_number() {
 }
 
 #[test]
-fn readings_and_places_for_line_ends_are_no_text() {
+fn ruby_annotations_and_wbr_are_omitted() {
     for path in ["a.md", "a.html"] {
         check(
             path,
@@ -527,7 +531,7 @@ fn readings_and_places_for_line_ends_are_no_text() {
 
 /// The page around one remark of a program was lost.
 #[test]
-fn pages_with_programs_in_them_are_read() {
+fn php_files_yield_their_html_or_comments() {
     check(
         "a.php",
         "<?php\n// A remark.\nif ($ant->walks()) {\n?>\n<h1>Ants</h1><p>They find <?= $food->name ?>, and eat.</p>\n<?php } ?>",
@@ -543,7 +547,7 @@ fn pages_with_programs_in_them_are_read() {
 
 /// All that a component says stands in its template.
 #[test]
-fn templates_that_are_seen_are_read() {
+fn rendered_templates_are_read() {
     check(
         "a.vue",
         "<script setup>\nlet a = 1;\n</script>\n<template>\n  <h1>Ants</h1>\n  <template v-if=\"a\"><p>They find food.</p></template>\n</template>\n<style>p {}</style>",
@@ -557,7 +561,7 @@ fn templates_that_are_seen_are_read() {
 }
 
 #[test]
-fn a_heading_is_kept_up_to_the_bound() {
+fn long_heading_is_truncated() {
     let whole = "x".repeat(HEADING_BYTES_MAX);
     for title in [whole.clone(), format!("{whole}x")] {
         check(

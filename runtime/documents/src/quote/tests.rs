@@ -1,15 +1,19 @@
 //! Quotations are found through line breaks, markup and entities.
 
 use super::*;
-use crate::format::Format;
-use crate::parse::{Context, parse};
-use crate::render::Builder;
+use crate::format::InputFormat;
+use crate::parse::{ParseContext, parse};
+use crate::render::RenderedBlockBuilder;
 
 /// Looks for `quote` in a document and compares the document's own words there.
 fn check(path: &str, text: &str, quote: &str, expected: Option<&str>) {
-    let parsed = parse(Format::of(path, text.as_bytes()), text, &Context::default());
+    let parsed = parse(
+        InputFormat::detect(path, text.as_bytes()),
+        text,
+        &ParseContext::default(),
+    );
     let found = Quotation::new(quote).and_then(|wanted| {
-        Searched::new(text, parsed.renderings)
+        QuoteSearcher::new(text, parsed.renderings)
             .find(&wanted, (0, text.len()))
             .0
     });
@@ -17,7 +21,7 @@ fn check(path: &str, text: &str, quote: &str, expected: Option<&str>) {
 }
 
 #[test]
-fn line_breaks_and_markup_are_seen_through() {
+fn matching_ignores_line_breaks_and_markup() {
     check(
         "a.md",
         "Ants follow\n  the **strong** trail.",
@@ -46,17 +50,17 @@ fn line_breaks_and_markup_are_seen_through() {
 
 /// A character that is written otherwise stands for all that it was read from, white space included.
 #[test]
-fn no_quotation_begins_or_ends_with_white_space() {
+fn matches_exclude_surrounding_whitespace() {
     for (text, expected) in [
         ("Ants&#32;walk home\t", "Ants&#32;walk home"),
         ("\u{a0}Ants&#32;walk home", "Ants&#32;walk home"),
         ("\n Ants&#32;walk home \u{3000}", "Ants&#32;walk home"),
     ] {
-        let mut builder = Builder::default();
+        let mut builder = RenderedBlockBuilder::default();
         builder.push_decoded("Ants walk home", (0, text.len()));
         let rendering = builder.take(None).expect("it has words");
         let wanted = Quotation::new("Ants walk home").expect("it is long enough");
-        let found = Searched::new(text, vec![rendering])
+        let found = QuoteSearcher::new(text, vec![rendering])
             .find(&wanted, (0, text.len()))
             .0;
         assert_eq!(found.map(|(start, end)| &text[start..end]), Some(expected));
@@ -64,7 +68,7 @@ fn no_quotation_begins_or_ends_with_white_space() {
 }
 
 #[test]
-fn typographic_signs_are_folded_on_both_sides() {
+fn typographic_characters_are_folded_in_text_and_quotation() {
     check(
         "a.txt",
         "It\u{2019}s a \u{201c}short\u{201d} way\u{2014}really\u{2026}",
@@ -80,7 +84,7 @@ fn typographic_signs_are_folded_on_both_sides() {
 }
 
 #[test]
-fn quotations_with_markup_in_them_are_found_too() {
+fn quotations_containing_markup_are_found() {
     check(
         "a.md",
         "Ants follow\nthe **strong** trail.",
@@ -91,7 +95,7 @@ fn quotations_with_markup_in_them_are_found_too() {
 
 /// A passage that ended with an invisible sign was looked for with the space before it, and the place held it.
 #[test]
-fn invisible_signs_at_the_end_leave_no_white_space() {
+fn trailing_invisible_characters_leave_no_whitespace() {
     check("a.txt", "// comment\n\u{feff}", "comment of \u{feff}", None);
     check(
         "a.txt",
@@ -103,7 +107,7 @@ fn invisible_signs_at_the_end_leave_no_white_space() {
 
 /// Half of a word or a number was found where markup parts it for the eyes of a program alone.
 #[test]
-fn markup_inside_of_words_and_numbers_parts_nothing() {
+fn inline_markup_is_not_a_word_boundary() {
     for (path, text, quote) in [
         ("a.md", "It is **un**safe for ants.", "safe for ants"),
         ("a.md", "It is **un**safe for ants.", "**safe for ants"),
@@ -152,7 +156,7 @@ fn other_words_are_not_found() {
 }
 
 #[test]
-fn too_short_and_too_long_quotations_are_not_looked_for() {
+fn too_short_or_long_quotations_are_rejected() {
     assert!(Quotation::new("  eight888  ").is_some());
     assert!(Quotation::new("  seven77  ").is_none());
     assert!(Quotation::new(&"a".repeat(2000)).is_some());
@@ -162,7 +166,7 @@ fn too_short_and_too_long_quotations_are_not_looked_for() {
 
 /// A picture that was written into a page between two words made a quotation of three words a megabyte long.
 #[test]
-fn a_place_is_as_long_as_the_bound_allows() {
+fn matched_range_length_is_limited() {
     let most = usize::try_from(PLACE_BYTES_MAX).expect("a few thousand bytes");
     for (more, is_found) in [(0, true), (1, false)] {
         let markup = "<img src=\"\">".len() + "Ants walk home".len();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn passages_and_quotations_lead_back_to_the_text() {
+fn passages_and_quotations_map_to_source_ranges() {
     let text = "# Food\n\nAnts follow **trails** of phero-\nmone.\n";
     let read = passages("a.md", text);
     assert_eq!(read.value.len(), 1);
@@ -20,7 +20,7 @@ fn passages_and_quotations_lead_back_to_the_text() {
 }
 
 #[test]
-fn work_grows_with_the_text() {
+fn reading_cost_is_linear_in_text_length() {
     let work = |name: &str, part: &str, times: usize| passages(name, &part.repeat(times)).work;
     for (name, part) in [
         ("a.md", "> "),

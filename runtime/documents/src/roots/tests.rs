@@ -19,7 +19,7 @@ fn write(root: &Path, path: &str, text: &str) {
 }
 
 fn files(inputs: &[InputSpec]) -> Vec<String> {
-    let mut files = Roots::open(inputs)
+    let mut files = InputRoots::open(inputs)
         .and_then(|roots| roots.walk())
         .expect("the inputs can be walked")
         .files;
@@ -28,14 +28,14 @@ fn files(inputs: &[InputSpec]) -> Vec<String> {
 }
 
 #[test]
-fn hidden_names_are_no_part_of_an_input_and_gitignore_is_not_obeyed() {
+fn dotfiles_are_excluded_and_gitignore_is_not_applied() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     for path in [".git/config", ".env", "a/.hidden/b.md", "a/b.md", "ignored.md"] {
         write(dir.path(), path, "text");
     }
     write(dir.path(), ".gitignore", "ignored.md\n");
     assert_eq!(files(&[input(dir.path())]), ["a/b.md", "ignored.md"]);
-    let roots = Roots::open(&[input(dir.path())]).expect("the input exists");
+    let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     for path in [".env", ".git/config", "a/.hidden/b.md"] {
         assert_eq!(roots.open_file(path).err(), Some(outside(path)));
     }
@@ -64,13 +64,13 @@ fn globs_include_and_exclude_files_and_folders() {
 }
 
 #[test]
-fn what_a_glob_leaves_out_cannot_be_opened() {
+fn excluded_file_cannot_be_opened() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "keys/secret.txt", "text");
     write(dir.path(), "open.txt", "text");
     let mut spec = input(dir.path());
     spec.exclude = vec!["keys/".to_owned()];
-    let roots = Roots::open(&[spec]).expect("the input exists");
+    let roots = InputRoots::open(&[spec]).expect("the input exists");
     assert!(roots.open_file("open.txt").is_ok());
     assert_eq!(
         roots.open_file("keys/secret.txt").err(),
@@ -79,12 +79,12 @@ fn what_a_glob_leaves_out_cannot_be_opened() {
 }
 
 #[test]
-fn wrong_globs_are_named() {
+fn invalid_globs_are_reported() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     for pattern in ["a[", "", "!x", "#x", "{a,b"] {
         let mut spec = input(dir.path());
         spec.include = vec![pattern.to_owned()];
-        let error = Roots::open(&[spec]).err().expect("the pattern is wrong");
+        let error = InputRoots::open(&[spec]).err().expect("the pattern is wrong");
         assert!(
             matches!(&error, SourceError::Pattern { pattern: named, .. } if named == pattern),
             "{error}"
@@ -93,14 +93,14 @@ fn wrong_globs_are_named() {
 }
 
 #[test]
-fn several_inputs_are_told_apart_by_their_names() {
+fn multiple_inputs_get_distinct_names() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     for path in ["one/docs/a.md", "two/docs/a.md", "notes.txt"] {
         write(dir.path(), path, "text");
     }
     let inputs = ["one/docs", "two/docs", "notes.txt"].map(|path| input(&dir.path().join(path)));
     assert_eq!(files(&inputs), ["docs/a.md", "docs~2/a.md", "notes.txt"]);
-    let roots = Roots::open(&inputs).expect("the inputs exist");
+    let roots = InputRoots::open(&inputs).expect("the inputs exist");
     for path in ["docs/a.md", "docs~2/a.md", "notes.txt"] {
         assert!(roots.open_file(path).is_ok(), "{path}");
     }
@@ -110,21 +110,21 @@ fn several_inputs_are_told_apart_by_their_names() {
 }
 
 #[test]
-fn a_single_file_can_be_an_input_and_its_neighbours_are_not() {
+fn single_file_input_excludes_its_neighbours() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "mine.txt", "text");
     write(dir.path(), "other.txt", "text");
-    let roots = Roots::open(&[input(&dir.path().join("mine.txt"))]).expect("the input exists");
+    let roots = InputRoots::open(&[input(&dir.path().join("mine.txt"))]).expect("the input exists");
     assert!(roots.open_file("mine.txt").is_ok());
     assert_eq!(roots.open_file("other.txt").err(), Some(outside("other.txt")));
 }
 
 #[test]
-fn escapes_are_refused() {
+fn path_traversal_is_rejected() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "in/a.md", "text");
     write(dir.path(), "secret.txt", "text");
-    let roots = Roots::open(&[input(&dir.path().join("in"))]).expect("the input exists");
+    let roots = InputRoots::open(&[input(&dir.path().join("in"))]).expect("the input exists");
     let absolute = dir.path().join("secret.txt").display().to_string();
     for path in [
         "../secret.txt",
@@ -153,7 +153,7 @@ fn escapes_are_refused() {
 
 #[cfg(unix)]
 #[test]
-fn symbolic_links_are_named_and_never_followed() {
+fn symlinks_are_reported_and_never_followed() {
     use std::os::unix::fs::symlink;
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "in/real/a.md", "text");
@@ -167,7 +167,7 @@ fn symbolic_links_are_named_and_never_followed() {
     link("nowhere", "in/dangling.md");
     link("in", "way-in");
     let roots =
-        Roots::open(&[input(&dir.path().join("way-in"))]).expect("an input may be reached over a link");
+        InputRoots::open(&[input(&dir.path().join("way-in"))]).expect("an input may be reached over a link");
     let mut walked = roots.walk().expect("the input can be walked");
     walked.skipped.sort_by(|one, other| one.path.cmp(&other.path));
     let skipped: Vec<(&str, SkipReason)> = walked
@@ -195,7 +195,7 @@ fn symbolic_links_are_named_and_never_followed() {
 
 /// The second of two files with one name was looked for under the name that it is shown by, and was lost without a word.
 #[test]
-fn files_of_one_name_are_all_read() {
+fn inputs_with_the_same_name_are_all_read() {
     use std::io::Read as _;
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "one/a.md", "first");
@@ -204,7 +204,7 @@ fn files_of_one_name_are_all_read() {
     // No input, although the second one is shown by this name.
     write(dir.path(), "other/a.md~2", "decoy");
     let inputs = ["one/a.md", "other/a.md", "third/a.md"].map(|path| input(&dir.path().join(path)));
-    let roots = Roots::open(&inputs).expect("the inputs exist");
+    let roots = InputRoots::open(&inputs).expect("the inputs exist");
     let walked = roots.walk().expect("the inputs can be walked");
     let read = |path: &String| {
         let mut text = String::new();
@@ -220,11 +220,11 @@ fn files_of_one_name_are_all_read() {
 
 #[cfg(unix)]
 #[test]
-fn an_input_that_turns_into_a_link_is_refused() {
+fn input_replaced_by_a_symlink_is_rejected() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "in/a.md", "text");
     write(dir.path(), "other/a.md", "secret");
-    let roots = Roots::open(&[input(&dir.path().join("in"))]).expect("the input exists");
+    let roots = InputRoots::open(&[input(&dir.path().join("in"))]).expect("the input exists");
     fs::remove_dir_all(dir.path().join("in")).expect("it can be removed");
     std::os::unix::fs::symlink(dir.path().join("other"), dir.path().join("in")).expect("a link");
     assert_eq!(roots.open_file("a.md").err(), Some(outside("a.md")));
@@ -232,7 +232,7 @@ fn an_input_that_turns_into_a_link_is_refused() {
 
 #[cfg(unix)]
 #[test]
-fn sockets_and_odd_names_are_named() {
+fn sockets_and_non_utf8_names_are_reported() {
     use std::os::unix::ffi::OsStrExt as _;
     let dir = tempfile::tempdir().expect("a temporary folder");
     let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("socket")).expect("a socket");
@@ -241,7 +241,7 @@ fn sockets_and_odd_names_are_named() {
         "text",
     )
     .expect("a file");
-    let mut walked = Roots::open(&[input(dir.path())])
+    let mut walked = InputRoots::open(&[input(dir.path())])
         .and_then(|roots| roots.walk())
         .expect("it can be walked");
     walked.skipped.sort_by(|one, other| one.path.cmp(&other.path));
@@ -250,15 +250,15 @@ fn sockets_and_odd_names_are_named() {
 }
 
 #[test]
-fn deep_folders_are_walked_and_missing_inputs_are_named() {
+fn deep_folders_are_walked_and_missing_inputs_reported() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let deep = format!("{}a.md", "d/".repeat(300));
     write(dir.path(), &deep, "text");
     assert_eq!(files(&[input(dir.path())]), std::slice::from_ref(&deep));
-    let roots = Roots::open(&[input(dir.path())]).expect("the input exists");
+    let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     assert!(roots.open_file(&deep).is_ok());
     let missing = dir.path().join("missing");
-    let error = Roots::open(&[input(&missing)]).err();
+    let error = InputRoots::open(&[input(&missing)]).err();
     assert_eq!(
         error,
         Some(SourceError::Missing {
@@ -269,25 +269,25 @@ fn deep_folders_are_walked_and_missing_inputs_are_named() {
 
 /// A machine that had run out of open files was told that its documents had changed.
 #[test]
-fn a_process_with_too_many_files_open_blames_no_document() {
+fn descriptor_exhaustion_is_not_a_document_error() {
     for code in [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE] {
-        let error = refusal("a.md", &io::Error::from_raw_os_error(code.raw_os_error()));
+        let error = source_error("a.md", &io::Error::from_raw_os_error(code.raw_os_error()));
         let expected = SourceError::DescriptorsExhausted {
             path: "a.md".to_owned(),
         };
         assert_eq!(error, expected);
     }
-    let error = refusal("a.md", &io::Error::from(io::ErrorKind::PermissionDenied));
+    let error = source_error("a.md", &io::Error::from(io::ErrorKind::PermissionDenied));
     assert!(matches!(error, SourceError::Unreadable { .. }), "{error}");
 }
 
 /// A file was replaced by a pipe after it was listed; opening it waited for somebody who writes.
 #[cfg(unix)]
 #[test]
-fn what_has_taken_a_files_place_is_not_waited_for() {
+fn file_replaced_by_a_fifo_does_not_block() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "a.md", "text");
-    let roots = Roots::open(&[input(dir.path())]).expect("the input exists");
+    let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     assert!(roots.open_file("a.md").is_ok());
     let pipe = dir.path().join("a.md");
     fs::remove_file(&pipe).expect("it can be removed");
@@ -295,31 +295,31 @@ fn what_has_taken_a_files_place_is_not_waited_for() {
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, mode).expect("a pipe can be made");
     assert!(roots.open_file("a.md").is_err());
     // As if it had been checked before.
-    drop(open_now(&pipe).expect("it is opened at once"));
+    drop(open_nonblocking(&pipe).expect("it is opened at once"));
     let link = dir.path().join("link.md");
     std::os::unix::fs::symlink("/etc/hostname", &link).expect("a link can be made");
-    assert!(open_now(&link).is_err(), "a link is not followed");
+    assert!(open_nonblocking(&link).is_err(), "a link is not followed");
 }
 
 #[test]
-fn a_path_above_the_bound_is_refused() {
+fn overlong_path_is_rejected() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let roots = Roots::open(&[input(dir.path())]).expect("the input exists");
+    let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     let is_taken = |bytes: usize| roots.resolve(&"x".repeat(bytes)).is_ok();
     assert!(is_taken(PATH_BYTES_MAX) && !is_taken(PATH_BYTES_MAX + 1));
 }
 
 #[test]
-fn inputs_hold_files_up_to_the_bound() {
+fn number_of_input_files_is_limited() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     write(dir.path(), "last.md", "text");
-    let roots = Roots::open(&[input(dir.path())]).expect("the input exists");
+    let roots = InputRoots::open(&[input(dir.path())]).expect("the input exists");
     let is_walked_behind = |others: usize| {
-        let mut walked = Walked {
+        let mut walked = WalkResult {
             files: vec![String::new(); others],
             skipped: Vec::new(),
         };
-        roots.all[0].walk(&roots.own, &mut walked).is_ok()
+        roots.all[0].walk(&roots.generated, &mut walked).is_ok()
     };
     assert!(is_walked_behind(FILES_MAX - 1) && !is_walked_behind(FILES_MAX));
 }
@@ -356,7 +356,7 @@ fn a_mounted_volume_is_read_once_and_follows_updates() {
         ["map/a.md", "map/sub/b.md"]
     );
 
-    let roots = Roots::open(&[mounted]).expect("the input exists");
+    let roots = InputRoots::open(&[mounted]).expect("the input exists");
     let text = |path| io::read_to_string(roots.open_file(path).expect("it opens").0).expect("a text");
     assert_eq!([text("map/a.md"), text("map/sub/b.md")], ["first"; 2]);
     let skipped = roots.walk().expect("it can be walked").skipped;

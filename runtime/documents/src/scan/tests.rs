@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn segments_know_the_heading_above_them() {
+fn segments_record_the_preceding_heading() {
     let text = format!(
         "# One\n\n{}# Two\n\n{}",
         "Some words here.\n\n".repeat(100),
         "Other words.\n\n".repeat(200)
     );
-    let Verdict::Document(scan) = scan("a.md", text.as_bytes(), 1024) else {
+    let ScanOutcome::Document(scan) = scan("a.md", text.as_bytes(), 1024) else {
         panic!("this is a document");
     };
     let headings: Vec<&str> = scan
@@ -27,25 +27,25 @@ fn segments_know_the_heading_above_them() {
 
 /// A reader was given a part of a page that held nothing but a picture, and a model was asked about nothing.
 #[test]
-fn no_part_is_without_text() {
+fn every_part_contains_text() {
     let blob = format!("\"data\": \"{}\",\n", "QUJD".repeat(2_000));
     let text = format!(
         "{{{blob}\"text\": \"Ants find food by trails.\",\n{blob}\"more\": \"They walk home again then.\"}}"
     );
-    let Verdict::Document(scan) = scan("a.json", text.as_bytes(), 1024) else {
+    let ScanOutcome::Document(scan) = scan("a.json", text.as_bytes(), 1024) else {
         panic!("this is a document");
     };
     let texts = scan
         .segments
         .iter()
-        .filter(|segment| segment.found == Found::Text)
+        .filter(|segment| segment.content == SegmentContent::Text)
         .count();
     assert!(texts < scan.segments.len());
     assert_eq!(scan.document("a.json".to_owned()).cuts.len() + 1, texts);
 }
 
 #[test]
-fn a_file_in_which_nothing_is_read_is_empty() {
+fn file_without_readable_text_is_skipped_as_empty() {
     for (path, text) in [
         (
             "a.html",
@@ -57,35 +57,38 @@ fn a_file_in_which_nothing_is_read_is_empty() {
         ("a.csv", ",,,\n"),
     ] {
         let verdict = scan(path, text.as_bytes(), 1024);
-        assert!(matches!(verdict, Verdict::Skipped(SkipReason::Empty)), "{path}");
+        assert!(
+            matches!(verdict, ScanOutcome::Skipped(SkipReason::Empty)),
+            "{path}"
+        );
     }
 }
 
 #[test]
-fn a_source_file_without_a_comment_is_read_as_it_stands() {
-    let Verdict::Document(scan) = scan(
+fn source_file_without_comments_is_read_verbatim() {
+    let ScanOutcome::Document(scan) = scan(
         "a.js",
         b"export const how = \"Ants find food by trails.\";\n",
         1024,
     ) else {
         panic!("this is a document");
     };
-    assert_eq!(scan.format, Format::Listing);
+    assert_eq!(scan.format, InputFormat::Listing);
 }
 
 #[test]
-fn files_that_are_no_documents_say_why() {
+fn binary_file_is_skipped_with_a_reason() {
     let verdict = scan("a.png", b"\x89PNG\r\n\x1a\n\0\0", 1024);
-    assert!(matches!(verdict, Verdict::Skipped(SkipReason::Binary)));
+    assert!(matches!(verdict, ScanOutcome::Skipped(SkipReason::Binary)));
 }
 
 /// A document whose part began within a separator of lines could not be read: it was said to have changed.
 #[test]
-fn no_part_begins_within_a_letter() {
+fn segments_align_to_char_boundaries() {
     for separator in ["\u{85}", "\u{2028}", "\u{2029}"] {
         for before in 0..4 {
             let text = format!("{}{}", "x".repeat(1000 + before), separator.repeat(400));
-            let Verdict::Document(scan) = scan("a.txt", text.as_bytes(), 1024) else {
+            let ScanOutcome::Document(scan) = scan("a.txt", text.as_bytes(), 1024) else {
                 panic!("this is a document");
             };
             assert!(scan.segments.len() > 1);

@@ -7,7 +7,7 @@ fn check(bytes: &[u8], expected: Result<Encoding, SkipReason>) {
 }
 
 #[test]
-fn text_in_both_encodings_is_told_apart() {
+fn utf8_and_latin1_are_distinguished() {
     check(b"plain ASCII", Ok(Encoding::Utf8));
     check("Fu\u{df}g\u{e4}nger".as_bytes(), Ok(Encoding::Utf8));
     check(b"\xef\xbb\xbfwith a mark", Ok(Encoding::Utf8));
@@ -15,7 +15,7 @@ fn text_in_both_encodings_is_told_apart() {
 }
 
 #[test]
-fn what_fits_neither_encoding_is_refused() {
+fn unknown_encodings_are_rejected() {
     check(
         "\u{e4} and "
             .as_bytes()
@@ -31,7 +31,7 @@ fn what_fits_neither_encoding_is_refused() {
 }
 
 #[test]
-fn binary_files_are_refused() {
+fn binary_files_are_rejected() {
     check(b"text\0text", Err(SkipReason::Binary));
     check(b"\x89PNG\r\n\x1a\n....", Err(SkipReason::Binary));
     check(b"%PDF-1.4 all letters", Err(SkipReason::Binary));
@@ -42,14 +42,14 @@ fn binary_files_are_refused() {
 }
 
 #[test]
-fn a_text_that_begins_like_a_bitmap_is_still_text() {
+fn text_starting_with_a_magic_number_is_text() {
     check(b"BM25 is a ranking function.", Ok(Encoding::Utf8));
     check(b"MZ is how programs of DOS begin.", Ok(Encoding::Utf8));
     check(b"BM25 f\xfcr alle", Ok(Encoding::Latin1));
 }
 
 #[test]
-fn one_stray_control_byte_is_forgiven_in_a_long_text() {
+fn long_text_tolerates_one_control_byte() {
     let mut log = vec![b'a'; 2_000];
     log[1_000] = 0x02;
     check(&log, Ok(Encoding::Utf8));
@@ -63,7 +63,7 @@ fn files_without_text_are_empty() {
 }
 
 #[test]
-fn legacy_encodings_are_told_where_there_is_enough_text() {
+fn legacy_encodings_are_detected_given_enough_text() {
     use anthill_text::encoding::encode;
     let texts = [
         (
@@ -119,7 +119,7 @@ fn legacy_encodings_are_told_where_there_is_enough_text() {
 
 /// Letters with accents of old computers were read as signs: "trouv\u{17d}e".
 #[test]
-fn accents_of_other_computers_are_not_taken_for_signs() {
+fn mac_roman_accents_are_not_misread() {
     use anthill_text::encoding::encode;
     for text in [
         "Les fourmis g\u{e9}n\u{e9}reuses ont trouv\u{e9} une piste pr\u{e9}par\u{e9}e.",
@@ -131,7 +131,7 @@ fn accents_of_other_computers_are_not_taken_for_signs() {
 }
 
 #[test]
-fn what_a_file_says_of_itself_is_believed_where_it_reads_well() {
+fn declared_encoding_is_used_if_plausible() {
     check(
         b"<html><meta charset=\"windows-1251\"><p>\xcc\xe0",
         Ok(Encoding::Windows1251),
@@ -153,7 +153,7 @@ fn what_a_file_says_of_itself_is_believed_where_it_reads_well() {
 }
 
 #[test]
-fn a_mark_tells_utf_16() {
+fn bom_identifies_utf16() {
     check(b"\xff\xfea\0b\0", Ok(Encoding::Utf16Le));
     check(b"\xfe\xff\0a\0b", Ok(Encoding::Utf16Be));
     check(b"\xff\xfe \0\n\0", Err(SkipReason::Empty));

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::table::{Batches, Cell, Column, TableFormat, TableHeader, TableRow, invalid};
+use anthill_contracts::job::table::{
+    Batches, Column, TableCell, TableFormat, TableHeader, TableRow, invalid,
+};
 use serde::Deserializer as _;
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use super::{COLUMNS_MAX, Table, too_wide};
+use super::{COLUMNS_MAX, TableResult, too_wide};
 
-pub(super) fn read(name: &str, text: &str) -> Table {
+pub(super) fn read(name: &str, text: &str) -> TableResult {
     let malformed = |error| invalid(format!("invalid JSON: {error}"));
     let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
     let first: Vec<_> = values
@@ -20,7 +22,7 @@ pub(super) fn read(name: &str, text: &str) -> Table {
         .take(2)
         .collect::<Result<_, _>>()
         .map_err(malformed)?;
-    let mut reader = RowReader::default();
+    let mut reader = JsonRowReader::default();
     match first[..] {
         [only] if only.get().starts_with('[') => {
             let read = Deserializer::from_str(only.get()).deserialize_seq(&mut reader);
@@ -47,16 +49,16 @@ pub(super) fn read(name: &str, text: &str) -> Table {
 
 /// Reads one cell at a time, so that limits apply before memory is allocated.
 #[derive(Default)]
-struct RowReader {
+struct JsonRowReader {
     columns: Vec<Column>,
     positions: BTreeMap<String, usize>,
-    cells: Vec<Cell>,
+    cells: Vec<TableCell>,
     batches: Batches,
     /// The error that aborted deserialization.
     error: Option<UserError>,
 }
 
-impl RowReader {
+impl JsonRowReader {
     fn add(&mut self, row: &RawValue) -> Result<(), UserError> {
         let number = self.batches.rows + 1;
         let read = Deserializer::from_str(row.get()).deserialize_map(&mut *self);
@@ -74,7 +76,7 @@ impl RowReader {
     }
 }
 
-impl<'de> Visitor<'de> for &mut RowReader {
+impl<'de> Visitor<'de> for &mut JsonRowReader {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,12 +103,12 @@ impl<'de> Visitor<'de> for &mut RowReader {
                 return Err(self.stop(too_wide()));
             }
             self.cells
-                .resize(self.cells.len().max(position + 1), Cell::Missing);
+                .resize(self.cells.len().max(position + 1), TableCell::Missing);
             self.cells[position] = serde_json::from_str(value.get()).map_or_else(
-                |_| Cell::Json {
+                |_| TableCell::Json {
                     json: value.get().to_owned(),
                 },
-                Cell::Text,
+                TableCell::Text,
             );
         }
         Ok(())

@@ -3,38 +3,38 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::table::{Cell, TableFormat, TableRequest, invalid};
+use anthill_contracts::job::table::{TableCell, TableFormat, TableRequest, invalid};
 
-use super::{COLUMNS_MAX, Table, find_header, has_text, of_grid, too_wide};
+use super::{COLUMNS_MAX, TableResult, find_header, has_text, read_grid, too_wide};
+use crate::parse::delimited::{DELIMITERS, declared_delimiter, detect_delimiter};
 use crate::parse::header::SAMPLE_ROWS;
-use crate::parse::values::{DELIMITERS, declaration, delimiter};
 
 /// The separator for a single-column file. This byte never occurs in UTF-8.
-const NONE: u8 = 0xff;
+const NO_SEPARATOR: u8 = 0xff;
 
 /// A row of this size exceeds the limit for a stored row, regardless of its quoting.
 const SCANNED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Copy)]
-struct Dialect {
+struct CsvDialect {
     separator: u8,
     has_quotes: bool,
 }
 
-pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
-    let declared = declaration(whole);
+pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> TableResult {
+    let declared = declared_delimiter(whole);
     let text = &whole[declared.map_or(0, |(_, length)| length)..];
     let is_tsv = TableFormat::of(name) == Some(TableFormat::Tsv);
     let guess = if is_tsv && declared.is_none() && text.contains('\t') {
         b'\t'
     } else {
-        delimiter(whole)
+        detect_delimiter(whole)
     };
     // The best separator gives the earliest header with several columns.
     let rank = |separator| {
         let rows = rows(
             text,
-            Dialect {
+            CsvDialect {
                 separator,
                 has_quotes: true,
             },
@@ -54,13 +54,13 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
         .min_by_key(|(rank, _)| *rank);
     let separator = best.map_or(
         guess,
-        |((is_single, _), separator)| if is_single { NONE } else { separator },
+        |((is_single, _), separator)| if is_single { NO_SEPARATOR } else { separator },
     );
     let read = |has_quotes| {
-        of_grid(
+        read_grid(
             rows(
                 text,
-                Dialect {
+                CsvDialect {
                     separator,
                     has_quotes,
                 },
@@ -72,27 +72,27 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
     let (mut header, batches) = read(true).or_else(|error| {
         let widths = rows(
             text,
-            Dialect {
+            CsvDialect {
                 separator,
                 has_quotes: false,
             },
         )
         .flatten()
         .map(|row| row.len());
-        if [b'\t', NONE].contains(&separator) && widths.collect::<BTreeSet<_>>().len() == 1 {
+        if [b'\t', NO_SEPARATOR].contains(&separator) && widths.collect::<BTreeSet<_>>().len() == 1 {
             read(false)
         } else {
             Err(error)
         }
     })?;
-    header.separator = Some(separator).filter(|separator| ![b'\t', NONE].contains(separator));
+    header.separator = Some(separator).filter(|separator| ![b'\t', NO_SEPARATOR].contains(separator));
     if is_tsv || separator == b'\t' {
         header.format = TableFormat::Tsv;
     }
     Ok((header, batches))
 }
 
-fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, UserError>> {
+fn rows(text: &str, dialect: CsvDialect) -> impl Iterator<Item = Result<Vec<TableCell>, UserError>> {
     let reader = csv::ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
@@ -112,16 +112,16 @@ fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, 
         let record = record?;
         let start = usize::try_from(record.position().map_or(0, csv::Position::byte)).map_err(invalid)?;
         let written = text[start..].trim_start_matches(['\r', '\n']);
-        if dialect.has_quotes && !is_written_as(&record, written) {
+        if dialect.has_quotes && !matches_source(&record, written) {
             let line = text[..text.len() - written.len()].lines().count() + 1;
             return Err(invalid(format!("line {line} has an unbalanced quotation mark: enclose the cell in `\"`, and double each `\"` in it")));
         }
-        Ok(record.iter().map(|cell| Cell::Text(cell.to_owned())).collect())
+        Ok(record.iter().map(|cell| TableCell::Text(cell.to_owned())).collect())
     }).filter(has_text)
 }
 
 /// Checks the size of the first row of a text, before the parser allocates memory for it.
-fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
+fn check_size(text: &str, dialect: CsvDialect) -> Result<(), UserError> {
     let mut cells = 1;
     let mut is_quoted = false;
     // A quotation mark is only special at the start of a cell or inside a quoted one.
@@ -152,7 +152,7 @@ fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
 
 /// Whether `text` starts with exactly these cells. The parser tolerates a stray quotation mark by dropping it or
 /// joining rows, which this detects.
-fn is_written_as(record: &csv::StringRecord, text: &str) -> bool {
+fn matches_source(record: &csv::StringRecord, text: &str) -> bool {
     record
         .iter()
         .try_fold(text, |rest, cell| {

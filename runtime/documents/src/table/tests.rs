@@ -10,7 +10,7 @@ fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
         columns: wanted.split_terminator('+').map(str::to_owned).collect(),
         ..TableRequest::default()
     };
-    let (header, batches) = match of_text(name, bytes.into(), &request) {
+    let (header, batches) = match read_text(name, bytes.into(), &request) {
         Ok(table) => table,
         Err(error) => return error.message,
     };
@@ -33,7 +33,7 @@ fn read(name: &str, bytes: impl Into<Vec<u8>>, wanted: &str) -> String {
 }
 
 #[test]
-fn the_form_of_a_file_does_not_change_its_cells() {
+fn cells_are_independent_of_file_format() {
     let expected = "id|text/007|Grüße,  \"Jo\"\nbye /8|";
     let plain = "id,text\n007,\"Grüße,  \"\"Jo\"\"\nbye \"\n8,\n";
     let with = |separator: &str| {
@@ -121,7 +121,7 @@ fn the_header_is_found_and_no_row_is_lost() {
 }
 
 #[test]
-fn a_file_that_could_be_misread_is_rejected_with_the_cause() {
+fn ambiguous_file_is_rejected_with_the_cause() {
     for (name, file, wanted, cause) in [
         (
             "a.csv",
@@ -165,7 +165,7 @@ fn a_file_that_could_be_misread_is_rejected_with_the_cause() {
 #[test]
 fn each_guess_is_reported_and_can_be_overridden() {
     let read = |request| {
-        of_text("a.csv", b"Title\nid,prosz\xea\n1,a\n2,b\n3".to_vec(), &request)
+        read_text("a.csv", b"Title\nid,prosz\xea\n1,a\n2,b\n3".to_vec(), &request)
             .expect("a table")
             .0
     };
@@ -188,12 +188,12 @@ fn each_guess_is_reported_and_can_be_overridden() {
 }
 
 #[test]
-fn too_many_columns_are_refused_in_any_row_but_quoted_separators_are_not_columns() {
+fn column_limit_covers_every_row_and_ignores_quoted_separators() {
     let request = TableRequest {
         header: Some("1-2".to_owned()),
         ..TableRequest::default()
     };
-    let grouped = of_text(
+    let grouped = read_text(
         "t.csv",
         format!("{}\na,b\n1,2\n", "x".repeat(5000)).into(),
         &request,

@@ -15,7 +15,7 @@ fn job() -> JobSpec {
 }
 
 #[test]
-fn the_example_holds_every_kind_of_document() {
+fn example_contains_every_kind_of_document() {
     let mut inputs = job().inputs;
     inputs[0].path = folder().join(&inputs[0].path);
     let sources = FolderSources::open(&inputs, SourceLimits::default()).expect("the documents exist");

@@ -5,7 +5,7 @@
 //! `cargo test` runs briefly on random bytes and on the corpus next to this file. See `docs/contributing.md` for
 //! longer, coverage-guided runs.
 
-use anthill_text::fold::Folded;
+use anthill_text::fold::FoldedText;
 
 use crate::reading;
 
@@ -203,7 +203,7 @@ fn check_finding(quote: &str, text: &str) {
 }
 
 fn letters(text: &str) -> Vec<char> {
-    let folded = Folded::of(text).text();
+    let folded = FoldedText::new(text).text();
     let letters = folded.chars().filter(|letter| letter.is_alphanumeric());
     // The first letter may differ in case. The dotless i has the same capital as the dotted one.
     letters

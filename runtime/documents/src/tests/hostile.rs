@@ -29,16 +29,16 @@ fn check(name: &str, piece: &str, times: usize) {
 }
 
 #[test]
-fn a_tag_that_is_opened_again_and_again_is_read_over_once() {
+fn repeated_unclosed_tags_take_linear_time() {
     check("title.html", "<title", 500_000);
 }
 
 #[test]
-fn quotation_marks_around_nothing_are_read_over_once() {
+fn repeated_empty_quotes_take_linear_time() {
     check("quotes.csv", "\" ", 1_000_000);
 }
 
 #[test]
-fn cells_that_are_never_closed_are_read_over_once() {
+fn unclosed_cells_take_linear_time() {
     check("open.csv", "\"a\"b\"c,", 60_000);
 }

@@ -1,7 +1,7 @@
 //! Properties that hold for arbitrary documents.
 
 use anthill_kit::extent::extent;
-use anthill_text::fold::Folded;
+use anthill_text::fold::FoldedText;
 use anthill_text::quotation::Haystack;
 use proptest::prelude::*;
 
@@ -138,11 +138,11 @@ const QUOTE_CHARS: usize = 400;
 fn first_words(passage: &Passage) -> String {
     let chars: Vec<char> = passage.text.chars().collect();
     // A quotation ends with a word: half of a letter with its accent, or of a run of quotes, is not what stands there.
-    let haystack = Haystack::new(&Folded::of(&passage.text));
+    let haystack = Haystack::new(&FoldedText::new(&passage.text));
     let is_end = |at: &usize| {
         let bytes: usize = chars[..*at].iter().map(|letter| letter.len_utf8()).sum();
         // What a hyphen at the end parts is not seen here.
-        chars[at - 1].is_alphanumeric() && chars.get(*at) != Some(&'-') && haystack.is_whole_at(bytes)
+        chars[at - 1].is_alphanumeric() && chars.get(*at) != Some(&'-') && haystack.is_boundary(bytes)
     };
     let longest = chars.len().min(QUOTE_CHARS);
     let end = (1..=longest).rev().find(is_end).unwrap_or(longest);
@@ -150,7 +150,7 @@ fn first_words(passage: &Passage) -> String {
 }
 
 #[test]
-fn a_section_in_double_brackets_has_its_true_position() {
+fn double_bracket_section_has_correct_offsets() {
     let folder = Folder::with_limits(&[("a.ini", "[[café]]".as_bytes())], limits());
     let document = folder.list().documents.pop().expect("a document");
     let passages = folder
@@ -232,8 +232,8 @@ proptest! {
         // A stretch may cut a word, a number or a letter, and is no quotation then.
         let skipped = quote.chars().count() - quote.trim_start().chars().count();
         let first = letters[..start + skipped].iter().map(|letter| letter.len_utf8()).sum::<usize>();
-        let haystack = Haystack::new(&Folded::of(&text));
-        let is_cut = !haystack.is_whole_at(first) || !haystack.is_whole_at(first + quote.trim().len());
+        let haystack = Haystack::new(&FoldedText::new(&text));
+        let is_cut = !haystack.is_boundary(first) || !haystack.is_boundary(first + quote.trim().len());
         if !is_cut && !folder.list().documents.is_empty() {
             let found = folder.locate("a.txt", &quote);
             prop_assert_eq!(found.map(|found| found.quote), Some(wanted.text().to_owned()));

@@ -3,8 +3,8 @@
 use anthill_contracts::job::document::Structure;
 
 use super::*;
-use crate::format::Format;
-use crate::{cut, parse};
+use crate::format::InputFormat;
+use crate::{parse, split};
 
 const ROWS: usize = 120;
 
@@ -30,7 +30,7 @@ fn read(path: &str, text: &str, chunk_bytes: u64) -> Vec<Passage> {
 }
 
 #[test]
-fn rows_are_the_same_wherever_a_table_is_cut() {
+fn rows_are_unchanged_by_splitting() {
     for (path, parts) in [
         ("a.csv", ["\u{feff}Title\n\nSite;Note\n", "s#;\"_\nhere\"\n", ""]),
         (
@@ -98,7 +98,7 @@ fn rows_are_the_same_wherever_a_table_is_cut() {
 }
 
 #[test]
-fn outlines_and_code_survive_cuts() {
+fn outlines_and_code_survive_splitting() {
     for (path, parts, is_code) in [
         ("a.md", ["# A\n## B\n```\n", "s# _\n\n", "```\n"], true),
         ("b.md", ["# A\n## B\n!!! note\n\n", "    s# _\n\n", ""], false),
@@ -147,13 +147,17 @@ fn a_row_longer_than_a_chunk_keeps_its_header_and_columns() {
 }
 
 #[test]
-fn extracted_tables_survive_cuts() {
+fn extracted_tables_survive_splitting() {
     let text = repeated(["# A\n\n| Site | Note |\n", "| s# | _ |\n", "\nEnd."]);
-    let mut context = parse::Context::default();
-    let whole = parse::parse(Format::Extracted, &text, &context).renderings;
+    let mut context = parse::ParseContext::default();
+    let whole = parse::parse(InputFormat::Extracted, &text, &context).renderings;
     let mut parts = Vec::new();
-    for piece in cut::segments(Format::Extracted, &text, 1024) {
-        let mut parsed = parse::parse(Format::Extracted, &text[piece.range.0..piece.range.1], &context);
+    for piece in split::segments(InputFormat::Extracted, &text, 1024) {
+        let mut parsed = parse::parse(
+            InputFormat::Extracted,
+            &text[piece.range.0..piece.range.1],
+            &context,
+        );
         parsed
             .renderings
             .iter_mut()
@@ -166,7 +170,7 @@ fn extracted_tables_survive_cuts() {
 }
 
 #[test]
-fn a_row_or_a_run_of_its_cells_is_located_as_the_file_has_it() {
+fn quoted_row_or_cells_map_to_the_source_text() {
     for (path, text, row, cells) in [
         (
             "a.csv",
@@ -196,7 +200,7 @@ fn a_row_or_a_run_of_its_cells_is_located_as_the_file_has_it() {
 }
 
 #[test]
-fn padding_and_colour_codes_are_no_part_of_a_cell() {
+fn padding_and_colour_codes_are_stripped_from_cells() {
     let passages = read("a.csv", "site,kg\nFen\0\0,\u{1b}[1;32m3\u{1b}[0m\n", 1024);
     assert_eq!(passages[1].text, "Fen | 3");
     let binary = Folder::new(&[("a.csv", b"\0\x01\x02,\x03\0")]);

@@ -6,37 +6,39 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use anthill_contracts::ports::workspace::NotApplied;
+use anthill_contracts::ports::workspace::ApplyPatchError;
 use rustix::fs::{AtFlags, Mode, fchmod, fsync, renameat, statat};
 
-use super::disk::Directory;
+use super::disk::DirectoryHandle;
 use super::merge;
-use super::scan::names;
-use super::tree::{Changes, Entry, Kind, Tree};
+use super::scan::entry_names;
+use super::tree::{FileChanges, FileTree, TreeEntry, TreeEntryKind};
 
 /// The name prefix of the temporary file that is written before it replaces the old one.
-const UNFINISHED: &str = ".anthill-unfinished";
+const TEMPORARY_PREFIX: &str = ".anthill-unfinished";
 
 /// A new file under a temporary name, in the nearest existing directory above its destination.
-struct Staged<'a> {
+struct StagedFile<'a> {
     path: &'a str,
     temporary: String,
 }
 
 /// Checks every file and stages all new content before changing anything. Returns the number of files changed.
-pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApplied> {
-    let root = Directory::open(root).map_err(|error| NotApplied::Untouched(error.to_string()))?;
+pub fn apply(root: &Path, base: &FileTree, changes: FileChanges) -> Result<usize, ApplyPatchError> {
+    let root = DirectoryHandle::open(root).map_err(|error| ApplyPatchError::Untouched(error.to_string()))?;
     let mut planned = Vec::new();
     let mut removed = BTreeSet::new();
     for (path, new) in changes {
-        let untouched = |problem| NotApplied::Untouched(format!("`{path}`{problem}"));
+        let untouched = |problem| ApplyPatchError::Untouched(format!("`{path}`{problem}"));
         let current = match root.parent(&path).and_then(|(parent, name)| parent.read(name)) {
             Ok(entry) => Some(entry),
             // A file or directory that blocks this path is removed by the patch.
-            Err(error) if error.kind() == io::ErrorKind::NotFound || base.obstacle(&path).is_some() => None,
+            Err(error) if error.kind() == io::ErrorKind::NotFound || base.path_conflict(&path).is_some() => {
+                None
+            }
             Err(error) => return Err(untouched(format!(": {error}"))),
         };
-        let merged = merge::file(base.0.get(&path), current.as_ref(), new.as_ref());
+        let merged = merge::merge_file(base.0.get(&path), current.as_ref(), new.as_ref());
         match merged.map_err(|place| untouched(format!("{place} differs from the job's copy")))? {
             merged if merged == current => {}
             Some(entry) => planned.push((path, current, entry)),
@@ -47,14 +49,18 @@ pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApp
     let staging = planned.iter().try_for_each(|(path, current, entry)| {
         let mut stage = || {
             check_empty(&root, path, &removed)?;
-            let temporary = format!("{}{UNFINISHED}-{}", existing_parent(&root, path), staged.len());
-            staged.push(Staged {
+            let temporary = format!(
+                "{}{TEMPORARY_PREFIX}-{}",
+                existing_parent(&root, path),
+                staged.len()
+            );
+            staged.push(StagedFile {
                 path,
                 temporary: temporary.clone(),
             });
-            write(&root, &temporary, path, current.as_ref(), entry)
+            write_staged(&root, &temporary, path, current.as_ref(), entry)
         };
-        stage().map_err(|error| NotApplied::Untouched(format!("`{path}`: {error}")))
+        stage().map_err(|error| ApplyPatchError::Untouched(format!("`{path}`: {error}")))
     });
     if let Err(problem) = staging {
         for file in &staged {
@@ -67,21 +73,23 @@ pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApp
     }
     let all = removed.len() + staged.len();
     let removals = removed.iter().map(|path| (&**path, root.remove(path)));
-    let renames = staged.iter().map(|file| (file.path, put_in_place(&root, file)));
+    let renames = staged
+        .iter()
+        .map(|file| (file.path, rename_into_place(&root, file)));
     for (done, (path, outcome)) in removals.chain(renames).enumerate() {
         outcome.map_err(|error| {
-            NotApplied::Partly(format!("`{path}`: {error}; {done} of {all} files were changed, and the new ones that are missing are named `{UNFINISHED}-N`"))
+            ApplyPatchError::Partly(format!("`{path}`: {error}; {done} of {all} files were changed, and the new ones that are missing are named `{TEMPORARY_PREFIX}-N`"))
         })?;
     }
     Ok(all)
 }
 
 /// Fails if `path` is a directory with a file that will not be removed, such as an ignored one.
-fn check_empty(root: &Directory, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
+fn check_empty(root: &DirectoryHandle, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
     let Ok(directory) = root.parent(path).and_then(|(parent, name)| parent.child(name)) else {
         return Ok(());
     };
-    for name in names(&directory)? {
+    for name in entry_names(&directory)? {
         let inner = format!("{path}/{name}");
         let prefix = format!("{inner}/");
         if removed.iter().any(|path| path.starts_with(&prefix)) {
@@ -96,7 +104,7 @@ fn check_empty(root: &Directory, path: &str, removed: &BTreeSet<Arc<str>>) -> io
 }
 
 /// Returns the deepest existing directory above `path`, with a trailing slash.
-fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
+fn existing_parent<'a>(root: &DirectoryHandle, path: &'a str) -> &'a str {
     let mut parents = path.rmatch_indices('/').map(|(slash, _)| &path[..=slash]);
     parents
         .find(|parent| root.parent(&format!("{parent}.")).is_ok())
@@ -104,24 +112,24 @@ fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
 }
 
 /// Writes a temporary file with the permissions of the file that it will replace.
-fn write(
-    root: &Directory,
+fn write_staged(
+    root: &DirectoryHandle,
     temporary: &str,
     path: &str,
-    current: Option<&Arc<Entry>>,
-    entry: &Entry,
+    current: Option<&Arc<TreeEntry>>,
+    entry: &TreeEntry,
 ) -> io::Result<()> {
     let (parent, name) = root.parent(temporary)?;
     parent.unlink(name)?;
     let Some(file) = parent.create(name, entry)? else {
         return Ok(());
     };
-    if let Some(current) = current.filter(|current| current.kind != Kind::Link) {
+    if let Some(current) = current.filter(|current| current.kind != TreeEntryKind::Link) {
         let (parent, name) = root.parent(path)?;
         let old = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW)?.st_mode & 0o777;
         let mode = match entry.kind {
             kind if kind == current.kind => old,
-            Kind::Executable => old | (old & 0o444) >> 2,
+            TreeEntryKind::Executable => old | (old & 0o444) >> 2,
             _ => old & 0o666,
         };
         fchmod(&file, Mode::from_raw_mode(mode))?;
@@ -129,7 +137,7 @@ fn write(
     file.sync_all()
 }
 
-fn put_in_place(root: &Directory, file: &Staged<'_>) -> io::Result<()> {
+fn rename_into_place(root: &DirectoryHandle, file: &StagedFile<'_>) -> io::Result<()> {
     let (from, temporary) = root.parent(&file.temporary)?;
     let (parent, name) = root.make_parent(file.path)?;
     renameat(&from.0, temporary, &parent.0, name)?;

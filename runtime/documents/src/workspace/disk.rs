@@ -16,24 +16,29 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::tree::{Entry, Kind, check_file};
+use super::tree::{TreeEntry, TreeEntryKind, check_file};
 
 /// Flags for every open. Without `NONBLOCK`, opening a pipe would wait for its other end.
-const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+const OPEN_FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
 
 /// An open directory descriptor.
-pub(super) struct Directory(pub(super) OwnedFd);
+pub(super) struct DirectoryHandle(pub(super) OwnedFd);
 
-impl Directory {
+impl DirectoryHandle {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(openat(CWD, path, PLAIN | OFlags::DIRECTORY, Mode::empty())?))
+        Ok(Self(openat(
+            CWD,
+            path,
+            OPEN_FLAGS | OFlags::DIRECTORY,
+            Mode::empty(),
+        )?))
     }
 
     pub(super) fn child(&self, name: &str) -> io::Result<Self> {
         Ok(Self(openat(
             &self.0,
             name,
-            PLAIN | OFlags::DIRECTORY,
+            OPEN_FLAGS | OFlags::DIRECTORY,
             Mode::empty(),
         )?))
     }
@@ -79,11 +84,11 @@ impl Directory {
     }
 
     /// Reads a file or a link.
-    pub(super) fn read(&self, name: &str) -> io::Result<Arc<Entry>> {
-        let file = match openat(&self.0, name, PLAIN, Mode::empty()) {
+    pub(super) fn read(&self, name: &str) -> io::Result<Arc<TreeEntry>> {
+        let file = match openat(&self.0, name, OPEN_FLAGS, Mode::empty()) {
             Err(Errno::LOOP) => {
-                return Ok(Entry::new(
-                    Kind::Link,
+                return Ok(TreeEntry::new(
+                    TreeEntryKind::Link,
                     readlinkat(&self.0, name, [])?.into_bytes(),
                 ));
             }
@@ -98,21 +103,23 @@ impl Directory {
         let mut bytes = Vec::with_capacity(length);
         file.take(about.len()).read_to_end(&mut bytes)?;
         let kind = if about.mode() & 0o100 == 0 {
-            Kind::File
+            TreeEntryKind::File
         } else {
-            Kind::Executable
+            TreeEntryKind::Executable
         };
-        Ok(Entry::new(kind, bytes))
+        Ok(TreeEntry::new(kind, bytes))
     }
 
     /// Creates a file or a link. Fails if `name` exists. Returns the open file, or `None` for a link.
-    pub(super) fn create(&self, name: &str, entry: &Entry) -> io::Result<Option<File>> {
+    pub(super) fn create(&self, name: &str, entry: &TreeEntry) -> io::Result<Option<File>> {
         let mode = match entry.kind {
-            Kind::File => 0o666,
-            Kind::Executable => 0o777,
-            Kind::Link => return Ok(symlinkat(entry.bytes.as_slice(), &self.0, name).map(|()| None)?),
+            TreeEntryKind::File => 0o666,
+            TreeEntryKind::Executable => 0o777,
+            TreeEntryKind::Link => {
+                return Ok(symlinkat(entry.bytes.as_slice(), &self.0, name).map(|()| None)?);
+            }
         };
-        let flags = PLAIN | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+        let flags = OPEN_FLAGS | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         let mut file = File::from(openat(&self.0, name, flags, Mode::from_raw_mode(mode))?);
         file.write_all(&entry.bytes)?;
         Ok(Some(file))

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 use rustix::fs::{AtFlags, statat};
 
-use super::disk::Directory;
-use super::tree::{Entry, Tree};
+use super::disk::DirectoryHandle;
+use super::tree::{FileTree, TreeEntry};
 
 pub const IGNORE_FILE: &str = ".gitignore";
 
@@ -53,7 +53,7 @@ pub struct IgnoreRules {
     pub(super) ignores_all: bool,
     /// The input directory and its stored copy, used to read ignore files that the copy lacks, such as ones that ignore
     /// themselves.
-    input: Option<(Arc<Directory>, Arc<Tree>)>,
+    input: Option<(Arc<DirectoryHandle>, Arc<FileTree>)>,
     /// For a working copy, the rules from outside its root.
     outer: Option<Arc<Self>>,
 }
@@ -61,7 +61,7 @@ pub struct IgnoreRules {
 impl IgnoreRules {
     /// Reads the rules that a directory inherits from its repository and the user's git configuration. A directory that
     /// they ignore is treated as a separate project, and inherits none.
-    pub fn around(directory: &Path) -> Self {
+    pub fn inherited_by(directory: &Path) -> Self {
         let Some(root) = repository(directory) else {
             return Self::default();
         };
@@ -98,18 +98,20 @@ impl IgnoreRules {
 
     /// Adapts the rules to a working copy of `input` that started as `base`.
     #[must_use]
-    pub fn of_copy(mut self, input: &Path, base: Arc<Tree>) -> Self {
-        self.input = Directory::open(input).ok().map(|input| (Arc::new(input), base));
+    pub fn for_copy(mut self, input: &Path, base: Arc<FileTree>) -> Self {
+        self.input = DirectoryHandle::open(input)
+            .ok()
+            .map(|input| (Arc::new(input), base));
         self.outer = Some(Arc::new(self.clone()));
         self
     }
 
-    pub(super) fn input(&self) -> Option<&Directory> {
+    pub(super) fn input(&self) -> Option<&DirectoryHandle> {
         self.input.as_ref().map(|(input, _)| &**input)
     }
 
     /// Returns the rules inside the root or a subdirectory, given its path with a trailing slash and its ignore file.
-    pub(super) fn enter(&self, prefix: &str, own: Option<Arc<Entry>>) -> Self {
+    pub(super) fn enter(&self, prefix: &str, own: Option<Arc<TreeEntry>>) -> Self {
         let mut inner = self.clone();
         inner.ignores_all = prefix
             .strip_suffix('/')
@@ -162,7 +164,7 @@ impl IgnoreRules {
     }
 
     /// Whether a new file at `path` in `tree` would be ignored.
-    pub fn would_ignore(&self, tree: &Tree, path: &str) -> bool {
+    pub fn would_ignore(&self, tree: &FileTree, path: &str) -> bool {
         let prefixes = std::iter::once("").chain(path.match_indices('/').map(|(slash, _)| &path[..=slash]));
         let enter = |rules: Self, prefix| {
             rules.enter(prefix, tree.0.get(&*format!("{prefix}{IGNORE_FILE}")).cloned())
@@ -177,7 +179,7 @@ pub(super) fn is_private(name: &str) -> bool {
 }
 
 /// Returns the files that git tracks in a directory, and their parent directories.
-pub fn tracked(directory: &Path) -> BTreeSet<String> {
+pub fn tracked_paths(directory: &Path) -> BTreeSet<String> {
     let listing = repository(directory).and_then(|_| {
         let listing = git(directory, &["ls-files", "-z", "--recurse-submodules"]);
         if listing.is_none() {

@@ -10,20 +10,20 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
-use anthill_contracts::ports::workspace::Commands;
+use anthill_contracts::ports::workspace::WorkspaceCommandConfig;
 use rustix::fs::{Access, AtFlags, Timespec, Timestamps, UTIME_NOW, access, utimensat};
 use rustix::process::{getegid, geteuid};
 
-use super::disk::Directory;
+use super::disk::DirectoryHandle;
 use super::ignored::{IGNORE_FILE, IgnoreRules, PRIVATE, is_private};
-use super::tree::{DEPTH_MAX, Kind, Tree};
+use super::tree::{DEPTH_MAX, FileTree, TreeEntryKind};
 
 /// Directories in a project's root that hold its installed dependencies.
 const DEPENDENCIES: [&str; 2] = [".venv", "node_modules"];
 
 /// Common names of build output directories. They are hidden from checks, which could otherwise pass on output built
 /// from the old code.
-const BUILT: [&str; 7] = [".next", "_build", "bin", "build", "dist", "lib", "out"];
+const BUILD_OUTPUT_DIRS: [&str; 7] = [".next", "_build", "bin", "build", "dist", "lib", "out"];
 
 /// Maximum number of entries in ignored directories that are checked for changes before each command.
 const WATCHED_MAX: usize = 20_000;
@@ -32,41 +32,41 @@ const WATCHED_MAX: usize = 20_000;
 const COPIED_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The state of a job's input that all its working copies share.
-pub struct Project {
-    pub commands: Commands,
-    pub base: Arc<Tree>,
+pub struct WorkspaceProject {
+    pub commands: WorkspaceCommandConfig,
+    pub base: Arc<FileTree>,
     pub rules: IgnoreRules,
     /// Ensures that the warning about a missing sandbox view is logged only once.
-    pub warning: Once,
+    pub no_view_warning: Once,
 }
 
 /// The parts of the input that a program may see. Paths are relative to the input.
 #[derive(Default)]
-pub struct Mask {
+pub struct OverlayMask {
     input: PathBuf,
     /// Dependency directories, including virtual environments of any name.
-    installed: Vec<PathBuf>,
+    dependency_dirs: Vec<PathBuf>,
     is_for_check: bool,
     /// The outermost visible entries.
-    shown: Vec<PathBuf>,
+    visible: Vec<PathBuf>,
     hidden: Vec<PathBuf>,
     /// Files and directories whose changes would be visible, with their last change times.
     watched: Vec<(PathBuf, Option<(i64, i64)>)>,
 }
 
-impl Project {
-    pub fn new(commands: Commands, base: Arc<Tree>) -> Self {
+impl WorkspaceProject {
+    pub fn new(commands: WorkspaceCommandConfig, base: Arc<FileTree>) -> Self {
         let input = commands
             .input
             .as_ref()
             .filter(|input| !input.is_upload())
             .and_then(|input| input.directory());
-        let rules = input.map(|input| IgnoreRules::around(input).of_copy(input, Arc::clone(&base)));
+        let rules = input.map(|input| IgnoreRules::inherited_by(input).for_copy(input, Arc::clone(&base)));
         Self {
             rules: rules.unwrap_or_default(),
             commands,
             base,
-            warning: Once::new(),
+            no_view_warning: Once::new(),
         }
     }
 
@@ -81,9 +81,9 @@ impl Project {
     }
 }
 
-impl Mask {
+impl OverlayMask {
     /// Computes the mask for a program whose `may.read` paths are `granted`.
-    pub fn new(project: &Project, granted: &[PathBuf], is_for_check: bool) -> Self {
+    pub fn new(project: &WorkspaceProject, granted: &[PathBuf], is_for_check: bool) -> Self {
         let mut mask = Self {
             is_for_check,
             ..Self::default()
@@ -102,7 +102,7 @@ impl Mask {
                 .flatten()
                 .flatten()
                 .map(|entry| PathBuf::from(entry.file_name()));
-            mask.installed = names
+            mask.dependency_dirs = names
                 .filter(|name| input.join(name).join("pyvenv.cfg").exists())
                 .chain(DEPENDENCIES.map(PathBuf::from))
                 .collect();
@@ -110,7 +110,7 @@ impl Mask {
                 .walk(project, &granted, Path::new(""), &project.rules, false)
                 .is_err()
             {
-                mask.shown.clear();
+                mask.visible.clear();
             }
             // Hide these in advance, because the user may create them while a command runs.
             let private = PRIVATE
@@ -125,7 +125,7 @@ impl Mask {
     /// Classifies a directory's entries as visible or hidden. If `is_closed`, only granted paths are visible.
     fn walk(
         &mut self,
-        project: &Project,
+        project: &WorkspaceProject,
         granted: &[PathBuf],
         directory: &Path,
         outer: &IgnoreRules,
@@ -139,9 +139,9 @@ impl Mask {
         );
 
         let is_watched =
-            !outer.ignores_all || self.watched.len() < WATCHED_MAX && !self.is_installed(directory);
+            !outer.ignores_all || self.watched.len() < WATCHED_MAX && !self.is_dependency(directory);
         if is_watched {
-            self.watched.push((real.clone(), changed(&real)));
+            self.watched.push((real.clone(), change_time(&real)));
         }
         for entry in fs::read_dir(real)? {
             let entry = entry?;
@@ -153,13 +153,13 @@ impl Mask {
                 continue;
             }
             let name = &text[prefix.len()..];
-            let is_granted = granted.iter().any(|place| path.starts_with(place)) || self.is_installed(&path);
+            let is_granted = granted.iter().any(|place| path.starts_with(place)) || self.is_dependency(&path);
             let is_ignored = rules.ignores(&text, kind.is_dir());
             let is_stale = self.is_for_check
                 && is_ignored
                 && !rules.ignores_all
                 && kind.is_dir()
-                && BUILT.contains(&name);
+                && BUILD_OUTPUT_DIRS.contains(&name);
             let is_selected = || {
                 project.commands.reads_ignored
                     && project
@@ -173,26 +173,26 @@ impl Mask {
             let is_shown = is_open && (is_granted || is_ignored);
             if !kind.is_dir() {
                 if is_shown && is_watched && self.watched.len() < WATCHED_MAX {
-                    self.watched.push((entry.path(), changed(&entry.path())));
+                    self.watched.push((entry.path(), change_time(&entry.path())));
                 }
                 let list = if is_shown && (kind.is_file() || kind.is_symlink()) {
-                    &mut self.shown
+                    &mut self.visible
                 } else {
                     &mut self.hidden
                 };
                 list.push(path);
                 continue;
             }
-            let before = [self.shown.len(), self.hidden.len(), self.watched.len()];
+            let before = [self.visible.len(), self.hidden.len(), self.watched.len()];
             let is_entered = (is_open || granted.iter().any(|place| place.starts_with(&path)))
                 && path.iter().count() <= DEPTH_MAX;
             let is_read = is_entered && self.walk(project, granted, &path, &rules, !is_open).is_ok();
-            let has_shown = self.shown.len() > before[0];
+            let has_shown = self.visible.len() > before[0];
             if is_read && (is_shown || !has_shown && self.hidden.len() == before[1]) {
-                self.shown.truncate(before[0]);
-                self.shown.push(path);
+                self.visible.truncate(before[0]);
+                self.visible.push(path);
             } else if !is_read || !has_shown {
-                self.shown.truncate(before[0]);
+                self.visible.truncate(before[0]);
                 self.hidden.truncate(before[1]);
                 self.watched.truncate(before[2]);
                 self.hidden.push(path);
@@ -203,12 +203,12 @@ impl Mask {
 
     /// Whether a watched part of the input has changed.
     pub fn is_outdated(&self) -> bool {
-        self.watched.iter().any(|(path, time)| changed(path) != *time)
+        self.watched.iter().any(|(path, time)| change_time(path) != *time)
     }
 
     /// Writes the mask as an overlay layer. Returns `false` without writing if nothing is visible.
     pub fn write(&self, layer: &Path) -> io::Result<bool> {
-        if self.shown.is_empty() {
+        if self.visible.is_empty() {
             return Ok(false);
         }
         // A user namespace maps only one user and one group, so the overlay cannot copy up files that others own.
@@ -220,7 +220,7 @@ impl Mask {
         };
         if own.0 != 0
             && let Some(path) = self
-                .shown
+                .visible
                 .iter()
                 .map(|path| self.input.join(path))
                 .find(is_shared)
@@ -248,10 +248,10 @@ impl Mask {
 
     /// Gives the unchanged files of a new copy their modes and times from the input, so that existing build output
     /// remains valid. Marks changed files as newer than that output.
-    pub fn set_times(&self, tree: &Tree, copy: &Path, is_new: bool) {
-        let Some(input) = Directory::open(&self.input)
+    pub fn set_times(&self, tree: &FileTree, copy: &Path, is_new: bool) {
+        let Some(input) = DirectoryHandle::open(&self.input)
             .ok()
-            .filter(|_| !self.shown.is_empty())
+            .filter(|_| !self.visible.is_empty())
         else {
             return;
         };
@@ -263,10 +263,14 @@ impl Mask {
             last_access: now,
             last_modification: now,
         };
-        for (path, entry) in tree.0.iter().filter(|(_, entry)| entry.kind != Kind::Link) {
+        for (path, entry) in tree
+            .0
+            .iter()
+            .filter(|(_, entry)| entry.kind != TreeEntryKind::Link)
+        {
             let _ = self.input.join(&**path).metadata().and_then(|about| {
                 if input.read(path)? != *entry {
-                    let (parent, name) = Directory::open(copy)?.parent(path)?;
+                    let (parent, name) = DirectoryHandle::open(copy)?.parent(path)?;
                     utimensat(&parent.0, name, &now, AtFlags::SYMLINK_NOFOLLOW)?;
                 } else if is_new {
                     let file = File::open(copy.join(&**path))?;
@@ -280,7 +284,7 @@ impl Mask {
 
     /// Returns the ignored files outside ignored directories that programs have changed since the last call.
     pub fn take_changed(&mut self, copy: &Path) -> Vec<PathBuf> {
-        self.shown
+        self.visible
             .extract_if(.., |path| {
                 copy.join(path)
                     .symlink_metadata()
@@ -289,38 +293,38 @@ impl Mask {
             .collect()
     }
 
-    fn is_installed(&self, path: &Path) -> bool {
-        self.installed.iter().any(|root| path.starts_with(root))
+    fn is_dependency(&self, path: &Path) -> bool {
+        self.dependency_dirs.iter().any(|root| path.starts_with(root))
     }
 
     /// Fallback for a new copy without a sandbox view: links the dependency directories and copies small ignored files.
-    pub fn fill(&self, project: &Project, copy: &Path) -> io::Result<()> {
+    pub fn populate_without_view(&self, project: &WorkspaceProject, copy: &Path) -> io::Result<()> {
         for installed in project.dependencies() {
             // The name already exists in the copy if git tracks it.
             let _ = symlink(&installed, copy.join(installed.file_name().unwrap_or_default()));
         }
-        let copy = Directory::open(copy)?;
+        let copy = DirectoryHandle::open(copy)?;
         let is_small = |path: &&str| {
             self.input
                 .join(path)
                 .metadata()
                 .is_ok_and(|about| about.is_file() && about.len() <= COPIED_BYTES_MAX)
         };
-        let paths = self.shown.iter().filter_map(|path| path.to_str());
+        let paths = self.visible.iter().filter_map(|path| path.to_str());
         for path in paths
             .filter(is_small)
             .filter(|path| project.rules.would_ignore(&project.base, path))
         {
             // The parent directory may have been removed from the copy.
-            let _ = copy
-                .parent(path)
-                .and_then(|(parent, name)| parent.create(name, &*Directory::open(&self.input)?.read(path)?));
+            let _ = copy.parent(path).and_then(|(parent, name)| {
+                parent.create(name, &*DirectoryHandle::open(&self.input)?.read(path)?)
+            });
         }
         Ok(())
     }
 }
 
-fn changed(path: &Path) -> Option<(i64, i64)> {
+fn change_time(path: &Path) -> Option<(i64, i64)> {
     path.symlink_metadata()
         .ok()
         .map(|about| (about.ctime(), about.ctime_nsec()))

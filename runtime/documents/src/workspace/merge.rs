@@ -2,42 +2,42 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::ports::workspace::Rebased;
+use anthill_contracts::ports::workspace::RebaseOutcome;
 use similar::TextMerge;
 
-use super::tree::{Entry, Kind, Tree, encode};
+use super::tree::{FileTree, TreeEntry, TreeEntryKind, encode};
 
 /// Applies the changes from `base` to `own` on top of `newest`.
-pub fn rebase(base: &Tree, own: &Tree, newest: &Tree) -> Rebased {
+pub fn rebase(base: &FileTree, own: &FileTree, newest: &FileTree) -> RebaseOutcome {
     let mut merged = newest.clone();
     let mut conflicts = Vec::new();
     let mut changes = Vec::from_iter(base.changes_to(own));
     // Apply removals first, because a directory may replace a file of the same name.
     changes.sort_by_key(|(_, entry)| entry.is_some());
     for (path, entry) in changes {
-        let entry = file(base.0.get(&path), newest.0.get(&path), entry.as_ref());
-        match (entry, merged.obstacle(&path)) {
+        let entry = merge_file(base.0.get(&path), newest.0.get(&path), entry.as_ref());
+        match (entry, merged.path_conflict(&path)) {
             (Ok(Some(_)), Some(_)) => conflicts.push(format!("`{path}`")),
-            (Ok(entry), _) => merged.change([(path, entry)].into()),
+            (Ok(entry), _) => merged.apply_changes([(path, entry)].into()),
             (Err(place), _) => conflicts.push(format!("`{path}`{place}")),
         }
     }
-    Rebased {
+    RebaseOutcome {
         changes: encode(&newest.changes_to(&merged)),
         conflicts,
     }
 }
 
 /// Merges one file, which may be missing on any side. The error names the line of a conflict, if it has one.
-pub(super) fn file(
-    base: Option<&Arc<Entry>>,
-    newest: Option<&Arc<Entry>>,
-    own: Option<&Arc<Entry>>,
-) -> Result<Option<Arc<Entry>>, String> {
+pub(super) fn merge_file(
+    base: Option<&Arc<TreeEntry>>,
+    newest: Option<&Arc<TreeEntry>>,
+    own: Option<&Arc<TreeEntry>>,
+) -> Result<Option<Arc<TreeEntry>>, String> {
     if newest == base || newest == own {
         return Ok(own.cloned());
     }
-    let is_text = |entry: &&Arc<Entry>| entry.kind != Kind::Link && !entry.bytes.contains(&0);
+    let is_text = |entry: &&Arc<TreeEntry>| entry.kind != TreeEntryKind::Link && !entry.bytes.contains(&0);
     let [Some(base), Some(newest), Some(own)] = [base, newest, own].map(|entry| entry.filter(is_text)) else {
         return Err(String::new());
     };
@@ -58,5 +58,5 @@ pub(super) fn file(
         own.kind
     };
     let bytes = merge.to_string().chars().flat_map(u8::try_from).collect();
-    Ok(Some(Entry::new(kind, bytes)))
+    Ok(Some(TreeEntry::new(kind, bytes)))
 }

@@ -8,7 +8,7 @@ use flate2::write::ZlibEncoder;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use similar::{Algorithm, ChangeTag, capture_diff_slices, group_diff_ops};
 
-use super::tree::{Changes, Entry, Kind, Tree};
+use super::tree::{FileChanges, FileTree, TreeEntry, TreeEntryKind};
 
 const CONTEXT_LINES: usize = 3;
 
@@ -20,26 +20,34 @@ const DIGITS: &[u8; 85] =
     b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz!#$%&()*+-;<=>?@^_`{|}~";
 
 /// Returns the patch that applies `changes` to `base`.
-pub fn patch(base: &Tree, changes: &Changes) -> Vec<u8> {
+pub fn patch(base: &FileTree, changes: &FileChanges) -> Vec<u8> {
     let mut out = Vec::new();
     for (path, new) in changes {
         let old = base.0.get(path).map(|entry| &**entry);
         let new = new.as_deref();
         let written = match old.zip(new) {
             // Git cannot turn a file into a link in one step.
-            Some((one, other)) if (one.kind == Kind::Link) != (other.kind == Kind::Link) => {
-                file(&mut out, path, old, None).and_then(|()| file(&mut out, path, None, new))
+            Some((one, other))
+                if (one.kind == TreeEntryKind::Link) != (other.kind == TreeEntryKind::Link) =>
+            {
+                write_file_diff(&mut out, path, old, None)
+                    .and_then(|()| write_file_diff(&mut out, path, None, new))
             }
-            _ => file(&mut out, path, old, new),
+            _ => write_file_diff(&mut out, path, old, new),
         };
         written.expect("writing to memory cannot fail");
     }
     out
 }
 
-fn file(out: &mut Vec<u8>, path: &str, old: Option<&Entry>, new: Option<&Entry>) -> io::Result<()> {
-    let from = quoted("a", path);
-    let to = quoted("b", path);
+fn write_file_diff(
+    out: &mut Vec<u8>,
+    path: &str,
+    old: Option<&TreeEntry>,
+    new: Option<&TreeEntry>,
+) -> io::Result<()> {
+    let from = header_path("a", path);
+    let to = header_path("b", path);
     writeln!(out, "diff --git {from} {to}")?;
     match (old.map(mode), new.map(mode)) {
         (None, Some(mode)) => writeln!(out, "new file mode {mode}")?,
@@ -58,16 +66,16 @@ fn file(out: &mut Vec<u8>, path: &str, old: Option<&Entry>, new: Option<&Entry>)
             object_id(old),
             object_id(new)
         )?;
-        return literal(out, after).and_then(|()| literal(out, before));
+        return write_binary_literal(out, after).and_then(|()| write_binary_literal(out, before));
     }
     let from = old.map_or("/dev/null", |_| &from);
     let to = new.map_or("/dev/null", |_| &to);
     writeln!(out, "--- {from}\n+++ {to}")?;
-    hunks(out, before, after)
+    write_hunks(out, before, after)
 }
 
 /// Writes the hunks of a text diff. For git, only LF ends a line, and the bytes need not be UTF-8.
-fn hunks(out: &mut Vec<u8>, before: &[u8], after: &[u8]) -> io::Result<()> {
+fn write_hunks(out: &mut Vec<u8>, before: &[u8], after: &[u8]) -> io::Result<()> {
     let [old, new]: [Vec<&[u8]>; 2] =
         [before, after].map(|bytes| bytes.split_inclusive(|byte| *byte == b'\n').collect());
     for hunk in group_diff_ops(capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT_LINES) {
@@ -100,7 +108,7 @@ fn hunks(out: &mut Vec<u8>, before: &[u8], after: &[u8]) -> io::Result<()> {
 }
 
 /// Writes a whole binary file, compressed and in base 85. Each line starts with a letter that encodes its length.
-fn literal(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
+fn write_binary_literal(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     writeln!(out, "literal {}", bytes.len())?;
     let mut compressed = ZlibEncoder::new(Vec::new(), Compression::fast());
     compressed.write_all(bytes)?;
@@ -122,7 +130,7 @@ fn literal(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the git object id of a file's content, which a binary patch requires.
-fn object_id(entry: Option<&Entry>) -> String {
+fn object_id(entry: Option<&TreeEntry>) -> String {
     let Some(entry) = entry else { return "0".repeat(40) };
     let object = [format!("blob {}\0", entry.bytes.len()).as_bytes(), &entry.bytes].concat();
     digest(&SHA1_FOR_LEGACY_USE_ONLY, &object)
@@ -134,16 +142,16 @@ fn object_id(entry: Option<&Entry>) -> String {
         })
 }
 
-const fn mode(entry: &Entry) -> &'static str {
+const fn mode(entry: &TreeEntry) -> &'static str {
     match entry.kind {
-        Kind::File => "100644",
-        Kind::Executable => "100755",
-        Kind::Link => "120000",
+        TreeEntryKind::File => "100644",
+        TreeEntryKind::Executable => "100755",
+        TreeEntryKind::Link => "120000",
     }
 }
 
 /// Formats a path for a header, with C-style quoting if it would be ambiguous.
-fn quoted(side: &str, path: &str) -> String {
+fn header_path(side: &str, path: &str) -> String {
     let is_escaped = |letter: char| letter.is_ascii_control() || "\"\\".contains(letter);
     if !path.contains(is_escaped) && !path.contains(' ') {
         return format!("{side}/{path}");

@@ -7,80 +7,80 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Dir, FileType, statat};
 
-use super::disk::Directory;
+use super::disk::DirectoryHandle;
 use super::ignored::{IGNORE_FILE, IgnoreRules, is_private};
-use super::tree::{DEPTH_MAX, Tree, check_totals, is_git};
+use super::tree::{DEPTH_MAX, FileTree, check_totals, is_git};
 
 /// Minimum number of entries for a directory to be split between two threads.
-const SHARED_NAMES_MIN: usize = 32;
+const PARALLEL_ENTRIES_MIN: usize = 32;
 
 /// Maximum number of entries that are searched for moved files.
-const SEARCHED_MAX: usize = 200_000;
+const MOVE_SEARCH_ENTRIES_MAX: usize = 200_000;
 
 /// Metadata that identifies an unchanged file without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct InodeStamp {
     /// The inode's change time in nanoseconds. Unlike the modification time, programs cannot set it.
-    changed: i128,
+    ctime: i128,
     inode: i128,
     length: i128,
 }
 
 /// A directory's tree and file metadata, as last scanned or written.
 #[derive(Default)]
-pub struct Seen {
-    pub tree: Tree,
-    pub(super) stamps: HashMap<Arc<str>, Stamp>,
+pub struct DirectorySnapshot {
+    pub tree: FileTree,
+    pub(super) stamps: HashMap<Arc<str>, InodeStamp>,
     /// Files that are excluded because they are named like credentials, or are changed but ignored.
-    pub(super) private: HashMap<Arc<str>, Stamp>,
+    pub(super) excluded: HashMap<Arc<str>, InodeStamp>,
 }
 
-struct Scan<'a> {
-    before: &'a Seen,
+struct DirectoryScanner<'a> {
+    before: &'a DirectorySnapshot,
     /// The latest change time in `before`. File system clocks are coarse, so a file with this time may have changed
     /// unnoticed.
     latest: i128,
-    takes: &'a (dyn Fn(&str, FileType) -> bool + Sync),
+    filter: &'a (dyn Fn(&str, FileType) -> bool + Sync),
     tracked: &'a BTreeSet<String>,
-    found: Seen,
+    found: DirectorySnapshot,
     bytes: usize,
     /// Whether the scan is already split between two threads.
-    is_shared: bool,
+    is_parallel: bool,
 }
 
 /// Reads the files below `root` that `takes` accepts. Files that are unchanged since `before` are not read again.
 pub fn scan(
     root: &Path,
-    before: &Seen,
+    before: &DirectorySnapshot,
     rules: &IgnoreRules,
     tracked: &BTreeSet<String>,
-    takes: &(dyn Fn(&str, FileType) -> bool + Sync),
-) -> Result<Seen, String> {
-    let mut scan = Scan {
+    filter: &(dyn Fn(&str, FileType) -> bool + Sync),
+) -> Result<DirectorySnapshot, String> {
+    let mut scan = DirectoryScanner {
         before,
         latest: before
             .stamps
             .values()
-            .map(|stamp| stamp.changed)
+            .map(|stamp| stamp.ctime)
             .max()
             .unwrap_or_default(),
-        takes,
+        filter,
         tracked,
-        found: Seen::default(),
+        found: DirectorySnapshot::default(),
         bytes: 0,
-        is_shared: false,
+        is_parallel: false,
     };
-    let root = Directory::open(root).map_err(|error| format!("expected a directory: {error}"))?;
-    scan.directory(&root, "", rules)?;
+    let root = DirectoryHandle::open(root).map_err(|error| format!("expected a directory: {error}"))?;
+    scan.scan_directory(&root, "", rules)?;
     Ok(scan.found)
 }
 
 /// Adds files to `after` that have moved to an ignored path since `before`. Otherwise such a move would look like a
 /// deletion.
-pub(super) fn keep_moved(
+pub(super) fn recover_moved_files(
     root: &Path,
-    before: &Seen,
-    after: &mut Seen,
+    before: &DirectorySnapshot,
+    after: &mut DirectorySnapshot,
     rules: &IgnoreRules,
 ) -> io::Result<()> {
     let is_gone = |path: &&Arc<str>| !after.stamps.contains_key(*path);
@@ -101,23 +101,23 @@ pub(super) fn keep_moved(
     let latest = before
         .stamps
         .values()
-        .map(|stamp| stamp.changed)
+        .map(|stamp| stamp.ctime)
         .max()
         .unwrap_or_default();
-    let root = Directory::open(root)?;
+    let root = DirectoryHandle::open(root)?;
     let mut open = VecDeque::from([String::new()]);
     let mut visited = 0;
     while let Some(prefix) = open
         .pop_front()
-        .filter(|_| !gone.is_empty() && visited < SEARCHED_MAX)
+        .filter(|_| !gone.is_empty() && visited < MOVE_SEARCH_ENTRIES_MAX)
     {
         let inside = format!("{prefix}.");
         let Ok((directory, _)) = root.parent(&inside) else {
             continue;
         };
-        for name in names(&directory)?.iter().filter(|name| !is_git(name)) {
+        for name in entry_names(&directory)?.iter().filter(|name| !is_git(name)) {
             let path = format!("{prefix}{name}");
-            let (kind, stamp) = look(&directory, name)?;
+            let (kind, stamp) = stat_entry(&directory, name)?;
             visited += 1;
             if kind.is_dir() {
                 open.push_back(path + "/");
@@ -126,12 +126,12 @@ pub(super) fn keep_moved(
             if !kind.is_file() || after.tree.0.contains_key(&*path) {
                 continue;
             }
-            let input = rules.input().filter(|input| look(input, &path).is_ok());
+            let input = rules.input().filter(|input| stat_entry(input, &path).is_ok());
             let is_source = |old: &&Arc<str>| {
                 let known = before.stamps[*old];
                 let is_renamed = known.inode == stamp.inode;
-                let is_rewritten =
-                    stamp.changed >= latest && !IgnoreRules::default().would_ignore(&Tree::default(), &path);
+                let is_rewritten = stamp.ctime >= latest
+                    && !IgnoreRules::default().would_ignore(&FileTree::default(), &path);
                 let has_content = || {
                     let new = directory.read(name).ok();
                     new.zip(before.tree.0.get(*old))
@@ -158,39 +158,44 @@ pub(super) fn keep_moved(
 }
 
 /// Returns the type and stamp of a directory entry, without following a link.
-pub(super) fn look(directory: &Directory, name: &str) -> io::Result<(FileType, Stamp)> {
+pub(super) fn stat_entry(directory: &DirectoryHandle, name: &str) -> io::Result<(FileType, InodeStamp)> {
     let about = statat(&directory.0, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let stamp = Stamp {
-        changed: i128::from(about.st_ctime) * 1_000_000_000 + i128::from(about.st_ctime_nsec),
+    let stamp = InodeStamp {
+        ctime: i128::from(about.st_ctime) * 1_000_000_000 + i128::from(about.st_ctime_nsec),
         inode: about.st_ino.into(),
         length: about.st_size.into(),
     };
     Ok((FileType::from_raw_mode(about.st_mode), stamp))
 }
 
-impl Scan<'_> {
+impl DirectoryScanner<'_> {
     /// Scans a directory. `prefix` is its path with a trailing slash.
-    fn directory(&mut self, directory: &Directory, prefix: &str, outer: &IgnoreRules) -> Result<(), String> {
+    fn scan_directory(
+        &mut self,
+        directory: &DirectoryHandle,
+        prefix: &str,
+        outer: &IgnoreRules,
+    ) -> Result<(), String> {
         if prefix.matches('/').count() > DEPTH_MAX {
             return Err(format!("`{prefix}` is more than {DEPTH_MAX} directories deep"));
         }
-        let mut names = names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
+        let mut names = entry_names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
         names.retain(|name| !is_git(name));
         names.sort_unstable();
         let own = names.iter().find(|name| *name == IGNORE_FILE);
         let own = own.and_then(|name| directory.read(name).ok());
         let rules = outer.enter(prefix, own);
         let visit = |scan: &mut Self, names: &[String]| {
-            names
-                .iter()
-                .try_for_each(|name| scan.entry(directory, name, format!("{prefix}{name}").into(), &rules))
+            names.iter().try_for_each(|name| {
+                scan.scan_entry(directory, name, format!("{prefix}{name}").into(), &rules)
+            })
         };
-        if self.is_shared || names.len() < SHARED_NAMES_MIN {
+        if self.is_parallel || names.len() < PARALLEL_ENTRIES_MIN {
             return visit(self, &names);
         }
-        self.is_shared = true;
+        self.is_parallel = true;
         let mut other = Self {
-            found: Seen::default(),
+            found: DirectorySnapshot::default(),
             bytes: 0,
             ..*self
         };
@@ -204,23 +209,23 @@ impl Scan<'_> {
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })?;
-        self.is_shared = false;
+        self.is_parallel = false;
         self.found.tree.0.extend(other.found.tree.0);
         self.found.stamps.extend(other.found.stamps);
-        self.found.private.extend(other.found.private);
+        self.found.excluded.extend(other.found.excluded);
         self.bytes += other.bytes;
         check_totals(self.found.tree.0.len(), self.bytes)
     }
 
-    fn entry(
+    fn scan_entry(
         &mut self,
-        directory: &Directory,
+        directory: &DirectoryHandle,
         name: &str,
         path: Arc<str>,
         rules: &IgnoreRules,
     ) -> Result<(), String> {
         let failed = |error: io::Error| format!("`{path}`: {error}");
-        let (kind, stamp) = match look(directory, name) {
+        let (kind, stamp) = match stat_entry(directory, name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             looked => looked.map_err(failed)?,
         };
@@ -228,21 +233,21 @@ impl Scan<'_> {
         let is_known = known.is_some() || kind.is_dir() && self.before.tree.has_directory(&path);
         let is_ignored =
             || rules.ignores(&path, kind.is_dir()) && (is_private(name) || !self.tracked.contains(&*path));
-        if !is_known && (is_ignored() || !(self.takes)(&path, kind)) {
+        if !is_known && (is_ignored() || !(self.filter)(&path, kind)) {
             if kind.is_file()
                 && (is_private(name)
                     || rules.was_ignored(&path)
                         && rules.input().and_then(|input| input.read(&path).ok())
                             != directory.read(name).ok())
             {
-                self.found.private.insert(path, stamp);
+                self.found.excluded.insert(path, stamp);
             }
             return Ok(());
         }
-        let is_unchanged = self.before.stamps.get(&path) == Some(&stamp) && stamp.changed < self.latest;
+        let is_unchanged = self.before.stamps.get(&path) == Some(&stamp) && stamp.ctime < self.latest;
         let entry = match (kind, known) {
             (FileType::Directory, _) => {
-                return self.directory(
+                return self.scan_directory(
                     &directory.child(name).map_err(failed)?,
                     &format!("{path}/"),
                     rules,
@@ -260,7 +265,7 @@ impl Scan<'_> {
 }
 
 /// Returns the names in a directory, skipping any that are not UTF-8.
-pub(super) fn names(directory: &Directory) -> io::Result<Vec<String>> {
+pub(super) fn entry_names(directory: &DirectoryHandle) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(&directory.0)? {
         let name = entry?.file_name().to_str().map(str::to_owned);

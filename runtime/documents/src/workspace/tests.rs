@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use anthill_contracts::ports::workspace::NotApplied;
+use anthill_contracts::ports::workspace::ApplyPatchError;
 use proptest::prelude::*;
 
 use super::apply::apply;
@@ -14,27 +14,30 @@ use super::checkout::Checkout;
 use super::ignored::IgnoreRules;
 use super::merge::rebase;
 use super::patch::patch;
-use super::scan::{Seen, scan};
-use super::tree::{Entry, FILE_BYTES_MAX, Kind, Tree};
+use super::scan::{DirectorySnapshot, scan};
+use super::tree::{FILE_BYTES_MAX, FileTree, TreeEntry, TreeEntryKind};
 
-fn tree(files: &[(&str, &str)]) -> Tree {
-    let files = files
-        .iter()
-        .map(|(path, text)| ((*path).into(), Entry::new(Kind::File, text.as_bytes().to_vec())));
-    Tree(files.collect())
+fn tree(files: &[(&str, &str)]) -> FileTree {
+    let files = files.iter().map(|(path, text)| {
+        (
+            (*path).into(),
+            TreeEntry::new(TreeEntryKind::File, text.as_bytes().to_vec()),
+        )
+    });
+    FileTree(files.collect())
 }
 
-fn checkout(tree: &Tree) -> Checkout {
+fn checkout(tree: &FileTree) -> Checkout {
     let directory = Box::new(tempfile::tempdir().expect("a directory"));
     Checkout::new(directory)
         .write(tree)
         .expect("the files are written")
 }
 
-fn read(path: &Path) -> Tree {
+fn read(path: &Path) -> FileTree {
     scan(
         path,
-        &Seen::default(),
+        &DirectorySnapshot::default(),
         &IgnoreRules::default(),
         &[].into(),
         &|_, _| true,
@@ -44,7 +47,7 @@ fn read(path: &Path) -> Tree {
 }
 
 /// Trees over few names and lines, so that two of them overlap in every way.
-fn trees() -> impl Strategy<Value = Tree> {
+fn trees() -> impl Strategy<Value = FileTree> {
     let paths = ["a", "a/b", "a/b/c", "d e", "é\"\\\t\n ", "-f"];
     let pieces: [&[u8]; 10] = [
         b"one\n",
@@ -60,17 +63,22 @@ fn trees() -> impl Strategy<Value = Tree> {
     ];
     let bytes = prop::collection::vec(prop::sample::select(pieces.to_vec()), 0..12)
         .prop_map(|pieces| pieces.concat());
-    let kinds = prop::sample::select(vec![Kind::File, Kind::File, Kind::Executable, Kind::Link]);
+    let kinds = prop::sample::select(vec![
+        TreeEntryKind::File,
+        TreeEntryKind::File,
+        TreeEntryKind::Executable,
+        TreeEntryKind::Link,
+    ]);
     prop::collection::vec((prop::sample::select(paths.to_vec()), kinds, bytes), 0..6).prop_map(|files| {
-        let mut tree = Tree::default();
+        let mut tree = FileTree::default();
         for (path, kind, bytes) in files {
-            let bytes = if kind == Kind::Link {
+            let bytes = if kind == TreeEntryKind::Link {
                 format!("to{}", bytes.len()).into()
             } else {
                 bytes
             };
-            if tree.obstacle(path).is_none() {
-                tree.0.insert(path.into(), Entry::new(kind, bytes));
+            if tree.path_conflict(path).is_none() {
+                tree.0.insert(path.into(), TreeEntry::new(kind, bytes));
             }
         }
         tree
@@ -104,10 +112,10 @@ proptest! {
 
     #[test]
     fn storing_checking_out_and_applying_keep_every_byte(old in trees(), new in trees()) {
-        prop_assert_eq!(&Tree::default().with(&new.packs()).expect("packs decode"), &new);
+        prop_assert_eq!(&FileTree::default().with_stored_changes(&new.encode_packs()).expect("packs decode"), &new);
         let mut moved = checkout(&old).write(&new).expect("the files are written");
         prop_assert_eq!(&read(moved.path()), &new);
-        prop_assert!(moved.read(&IgnoreRules::default()).expect("the directory is read").is_empty());
+        prop_assert!(moved.read_changes(&IgnoreRules::default()).expect("the directory is read").is_empty());
         let real = checkout(&old);
         prop_assert!(apply(real.path(), &old, old.changes_to(&new)).is_ok());
         prop_assert_eq!(read(real.path()), new);
@@ -115,13 +123,13 @@ proptest! {
 
     #[test]
     fn a_merge_is_always_a_valid_tree(base in trees(), own in trees(), newest in trees()) {
-        let merged = newest.with(rebase(&base, &own, &newest).changes.as_slice()).expect("changes decode");
-        prop_assert!(merged.0.keys().all(|path| merged.obstacle(path).is_none()));
+        let merged = newest.with_stored_changes(rebase(&base, &own, &newest).changes.as_slice()).expect("changes decode");
+        prop_assert!(merged.0.keys().all(|path| merged.path_conflict(path).is_none()));
     }
 }
 
 #[test]
-fn a_total_that_both_sides_have_changed_is_a_conflict() {
+fn total_changed_on_both_sides_conflicts() {
     let [base, own, newest] = [
         "a\nb\nc\n\nTotal: 3\n",
         "0\na\nb\nc\n\nTotal: 4\n",
@@ -135,7 +143,7 @@ fn a_total_that_both_sides_have_changed_is_a_conflict() {
 }
 
 #[test]
-fn a_conflict_costs_only_its_own_file() {
+fn conflict_affects_only_its_own_file() {
     let base = tree(&[("a", "1\n2\n3\n"), ("b", "1\n"), ("c", "1\n")]);
     let own = tree(&[
         ("a", "one\n2\n3\n"),
@@ -147,7 +155,9 @@ fn a_conflict_costs_only_its_own_file() {
     let newest = tree(&[("a", "1\n2\nthree\n"), ("b", "theirs\n"), ("d", "")]);
     let rebased = rebase(&base, &own, &newest);
     assert_eq!(rebased.conflicts, ["`b` (line 1)", "`c`", "`d/e`"]);
-    let merged = newest.with(rebased.changes.as_slice()).expect("changes decode");
+    let merged = newest
+        .with_stored_changes(rebased.changes.as_slice())
+        .expect("changes decode");
     assert_eq!(
         merged,
         tree(&[("a", "one\n2\nthree\n"), ("b", "theirs\n"), ("d", ""), ("f", "")])
@@ -185,7 +195,7 @@ fn ignore_rules_apply_only_to_new_files() {
         fs::write(directory.path().join(name), "new").expect("a file");
     }
     let changes = directory
-        .read(&IgnoreRules::default())
+        .read_changes(&IgnoreRules::default())
         .expect("the directory is read");
     assert_eq!(
         changes.keys().map(|path| &**path).collect::<Vec<_>>(),
@@ -194,13 +204,13 @@ fn ignore_rules_apply_only_to_new_files() {
 }
 
 #[test]
-fn a_change_within_one_tick_of_the_clock_is_seen() {
+fn change_within_one_clock_tick_is_detected() {
     let mut directory = checkout(&tree(&[("a", "0")]));
     for round in 1..200 {
         fs::write(directory.path().join("a"), (round % 10).to_string()).expect("a file");
         assert_eq!(
             directory
-                .read(&IgnoreRules::default())
+                .read_changes(&IgnoreRules::default())
                 .expect("the directory is read")
                 .len(),
             1
@@ -209,13 +219,13 @@ fn a_change_within_one_tick_of_the_clock_is_seen() {
 }
 
 #[test]
-fn a_file_over_the_limit_is_refused_unread() {
-    let directory = checkout(&Tree::default());
+fn oversized_file_is_rejected_unread() {
+    let directory = checkout(&FileTree::default());
     let file = fs::File::create(directory.path().join("large")).expect("a file");
     file.set_len(FILE_BYTES_MAX as u64 + 1).expect("a sparse file");
     let problem = scan(
         directory.path(),
-        &Seen::default(),
+        &DirectorySnapshot::default(),
         &IgnoreRules::default(),
         &[].into(),
         &|_, _| true,
@@ -226,7 +236,7 @@ fn a_file_over_the_limit_is_refused_unread() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_directory_that_is_swapped_for_a_link_leads_nowhere() {
+fn directory_swapped_for_a_symlink_is_not_followed() {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use rustix::fs::{CWD, RenameFlags};
@@ -249,7 +259,7 @@ fn a_directory_that_is_swapped_for_a_link_leads_nowhere() {
         for _ in 0..1000 {
             let seen = scan(
                 directory.path(),
-                &Seen::default(),
+                &DirectorySnapshot::default(),
                 &IgnoreRules::default(),
                 &[].into(),
                 &|_, _| true,
@@ -274,7 +284,7 @@ fn applying_merges_later_edits_and_keeps_permissions() {
     let changes = base.changes_to(&tree(&[("a", "one\n2\n3\n"), ("b", "mine\n")]));
     let edited = tree(&[("a", "1\n2\nthree\n"), ("b", "theirs\n")]);
     let real = checkout(&edited);
-    let refused = NotApplied::Untouched("`b` (line 1) differs from the job's copy".to_owned());
+    let refused = ApplyPatchError::Untouched("`b` (line 1) differs from the job's copy".to_owned());
     assert_eq!(apply(real.path(), &base, changes.clone()), Err(refused));
     assert_eq!(read(real.path()), edited);
 
@@ -297,19 +307,19 @@ fn applying_merges_later_edits_and_keeps_permissions() {
 
 #[test]
 fn applying_follows_no_link() {
-    let outside = checkout(&Tree::default());
-    let real = checkout(&Tree::default());
+    let outside = checkout(&FileTree::default());
+    let real = checkout(&FileTree::default());
     symlink(outside.path(), real.path().join("link")).expect("a link");
-    let changes = Tree::default().changes_to(&tree(&[("link/file", "text")]));
+    let changes = FileTree::default().changes_to(&tree(&[("link/file", "text")]));
     assert!(matches!(
-        apply(real.path(), &Tree::default(), changes),
-        Err(NotApplied::Untouched(_))
+        apply(real.path(), &FileTree::default(), changes),
+        Err(ApplyPatchError::Untouched(_))
     ));
-    assert_eq!(read(outside.path()), Tree::default());
+    assert_eq!(read(outside.path()), FileTree::default());
 }
 
 #[test]
-fn a_file_that_moves_to_an_ignored_place_is_kept() {
+fn file_moved_to_an_ignored_path_stays_tracked() {
     let files = [
         (".gitignore", "data/\n"),
         ("a.csv", "a"),
@@ -325,7 +335,7 @@ fn a_file_that_moves_to_an_ignored_place_is_kept() {
         .current_dir(checkout.path())
         .status();
     assert!(status.expect("a shell").success());
-    let changes = checkout.read(&IgnoreRules::default()).expect("a scan");
+    let changes = checkout.read_changes(&IgnoreRules::default()).expect("a scan");
     let added: Vec<&str> = changes
         .iter()
         .filter(|(_, entry)| entry.is_some())
@@ -353,21 +363,21 @@ fn nothing_is_removed_if_an_ignored_file_is_in_the_way() {
 }
 
 #[test]
-fn a_file_of_the_input_that_is_no_longer_ignored_is_not_created_again() {
+fn unignored_input_file_is_not_added_as_new() {
     let base = tree(&[(".gitignore", "out/\n")]);
     let input = checkout(&tree(&[(".gitignore", "out/\n"), ("out/old", "built")]));
     let mut copy = checkout(&base);
-    let rules = IgnoreRules::default().of_copy(input.path(), base.into());
+    let rules = IgnoreRules::default().for_copy(input.path(), base.into());
     fs::create_dir(copy.path().join("out")).expect("a directory");
     for path in [".gitignore", "out/old", "out/new"] {
         fs::write(copy.path().join(path), "changed").expect("a file");
     }
     let changed: Vec<_> = copy
-        .read(&rules)
+        .read_changes(&rules)
         .expect("a scan")
         .into_iter()
         .map(|change| change.0.to_string())
         .collect();
     assert_eq!(changed, [".gitignore", "out/new"]);
-    assert_eq!(copy.private, ["out/old".into()]);
+    assert_eq!(copy.excluded_changes, ["out/old".into()]);
 }

@@ -8,8 +8,10 @@ use std::sync::{Arc, OnceLock};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::body_of;
-use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, Skipped};
-use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::job::document::{
+    DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile,
+};
+use anthill_contracts::ports::sources::{Document, DocumentListing, InputSources, LocatedQuote, SourceError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -33,7 +35,7 @@ const PACK_BYTES: [usize; 2] = [1024 * 1024, 8 * 1024 * 1024];
 /// The file types that git distinguishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum TreeEntryKind {
     #[default]
     File,
     Executable,
@@ -42,38 +44,38 @@ pub enum Kind {
 
 /// A file in a tree. For a link, `bytes` is its target.
 #[derive(Debug)]
-pub struct Entry {
-    pub kind: Kind,
+pub struct TreeEntry {
+    pub kind: TreeEntryKind,
     pub bytes: Vec<u8>,
     encoding: OnceLock<Result<Encoding, SkipReason>>,
 }
 
 /// Files by their slash-separated paths. Clones share their entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tree(pub BTreeMap<Arc<str>, Arc<Entry>>);
+pub struct FileTree(pub BTreeMap<Arc<str>, Arc<TreeEntry>>);
 
 /// The new state of each changed file, or `None` if it was removed.
-pub type Changes = BTreeMap<Arc<str>, Option<Arc<Entry>>>;
+pub type FileChanges = BTreeMap<Arc<str>, Option<Arc<TreeEntry>>>;
 
 /// The stored form of a file. A blob is a JSON object that maps paths to these.
 #[derive(Serialize, Deserialize)]
-struct Stored<'a> {
-    kind: Kind,
+struct StoredTreeEntry<'a> {
+    kind: TreeEntryKind,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     base64: bool,
     content: Cow<'a, str>,
 }
 
-impl PartialEq for Entry {
+impl PartialEq for TreeEntry {
     fn eq(&self, other: &Self) -> bool {
         self.kind == other.kind && self.bytes == other.bytes
     }
 }
 
-impl Eq for Entry {}
+impl Eq for TreeEntry {}
 
-impl Entry {
-    pub fn new(kind: Kind, bytes: Vec<u8>) -> Arc<Self> {
+impl TreeEntry {
+    pub fn new(kind: TreeEntryKind, bytes: Vec<u8>) -> Arc<Self> {
         let encoding = OnceLock::new();
         Arc::new(Self {
             kind,
@@ -84,11 +86,11 @@ impl Entry {
 
     /// Creates the entry for a new file. It is executable if it starts with a shebang, because `write_file` takes no
     /// mode.
-    pub fn created(bytes: Vec<u8>) -> Arc<Self> {
+    pub fn for_new_file(bytes: Vec<u8>) -> Arc<Self> {
         let kind = if bytes.starts_with(b"#!") {
-            Kind::Executable
+            TreeEntryKind::Executable
         } else {
-            Kind::File
+            TreeEntryKind::File
         };
         Self::new(kind, bytes)
     }
@@ -96,17 +98,17 @@ impl Entry {
     /// Returns the file's encoding, or the reason that it is not text.
     pub fn encoding(&self) -> Result<Encoding, SkipReason> {
         *self.encoding.get_or_init(|| match self.kind {
-            Kind::Link => Err(SkipReason::SymbolicLink),
+            TreeEntryKind::Link => Err(SkipReason::SymbolicLink),
             _ if !self.bytes.contains(&0) && str::from_utf8(&self.bytes).is_ok() => Ok(Encoding::Utf8),
             _ => sniff(&self.bytes),
         })
     }
 }
 
-impl Tree {
+impl FileTree {
     /// Returns the changes that turn this tree into `other`.
-    pub fn changes_to(&self, other: &Self) -> Changes {
-        let mut changes = Changes::new();
+    pub fn changes_to(&self, other: &Self) -> FileChanges {
+        let mut changes = FileChanges::new();
         let mut old = self.0.iter().peekable();
         for (path, entry) in &other.0 {
             while let Some((removed, _)) = old.next_if(|(earlier, _)| *earlier < path) {
@@ -123,7 +125,7 @@ impl Tree {
         changes
     }
 
-    pub fn change(&mut self, changes: Changes) {
+    pub fn apply_changes(&mut self, changes: FileChanges) {
         for (path, entry) in changes {
             match entry {
                 Some(entry) => self.0.insert(path, entry),
@@ -133,20 +135,20 @@ impl Tree {
     }
 
     /// Returns a copy of this tree with the stored changes applied in order.
-    pub fn with(&self, blobs: &[Blob]) -> Result<Self, AgentFailure> {
+    pub fn with_stored_changes(&self, blobs: &[Blob]) -> Result<Self, AgentFailure> {
         let mut tree = self.clone();
         for blob in blobs {
             let damaged = |error| AgentFailure::defect(format!("cannot decode {}: {error}", blob.digest()));
-            tree.change(decode(blob).map_err(damaged)?);
+            tree.apply_changes(decode(blob).map_err(damaged)?);
         }
         Ok(tree)
     }
 
     /// Encodes the whole tree as blobs. Their boundaries are chosen by path hash, so that different versions of a
     /// project share most blobs.
-    pub fn packs(&self) -> Vec<Blob> {
+    pub fn encode_packs(&self) -> Vec<Blob> {
         let mut packs = Vec::new();
-        let mut pack = Changes::new();
+        let mut pack = FileChanges::new();
         let mut bytes = 0;
         for (path, entry) in &self.0 {
             pack.insert(Arc::clone(path), Some(Arc::clone(entry)));
@@ -171,7 +173,7 @@ impl Tree {
     }
 
     /// Returns the reason that a file cannot be created at `path`, if any.
-    pub fn obstacle(&self, path: &str) -> Option<String> {
+    pub fn path_conflict(&self, path: &str) -> Option<String> {
         let mut parents = path.match_indices('/').map(|(end, _)| &path[..end]);
         match parents.find(|parent| self.0.contains_key(*parent)) {
             Some(parent) => Some(format!("`{parent}` is a file or a link, not a directory")),
@@ -220,13 +222,13 @@ pub fn is_git(name: &str) -> bool {
 }
 
 /// Encodes changes as a blob. Returns `None` if there are none.
-pub fn encode(changes: &Changes) -> Option<Blob> {
+pub fn encode(changes: &FileChanges) -> Option<Blob> {
     let files = changes.iter().map(|(path, entry)| {
         let stored = entry.as_ref().map(|entry| {
             let text = str::from_utf8(&entry.bytes)
                 .ok()
                 .filter(|text| !text.contains('\0'));
-            Stored {
+            StoredTreeEntry {
                 kind: entry.kind,
                 base64: text.is_none(),
                 content: text.map_or_else(|| STANDARD.encode(&entry.bytes).into(), Cow::Borrowed),
@@ -237,16 +239,16 @@ pub fn encode(changes: &Changes) -> Option<Blob> {
     (!changes.is_empty()).then(|| Blob::new(body_of(&files.collect::<BTreeMap<_, _>>())))
 }
 
-fn decode(blob: &Blob) -> Result<Changes, Box<dyn std::error::Error>> {
-    let files: BTreeMap<Arc<str>, Option<Stored<'_>>> = serde_json::from_slice(blob.bytes())?;
-    let entry = |stored: Stored<'_>| {
+fn decode(blob: &Blob) -> Result<FileChanges, Box<dyn std::error::Error>> {
+    let files: BTreeMap<Arc<str>, Option<StoredTreeEntry<'_>>> = serde_json::from_slice(blob.bytes())?;
+    let entry = |stored: StoredTreeEntry<'_>| {
         let bytes = stored.content.into_owned().into_bytes();
         let bytes = if stored.base64 {
             STANDARD.decode(bytes)?
         } else {
             bytes
         };
-        Ok::<_, base64::DecodeError>(Entry::new(stored.kind, bytes))
+        Ok::<_, base64::DecodeError>(TreeEntry::new(stored.kind, bytes))
     };
     let changes = files
         .into_iter()
@@ -255,9 +257,9 @@ fn decode(blob: &Blob) -> Result<Changes, Box<dyn std::error::Error>> {
 }
 
 /// Exposes the files as plain text to the read-only tools. Nothing is parsed, so there are no passages.
-impl Sources for Tree {
-    fn list(&self) -> Result<Listing, SourceError> {
-        let mut listing = Listing::default();
+impl InputSources for FileTree {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        let mut listing = DocumentListing::default();
         let digest = Digest::of(&[]);
         for (path, entry) in &self.0 {
             let path = path.to_string();
@@ -271,7 +273,7 @@ impl Sources for Tree {
                     cuts: Vec::new(),
                     extracted: None,
                 }),
-                Err(reason) => listing.skipped.push(Skipped { path, reason }),
+                Err(reason) => listing.skipped.push(SkippedFile { path, reason }),
             }
         }
         Ok(listing)

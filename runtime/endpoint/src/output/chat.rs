@@ -4,14 +4,14 @@ use anthill_contracts::ports::model::{Delivery, StopReason};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::{EventWriter, Gatherer, Output, Stage, event, grow};
+use super::{EventWriter, ModelOutput, ResponseAssembler, StreamStage, event, merge_delta};
 use crate::json::{Object, is_empty, object};
 
 fn head(delivery: &Delivery) -> Object {
     object! { "id" => delivery.id, "object" => "chat.completion", "created" => delivery.created, "model" => delivery.model }
 }
 
-pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
+pub(super) fn response(delivery: &Delivery, output: &ModelOutput) -> Object {
     let has_text = !output.text.is_empty() || output.calls.is_empty() && output.refusal.is_none();
     let mut message = object! { "role" => "assistant", "content" => has_text.then_some(&output.text), "refusal" => output.refusal };
     if !output.calls.is_empty() {
@@ -68,7 +68,7 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
         choice.remove("message");
         if !writer.text.is_empty() {
             delta.remove("role");
-            delta.set("content", &writer.rest_of(&delta.text("content")));
+            delta.set("content", &writer.take_unsent_text(&delta.text("content")));
         }
         let calls = delta.list("tool_calls").into_iter().enumerate();
         let calls: Vec<_> = calls.map(|(index, call)| call.with("index", &index)).collect();
@@ -102,7 +102,7 @@ pub(super) struct StreamedCall {
 }
 
 /// Returns the index of the call that a streamed piece belongs to. `calls` ends with the call of the previous piece.
-fn index_of(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
+fn call_index(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
     let id = piece.text("id");
     let function = piece.object("function");
     let name = function.text("name");
@@ -139,8 +139,12 @@ fn call_defaults(response_id: &str, place: usize) -> Object {
 }
 
 /// Adds the fields that typed clients require and some compatible servers omit.
-pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut Vec<StreamedCall>) -> Option<String> {
-    let mut response = Object::of(data);
+pub(super) fn fill_missing_fields(
+    data: &str,
+    delivery: &Delivery,
+    calls: &mut Vec<StreamedCall>,
+) -> Option<String> {
+    let mut response = Object::parse(data);
     response.get("choices")?;
     let mut has_changed = false;
     let mut fill = |object: &mut Object, defaults: Object| {
@@ -163,7 +167,7 @@ pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut Vec<Streame
             if is_whole {
                 fill(call, call_defaults(&delivery.id, place));
             } else {
-                let index = index_of(call, calls);
+                let index = call_index(call, calls);
                 fill(call, object! { "index" => index });
             }
         }
@@ -194,14 +198,14 @@ pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut Vec<Streame
     has_changed.then(|| response.with("choices", &choices).to_string())
 }
 
-pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
+pub(super) fn push_event(gatherer: &mut ResponseAssembler, chunk: &Object) -> StreamStage {
     let choices: Vec<Value> = chunk.read("choices");
     if gatherer.parts.is_empty()
         && choices
             .iter()
             .any(|choice| choice["delta"].is_null() && choice["message"].is_object())
     {
-        return Stage::Whole;
+        return StreamStage::Whole;
     }
     for (name, value) in chunk.fields() {
         // Azure's first chunk has an empty id and model.
@@ -214,9 +218,9 @@ pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
         }
     }
     let mut stage = if choices.is_empty() && chunk.get("usage").is_some() {
-        Stage::Usage
+        StreamStage::Usage
     } else {
-        Stage::Opening
+        StreamStage::Opening
     };
     for choice in choices {
         let mut fields = choice["delta"].as_object().into_iter().flatten();
@@ -224,24 +228,24 @@ pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
             .as_str()
             .is_some_and(|reason| !reason.is_empty())
         {
-            stage = Stage::End;
+            stage = StreamStage::End;
         } else if choice["delta"]["tool_calls"].get(0).is_some() {
-            stage = Stage::Call;
+            stage = StreamStage::Call;
         } else if fields.any(|(name, value)| name != "role" && !value.is_null() && value != "") {
-            stage = Stage::Output;
+            stage = StreamStage::Output;
         }
-        grow(
-            &mut gatherer.part(choice["index"].as_u64().unwrap_or(0)).grown,
+        merge_delta(
+            &mut gatherer.part(choice["index"].as_u64().unwrap_or(0)).merged,
             choice,
         );
     }
     stage
 }
 
-pub(super) fn gathered(gatherer: Gatherer) -> Object {
+pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
     let id = gatherer.head.text("id");
     let choices = gatherer.parts.into_iter().map(|part| {
-        let mut choice = Object::of(&part.grown.to_string());
+        let mut choice = Object::parse(&part.merged.to_string());
         let mut message =
             object! { "role" => "assistant", "content" => () }.overlaid(&choice.object("delta"));
         let mut calls = message.list("tool_calls");

@@ -3,7 +3,7 @@
 use anthill_contracts::ports::model::{Delivery, StopReason};
 use serde_json::{Value, json};
 
-use super::{EventWriter, Gatherer, Output, Stage, grow};
+use super::{EventWriter, ModelOutput, ResponseAssembler, StreamStage, merge_delta};
 use crate::ToolUse;
 use crate::json::{Object, object};
 
@@ -15,7 +15,7 @@ fn head(delivery: &Delivery) -> Object {
     }
 }
 
-pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
+pub(super) fn response(delivery: &Delivery, output: &ModelOutput) -> Object {
     let texts = [Some(&output.text), output.refusal.as_ref()]
         .into_iter()
         .flatten();
@@ -97,7 +97,7 @@ pub(super) fn end(writer: &mut EventWriter<'_>, message: &Object) {
             );
         }
         for (names, text) in deltas {
-            let rest = writer.rest_of(&text);
+            let rest = writer.take_unsent_text(&text);
             if !rest.is_empty() {
                 delta(writer, index, names, &rest);
             }
@@ -113,20 +113,20 @@ pub(super) fn end(writer: &mut EventWriter<'_>, message: &Object) {
     writer.emit("message_stop", &Object::default());
 }
 
-pub(super) fn gather(gatherer: &mut Gatherer, event: &Object) -> Stage {
+pub(super) fn push_event(gatherer: &mut ResponseAssembler, event: &Object) -> StreamStage {
     match event.text("type").as_str() {
-        "message" => Stage::Whole,
+        "message" => StreamStage::Whole,
         "message_start" => {
             gatherer.head = event.object("message");
-            Stage::Opening
+            StreamStage::Opening
         }
-        "ping" => Stage::Opening,
+        "ping" => StreamStage::Opening,
         "content_block_start" => {
             let block = event.object("content_block");
             let stage = if block.text("type") == "tool_use" {
-                Stage::Call
+                StreamStage::Call
             } else {
-                Stage::Output
+                StreamStage::Output
             };
             gatherer.part(event.read("index")).start = block;
             stage
@@ -139,25 +139,25 @@ pub(super) fn gather(gatherer: &mut Gatherer, event: &Object) -> Stage {
                     fields.insert("citations".to_owned(), json!([citation]));
                 }
             }
-            grow(&mut gatherer.part(event.read("index")).grown, delta);
-            Stage::Output
+            merge_delta(&mut gatherer.part(event.read("index")).merged, delta);
+            StreamStage::Output
         }
         "message_delta" => {
             let usage = gatherer.head.object("usage").overlaid(&event.object("usage"));
             gatherer.head = std::mem::take(&mut gatherer.head)
                 .overlaid(&event.object("delta"))
                 .with("usage", &usage);
-            Stage::End
+            StreamStage::End
         }
-        "message_stop" => Stage::End,
-        _ => Stage::Output,
+        "message_stop" => StreamStage::End,
+        _ => StreamStage::Output,
     }
 }
 
-pub(super) fn gathered(gatherer: Gatherer) -> Object {
+pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
     let blocks = gatherer.parts.into_iter().map(|part| {
         let mut block = part.start;
-        for (name, value) in part.grown.as_object().into_iter().flatten() {
+        for (name, value) in part.merged.as_object().into_iter().flatten() {
             match (name.as_str(), value.as_str()) {
                 ("partial_json", Some("")) => {}
                 ("partial_json", Some(arguments)) => block.set("input", &ToolUse::input_of(arguments)),

@@ -2,7 +2,7 @@
 
 use anthill_contracts::ports::model::{RawRequest, StopReason};
 
-use super::{EventWriter, Gatherer, Output, Stage};
+use super::{EventWriter, ModelOutput, ResponseAssembler, StreamStage};
 use crate::json::{Object, is_empty, object};
 
 /// The fields that a response repeats from its request, with their defaults.
@@ -13,9 +13,9 @@ const ECHOED: &str = r#"{"instructions":null,"previous_response_id":null,"tools"
 /// Returns a response that has no output yet.
 fn head(request: &RawRequest) -> Object {
     let delivery = &request.delivery;
-    let fields = Object::of(&request.fields).overlaid(&Object::of(&delivery.labels));
-    let mut echoed = Object::of(ECHOED);
-    echoed.change(|name, _| fields.get(name).map(ToOwned::to_owned));
+    let fields = Object::parse(&request.fields).overlaid(&Object::parse(&delivery.labels));
+    let mut echoed = Object::parse(ECHOED);
+    echoed.replace_values(|name, _| fields.get(name).map(ToOwned::to_owned));
     let tools = fields
         .list("tools")
         .into_iter()
@@ -47,7 +47,7 @@ fn text_part(text: &str) -> Object {
     object! { "type" => "output_text", "text" => text, "annotations" => [(); 0], "logprobs" => [(); 0] }
 }
 
-pub(super) fn whole(request: &RawRequest, output: &Output) -> Object {
+pub(super) fn response(request: &RawRequest, output: &ModelOutput) -> Object {
     let cut = match output.stop {
         StopReason::Length | StopReason::Context => Some("max_output_tokens"),
         StopReason::Filtered | StopReason::SchemaFailure => Some("content_filter"),
@@ -85,7 +85,7 @@ pub(super) fn whole(request: &RawRequest, output: &Output) -> Object {
     })
 }
 
-fn begin(writer: &mut EventWriter<'_>, response: &Object) {
+fn emit_start(writer: &mut EventWriter<'_>, response: &Object) {
     let response = response
         .clone()
         .with("status", "in_progress")
@@ -100,7 +100,7 @@ pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
     let request = writer.request;
     let at = object! { "item_id" => item_id(request, "msg", 0), "output_index" => 0, "content_index" => 0 };
     if writer.text.is_empty() {
-        begin(writer, &head(request));
+        emit_start(writer, &head(request));
         writer.emit(
             "response.output_item.added",
             &object! { "output_index" => 0, "item" => message(request, "in_progress", &[]) },
@@ -118,7 +118,7 @@ pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
 
 pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
     if writer.text.is_empty() {
-        begin(writer, response);
+        emit_start(writer, response);
     }
     for (index, item) in response.list("output").into_iter().enumerate() {
         let at = object! { "item_id" => item.text("id"), "output_index" => index };
@@ -186,7 +186,7 @@ fn end_part(writer: &mut EventWriter<'_>, at: &Object, part: &Object) {
         );
     }
     let of_text = at.clone().with("logprobs", &[(); 0]);
-    let rest = writer.rest_of(&part.text(field));
+    let rest = writer.take_unsent_text(&part.text(field));
     if !rest.is_empty() {
         writer.emit(
             &format!("response.{kind}.delta"),
@@ -200,33 +200,33 @@ fn end_part(writer: &mut EventWriter<'_>, at: &Object, part: &Object) {
     writer.emit("response.content_part.done", &at.clone().with("part", part));
 }
 
-pub(super) fn gather(gatherer: &mut Gatherer, event: &Object) -> Stage {
+pub(super) fn push_event(gatherer: &mut ResponseAssembler, event: &Object) -> StreamStage {
     if event.text("object") == "response" {
-        return Stage::Whole;
+        return StreamStage::Whole;
     }
     if event.get("response").is_some() {
         gatherer.head = event.object("response");
     }
     match event.text("type").trim_start_matches("response.") {
-        "created" | "in_progress" | "queued" => Stage::Opening,
-        "completed" | "incomplete" => Stage::End,
-        "output_item.added" if event.object("item").get("call_id").is_some() => Stage::Call,
+        "created" | "in_progress" | "queued" => StreamStage::Opening,
+        "completed" | "incomplete" => StreamStage::End,
+        "output_item.added" if event.object("item").get("call_id").is_some() => StreamStage::Call,
         "output_item.done" => {
             let index = gatherer.parts.len() as u64;
             gatherer.part(index).start = event.object("item");
             if event.object("item").get("call_id").is_some() {
-                Stage::Call
+                StreamStage::Call
             } else {
-                Stage::Output
+                StreamStage::Output
             }
         }
-        _ => Stage::Output,
+        _ => StreamStage::Output,
     }
 }
 
 /// Returns the complete response. Some servers omit the items from their last event, and the streamed items are then
 /// used.
-pub(super) fn gathered(gatherer: Gatherer) -> Object {
+pub(super) fn assemble(gatherer: ResponseAssembler) -> Object {
     if gatherer
         .head
         .get("output")

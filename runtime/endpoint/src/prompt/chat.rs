@@ -2,22 +2,25 @@
 
 use anthill_contracts::ports::model::ModelApi;
 
-use super::{Choice, Item, Part, Prompt, Role, ToolUse, inline, is_text, no_equivalent, text_of};
-use crate::json::{Object, Read, object, raw, typed};
+use super::{
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, no_equivalent,
+    split_data_url, text_of,
+};
+use crate::json::{Object, ParseResult, object, parse_field, raw};
 
-pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
-    for message in body.need::<Vec<Object>>("messages")? {
+pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
+    for message in body.take_required::<Vec<Object>>("messages")? {
         read_message(prompt, message)?;
     }
     for mut tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
         match tool.text("type").as_str() {
-            "function" => prompt.tool(tool.need("function")?, "parameters", false)?,
+            "function" => prompt.add_tool(tool.take_required("function")?, "parameters", false)?,
             "custom" => {
-                let mut custom: Object = tool.need("custom")?;
+                let mut custom: Object = tool.take_required("custom")?;
                 if let Some(grammar) = custom.take::<Object>("format.grammar")? {
                     custom.set("format", &grammar.with("type", "grammar"));
                 }
-                prompt.tool(custom, "format", true)?;
+                prompt.add_tool(custom, "format", true)?;
             }
             kind => prompt.foreign.push(format!("tools: {kind}")),
         }
@@ -25,13 +28,13 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
     }
     match body.remove("tool_choice") {
         Some(mode) if mode.get().starts_with('"') => {
-            prompt.choice = Some(Choice::Mode(typed("tool_choice", mode.get())?));
+            prompt.choice = Some(PromptToolChoice::Mode(parse_field("tool_choice", mode.get())?));
         }
         Some(named) => {
-            let named = Object::of(named.get());
+            let named = Object::parse(named.get());
             match named.text("type").as_str() {
                 kind @ ("function" | "custom") => {
-                    prompt.choice = Some(Choice::Named(named.object(kind).need("name")?));
+                    prompt.choice = Some(PromptToolChoice::Named(named.object(kind).take_required("name")?));
                 }
                 kind => prompt.foreign.push(format!("tool_choice: {kind}")),
             }
@@ -45,22 +48,22 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
     }
 }
 
-fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
+fn read_message(prompt: &mut Prompt, mut message: Object) -> ParseResult<()> {
     let foreign = ["audio", "function_call"]
         .into_iter()
         .filter(|name| message.get(name).is_some());
     prompt.foreign.extend(foreign.map(str::to_owned));
-    let mut parts = prompt.content(message.remove("content"), read_part)?;
-    parts.extend(message.take("refusal")?.map(Part::Text));
+    let mut parts = prompt.read_content(message.remove("content"), read_part)?;
+    parts.extend(message.take("refusal")?.map(PromptContent::Text));
     if message.text("role") == "tool" {
         message.remove("role");
         // This field only repeats the name of the call.
         message.remove("name");
         prompt
             .items
-            .push(Item::Result(message.need("tool_call_id")?, parts));
+            .push(PromptItem::Result(message.take_required("tool_call_id")?, parts));
     } else {
-        prompt.message(Role::read(&mut message)?, parts);
+        prompt.add_message(MessageRole::read(&mut message)?, parts);
     }
     for mut call in message.take::<Vec<Object>>("tool_calls")?.unwrap_or_default() {
         let is_custom = call.text("type") == "custom";
@@ -69,11 +72,11 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
         } else {
             ["function", "arguments"]
         };
-        let mut inner: Object = call.need(kind)?;
-        prompt.items.push(Item::Call(ToolUse {
-            id: call.need("id")?,
-            name: inner.need("name")?,
-            arguments: inner.need(field)?,
+        let mut inner: Object = call.take_required(kind)?;
+        prompt.items.push(PromptItem::Call(ToolUse {
+            id: call.take_required("id")?,
+            name: inner.take_required("name")?,
+            arguments: inner.take_required(field)?,
             is_custom,
         }));
         prompt.ignore_rest(&call);
@@ -82,23 +85,24 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
     Ok(())
 }
 
-fn read_part(kind: &str, part: &mut Object) -> Read<Option<Part>> {
+fn read_part(kind: &str, part: &mut Object) -> ParseResult<Option<PromptContent>> {
     Ok(Some(match kind {
-        "text" | "refusal" => Part::Text(part.need(kind)?),
-        "image_url" if part.text("image_url").is_empty() => {
-            Part::Image(part.need("image_url.url")?, part.take("image_url.detail")?)
-        }
-        "image_url" => Part::Image(part.need("image_url")?, None),
+        "text" | "refusal" => PromptContent::Text(part.take_required(kind)?),
+        "image_url" if part.text("image_url").is_empty() => PromptContent::Image(
+            part.take_required("image_url.url")?,
+            part.take("image_url.detail")?,
+        ),
+        "image_url" => PromptContent::Image(part.take_required("image_url")?, None),
         "file" => match part.take("file.file_data")? {
-            Some(data) => Part::File(data, part.take("file.filename")?),
+            Some(data) => PromptContent::File(data, part.take("file.filename")?),
             None => return Ok(None),
         },
         _ => return Ok(None),
     }))
 }
 
-pub(super) fn write(prompt: &Prompt) -> Read<Object> {
-    let (system, items) = prompt.opening();
+pub(super) fn write(prompt: &Prompt) -> ParseResult<Object> {
+    let (system, items) = prompt.split_instructions();
     let mut messages = Vec::new();
     if !system.is_empty() {
         messages.push(object! { "role" => "system", "content" => system });
@@ -106,31 +110,33 @@ pub(super) fn write(prompt: &Prompt) -> Read<Object> {
     for item in items {
         // Merge the items of one assistant turn into one message.
         let turn = messages.pop_if(|last: &mut Object| {
-            matches!(item, Item::Call(_) | Item::Message(Role::Assistant, _))
-                && last.text("role") == "assistant"
-                && (matches!(item, Item::Call(_)) || last.get("tool_calls").is_some())
+            matches!(
+                item,
+                PromptItem::Call(_) | PromptItem::Message(MessageRole::Assistant, _)
+            ) && last.text("role") == "assistant"
+                && (matches!(item, PromptItem::Call(_)) || last.get("tool_calls").is_some())
         });
         let turn = turn.unwrap_or_else(|| object! { "role" => "assistant", "content" => "" });
         messages.push(match item {
-            Item::Call(call) => {
+            PromptItem::Call(call) => {
                 let calls = [turn.list("tool_calls"), vec![call.in_chat()]].concat();
                 turn.with("tool_calls", &calls)
             }
-            Item::Message(Role::Assistant, parts) => {
+            PromptItem::Message(MessageRole::Assistant, parts) => {
                 let text = turn.text("content") + &text_of(parts, "\n");
                 turn.with("content", &text)
             }
-            Item::Message(role, parts) => {
+            PromptItem::Message(role, parts) => {
                 let content = match parts.as_slice() {
-                    [Part::Text(text)] => raw(text),
-                    _ => raw(&parts.iter().map(write_part).collect::<Read<Vec<_>>>()?),
+                    [PromptContent::Text(text)] => raw(text),
+                    _ => raw(&parts.iter().map(write_part).collect::<ParseResult<Vec<_>>>()?),
                 };
                 object! { "role" => role.name(), "content" => content }
             }
-            Item::Result(id, parts) if is_text(parts) => {
+            PromptItem::Result(id, parts) if is_text(parts) => {
                 object! { "role" => "tool", "tool_call_id" => id, "content" => text_of(parts, "\n") }
             }
-            Item::Result(..) => {
+            PromptItem::Result(..) => {
                 return Err(no_equivalent(
                     "an image or a file in a tool's result",
                     ModelApi::Chat,
@@ -146,7 +152,7 @@ pub(super) fn write(prompt: &Prompt) -> Read<Object> {
                 .with("strict", &tool.strict);
             return object! { "type" => "function", "function" => function.without_nulls() };
         }
-        let mut format = Object::of(tool.schema.as_ref().map_or("", |format| format.get()));
+        let mut format = Object::parse(tool.schema.as_ref().map_or("", |format| format.get()));
         if format.text("type") == "grammar" {
             format.remove("type");
             inner.set("format", &object! { "type" => "grammar", "grammar" => format });
@@ -159,8 +165,8 @@ pub(super) fn write(prompt: &Prompt) -> Read<Object> {
         .as_ref()
         .filter(|_| tools.is_some())
         .map(|choice| match choice {
-            Choice::Mode(mode) => raw(mode),
-            Choice::Named(name) => {
+            PromptToolChoice::Mode(mode) => raw(mode),
+            PromptToolChoice::Named(name) => {
                 let kind = if prompt.is_custom(name) {
                     "custom"
                 } else {
@@ -177,14 +183,16 @@ pub(super) fn write(prompt: &Prompt) -> Read<Object> {
     Ok(object! { "messages" => messages, "tools" => tools, "tool_choice" => choice, "response_format" => format }.without_nulls())
 }
 
-fn write_part(part: &Part) -> Read<Object> {
+fn write_part(part: &PromptContent) -> ParseResult<Object> {
     Ok(match part {
-        Part::Text(text) => object! { "type" => "text", "text" => text },
-        Part::Image(url, detail) => {
+        PromptContent::Text(text) => object! { "type" => "text", "text" => text },
+        PromptContent::Image(url, detail) => {
             object! { "type" => "image_url", "image_url" => object! { "url" => url, "detail" => detail }.without_nulls() }
         }
-        Part::File(url, _) if inline(url).is_none() => return Err(no_equivalent("file_url", ModelApi::Chat)),
-        Part::File(url, name) => {
+        PromptContent::File(url, _) if split_data_url(url).is_none() => {
+            return Err(no_equivalent("file_url", ModelApi::Chat));
+        }
+        PromptContent::File(url, name) => {
             let file = object! { "file_data" => url, "filename" => name.as_deref().unwrap_or("document") };
             object! { "type" => "file", "file" => file }
         }

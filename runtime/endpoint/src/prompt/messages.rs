@@ -3,31 +3,34 @@
 use anthill_contracts::ports::model::ModelApi;
 use serde_json::value::RawValue;
 
-use super::{Choice, Item, Part, Prompt, Role, SETTINGS, ToolUse, inline, no_equivalent, text_of};
-use crate::json::{Object, Raw, Read, object, raw};
+use super::{
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, SETTINGS, ToolUse, no_equivalent,
+    split_data_url, text_of,
+};
+use crate::json::{Object, ParseResult, Raw, object, raw};
 
 /// Maximum depth to which a schema is searched for objects.
 const SCHEMA_DEPTH_MAX: usize = 32;
 
-pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
-    let system = prompt.content(body.remove("system"), read_part)?;
+pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
+    let system = prompt.read_content(body.remove("system"), read_part)?;
     if !system.is_empty() {
-        prompt.message(Role::System, system);
+        prompt.add_message(MessageRole::System, system);
     }
-    for message in body.need::<Vec<Object>>("messages")? {
+    for message in body.take_required::<Vec<Object>>("messages")? {
         read_message(prompt, message)?;
     }
     for tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
         match tool.text("type").as_str() {
-            "" | "custom" => prompt.tool(tool, "input_schema", false)?,
+            "" | "custom" => prompt.add_tool(tool, "input_schema", false)?,
             kind => prompt.foreign.push(format!("tools: {kind}")),
         }
     }
     if let Some(mut choice) = body.take::<Object>("tool_choice")? {
-        prompt.choice = Some(match choice.need::<String>("type")?.as_str() {
-            "tool" => Choice::Named(choice.need("name")?),
-            "any" => Choice::Mode("required".to_owned()),
-            mode => Choice::Mode(mode.to_owned()),
+        prompt.choice = Some(match choice.take_required::<String>("type")?.as_str() {
+            "tool" => PromptToolChoice::Named(choice.take_required("name")?),
+            "any" => PromptToolChoice::Mode("required".to_owned()),
+            mode => PromptToolChoice::Mode(mode.to_owned()),
         });
     }
     let budget: Option<u64> = body.object("thinking").read("budget_tokens");
@@ -50,111 +53,111 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
 }
 
 /// Converts a message's blocks into items, in order.
-fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
-    let role = Role::read(&mut message)?;
+fn read_message(prompt: &mut Prompt, mut message: Object) -> ParseResult<()> {
+    let role = MessageRole::read(&mut message)?;
     let blocks = match message.take::<Raw>("content")? {
         Some(text) if text.get().starts_with('"') => vec![object! { "type" => "text", "text" => text }],
-        content => object! { "content" => content }.need("content")?,
+        content => object! { "content" => content }.take_required("content")?,
     };
     let mut parts = Vec::new();
     for mut block in blocks {
         let item = match block.text("type").as_str() {
-            "tool_use" => Item::Call(ToolUse {
-                id: block.need("id")?,
-                name: block.need("name")?,
-                arguments: block.need::<Raw>("input")?.get().to_owned(),
+            "tool_use" => PromptItem::Call(ToolUse {
+                id: block.take_required("id")?,
+                name: block.take_required("name")?,
+                arguments: block.take_required::<Raw>("input")?.get().to_owned(),
                 is_custom: false,
             }),
             "tool_result" => {
-                let mut parts = prompt.content(block.remove("content"), read_part)?;
+                let mut parts = prompt.read_content(block.remove("content"), read_part)?;
                 // No other protocol has an `is_error` field.
                 if block.take("is_error")? == Some(true) {
-                    parts.insert(0, Part::Text("The tool failed:".to_owned()));
+                    parts.insert(0, PromptContent::Text("The tool failed:".to_owned()));
                 }
-                Item::Result(block.need("tool_use_id")?, parts)
+                PromptItem::Result(block.take_required("tool_use_id")?, parts)
             }
             "thinking" | "redacted_thinking" => {
                 prompt.ignored.insert("thinking".to_owned());
                 continue;
             }
             _ => {
-                parts.extend(prompt.content(Some(raw(&[block])), read_part)?);
+                parts.extend(prompt.read_content(Some(raw(&[block])), read_part)?);
                 continue;
             }
         };
         prompt.ignore_rest(&block);
         if !parts.is_empty() {
-            prompt.message(role, std::mem::take(&mut parts));
+            prompt.add_message(role, std::mem::take(&mut parts));
         }
         prompt.items.push(item);
     }
     if !parts.is_empty() {
-        prompt.message(role, parts);
+        prompt.add_message(role, parts);
     }
     prompt.ignore_rest(&message);
     Ok(())
 }
 
-fn read_part(kind: &str, part: &mut Object) -> Read<Option<Part>> {
+fn read_part(kind: &str, part: &mut Object) -> ParseResult<Option<PromptContent>> {
     if kind == "text" {
-        return Ok(Some(Part::Text(part.need("text")?)));
+        return Ok(Some(PromptContent::Text(part.take_required("text")?)));
     }
     let mut source = part.object("source");
     part.remove("source");
     let url = match source.text("type").as_str() {
         "base64" => format!(
             "data:{};base64,{}",
-            source.need::<String>("media_type")?,
-            source.need::<String>("data")?
+            source.take_required::<String>("media_type")?,
+            source.take_required::<String>("data")?
         ),
-        "url" => source.need("url")?,
-        "text" => return Ok(Some(Part::Text(source.need("data")?))),
+        "url" => source.take_required("url")?,
+        "text" => return Ok(Some(PromptContent::Text(source.take_required("data")?))),
         _ => return Ok(None),
     };
     Ok(match kind {
-        "image" => Some(Part::Image(url, None)),
-        "document" => Some(Part::File(url, part.take("title")?)),
+        "image" => Some(PromptContent::Image(url, None)),
+        "document" => Some(PromptContent::File(url, part.take("title")?)),
         _ => None,
     })
 }
 
-fn refused<T>(name: &str) -> Read<T> {
+fn unsupported<T>(name: &str) -> ParseResult<T> {
     Err(no_equivalent(name, ModelApi::Messages))
 }
 
 /// Returns the system prompt and the messages. This API has one system prompt and alternating roles, so all
 /// instructions are joined, and so are consecutive messages of one role.
-fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
+fn conversation(prompt: &mut Prompt) -> ParseResult<(Option<String>, Vec<Object>)> {
     let mut systems = Vec::new();
-    let mut turns: Vec<(Role, Vec<Object>)> = Vec::new();
+    let mut turns: Vec<(MessageRole, Vec<Object>)> = Vec::new();
     let mut has_detail = false;
-    let mut blocks = |parts: &[Part]| -> Vec<Object> {
+    let mut blocks = |parts: &[PromptContent]| -> Vec<Object> {
         has_detail |= parts
             .iter()
-            .any(|part| matches!(part, Part::Image(_, Some(detail)) if detail != "auto"));
+            .any(|part| matches!(part, PromptContent::Image(_, Some(detail)) if detail != "auto"));
         parts.iter().filter_map(write_part).collect()
     };
     for item in &prompt.items {
         let (role, content) = match item {
-            Item::Message(Role::System, parts) => {
+            PromptItem::Message(MessageRole::System, parts) => {
                 systems.push(text_of(parts, "\n"));
                 continue;
             }
-            Item::Message(role, parts) => (*role, blocks(parts)),
-            Item::Call(call) if call.is_custom => return refused("a custom tool"),
-            Item::Call(call) => {
-                let block = object! { "type" => "tool_use", "id" => call_id(&call.id), "name" => call.name, "input" => ToolUse::input_of(&call.arguments) };
-                (Role::Assistant, vec![block])
+            PromptItem::Message(role, parts) => (*role, blocks(parts)),
+            PromptItem::Call(call) if call.is_custom => return unsupported("a custom tool"),
+            PromptItem::Call(call) => {
+                let block = object! { "type" => "tool_use", "id" => sanitize_call_id(&call.id), "name" => call.name, "input" => ToolUse::input_of(&call.arguments) };
+                (MessageRole::Assistant, vec![block])
             }
-            Item::Result(id, parts) => {
+            PromptItem::Result(id, parts) => {
                 let content = match parts.as_slice() {
-                    [Part::Text(text)] => raw(text),
+                    [PromptContent::Text(text)] => raw(text),
                     _ => raw(&blocks(parts)),
                 };
                 (
-                    Role::User,
+                    MessageRole::User,
                     vec![
-                        object! { "type" => "tool_result", "tool_use_id" => call_id(id), "content" => content },
+                        object! { "type" => "tool_result", "tool_use_id" => sanitize_call_id(id), "content" => content },
                     ],
                 )
             }
@@ -169,7 +172,10 @@ fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
     let mut system = Some(systems.join("\n\n")).filter(|system| !system.is_empty());
     // A request needs at least one message.
     if let Some(text) = system.take_if(|_| turns.is_empty()) {
-        turns.push((Role::User, vec![object! { "type" => "text", "text" => text }]));
+        turns.push((
+            MessageRole::User,
+            vec![object! { "type" => "text", "text" => text }],
+        ));
     }
     let messages: Vec<_> = turns
         .iter()
@@ -178,10 +184,10 @@ fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
     Ok((system, messages))
 }
 
-pub(super) fn write(prompt: &mut Prompt) -> Read<Object> {
+pub(super) fn write(prompt: &mut Prompt) -> ParseResult<Object> {
     let (system, messages) = conversation(prompt)?;
     if prompt.tools.iter().any(|tool| tool.is_custom) {
-        return refused("a custom tool");
+        return unsupported("a custom tool");
     }
     let tools = prompt.tools.iter().map(|tool| {
         let schema = tool.schema.clone().unwrap_or_else(|| raw(&object! { "type" => "object" }));
@@ -194,19 +200,21 @@ pub(super) fn write(prompt: &mut Prompt) -> Read<Object> {
         .as_ref()
         .filter(|_| tools.is_some())
         .map(|choice| match choice {
-            Choice::Mode(mode) => object! { "type" => if mode == "required" { "any" } else { mode } },
-            Choice::Named(name) => object! { "type" => "tool", "name" => name },
+            PromptToolChoice::Mode(mode) => {
+                object! { "type" => if mode == "required" { "any" } else { mode } }
+            }
+            PromptToolChoice::Named(name) => object! { "type" => "tool", "name" => name },
         });
     let mut body =
         object! { "system" => system, "messages" => messages, "tools" => tools, "tool_choice" => choice }
             .without_nulls();
     if let Some(format) = &prompt.format {
         let Some(schema) = format.get("schema") else {
-            return refused("json_object");
+            return unsupported("json_object");
         };
         body.set_at(
             "output_config.format",
-            &object! { "type" => "json_schema", "schema" => closed(schema, 0) },
+            &object! { "type" => "json_schema", "schema" => close_schema(schema, 0) },
         );
         prompt
             .ignored
@@ -216,7 +224,7 @@ pub(super) fn write(prompt: &mut Prompt) -> Read<Object> {
 }
 
 /// Replaces the characters of an id that this API does not accept.
-fn call_id(id: &str) -> String {
+fn sanitize_call_id(id: &str) -> String {
     id.replace(
         |letter: char| !letter.is_ascii_alphanumeric() && letter != '-',
         "_",
@@ -224,16 +232,16 @@ fn call_id(id: &str) -> String {
 }
 
 /// Returns `None` for blank text, which this API rejects.
-fn write_part(part: &Part) -> Option<Object> {
-    let source = |url: &str| match inline(url) {
+fn write_part(part: &PromptContent) -> Option<Object> {
+    let source = |url: &str| match split_data_url(url) {
         Some((kind, data)) => object! { "type" => "base64", "media_type" => kind, "data" => data },
         None => object! { "type" => "url", "url" => url },
     };
     Some(match part {
-        Part::Text(text) if text.trim().is_empty() => return None,
-        Part::Text(text) => object! { "type" => "text", "text" => text },
-        Part::Image(url, _) => object! { "type" => "image", "source" => source(url) },
-        Part::File(url, name) => {
+        PromptContent::Text(text) if text.trim().is_empty() => return None,
+        PromptContent::Text(text) => object! { "type" => "text", "text" => text },
+        PromptContent::Image(url, _) => object! { "type" => "image", "source" => source(url) },
+        PromptContent::File(url, name) => {
             object! { "type" => "document", "source" => source(url), "title" => name }.without_nulls()
         }
     })
@@ -241,25 +249,25 @@ fn write_part(part: &Part) -> Option<Object> {
 
 /// Returns a schema whose objects forbid additional properties, as this API requires. Any value that matches it also
 /// matches the original.
-fn closed(schema: &RawValue, depth: usize) -> Raw {
+fn close_schema(schema: &RawValue, depth: usize) -> Raw {
     let Some(mut object) = serde_json::from_str::<Object>(schema.get())
         .ok()
         .filter(|_| depth < SCHEMA_DEPTH_MAX)
     else {
         return schema.to_owned();
     };
-    object.change(|name, value| match name {
-        "items" => Some(closed(value, depth + 1)),
+    object.replace_values(|name, value| match name {
+        "items" => Some(close_schema(value, depth + 1)),
         "anyOf" | "oneOf" | "prefixItems" => {
             let all: Vec<Raw> = serde_json::from_str(value.get()).ok()?;
             Some(raw(&all
                 .iter()
-                .map(|one| closed(one, depth + 1))
+                .map(|one| close_schema(one, depth + 1))
                 .collect::<Vec<_>>()))
         }
         "properties" | "$defs" | "definitions" => {
             let mut all: Object = serde_json::from_str(value.get()).ok()?;
-            all.change(|_, one| Some(closed(one, depth + 1)));
+            all.replace_values(|_, one| Some(close_schema(one, depth + 1)));
             Some(raw(&all))
         }
         _ => None,

@@ -2,40 +2,48 @@
 
 use std::collections::BTreeSet;
 
-use super::{Choice, Item, Part, Prompt, Role, ToolUse, inline, is_text, text_of};
-use crate::json::{Object, Read, object, raw, typed};
+use super::{
+    MessageRole, Prompt, PromptContent, PromptItem, PromptToolChoice, ToolUse, is_text, split_data_url,
+    text_of,
+};
+use crate::json::{Object, ParseResult, object, parse_field, raw};
 
-pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
+pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> ParseResult<()> {
     if let Some(text) = body
         .take::<String>("instructions")?
         .filter(|text| !text.is_empty())
     {
-        prompt.message(Role::System, vec![Part::Text(text)]);
+        prompt.add_message(MessageRole::System, vec![PromptContent::Text(text)]);
     }
     if body
         .get("input")
         .is_some_and(|input| input.get().starts_with('"'))
     {
-        prompt.message(Role::User, vec![Part::Text(body.need("input")?)]);
+        prompt.add_message(
+            MessageRole::User,
+            vec![PromptContent::Text(body.take_required("input")?)],
+        );
     }
     for item in body.take::<Vec<Object>>("input")?.unwrap_or_default() {
         read_item(prompt, item)?;
     }
     for tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
         match tool.text("type").as_str() {
-            "function" => prompt.tool(tool, "parameters", false)?,
-            "custom" => prompt.tool(tool, "format", true)?,
+            "function" => prompt.add_tool(tool, "parameters", false)?,
+            "custom" => prompt.add_tool(tool, "format", true)?,
             kind => prompt.foreign.push(format!("tools: {kind}")),
         }
     }
     match body.remove("tool_choice") {
         Some(mode) if mode.get().starts_with('"') => {
-            prompt.choice = Some(Choice::Mode(typed("tool_choice", mode.get())?));
+            prompt.choice = Some(PromptToolChoice::Mode(parse_field("tool_choice", mode.get())?));
         }
         Some(named) => {
-            let mut named = Object::of(named.get());
+            let mut named = Object::parse(named.get());
             match named.text("type").as_str() {
-                "function" | "custom" => prompt.choice = Some(Choice::Named(named.need("name")?)),
+                "function" | "custom" => {
+                    prompt.choice = Some(PromptToolChoice::Named(named.take_required("name")?));
+                }
                 kind => prompt.foreign.push(format!("tool_choice: {kind}")),
             }
         }
@@ -45,24 +53,26 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
         .map_or(Ok(()), |format| prompt.set_format(format))
 }
 
-fn read_item(prompt: &mut Prompt, mut item: Object) -> Read<()> {
+fn read_item(prompt: &mut Prompt, mut item: Object) -> ParseResult<()> {
     match item.text("type").as_str() {
         "" | "message" => {
-            let parts = prompt.content(item.remove("content"), read_part)?;
-            prompt.message(Role::read(&mut item)?, parts);
+            let parts = prompt.read_content(item.remove("content"), read_part)?;
+            prompt.add_message(MessageRole::read(&mut item)?, parts);
         }
         kind @ ("function_call" | "custom_tool_call") => {
             let is_custom = kind == "custom_tool_call";
-            prompt.items.push(Item::Call(ToolUse {
-                id: item.need("call_id")?,
-                name: item.need("name")?,
-                arguments: item.need(if is_custom { "input" } else { "arguments" })?,
+            prompt.items.push(PromptItem::Call(ToolUse {
+                id: item.take_required("call_id")?,
+                name: item.take_required("name")?,
+                arguments: item.take_required(if is_custom { "input" } else { "arguments" })?,
                 is_custom,
             }));
         }
         "function_call_output" | "custom_tool_call_output" => {
-            let parts = prompt.content(item.remove("output"), read_part)?;
-            prompt.items.push(Item::Result(item.need("call_id")?, parts));
+            let parts = prompt.read_content(item.remove("output"), read_part)?;
+            prompt
+                .items
+                .push(PromptItem::Result(item.take_required("call_id")?, parts));
         }
         "reasoning" => item = object! { "reasoning" => true },
         kind => prompt.foreign.push(kind.to_owned()),
@@ -71,42 +81,43 @@ fn read_item(prompt: &mut Prompt, mut item: Object) -> Read<()> {
     Ok(())
 }
 
-fn read_part(kind: &str, part: &mut Object) -> Read<Option<Part>> {
+fn read_part(kind: &str, part: &mut Object) -> ParseResult<Option<PromptContent>> {
     Ok(match kind {
-        "input_text" | "output_text" | "text" => Some(Part::Text(part.need("text")?)),
-        "refusal" => Some(Part::Text(part.need("refusal")?)),
+        "input_text" | "output_text" | "text" => Some(PromptContent::Text(part.take_required("text")?)),
+        "refusal" => Some(PromptContent::Text(part.take_required("refusal")?)),
         "input_image" => {
             let detail = part.take("detail")?;
-            part.take("image_url")?.map(|url| Part::Image(url, detail))
+            part.take("image_url")?
+                .map(|url| PromptContent::Image(url, detail))
         }
         "input_file" => {
             let name = part.take("filename")?;
             part.take("file_data")?
                 .or(part.take("file_url")?)
-                .map(|url| Part::File(url, name))
+                .map(|url| PromptContent::File(url, name))
         }
         _ => None,
     })
 }
 
 pub(super) fn write(prompt: &Prompt) -> Object {
-    let (system, items) = prompt.opening();
-    let list = |parts: &[Part]| raw(&parts.iter().map(write_part).collect::<Vec<_>>());
+    let (system, items) = prompt.split_instructions();
+    let list = |parts: &[PromptContent]| raw(&parts.iter().map(write_part).collect::<Vec<_>>());
     let mut custom_calls = BTreeSet::new();
     let input = items.iter().filter_map(|item| {
         Some(match item {
-            Item::Message(Role::Assistant, parts) => {
+            PromptItem::Message(MessageRole::Assistant, parts) => {
                 let text = Some(text_of(parts, "\n")).filter(|text| !text.is_empty())?;
                 object! { "type" => "message", "role" => "assistant", "content" => text }
             }
-            Item::Message(role, parts) => {
+            PromptItem::Message(role, parts) => {
                 object! { "type" => "message", "role" => role.name(), "content" => list(parts) }
             }
-            Item::Call(call) => {
+            PromptItem::Call(call) => {
                 custom_calls.extend(call.is_custom.then_some(&call.id));
                 call.in_responses()
             }
-            Item::Result(id, parts) => {
+            PromptItem::Result(id, parts) => {
                 let kind = if custom_calls.contains(id) {
                     "custom_tool_call_output"
                 } else {
@@ -147,8 +158,8 @@ pub(super) fn write(prompt: &Prompt) -> Object {
     });
     let tools = Some(tools.collect::<Vec<_>>()).filter(|tools| !tools.is_empty());
     let choice = prompt.choice.as_ref().filter(|_| tools.is_some()).map(|choice| match choice {
-        Choice::Mode(mode) => raw(mode),
-        Choice::Named(name) => raw(&object! { "type" => if prompt.is_custom(name) { "custom" } else { "function" }, "name" => name }),
+        PromptToolChoice::Mode(mode) => raw(mode),
+        PromptToolChoice::Named(name) => raw(&object! { "type" => if prompt.is_custom(name) { "custom" } else { "function" }, "name" => name }),
     });
     let text = prompt.format.clone().map(|mut format| {
         if format.get("schema").is_some() && format.get("strict").is_none() {
@@ -159,14 +170,16 @@ pub(super) fn write(prompt: &Prompt) -> Object {
     object! { "instructions" => instructions, "input" => input, "tools" => tools, "tool_choice" => choice, "text" => text }.without_nulls()
 }
 
-fn write_part(part: &Part) -> Object {
+fn write_part(part: &PromptContent) -> Object {
     match part {
-        Part::Text(text) => object! { "type" => "input_text", "text" => text },
-        Part::Image(url, detail) => {
+        PromptContent::Text(text) => object! { "type" => "input_text", "text" => text },
+        PromptContent::Image(url, detail) => {
             object! { "type" => "input_image", "image_url" => url, "detail" => detail.as_deref().unwrap_or("auto") }
         }
-        Part::File(url, _) if inline(url).is_none() => object! { "type" => "input_file", "file_url" => url },
-        Part::File(url, name) => {
+        PromptContent::File(url, _) if split_data_url(url).is_none() => {
+            object! { "type" => "input_file", "file_url" => url }
+        }
+        PromptContent::File(url, name) => {
             object! { "type" => "input_file", "file_data" => url, "filename" => name.as_deref().unwrap_or("document") }
         }
     }

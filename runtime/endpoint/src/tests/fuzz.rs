@@ -27,11 +27,11 @@ fn requests() {
 }
 
 fn check(api: ModelApi, body: &[u8]) {
-    let Ok(Call { mut request, .. }) = read(api, body, Timestamp(0)) else {
+    let Ok(ClientCall { mut request, .. }) = parse_call(api, body, Timestamp(0)) else {
         return;
     };
     survey::survey(&mut request);
-    drop(view::question_of(&request));
+    drop(view::to_ask_request(&request));
     drop(latest_prompt(&request));
     if !APIS.contains(&api) {
         return;

@@ -10,7 +10,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
 use crate::testing::{ManualClock, NOW, enrol, fleet, folder};
-use crate::tls::{explain, server_name};
+use crate::tls::{describe_connection_error, server_name};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -23,7 +23,7 @@ async fn meet(dialling: &Credentials, listening: &Credentials) -> [String; 2] {
         let accepting = TlsAcceptor::from(listening.server_config()).accept(stream);
         let mut stream = match accepting.await {
             Ok(stream) => stream,
-            Err(error) => return explain(&error),
+            Err(error) => return describe_connection_error(&error),
         };
         let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let identity = listening.identify(shown).expect("the handshake knows it");
@@ -34,13 +34,13 @@ async fn meet(dialling: &Credentials, listening: &Credentials) -> [String; 2] {
     };
     let dial = async {
         let stream = TcpStream::connect(address).await.expect("it listens");
-        let connector = TlsConnector::from(dialling.client_config(Class::Control));
+        let connector = TlsConnector::from(dialling.client_config(LinkClass::Control));
         // The other end looks at the certificate of this one when the handshake is over for this one.
         let heard = match connector.connect(server_name(), stream).await {
             Ok(mut stream) => stream.read_u8().await.map(|_| ()),
             Err(error) => Err(error),
         };
-        heard.map_or_else(|error| explain(&error), |()| String::new())
+        heard.map_or_else(|error| describe_connection_error(&error), |()| String::new())
     };
     let (dialled, accepted) = tokio::join!(dial, accept);
     [dialled, accepted]
@@ -57,7 +57,7 @@ async fn check(dialling: &Credentials, listening: &Credentials, expected: [&str;
 }
 
 #[tokio::test]
-async fn nodes_of_one_fleet_meet_and_others_are_told_why_not() {
+async fn only_unrevoked_nodes_of_one_fleet_connect() {
     let nodes = fleet(3);
     check(&nodes[1], &nodes[0], ["", ""]).await;
     check(&nodes[1], &nodes[2], ["", ""]).await;
@@ -75,7 +75,7 @@ async fn nodes_of_one_fleet_meet_and_others_are_told_why_not() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_has_ended_and_a_wrong_clock_are_told_on_both_sides() {
+async fn expiry_and_clock_skew_are_reported_on_both_sides() {
     let clock = ManualClock::at(NOW);
     let created = Credentials::create(&folder(), 1, "one", Arc::clone(&clock) as _);
     let keeper = created.expect("the folder is new");
@@ -113,7 +113,7 @@ async fn a_certificate_that_has_ended_and_a_wrong_clock_are_told_on_both_sides()
 
 /// A key that was lost is in use elsewhere. Its certificate held on, and was renewed for ever.
 #[tokio::test]
-async fn a_node_that_came_back_with_another_key_is_known_by_the_old_one_no_more() {
+async fn rejoining_with_a_new_key_retires_the_old_one() {
     let nodes = fleet(2);
     let keeper = &nodes[0];
     let old = &nodes[1];
@@ -136,8 +136,8 @@ async fn a_node_that_came_back_with_another_key_is_known_by_the_old_one_no_more(
 }
 
 /// What a node says of itself.
-fn described(node: &Credentials) -> Member {
-    let mut member = Member {
+fn described(node: &Credentials) -> FleetMember {
+    let mut member = FleetMember {
         card: PeerCard {
             node: node.node(),
             ..PeerCard::default()
@@ -175,7 +175,7 @@ fn signatures_are_checked_with_the_key_of_the_certificate() {
 }
 
 #[test]
-fn a_daemon_hears_what_a_command_has_done_and_keeps_it() {
+fn daemon_reloads_and_persists_changes_from_commands() {
     let place = folder();
     let clock = ManualClock::at(NOW);
     let open = || Credentials::open(&place, Arc::clone(&clock) as _);
@@ -190,7 +190,7 @@ fn a_daemon_hears_what_a_command_has_done_and_keeps_it() {
 
     command.revoke_node(2).expect("it keeps the authority");
     // What the daemon writes in between takes nothing away.
-    daemon.keep_members(vec![described(&node)]);
+    daemon.save_members(vec![described(&node)]);
     assert_eq!(daemon.refresh(), Ok(true));
     assert_eq!((daemon.is_revoked(2), daemon.refresh()), (true, Ok(false)));
 
@@ -207,9 +207,9 @@ fn a_daemon_hears_what_a_command_has_done_and_keeps_it() {
     assert_eq!(node.revoke(&revocation), Ok(()));
     assert_eq!(node.revocations(), [revocation]);
     drop(busy);
-    let is_kept = || Records::read(&node.0.folder).is_ok_and(|records| records.is_revoked(2));
+    let is_kept = || FleetRecords::read(&node.0.folder).is_ok_and(|records| records.is_revoked(2));
     assert!(!is_kept());
-    node.keep_members(Vec::new());
+    node.save_members(Vec::new());
     assert!(is_kept());
     let again = open().expect("nothing is wrong").expect("there is a fleet");
     assert!(again.is_revoked(2) && !again.is_revoked(1));

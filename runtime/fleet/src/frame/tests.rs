@@ -7,10 +7,10 @@ use anthill_contracts::ports::fleet::{PeerAnswer, PeerCard, PeerQuestion, Provid
 use serde::Serialize;
 
 use super::{
-    ANSWER, CONTROL_BYTES_MAX, FACTS_BYTES_MAX, Frame, HEAD_BYTES, HELLO, Hello, PROBLEM_CHARS_MAX, RELAY,
-    append, fits, read,
+    CONTROL_BYTES_MAX, FACTS_BYTES_MAX, HEADER_BYTES, HELLO, Hello, LinkFrame, PROBLEM_CHARS_MAX, RELAY,
+    RESPONSE, append, fits, read,
 };
-use crate::{Class, Member, Revocation};
+use crate::{FleetMember, LinkClass, Revocation};
 
 fn hello() -> Hello {
     let card = PeerCard {
@@ -18,7 +18,7 @@ fn hello() -> Hello {
         tenants: [0, u128::MAX].into(),
         groups: [3].into(),
     };
-    let member = Member {
+    let member = FleetMember {
         card,
         name: "a".to_owned(),
         address: "a:1".to_owned(),
@@ -59,43 +59,43 @@ fn head(length: usize, kind: u8) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn frames_come_as_they_went() {
+async fn frames_round_trip() {
     let question = PeerQuestion::Exposed {
         signals: vec![SignalId::from_bytes([255; 16])],
     };
     let frames = [
-        Frame::Hello(hello()),
-        Frame::Ping(1),
-        Frame::Pong(u64::MAX),
-        Frame::Question {
+        LinkFrame::Hello(hello()),
+        LinkFrame::Ping(1),
+        LinkFrame::Pong(u64::MAX),
+        LinkFrame::Request {
             number: 2,
-            within_ms: 2_000,
+            timeout_ms: 2_000,
             question,
         },
-        Frame::Answer {
+        LinkFrame::Response {
             number: 3,
             answer: PeerAnswer::Exposed { runs: 4, jobs: 5 },
         },
-        Frame::Nack {
+        LinkFrame::Nack {
             number: 6,
             problem: "no".to_owned(),
         },
-        Frame::Facts(vec![1; 100_000]),
-        Frame::Renewal {
+        LinkFrame::Facts(vec![1; 100_000]),
+        LinkFrame::Renewal {
             number: 7,
             certificate: vec![2],
         },
-        Frame::Certificate {
+        LinkFrame::Certificate {
             number: 8,
             certificate: vec![3],
         },
-        Frame::End("over".to_owned()),
-        Frame::Providers(vec![provider_news()]),
+        LinkFrame::Close("over".to_owned()),
+        LinkFrame::Providers(vec![provider_news()]),
     ];
-    let bytes: Vec<u8> = frames.iter().flat_map(Frame::encode).collect();
+    let bytes: Vec<u8> = frames.iter().flat_map(LinkFrame::encode).collect();
     let mut link = bytes.as_slice();
     for frame in frames {
-        let received = read(&mut link, Class::Facts).await.expect("it is whole");
+        let received = read(&mut link, LinkClass::Facts).await.expect("it is whole");
         assert_eq!(received.frame, Ok(frame));
     }
     assert!(link.is_empty());
@@ -103,10 +103,10 @@ async fn frames_come_as_they_went() {
 
 /// The first field that is added must not keep older nodes from reading what newer ones say.
 #[test]
-fn a_field_of_a_newer_program_is_passed_over() {
+fn fields_of_a_newer_version_are_ignored() {
     #[derive(Serialize)]
     struct NewerHello {
-        members: Vec<Member>,
+        members: Vec<FleetMember>,
         revocations: Vec<Revocation>,
         more: u64,
     }
@@ -122,18 +122,18 @@ fn a_field_of_a_newer_program_is_passed_over() {
     };
     let mut body = Vec::new();
     append(&mut body, HELLO, &newer);
-    assert_eq!(Frame::decode(HELLO, 0, body), Ok(Frame::Hello(hello())));
+    assert_eq!(LinkFrame::decode(HELLO, 0, body), Ok(LinkFrame::Hello(hello())));
     let newer = NewerAnswer::Exposed {
         runs: 4,
         jobs: 5,
         more: 6,
     };
     let mut body = Vec::new();
-    append(&mut body, ANSWER, &newer);
+    append(&mut body, RESPONSE, &newer);
     let answer = PeerAnswer::Exposed { runs: 4, jobs: 5 };
     assert_eq!(
-        Frame::decode(ANSWER, 3, body),
-        Ok(Frame::Answer { number: 3, answer })
+        LinkFrame::decode(RESPONSE, 3, body),
+        Ok(LinkFrame::Response { number: 3, answer })
     );
 }
 
@@ -152,23 +152,23 @@ fn arrays_of_the_first_release_are_read() {
     let member = [&[0x97_u8][..], &card, texts, &rest].concat();
     let revocation = [&[0x93_u8, 8, 9, 0xc4, 64][..], &[200; 64]].concat();
     let body = [&[0x92_u8, 0x91][..], &member, &[0x91], &revocation].concat();
-    assert_eq!(Frame::decode(HELLO, 0, body), Ok(Frame::Hello(hello())));
+    assert_eq!(LinkFrame::decode(HELLO, 0, body), Ok(LinkFrame::Hello(hello())));
     let answer = PeerAnswer::Exposed { runs: 4, jobs: 5 };
     let body = b"\x81\xa7Exposed\x92\x04\x05".to_vec();
     assert_eq!(
-        Frame::decode(ANSWER, 3, body),
-        Ok(Frame::Answer { number: 3, answer })
+        LinkFrame::decode(RESPONSE, 3, body),
+        Ok(LinkFrame::Response { number: 3, answer })
     );
 }
 
 #[tokio::test]
-async fn a_length_is_checked_before_the_body_comes() {
+async fn length_is_checked_before_reading_the_body() {
     for (class, most) in [
-        (Class::Control, CONTROL_BYTES_MAX),
-        (Class::Facts, FACTS_BYTES_MAX),
+        (LinkClass::Control, CONTROL_BYTES_MAX),
+        (LinkClass::Facts, FACTS_BYTES_MAX),
     ] {
-        assert!(fits(class, HEAD_BYTES + most));
-        assert!(!fits(class, HEAD_BYTES + most + 1));
+        assert!(fits(class, HEADER_BYTES + most));
+        assert!(!fits(class, HEADER_BYTES + most + 1));
         let whole = [head(most, 7), vec![0; most]].concat();
         let received = read(&mut whole.as_slice(), class).await.expect("it fits");
         assert_eq!(received.bytes, whole.len());
@@ -179,13 +179,13 @@ async fn a_length_is_checked_before_the_body_comes() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_keeps_its_number_and_harms_nothing() {
+async fn undecodable_frames_keep_their_number() {
     let mut chance = fastrand::Rng::with_seed(1);
     for round in 0..20_000 {
         let kind = chance.u8(..);
         let body: Vec<u8> = (0..chance.usize(..40)).map(|_| chance.u8(..)).collect();
         let frame = [head(body.len(), kind), body].concat();
-        let received = read(&mut frame.as_slice(), Class::Control).await;
+        let received = read(&mut frame.as_slice(), LinkClass::Control).await;
         let received = received.expect("its length is right");
         assert_eq!(received.number, 5, "round {round}");
         assert!(kind <= RELAY || received.frame.is_err(), "kind {kind}");
@@ -193,21 +193,21 @@ async fn what_cannot_be_read_keeps_its_number_and_harms_nothing() {
 }
 
 #[tokio::test]
-async fn no_more_is_heard_of_providers_than_a_node_may_say() {
+async fn provider_updates_are_truncated_to_the_limit() {
     let most = ProviderNews::MODELS_MAX;
-    let bytes = Frame::Providers(vec![provider_news(); most + 1]).encode();
-    let received = read(&mut bytes.as_slice(), Class::Control).await;
+    let bytes = LinkFrame::Providers(vec![provider_news(); most + 1]).encode();
+    let received = read(&mut bytes.as_slice(), LinkClass::Control).await;
     let frame = received.expect("it fits").frame;
-    assert_eq!(frame, Ok(Frame::Providers(vec![provider_news(); most])));
+    assert_eq!(frame, Ok(LinkFrame::Providers(vec![provider_news(); most])));
 }
 
 #[tokio::test]
-async fn what_others_say_is_short_and_in_one_line() {
+async fn peer_error_text_is_sanitized_and_truncated() {
     let problem = format!("\u{1b}[2J\n{}", "x".repeat(PROBLEM_CHARS_MAX));
-    let bytes = Frame::End(problem).encode();
-    let received = read(&mut bytes.as_slice(), Class::Control)
+    let bytes = LinkFrame::Close(problem).encode();
+    let received = read(&mut bytes.as_slice(), LinkClass::Control)
         .await
         .expect("it fits");
     let shown = format!("[2J{}", "x".repeat(PROBLEM_CHARS_MAX - 3));
-    assert_eq!(received.frame, Ok(Frame::End(shown)));
+    assert_eq!(received.frame, Ok(LinkFrame::Close(shown)));
 }

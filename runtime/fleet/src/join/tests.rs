@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use anthill_contracts::ports::fleet::{FROM_NOW_ON, Signatures as _};
 use tokio::io::duplex;
 use tokio::net::TcpListener;
@@ -11,9 +11,9 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::authority::TENANTS_MAX;
-use crate::membership::Certificates as _;
+use crate::membership::CertificateStore as _;
 use crate::testing::{ManualClock, NOW, fleet, folder};
-use crate::tokens::Rights;
+use crate::tokens::JoinRights;
 
 /// When tokens end.
 const END: Timestamp = Timestamp(NOW.0 + 60 * 60 * 1000);
@@ -41,14 +41,14 @@ impl Joiner {
         &self,
         keeper: &Credentials,
         token: &str,
-    ) -> (Result<Credentials, String>, Result<Enrolled, String>) {
+    ) -> (Result<Credentials, String>, Result<CertificateInfo, String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it has one").to_string();
         let serving = async {
             let (stream, _) = listener.accept().await.expect("it is dialled");
             let accepted = TlsAcceptor::from(keeper.server_config()).accept(stream).await;
-            let mut stream = accepted.map_err(|error| explain(&error))?;
-            answer(keeper.clone(), &mut stream, ManualClock::at(NOW)).await
+            let mut stream = accepted.map_err(|error| describe_connection_error(&error))?;
+            handle_request(keeper.clone(), &mut stream, ManualClock::at(NOW)).await
         };
         let clock = Arc::clone(&self.clock);
         let joining = join(&self.folder, &address, token, self.node, &self.name, clock);
@@ -69,12 +69,12 @@ impl Joiner {
 
 fn token(keeper: &Credentials) -> String {
     keeper
-        .create_token(END, None, Rights::default())
+        .create_token(END, None, JoinRights::default())
         .expect("it keeps the authority")
 }
 
 #[tokio::test]
-async fn a_node_joins_once_with_a_token_and_comes_back_with_its_key() {
+async fn token_admits_one_node_which_rejoins_with_its_key() {
     let keeper = &fleet(1)[0];
     let first = Joiner::new(2);
     let second = Joiner::new(3);
@@ -103,7 +103,7 @@ async fn a_node_joins_once_with_a_token_and_comes_back_with_its_key() {
         .check_refused(keeper, &token(keeper), [reason, reason])
         .await;
     let returning = keeper
-        .create_token(END, Some(2), Rights::default())
+        .create_token(END, Some(2), JoinRights::default())
         .expect("it keeps the authority");
     let returned = other.join(keeper, &returning).await.0;
     let returned = returned.expect("the operator has said so");
@@ -125,11 +125,11 @@ fn tenants(count: usize) -> BTreeSet<TenantId> {
 }
 
 #[tokio::test]
-async fn a_token_says_for_whom_its_node_may_work_and_the_certificate_keeps_it() {
+async fn certificate_carries_the_tokens_tenant_rights() {
     let keeper = &fleet(1)[0];
     let joiner = Joiner::new(2);
     let may_serve = |told: &Credentials, node: (u64, Timestamp), name: &str| {
-        let number = Origin::tenant_number(&name.parse().expect("a name"));
+        let number = FactOrigin::tenant_number(&name.parse().expect("a name"));
         let allowed = told.tenants_of(node);
         allowed.is_none_or(|allowed| allowed.contains(&number))
     };
@@ -139,7 +139,7 @@ async fn a_token_says_for_whom_its_node_may_work_and_the_certificate_keeps_it() 
     let first = all.certificate();
     let late = keeper.reissue(&first).expect("it is a member");
 
-    let rights = |count| Rights {
+    let rights = |count| JoinRights {
         tenants: tenants(count),
         groups: BTreeSet::from([7]),
     };
@@ -170,7 +170,7 @@ async fn a_token_says_for_whom_its_node_may_work_and_the_certificate_keeps_it() 
 }
 
 #[tokio::test]
-async fn a_name_belongs_to_one_node_until_that_is_revoked() {
+async fn a_node_name_is_unique_until_revoked() {
     let keeper = &fleet(2)[0];
     let named = |name: &str| Joiner {
         name: name.to_owned(),
@@ -184,14 +184,14 @@ async fn a_name_belongs_to_one_node_until_that_is_revoked() {
     }
     keeper.revoke_node(2).expect("it keeps the authority");
     assert!(named("node-2").join(keeper, &token(keeper)).await.0.is_ok());
-    let returning = keeper.create_token(END, Some(2), Rights::default());
+    let returning = keeper.create_token(END, Some(2), JoinRights::default());
     let told = returning.expect_err("it does not come back").message;
     assert!(told.contains("as a new node"), "{told}");
 }
 
 /// A new token was to help where the address was wrong.
 #[tokio::test]
-async fn where_no_node_is_the_address_is_wrong_and_not_the_token() {
+async fn a_wrong_address_is_not_a_token_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it has one").to_string();
     let answering = async {
@@ -208,12 +208,12 @@ async fn where_no_node_is_the_address_is_wrong_and_not_the_token() {
 }
 
 #[tokio::test]
-async fn old_and_foreign_tokens_and_wrong_clocks_are_refused() {
+async fn bad_tokens_and_skewed_clocks_are_rejected() {
     let nodes = fleet(2);
     let keeper = &nodes[0];
     let joiner = Joiner::new(7);
     let ended = keeper
-        .create_token(NOW, None, Rights::default())
+        .create_token(NOW, None, JoinRights::default())
         .expect("it keeps the authority");
     let reason = "the token expired at 2027-01-15T08:00:00.000Z";
     joiner.check_refused(keeper, &ended, [reason, reason]).await;
@@ -226,13 +226,13 @@ async fn old_and_foreign_tokens_and_wrong_clocks_are_refused() {
     joiner.check_refused(&nodes[1], &token(keeper), told).await;
 
     let late = Joiner {
-        clock: ManualClock::at(Timestamp(NOW.0 + CLOCKS_APART_MS_MAX + 1)),
+        clock: ManualClock::at(Timestamp(NOW.0 + CLOCK_SKEW_MS_MAX + 1)),
         ..Joiner::new(8)
     };
     let reason = "the joining node's time is 2027-01-15T08:10:00.001Z";
     late.check_refused(keeper, &token(keeper), [reason, reason]).await;
     let in_time = Joiner {
-        clock: ManualClock::at(Timestamp(NOW.0 + CLOCKS_APART_MS_MAX)),
+        clock: ManualClock::at(Timestamp(NOW.0 + CLOCK_SKEW_MS_MAX)),
         ..Joiner::new(8)
     };
     assert!(in_time.join(keeper, &token(keeper)).await.0.is_ok());
@@ -240,10 +240,10 @@ async fn old_and_foreign_tokens_and_wrong_clocks_are_refused() {
 
 /// Each request of a stranger had the keeper wait for the lock of its folder, on a thread, and read everything that lies there.
 #[tokio::test]
-async fn without_a_token_there_is_nothing_to_wait_for() {
+async fn unknown_token_is_rejected_without_locking() {
     let keeper = &fleet(1)[0];
     let busy = keeper.tokens().0.lock().expect("the folder is there");
-    let authority = fingerprint(&keeper.fleet());
+    let authority = fingerprint(&keeper.authority_certificate());
     let guessed = format!("anthill_join_{}_{}_{authority}", "0".repeat(16), "0".repeat(32));
     let reason = "unknown join token";
     Joiner::new(2)
@@ -253,15 +253,15 @@ async fn without_a_token_there_is_nothing_to_wait_for() {
 }
 
 #[tokio::test]
-async fn a_fleet_has_a_bound() {
+async fn fleet_size_is_limited() {
     let keeper = &fleet(1)[0];
     let authority = keeper.authority().expect("it keeps the authority");
     for node in 2..MEMBERS_MAX as u64 {
-        let subject = Subject {
+        let subject = CertificateSubject {
             node,
             name: "other",
-            key: [1; 32],
-            is_keeper: false,
+            public_key: [1; 32],
+            is_authority: false,
             tenants: None,
             groups: &BTreeSet::new(),
         };
@@ -277,8 +277,8 @@ async fn a_fleet_has_a_bound() {
 }
 
 #[tokio::test]
-async fn a_message_has_a_bound() {
-    for bytes_max in [REQUEST_BYTES_MAX, ANSWER_BYTES_MAX] {
+async fn message_size_is_limited() {
+    for bytes_max in [REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX] {
         for (length, expected) in [
             (bytes_max, "invalid message:"),
             (bytes_max + 1, "invalid message length"),
@@ -295,17 +295,17 @@ async fn a_message_has_a_bound() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_says_nothing_is_not_waited_for() {
+async fn a_silent_joiner_times_out() {
     let (_silent, stream) = duplex(1024);
     let serving = serve_join(fleet(1).remove(0), stream, ManualClock::at(NOW));
-    assert!(timeout(TIME_MAX * 2, serving).await.is_ok());
+    assert!(timeout(JOIN_TIMEOUT * 2, serving).await.is_ok());
 }
 
 /// Whatever is changed of a request on its way: it is not taken for one, and nothing panics.
 #[test]
-fn a_changed_request_is_refused() {
+fn a_tampered_request_is_rejected() {
     let key = crate::authority::new_key();
-    let claim = Claim {
+    let claim = JoinClaim {
         token: ("0123456789abcdef".to_owned(), "0".repeat(32)),
         node: 2,
         name: "new".to_owned(),
@@ -313,10 +313,10 @@ fn a_changed_request_is_refused() {
         at: NOW,
     };
     let nonce = [7; 32];
-    let sent = encode(&Request::new(&key, &claim, &nonce));
+    let sent = encode(&JoinRequest::new(&key, &claim, &nonce));
     let read = |bytes: &[u8], nonce: &Nonce| {
-        let request = rmp_serde::from_slice::<Request>(bytes).ok()?;
-        request.read(nonce).ok()
+        let request = rmp_serde::from_slice::<JoinRequest>(bytes).ok()?;
+        request.verify(nonce).ok()
     };
     assert!(read(&sent, &nonce).is_some_and(|taken| taken == claim));
     assert!(read(&sent, &[8; 32]).is_none());
@@ -333,12 +333,12 @@ fn a_changed_request_is_refused() {
 
 /// A node of the first release sends arrays, and a newer one may say more than is known here.
 #[test]
-fn messages_of_older_and_newer_programs_are_read() {
+fn messages_of_older_and_newer_versions_are_read() {
     #[derive(Serialize)]
     struct NewerAdmission {
         #[serde(with = "serde_bytes")]
         certificate: Vec<u8>,
-        members: Vec<Member>,
+        members: Vec<FleetMember>,
         more: u64,
     }
     let newer = NewerAdmission {
@@ -347,7 +347,7 @@ fn messages_of_older_and_newer_programs_are_read() {
         more: 1,
     };
     for message in [encode(&newer), vec![0x92, 0xc4, 1, 7, 0x90]] {
-        let read: Admission = rmp_serde::from_slice(&message).expect("it can be read");
+        let read: JoinResponse = rmp_serde::from_slice(&message).expect("it can be read");
         assert_eq!((read.certificate, read.members), (vec![7], Vec::new()));
     }
 }

@@ -10,7 +10,7 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::{SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::{
-    LinkState, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion, ProviderNews,
+    LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler, ProviderNews,
 };
 use anthill_contracts::ports::transport::Transport as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -20,13 +20,14 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::{
-    ANSWERS_MAX, AskError, Asked, HANDSHAKES_MAX, Links, LinksArguments, QUESTIONS_MAX, TELL_EVERY, TOLD_MAX,
-    asking, is_news, reply,
+    HANDLERS_MAX, HANDSHAKES_MAX, LOGGED_REJECTIONS_MAX, Links, LinksArguments, PENDING_REQUESTS_MAX,
+    PeerRequestError, PendingResponse, REJECTION_LOG_INTERVAL, await_response, request_frame,
+    should_log_rejection,
 };
-use crate::frame::{self, Frame, Hello};
+use crate::frame::{self, Hello, LinkFrame};
 use crate::testing::{ManualClock, NOW, enrol, fleet, folder};
 use crate::tls::server_name;
-use crate::{Class, Credentials, Member};
+use crate::{Credentials, FleetMember, LinkClass};
 
 /// Far more than any of this takes.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -61,7 +62,7 @@ impl PeerEvents for Listener {
     }
 }
 
-impl PeerDesk for Listener {
+impl PeerRequestHandler for Listener {
     fn answer(
         &self,
         from: u64,
@@ -102,7 +103,7 @@ impl Node {
             },
             version: "1".to_owned(),
             events: Arc::clone(&listener) as _,
-            desk: Arc::clone(&listener) as _,
+            handler: Arc::clone(&listener) as _,
             clock: Arc::new(SystemClock::new()),
         });
         Self {
@@ -120,7 +121,7 @@ impl Node {
             .cloned()
     }
 
-    fn link_to(&self, node: u64, class: Class) -> Option<u64> {
+    fn link_to(&self, node: u64, class: LinkClass) -> Option<u64> {
         self.links.shared().state().membership.link_to(node, class)
     }
 
@@ -165,10 +166,10 @@ struct Puppet(TlsStream<TcpStream>);
 impl Puppet {
     async fn dial(credentials: &Credentials, node: &Node) -> Self {
         let stream = TcpStream::connect(&node.address).await.expect("it listens");
-        let connector = TlsConnector::from(credentials.client_config(Class::Control));
+        let connector = TlsConnector::from(credentials.client_config(LinkClass::Control));
         let stream = connector.connect(server_name(), stream).await;
         let mut puppet = Self(stream.expect("they are of one fleet"));
-        let mut me = Member {
+        let mut me = FleetMember {
             card: PeerCard {
                 node: credentials.node(),
                 ..PeerCard::default()
@@ -186,8 +187,11 @@ impl Puppet {
             members: vec![me],
             revocations: Vec::new(),
         };
-        puppet.send(&Frame::Hello(hello).encode()).await;
-        until("its hello", || node.link_to(credentials.node(), Class::Control)).await;
+        puppet.send(&LinkFrame::Hello(hello).encode()).await;
+        until("its hello", || {
+            node.link_to(credentials.node(), LinkClass::Control)
+        })
+        .await;
         puppet
     }
 
@@ -199,9 +203,9 @@ impl Puppet {
     /// The number of the next question that is refused.
     async fn refused(&mut self) -> u64 {
         loop {
-            let received = frame::read(&mut self.0, Class::Control).await;
+            let received = frame::read(&mut self.0, LinkClass::Control).await;
             let received = received.expect("the link is open");
-            if let Ok(Frame::Nack { number, .. }) = received.frame {
+            if let Ok(LinkFrame::Nack { number, .. }) = received.frame {
                 return number;
             }
         }
@@ -215,18 +219,18 @@ fn question(signals: usize) -> PeerQuestion {
 }
 
 #[tokio::test]
-async fn two_nodes_meet_and_come_back_when_their_links_are_cut() {
+async fn two_nodes_connect_and_reconnect() {
     let credentials = fleet(2);
     let [first, second] = pair(&credentials[0], &credentials[1]).await;
     first.reaches(2, &second).await;
     second.reaches(1, &first).await;
     let expected = Ok(PeerAnswer::Exposed { runs: 3, jobs: 1 });
-    let all = first.links.ask_all(question(3), PATIENCE).await;
+    let all = first.links.request_all(question(3), PATIENCE).await;
     assert_eq!(all, BTreeMap::from([(2, expected)]));
     let states = first.links.nodes().into_iter().map(|node| node.state);
     assert_eq!(states.collect::<Vec<_>>(), [LinkState::Here, LinkState::Up]);
 
-    for class in [Class::Control, Class::Facts] {
+    for class in [LinkClass::Control, LinkClass::Facts] {
         let before = until("a link", || first.link_to(2, class)).await;
         first.links.shared().state().links.remove(&before);
         until("another link", || {
@@ -244,7 +248,7 @@ async fn two_nodes_meet_and_come_back_when_their_links_are_cut() {
 }
 
 #[tokio::test]
-async fn what_a_node_finds_of_providers_reaches_the_others() {
+async fn provider_updates_reach_peers() {
     let credentials = fleet(2);
     let [first, second] = pair(&credentials[0], &credentials[1]).await;
     let news = vec![ProviderNews {
@@ -254,7 +258,7 @@ async fn what_a_node_finds_of_providers_reaches_the_others() {
         closed_for: Some(Millis(5_000)),
     }];
     let heard = until("news of a provider", || {
-        first.links.tell_providers(news.clone());
+        first.links.broadcast_provider_status(news.clone());
         let heard = second.listener.provider_news.lock();
         heard.unwrap_or_else(PoisonError::into_inner).pop()
     })
@@ -263,26 +267,36 @@ async fn what_a_node_finds_of_providers_reaches_the_others() {
 }
 
 #[tokio::test]
-async fn a_question_waits_no_longer_than_it_says() {
+async fn a_query_times_out_at_its_deadline() {
     let credentials = fleet(2);
     let node = Node::start(&credentials[0], &[]).await;
     let within = Duration::from_millis(50);
-    let ask = || node.links.shared().ask(2, asking(question(1), within));
-    assert!(matches!(ask(), Err(AskError::Away)));
+    let ask = || {
+        node.links
+            .shared()
+            .send_request(2, request_frame(question(1), within))
+    };
+    assert!(matches!(ask(), Err(PeerRequestError::Unreachable)));
     let puppet = Puppet::dial(&credentials[1], &node).await;
-    assert_eq!(reply(ask(), within).await, Err(AskError::Late));
+    assert_eq!(
+        await_response(ask(), within).await,
+        Err(PeerRequestError::TimedOut)
+    );
 
-    let waiting: Vec<Asked> = (0..QUESTIONS_MAX).map(|_| ask()).collect();
+    let waiting: Vec<PendingResponse> = (0..PENDING_REQUESTS_MAX).map(|_| ask()).collect();
     assert!(waiting.iter().all(Result::is_ok));
-    assert!(matches!(ask(), Err(AskError::Busy)));
+    assert!(matches!(ask(), Err(PeerRequestError::Busy)));
     drop(waiting);
     let asked = ask();
     drop(puppet);
-    assert_eq!(reply(asked, PATIENCE).await, Err(AskError::Away));
+    assert_eq!(
+        await_response(asked, PATIENCE).await,
+        Err(PeerRequestError::Unreachable)
+    );
 }
 
 #[tokio::test]
-async fn what_a_node_cannot_answer_it_refuses_at_once() {
+async fn unanswerable_queries_are_rejected_immediately() {
     let credentials = fleet(2);
     let node = Node::start(&credentials[0], &[]).await;
     let mut puppet = Puppet::dial(&credentials[1], &node).await;
@@ -291,11 +305,11 @@ async fn what_a_node_cannot_answer_it_refuses_at_once() {
     puppet.send(&unknown).await;
     assert_eq!(puppet.refused().await, 7);
 
-    let most = ANSWERS_MAX as u64;
+    let most = HANDLERS_MAX as u64;
     for number in 1..=most + 1 {
-        let frame = Frame::Question {
+        let frame = LinkFrame::Request {
             number,
-            within_ms: 60_000,
+            timeout_ms: 60_000,
             question: question(0),
         };
         puppet.send(&frame.encode()).await;
@@ -304,7 +318,7 @@ async fn what_a_node_cannot_answer_it_refuses_at_once() {
 }
 
 #[tokio::test]
-async fn silent_strangers_do_not_keep_the_fleet_out() {
+async fn idle_handshakes_do_not_block_members() {
     let credentials = fleet(2);
     let first = Node::start(&credentials[0], &[]).await;
     let mut strangers = Vec::new();
@@ -325,19 +339,19 @@ async fn a_revoked_node_loses_its_links_and_knows_why() {
     let credentials = fleet(2);
     let [first, second] = pair(&credentials[0], &credentials[1]).await;
     credentials[0].revoke_node(2).expect("it keeps the authority");
-    first.links.revised();
-    assert_eq!(first.link_to(2, Class::Control), None);
+    first.links.apply_credentials();
+    assert_eq!(first.link_to(2, LinkClass::Control), None);
     until("the revocation", || {
         let nodes = second.links.nodes();
         (nodes[1].state == LinkState::Revoked).then_some(())
     })
     .await;
-    assert_eq!(second.link_to(1, Class::Control), None);
+    assert_eq!(second.link_to(1, LinkClass::Control), None);
 }
 
 /// The old key kept its links, and the new one got none where the other node had dialled them.
 #[tokio::test]
-async fn a_node_that_comes_back_with_another_key_gets_the_links_of_the_old_one() {
+async fn node_with_a_new_key_replaces_its_old_links() {
     let credentials = fleet(2);
     let old = Node::start(&credentials[1], &[]).await;
     let first = Node::start(&credentials[0], &[&old]).await;
@@ -348,41 +362,41 @@ async fn a_node_that_comes_back_with_another_key_gets_the_links_of_the_old_one()
 }
 
 #[tokio::test]
-async fn certificates_are_renewed_by_the_keeper_itself_and_over_a_link() {
+async fn certificates_are_renewed_locally_and_over_a_link() {
     let clock = ManualClock::at(NOW);
     let keeper = Credentials::create(&folder(), 1, "node-1", Arc::clone(&clock) as _);
     let keeper = keeper.expect("the folder is new");
     let member = enrol(&keeper, 2, Arc::clone(&clock) as _);
-    let before = member.ends();
-    assert_eq!(keeper.ends(), before);
+    let before = member.expires_at();
+    assert_eq!(keeper.expires_at(), before);
     clock.advance(25 * 24 * 60 * 60 * 1000);
     let [first, second] = pair(&keeper, &member).await;
     until("a new certificate of the keeper", || {
-        (keeper.ends() > before).then_some(())
+        (keeper.expires_at() > before).then_some(())
     })
     .await;
     // Its own turn came before it had a link, and comes again after a minute.
     second.links.shared().renew().await.expect("the keeper is there");
-    assert!(member.ends() > before);
+    assert!(member.expires_at() > before);
     until("the news", || {
         let nodes = first.links.nodes();
-        (nodes[1].certificate_ends == member.ends()).then_some(())
+        (nodes[1].certificate_ends == member.expires_at()).then_some(())
     })
     .await;
 }
 
 /// A token that was used before kept a wrong clock out of the log for a minute.
 #[test]
-fn each_cause_of_a_refusal_is_logged_once_a_minute_up_to_the_bound() {
+fn rejection_logs_are_rate_limited_per_cause() {
     let mut told = BTreeMap::new();
     let mut logs = |host: usize, why, at| {
         let from = IpAddr::from([10, 0, 0, u8::try_from(host).expect("it is small")]);
-        is_news(&mut told, from, why, at)
+        should_log_rejection(&mut told, from, why, at)
     };
     assert!(logs(0, "the token has already been used", Duration::ZERO));
     assert!(logs(0, "its clock is 70 s behind", Duration::ZERO));
     assert!(!logs(0, "its clock is 71 s behind", Duration::ZERO));
-    let others = (1..TOLD_MAX).filter(|host| logs(*host, "no certificate", Duration::ZERO));
-    assert_eq!(others.count(), TOLD_MAX - 2);
-    assert!(logs(0, "the token has already been used", TELL_EVERY));
+    let others = (1..LOGGED_REJECTIONS_MAX).filter(|host| logs(*host, "no certificate", Duration::ZERO));
+    assert_eq!(others.count(), LOGGED_REJECTIONS_MAX - 2);
+    assert!(logs(0, "the token has already been used", REJECTION_LOG_INTERVAL));
 }

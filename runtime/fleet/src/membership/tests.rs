@@ -9,23 +9,24 @@ use anthill_contracts::ports::fleet::{FleetNode, LinkState, PeerCard, Signatures
 use anthill_kit::extent::extent;
 
 use super::{
-    Action, Certificates, LINKS_OF_PEER_MAX, LinkId, MEMBERS_MAX, Membership, MembershipArguments,
-    OTHER_NODE, Opened, PASS_ON_EVERY, SUCCESSOR_MS, TEXT_BYTES_MAX, TOLD_REVOKED,
+    CertificateStore, FORWARD_INTERVAL, LINKS_PER_PEER_MAX, LinkId, MEMBERS_MAX, Membership,
+    MembershipAction, MembershipArguments, OTHER_NODE, OpenedLink, REPORTED_REVOKED, RESTART_MARGIN_MS,
+    TEXT_BYTES_MAX,
 };
-use crate::frame::{Frame, Hello};
-use crate::tls::SAYS_REVOKED;
-use crate::{Class, Enrolled, Member, Revocation};
+use crate::frame::{Hello, LinkFrame};
+use crate::tls::PEER_REPORTS_REVOKED;
+use crate::{CertificateInfo, FleetMember, LinkClass, Revocation};
 
 /// Has signed every certificate of eight bytes, which are the node's number, or of nine with another key; and revocations that begin with a 1.
 struct Authority;
 
-impl Certificates for Authority {
-    fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String> {
+impl CertificateStore for Authority {
+    fn learn(&self, certificate: &[u8]) -> Result<CertificateInfo, String> {
         let parts = certificate
             .split_first_chunk::<8>()
             .filter(|(_, key)| key.len() <= 1);
         let (&number, key) = parts.ok_or_else(|| "a foreign certificate".to_owned())?;
-        Ok(Enrolled {
+        Ok(CertificateInfo {
             node: u64::from_be_bytes(number),
             name: String::new(),
             key: [key.first().copied().unwrap_or_default(); 32],
@@ -66,8 +67,8 @@ impl Signatures for Authority {
     }
 }
 
-fn member(node: u64) -> Member {
-    Member {
+fn member(node: u64) -> FleetMember {
+    FleetMember {
         card: PeerCard {
             node,
             tenants: BTreeSet::from([u128::from(node)]),
@@ -97,50 +98,61 @@ fn machine(node: u64) -> Membership {
 }
 
 /// The same with what an earlier process has kept.
-fn successor(node: u64, members: Vec<Member>) -> Membership {
+fn successor(node: u64, members: Vec<FleetMember>) -> Membership {
     let arguments = MembershipArguments {
         me: member(node),
-        ends: Timestamp(9),
+        certificate_expiry: Timestamp(9),
         seeds: vec!["n1:1".to_owned()],
         members,
         revocations: Vec::new(),
-        chance: node,
+        rng_seed: node,
         certificates: Arc::new(Authority),
     };
     Membership::new(arguments, Duration::ZERO)
 }
 
-fn hello(members: Vec<Member>) -> Frame {
-    Frame::Hello(Hello {
+fn hello(members: Vec<FleetMember>) -> LinkFrame {
+    LinkFrame::Hello(Hello {
         members,
         revocations: Vec::new(),
     })
 }
 
 /// Opens a link that the other node has dialled.
-fn open(machine: &mut Membership, link: LinkId, peer: (u64, Class), now: Duration) -> Vec<Action> {
+fn open(
+    machine: &mut Membership,
+    link: LinkId,
+    peer: (u64, LinkClass),
+    now: Duration,
+) -> Vec<MembershipAction> {
     machine.on_opened(link, opened(peer, None), now)
 }
 
 /// A link whose certificates hold on.
-const fn opened((node, class): (u64, Class), dialled: Option<String>) -> Opened {
-    Opened {
+const fn opened((node, class): (u64, LinkClass), dialled: Option<String>) -> OpenedLink {
+    OpenedLink {
         node,
         class,
         dialled,
-        until: Duration::MAX,
+        expires_at: Duration::MAX,
     }
 }
 
 /// Opens a link that was dialled at an address.
-fn dial(machine: &mut Membership, link: LinkId, node: u64, address: &str, now: Duration) -> Vec<Action> {
+fn dial(
+    machine: &mut Membership,
+    link: LinkId,
+    node: u64,
+    address: &str,
+    now: Duration,
+) -> Vec<MembershipAction> {
     let dialled = Some(address.to_owned());
-    machine.on_opened(link, opened((node, Class::Control), dialled), now)
+    machine.on_opened(link, opened((node, LinkClass::Control), dialled), now)
 }
 
-fn closes(actions: &[Action]) -> Vec<LinkId> {
+fn closes(actions: &[MembershipAction]) -> Vec<LinkId> {
     let closed = actions.iter().filter_map(|action| match action {
-        Action::Close { link, .. } => Some(*link),
+        MembershipAction::Close { link, .. } => Some(*link),
         _ => None,
     });
     closed.collect()
@@ -149,8 +161,8 @@ fn closes(actions: &[Action]) -> Vec<LinkId> {
 /// What happens to a node.
 enum Event {
     Tick,
-    Opened(LinkId, Opened),
-    Frame(LinkId, Frame),
+    Opened(LinkId, OpenedLink),
+    Frame(LinkId, LinkFrame),
     Closed(LinkId),
     Failed(String),
 }
@@ -227,7 +239,7 @@ impl World {
                 Event::Opened(link, opened) => machine.on_opened(link, opened, now),
                 Event::Frame(link, frame) => machine.on_frame(link, frame, now),
                 Event::Closed(link) => machine.on_closed(link, "it broke", now),
-                Event::Failed(address) => machine.on_failed(&address, "no answer"),
+                Event::Failed(address) => machine.on_dial_failed(&address, "no answer"),
             };
             for action in actions {
                 self.perform(node, action);
@@ -236,27 +248,27 @@ impl World {
         self.now = until;
     }
 
-    fn perform(&mut self, node: u64, action: Action) {
+    fn perform(&mut self, node: u64, action: MembershipAction) {
         match action {
-            Action::Dial { address, class } => self.dial(node, address, class),
-            Action::Send { link, frame } => {
-                self.asked += usize::from(matches!(frame, Frame::Ping(_)));
+            MembershipAction::Dial { address, class } => self.dial(node, address, class),
+            MembershipAction::Send { link, frame } => {
+                self.asked += usize::from(matches!(frame, LinkFrame::Ping(_)));
                 self.carry(node, link, Event::Frame(link, frame));
             }
-            Action::Close { link, .. } => self.carry(node, link, Event::Closed(link)),
-            Action::Connected(card) => {
+            MembershipAction::Close { link, .. } => self.carry(node, link, Event::Closed(link)),
+            MembershipAction::Connected(card) => {
                 assert_eq!(card, member(card.node).card);
                 self.connected.insert((node, card.node));
             }
-            Action::Gone(other) => {
+            MembershipAction::Disconnected(other) => {
                 assert!(self.connected.remove(&(node, other)), "{node} never had {other}");
             }
-            Action::Measured(_) => *self.measured.entry(node).or_default() += 1,
-            Action::Keep(_) | Action::Unreached { .. } => {}
+            MembershipAction::RecordRoundTrip(_) => *self.measured.entry(node).or_default() += 1,
+            MembershipAction::SaveMembers(_) | MembershipAction::Unreachable { .. } => {}
         }
     }
 
-    fn dial(&mut self, node: u64, address: String, class: Class) {
+    fn dial(&mut self, node: u64, address: String, class: LinkClass) {
         let number = address.trim_start_matches('n').trim_end_matches(":1");
         let other = number.parse().expect("it is the address of a node");
         if self.chance.u64(..1000) < 50 * self.breaks {
@@ -313,7 +325,7 @@ impl World {
     fn demand_mesh(&self, nodes: &[u64], story: &str) {
         for one in nodes {
             for other in nodes.iter().filter(|other| *other != one) {
-                for class in [Class::Control, Class::Facts] {
+                for class in [LinkClass::Control, LinkClass::Facts] {
                     let link = self.machines[one].link_to(*other, class);
                     assert!(link.is_some(), "{story}: {one} has no link to {other}: {class:?}");
                     let same = self.machines[other].link_to(*one, class);
@@ -327,7 +339,7 @@ impl World {
 }
 
 #[test]
-fn nodes_that_know_one_address_find_each_other_whatever_has_happened() {
+fn nodes_form_a_mesh_from_one_seed_address() {
     for seed in 0..40 {
         let mut world = World::new(seed, 10);
         world.run(Duration::from_secs(20));
@@ -338,12 +350,12 @@ fn nodes_that_know_one_address_find_each_other_whatever_has_happened() {
 }
 
 #[test]
-fn a_link_that_is_cut_comes_back_within_a_second() {
+fn a_dropped_link_reconnects_within_a_second() {
     for seed in 0..20 {
         let mut world = World::new(seed, 0);
         world.run(Duration::from_secs(5));
         world.demand_mesh(&[1, 2, 3, 4, 5], &format!("before, seed {seed}"));
-        for class in [Class::Control, Class::Facts] {
+        for class in [LinkClass::Control, LinkClass::Facts] {
             let link = world.machines[&2].link_to(4, class);
             world.cut(link.expect("there is a mesh"));
         }
@@ -354,7 +366,7 @@ fn a_link_that_is_cut_comes_back_within_a_second() {
 
 /// Both ends of every link asked twice a second, whatever they heard: a thousand frames a second at each of 64 nodes.
 #[test]
-fn the_ends_of_a_silent_link_ask_for_a_sign_of_life_in_turns() {
+fn ends_of_an_idle_link_ping_alternately() {
     let mut world = World::new(3, 0);
     world.run(Duration::from_secs(5));
     world.asked = 0;
@@ -382,7 +394,7 @@ fn a_revoked_node_is_cut_off_everywhere_within_a_second() {
         world.run(Duration::from_secs(time));
         world.demand_mesh(&[1, 2, 3, 4], "behind the revocation");
         for node in 1..=4 {
-            for class in [Class::Control, Class::Facts] {
+            for class in [LinkClass::Control, LinkClass::Facts] {
                 assert_eq!(world.machines[&node].link_to(5, class), None);
                 assert_eq!(world.machines[&5].link_to(node, class), None);
             }
@@ -401,17 +413,17 @@ fn a_revoked_node_is_cut_off_everywhere_within_a_second() {
 }
 
 #[test]
-fn a_node_that_another_one_takes_for_revoked_says_so_of_itself() {
+fn node_reports_that_a_peer_considers_it_revoked() {
     let mut machine = machine(1);
     let now = Duration::ZERO;
-    open(&mut machine, 7, (2, Class::Control), now);
+    open(&mut machine, 7, (2, LinkClass::Control), now);
     machine.on_frame(7, hello(vec![member(2), member(3)]), now);
-    machine.on_closed(7, SAYS_REVOKED, now);
-    machine.on_failed("n3:1", "no answer");
+    machine.on_closed(7, PEER_REPORTS_REVOKED, now);
+    machine.on_dial_failed("n3:1", "no answer");
     let nodes = machine.nodes(now, Timestamp(0));
     let told = nodes.iter().map(|node| (node.state, node.problem.as_deref()));
     let expected = [
-        (LinkState::Here, Some(TOLD_REVOKED)),
+        (LinkState::Here, Some(REPORTED_REVOKED)),
         (LinkState::Unknown, None),
         (LinkState::Down, Some("no answer")),
     ];
@@ -419,7 +431,7 @@ fn a_node_that_another_one_takes_for_revoked_says_so_of_itself() {
 }
 
 #[test]
-fn a_node_without_links_is_excluded_only_once_its_certificate_expires() {
+fn isolated_node_is_excluded_only_on_certificate_expiry() {
     let alone = machine(1);
     assert_eq!(alone.exclusion(Timestamp(8)), None);
     assert!(
@@ -432,7 +444,7 @@ fn a_node_without_links_is_excluded_only_once_its_certificate_expires() {
 #[test]
 fn silence_ends_a_link_unless_this_node_was_stalled_itself() {
     let mut machine = machine(1);
-    open(&mut machine, 7, (2, Class::Control), Duration::ZERO);
+    open(&mut machine, 7, (2, LinkClass::Control), Duration::ZERO);
     machine.on_frame(7, hello(vec![member(2)]), Duration::ZERO);
     let second = Duration::from_secs;
     // It was stopped for 40 seconds, and so were its eyes.
@@ -444,19 +456,19 @@ fn silence_ends_a_link_unless_this_node_was_stalled_itself() {
 
 /// A node whose certificate had ended went on over the links that it had.
 #[test]
-fn a_link_ends_with_the_certificates_behind_it() {
+fn a_link_closes_when_its_certificates_expire() {
     let mut machine = machine(1);
-    let until = Duration::from_secs(2);
-    let link = opened((2, Class::Control), None);
-    machine.on_opened(7, Opened { until, ..link }, Duration::ZERO);
+    let expires_at = Duration::from_secs(2);
+    let link = opened((2, LinkClass::Control), None);
+    machine.on_opened(7, OpenedLink { expires_at, ..link }, Duration::ZERO);
     machine.on_frame(7, hello(vec![member(2)]), Duration::ZERO);
-    assert!(closes(&machine.on_tick(until / 2)).is_empty());
-    assert_eq!(closes(&machine.on_tick(until)), [7]);
+    assert!(closes(&machine.on_tick(expires_at / 2)).is_empty());
+    assert_eq!(closes(&machine.on_tick(expires_at)), [7]);
 }
 
 /// One node of a tenant got what every other tenant had learned, because it had asked for it, and what any group shares.
 #[test]
-fn a_node_works_for_no_tenant_and_is_of_no_group_that_its_certificate_does_not_name() {
+fn certificate_restricts_a_nodes_tenants_and_groups() {
     let mut machine = machine(1);
     let claims = |node: u64| {
         let mut claimed = member(node);
@@ -464,19 +476,19 @@ fn a_node_works_for_no_tenant_and_is_of_no_group_that_its_certificate_does_not_n
         claimed.card.groups = (0..9).collect();
         claimed
     };
-    open(&mut machine, 7, (2, Class::Facts), Duration::ZERO);
-    machine.on_frame(7, Frame::Ping(0), Duration::ZERO);
-    open(&mut machine, 8, (2, Class::Control), Duration::ZERO);
+    open(&mut machine, 7, (2, LinkClass::Facts), Duration::ZERO);
+    machine.on_frame(7, LinkFrame::Ping(0), Duration::ZERO);
+    open(&mut machine, 8, (2, LinkClass::Control), Duration::ZERO);
     let actions = machine.on_frame(8, hello(vec![claims(2)]), Duration::ZERO);
     assert!(
-        actions.contains(&Action::Connected(member(2).card)),
+        actions.contains(&MembershipAction::Connected(member(2).card)),
         "{actions:?}"
     );
 
-    let said = machine.change_card(claims(1).card).into_iter();
+    let said = machine.set_card(claims(1).card).into_iter();
     let said = said.filter_map(|action| match action {
-        Action::Send {
-            frame: Frame::Hello(hello),
+        MembershipAction::Send {
+            frame: LinkFrame::Hello(hello),
             ..
         } => Some(hello.members[0].card.clone()),
         _ => None,
@@ -485,9 +497,9 @@ fn a_node_works_for_no_tenant_and_is_of_no_group_that_its_certificate_does_not_n
 }
 
 /// What is to be kept.
-fn kept(actions: &[Action]) -> Option<Vec<Member>> {
+fn kept(actions: &[MembershipAction]) -> Option<Vec<FleetMember>> {
     actions.iter().find_map(|action| match action {
-        Action::Keep(members) => Some(members.clone()),
+        MembershipAction::SaveMembers(members) => Some(members.clone()),
         _ => None,
     })
 }
@@ -495,58 +507,62 @@ fn kept(actions: &[Action]) -> Option<Vec<Member>> {
 /// The address of a node that is gone was given to another one, which calls itself otherwise. Each try took the place of the
 /// link to that one, twice a second.
 #[test]
-fn a_try_that_leads_to_another_node_leaves_its_link_alone() {
+fn dialing_the_wrong_node_keeps_its_existing_link() {
     let mut machine = machine(1);
     let now = Duration::ZERO;
-    open(&mut machine, 7, (2, Class::Control), now);
+    open(&mut machine, 7, (2, LinkClass::Control), now);
     machine.on_frame(7, hello(vec![member(2), member(3)]), now);
     let actions = dial(&mut machine, 8, 2, "n3:1", now);
     assert_eq!(closes(&actions), [8]);
-    assert_eq!(machine.link_to(2, Class::Control), Some(7));
+    assert_eq!(machine.link_to(2, LinkClass::Control), Some(7));
     let problems = machine.nodes(now, Timestamp(0)).into_iter();
     let problems: Vec<Option<String>> = problems.map(|node| node.problem).collect();
     assert_eq!(problems[2].as_deref(), Some(OTHER_NODE));
     let again = dial(&mut machine, 9, 2, "n3:1", now);
-    let is_told = |action: &Action| matches!(action, Action::Unreached { .. });
+    let is_told = |action: &MembershipAction| matches!(action, MembershipAction::Unreachable { .. });
     assert!(!again.iter().any(is_told), "once is enough");
 }
 
 #[test]
-fn of_a_node_and_its_copy_the_one_that_has_started_later_stays() {
+fn the_later_started_duplicate_node_wins() {
     let mut machine = machine(1);
     let now = Duration::ZERO;
-    let told = |started| Member { started, ..member(1) };
-    open(&mut machine, 7, (2, Class::Control), now);
-    let unsigned = Member {
+    let told = |started| FleetMember { started, ..member(1) };
+    open(&mut machine, 7, (2, LinkClass::Control), now);
+    let unsigned = FleetMember {
         signature: Vec::new(),
         ..told(9)
     };
     machine.on_frame(7, hello(vec![member(2), told(1), unsigned]), now);
-    assert_eq!(machine.link_to(2, Class::Control), Some(7));
+    assert_eq!(machine.link_to(2, LinkClass::Control), Some(7));
     assert_eq!(closes(&machine.on_frame(7, hello(vec![told(2)]), now)), [7]);
-    assert_eq!(closes(&open(&mut machine, 8, (2, Class::Control), now)), [8]);
+    assert_eq!(closes(&open(&mut machine, 8, (2, LinkClass::Control), now)), [8]);
     let later = machine.on_tick(Duration::from_secs(1));
-    assert!(!later.iter().any(|action| matches!(action, Action::Dial { .. })));
+    assert!(
+        !later
+            .iter()
+            .any(|action| matches!(action, MembershipAction::Dial { .. }))
+    );
     assert!(machine.nodes(now, Timestamp(0))[0].problem.is_some());
 
     // What an earlier process has said is no copy, though the clock has gone back since.
-    let mut next = successor(1, vec![told(SUCCESSOR_MS)]);
-    open(&mut next, 7, (2, Class::Control), now);
-    next.on_frame(7, hello(vec![member(2), told(2 * SUCCESSOR_MS)]), now);
-    assert_eq!(next.link_to(2, Class::Control), Some(7));
+    let mut next = successor(1, vec![told(RESTART_MARGIN_MS)]);
+    open(&mut next, 7, (2, LinkClass::Control), now);
+    next.on_frame(7, hello(vec![member(2), told(2 * RESTART_MARGIN_MS)]), now);
+    assert_eq!(next.link_to(2, LinkClass::Control), Some(7));
     let kept = kept(&successor(1, Vec::new()).on_tick(now)).expect("it keeps itself");
     assert_eq!((kept[0].card.node, kept[0].card.tenants.len()), (1, 0));
 }
 
 #[test]
-fn certificates_that_a_node_has_had_are_kept_up_to_the_bound() {
+fn former_certificates_are_kept_up_to_a_limit() {
     let mut machine = machine(1);
     let now = Duration::ZERO;
-    open(&mut machine, 7, (2, Class::Control), now);
+    open(&mut machine, 7, (2, LinkClass::Control), now);
     let certificate = |node: u64, key: u8| [&node.to_be_bytes()[..], &[key]].concat();
     let mut former = Vec::new();
-    for key in (1..).take(Member::FORMER_MAX + 2) {
-        let renewed = Member {
+    for key in (1..).take(FleetMember::FORMER_MAX + 2) {
+        let renewed = FleetMember {
             certificate: certificate(2, key),
             former: vec![certificate(3, 9).into(), vec![1].into()],
             ..member(2)
@@ -555,7 +571,7 @@ fn certificates_that_a_node_has_had_are_kept_up_to_the_bound() {
         former.clone_from(&kept.expect("it has changed")[1].former);
     }
     let expected: Vec<Vec<u8>> = (1..)
-        .take(Member::FORMER_MAX)
+        .take(FleetMember::FORMER_MAX)
         .map(|key| certificate(2, key))
         .collect();
     assert_eq!(former, expected, "and none of another node or fleet");
@@ -563,41 +579,41 @@ fn certificates_that_a_node_has_had_are_kept_up_to_the_bound() {
 
 /// Each node passes news on to all others, so one that has some all the time would keep every link of the fleet busy.
 #[test]
-fn a_node_that_moves_all_the_time_is_not_passed_on_all_the_time() {
+fn frequent_address_changes_are_throttled() {
     let mut machine = machine(1);
     for node in [2, 3] {
-        open(&mut machine, node, (node, Class::Control), Duration::ZERO);
+        open(&mut machine, node, (node, LinkClass::Control), Duration::ZERO);
         machine.on_frame(node, hello(vec![member(node)]), Duration::ZERO);
     }
     let mut passed_on = 0;
     for moment in 1..=100 {
-        let moved = Member {
+        let moved = FleetMember {
             address: format!("n2:{moment}"),
             ..member(2)
         };
-        let actions = machine.on_frame(2, hello(vec![moved]), PASS_ON_EVERY * moment / 50);
-        let is_told = |action: &&Action| matches!(action, Action::Send { link: 3, .. });
+        let actions = machine.on_frame(2, hello(vec![moved]), FORWARD_INTERVAL * moment / 50);
+        let is_told = |action: &&MembershipAction| matches!(action, MembershipAction::Send { link: 3, .. });
         passed_on += actions.iter().filter(is_told).count();
     }
     assert_eq!(passed_on, 2);
 }
 
 #[test]
-fn a_node_that_says_what_cannot_be_has_no_link() {
-    let check = |member: Member, is_closed: bool| {
+fn an_invalid_hello_closes_the_link() {
+    let check = |member: FleetMember, is_closed: bool| {
         let mut machine = machine(1);
-        open(&mut machine, 7, (2, Class::Control), Duration::ZERO);
+        open(&mut machine, 7, (2, LinkClass::Control), Duration::ZERO);
         let name = member.name.clone();
         let actions = machine.on_frame(7, hello(vec![member]), Duration::ZERO);
         assert_eq!(!closes(&actions).is_empty(), is_closed, "{name}");
     };
-    let named = |name: String| Member { name, ..member(2) };
+    let named = |name: String| FleetMember { name, ..member(2) };
     check(named("n".repeat(TEXT_BYTES_MAX)), false);
     check(named("n".repeat(TEXT_BYTES_MAX + 1)), true);
     check(named("\u{1b}[2J".to_owned()), true);
     let certificate = vec![1, 2, 3];
     check(
-        Member {
+        FleetMember {
             certificate,
             ..member(3)
         },
@@ -605,7 +621,7 @@ fn a_node_that_says_what_cannot_be_has_no_link() {
     );
     let certificate = member(4).certificate;
     check(
-        Member {
+        FleetMember {
             certificate,
             ..member(3)
         },
@@ -614,15 +630,15 @@ fn a_node_that_says_what_cannot_be_has_no_link() {
     // It would lead this node to a wrong address for the third one.
     let signature = vec![8; 64];
     check(
-        Member {
+        FleetMember {
             signature,
             ..member(3)
         },
         true,
     );
     let mut machine = machine(1);
-    open(&mut machine, 7, (2, Class::Control), Duration::ZERO);
-    let forged = Frame::Hello(Hello {
+    open(&mut machine, 7, (2, LinkClass::Control), Duration::ZERO);
+    let forged = LinkFrame::Hello(Hello {
         members: vec![member(2)],
         revocations: vec![revocation(3, 2)],
     });
@@ -631,45 +647,45 @@ fn a_node_that_says_what_cannot_be_has_no_link() {
 
 /// A node of the fleet cannot fill the memory of another one, or take the place of those that are there.
 #[test]
-fn hostile_hellos_leave_room_for_honest_nodes() {
+fn hostile_hellos_do_not_crowd_out_honest_nodes() {
     let mut machine = machine(1);
     let now = Duration::ZERO;
     for number in 0..extent(500, 10_000) {
-        open(&mut machine, number, (2, Class::Control), now);
+        open(&mut machine, number, (2, LinkClass::Control), now);
         let invented = (0..MEMBERS_MAX as u64).map(|index| member(1_000 + number * 100 + index));
         let members = [member(2)].into_iter().chain(invented).collect();
         machine.on_frame(number, hello(members), now);
     }
     assert_eq!(machine.nodes(now, Timestamp(0)).len(), MEMBERS_MAX);
-    assert_eq!(machine.count(Class::Control), 1);
-    open(&mut machine, 20_000, (3, Class::Control), now);
+    assert_eq!(machine.link_count(LinkClass::Control), 1);
+    open(&mut machine, 20_000, (3, LinkClass::Control), now);
     machine.on_frame(20_000, hello(vec![member(3)]), now);
-    assert!(machine.link_to(3, Class::Control).is_some());
+    assert!(machine.link_to(3, LinkClass::Control).is_some());
     assert_eq!(machine.nodes(now, Timestamp(0)).len(), MEMBERS_MAX);
 
     // Links that say nothing have a bound as well.
-    let links = 30_000..=30_000 + LINKS_OF_PEER_MAX as u64;
-    let opened = links.map(|link| closes(&open(&mut machine, link, (4, Class::Facts), now)));
+    let links = 30_000..=30_000 + LINKS_PER_PEER_MAX as u64;
+    let opened = links.map(|link| closes(&open(&mut machine, link, (4, LinkClass::Facts), now)));
     let refused: Vec<LinkId> = opened.flatten().collect();
-    assert_eq!(refused, [30_000 + LINKS_OF_PEER_MAX as u64]);
+    assert_eq!(refused, [30_000 + LINKS_PER_PEER_MAX as u64]);
 }
 
 /// Nodes with empty disks get a new number at each start, and peers pass on the nodes that they still remember.
 #[test]
-fn a_cluster_dials_its_live_nodes_and_forgets_those_that_have_departed() {
+fn cluster_dials_live_nodes_and_forgets_departed_ones() {
     let mut machine = machine(1);
     let mut now = Duration::ZERO;
     for node in 2..2 + 2 * MEMBERS_MAX as u64 {
         let address = member(node).address;
         machine.set_live(&[(1, member(1).address), (node, address.clone())], now);
         let mut dials = machine.on_tick(now);
-        dials.retain(|action| matches!(action, Action::Dial { .. }));
-        let class = Class::Control;
+        dials.retain(|action| matches!(action, MembershipAction::Dial { .. }));
+        let class = LinkClass::Control;
         let dialled = address.clone();
-        assert_eq!(dials, [Action::Dial { address, class }]);
+        assert_eq!(dials, [MembershipAction::Dial { address, class }]);
         dial(&mut machine, node, node, &dialled, now);
         machine.on_frame(node, hello(vec![member(node), member(node + 1000)]), now);
-        assert_eq!(machine.others(), [node]);
+        assert_eq!(machine.peer_numbers(), [node]);
         machine.on_closed(node, "it died", now);
         now += Duration::from_secs(1);
     }

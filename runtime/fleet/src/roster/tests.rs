@@ -2,13 +2,13 @@
 
 use std::sync::Mutex;
 
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::fleet::Signatures as _;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::store::TrailReport;
+use anthill_contracts::ports::store::AuditLogReport;
 
 use super::*;
-use crate::folder::AUTHORITY_KEY;
+use crate::fleet_dir::AUTHORITY_KEY;
 use crate::testing::{ManualClock, NOW, fleet, folder};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -18,11 +18,11 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 struct Rows(Mutex<BTreeMap<String, ControlRow>>);
 
 impl ControlStore for Rows {
-    fn get(&self, _: ControlSpace, _: String) -> Stored<'_, Option<ControlRow>> {
+    fn get(&self, _: ControlSpace, _: String) -> StoreFuture<'_, Option<ControlRow>> {
         unreachable!("the roster is read whole")
     }
 
-    fn list(&self, _: ControlSpace, after: String, rows_max: usize) -> Stored<'_, Vec<ControlRow>> {
+    fn list(&self, _: ControlSpace, after: String, rows_max: usize) -> StoreFuture<'_, Vec<ControlRow>> {
         let rows = self.0.lock().expect("no panic");
         let page = rows.values().filter(|row| row.name > after).take(rows_max);
         let page = page.cloned().collect();
@@ -32,7 +32,7 @@ impl ControlStore for Rows {
         })
     }
 
-    fn swap(&self, _: ControlSpace, mut row: ControlRow) -> Stored<'_, bool> {
+    fn swap(&self, _: ControlSpace, mut row: ControlRow) -> StoreFuture<'_, bool> {
         let mut rows = self.0.lock().expect("no panic");
         let is_current = rows.get(&row.name).map_or(0, |held| held.version) == row.version;
         if is_current {
@@ -42,18 +42,18 @@ impl ControlStore for Rows {
         Box::pin(async move { Ok(is_current) })
     }
 
-    fn remove(&self, _: ControlSpace, _: String, _: u64) -> Stored<'_, bool> {
+    fn remove(&self, _: ControlSpace, _: String, _: u64) -> StoreFuture<'_, bool> {
         unreachable!("no row is removed")
     }
 
-    fn record(&self, _: AuditEntry, change: Option<ControlChange>) -> Stored<'_, bool> {
+    fn record(&self, _: AuditEntry, change: Option<ControlChange>) -> StoreFuture<'_, bool> {
         let Some(ControlChange::Swap(space, row)) = change else {
             unreachable!("every entry comes with its change")
         };
         self.swap(space, row)
     }
 
-    fn verify_trail(&self) -> Stored<'_, TrailReport> {
+    fn verify_trail(&self) -> StoreFuture<'_, AuditLogReport> {
         unreachable!("the roster does not verify")
     }
 }
@@ -76,7 +76,7 @@ fn accepts(node: &Credentials, other: &Credentials) -> bool {
 }
 
 #[tokio::test]
-async fn nodes_that_start_at_once_agree_and_renew_their_own_certificates() {
+async fn concurrently_started_nodes_agree_and_renew_certificates() {
     let rows = Rows::default();
     let clock = ManualClock::at(NOW);
     let first = node(1, &clock);
@@ -86,12 +86,15 @@ async fn nodes_that_start_at_once_agree_and_renew_their_own_certificates() {
     let two = two.expect("it joins");
     assert!(accepts(&one, &two) && accepts(&two, &one));
     assert!(!first.folder.join(AUTHORITY_KEY).exists());
-    let ends = one.ends();
+    let ends = one.expires_at();
     for (days, is_renewed) in [(14, false), (2, true)] {
         clock.advance(days * DAY_MS);
         first.refresh(&rows).await.expect("it refreshes");
         one.refresh().expect("the folder is valid");
-        assert_eq!((one.ends() > ends, one.is_renewal_due()), (is_renewed, false));
+        assert_eq!(
+            (one.expires_at() > ends, one.is_renewal_due()),
+            (is_renewed, false)
+        );
     }
 }
 
@@ -116,7 +119,7 @@ async fn a_rotation_rejects_old_certificates_and_keeps_signatures_and_revocation
     for writer in [&revoked, &departed] {
         assert!(new.is_signed((writer.node(), NOW), b"fact", &writer.sign(b"fact")));
     }
-    assert_eq!(second.join(&rows).await.err(), Some(for_good(2)));
+    assert_eq!(second.join(&rows).await.err(), Some(revoked_error(2)));
     assert!(accepts(&one, &third.join(&rows).await.expect("it returns")));
 }
 
@@ -127,10 +130,10 @@ async fn a_member_of_another_fleet_joins_only_after_a_migration() {
     let member = node(1, &clock);
     let own = Credentials::create(&member.folder, 1, "one", Arc::clone(&clock) as _).expect("it is new");
     let refused = member.join(&cluster).await.expect_err("the authority is unknown");
-    assert_eq!(refused, other_fleet(&member.folder));
+    assert_eq!(refused, other_fleet_error(&member.folder));
     Roster::import(&cluster, &own).await.expect("it is stored");
     let joined = member.join(&cluster).await.expect("it joins");
-    assert_ne!(joined.fleet(), own.fleet());
+    assert_ne!(joined.authority_certificate(), own.authority_certificate());
 
     let empty = Rows::default();
     let nodes = fleet(3);

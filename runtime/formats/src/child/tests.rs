@@ -20,7 +20,7 @@ fn overflow(depth: usize) -> usize {
     clippy::disallowed_methods,
     reason = "the test inspects the child's environment"
 )]
-fn failing_parser(path: &str, bytes: &[u8]) -> Result<Extracted> {
+fn failing_parser(path: &str, bytes: &[u8]) -> Result<ExtractedText> {
     match path {
         "panic" => panic!("a defect"),
         "abort" => std::process::abort(),

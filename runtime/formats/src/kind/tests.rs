@@ -6,24 +6,36 @@ const PDF: &[u8] = b"%PDF-1.7\n1 0 obj\n<<>>\nendobj\n%%EOF\n";
 const MESSAGE: &[u8] = b"Received: by mx\n\tfor you\nFrom: ana@example.org\n\nHello";
 
 #[test]
-fn content_decides_over_the_name() {
-    let cases: [(&str, &[u8], Kind); 9] = [
-        ("scan", PDF, Kind::Pdf),
-        ("report.docx", PDF, Kind::Pdf),
-        ("download", &[b"HTTP/1.1 200 OK\r\n\r\n", PDF].concat(), Kind::Pdf),
-        ("export.bin", b"PK\x03\x04..[Content_Types].xml", Kind::Package),
-        ("CUT.XLSX", b"PK\x03\x04", Kind::Package),
-        ("zeros.PDF", &[0; 9], Kind::Unknown),
-        ("cur/1700000000.M1P2.host:2,S", MESSAGE, Kind::Mail),
+fn content_takes_precedence_over_the_name() {
+    let cases: [(&str, &[u8], DocumentFormat); 9] = [
+        ("scan", PDF, DocumentFormat::Pdf),
+        ("report.docx", PDF, DocumentFormat::Pdf),
+        (
+            "download",
+            &[b"HTTP/1.1 200 OK\r\n\r\n", PDF].concat(),
+            DocumentFormat::Pdf,
+        ),
+        (
+            "export.bin",
+            b"PK\x03\x04..[Content_Types].xml",
+            DocumentFormat::Package,
+        ),
+        ("CUT.XLSX", b"PK\x03\x04", DocumentFormat::Package),
+        ("zeros.PDF", &[0; 9], DocumentFormat::Unknown),
+        ("cur/1700000000.M1P2.host:2,S", MESSAGE, DocumentFormat::Mail),
         (
             "Inbox",
             b"From ana Mon Jan  5 10:00:00 2026\nFrom: ana\n\nHi",
-            Kind::Mail,
+            DocumentFormat::Mail,
         ),
-        ("NOTE.EML", b"\xEF\xBB\xBFSubject: Hi\r\n\r\nText", Kind::Mail),
+        (
+            "NOTE.EML",
+            b"\xEF\xBB\xBFSubject: Hi\r\n\r\nText",
+            DocumentFormat::Mail,
+        ),
     ];
     for (path, bytes, kind) in cases {
-        assert_eq!(Kind::of(path, bytes), Some(kind), "{path}");
+        assert_eq!(DocumentFormat::detect(path, bytes), Some(kind), "{path}");
     }
 }
 
@@ -45,6 +57,6 @@ fn other_files_are_left_to_the_text_readers() {
         ("docs/~$lease.docx", &[3, 0, 0]),
     ];
     for (path, bytes) in cases {
-        assert_eq!(Kind::of(path, bytes), None, "{path}");
+        assert_eq!(DocumentFormat::detect(path, bytes), None, "{path}");
     }
 }

@@ -5,24 +5,24 @@ use encoding_rs::Encoding;
 use mail_parser::decoders::charsets::map::charset_decoder;
 
 /// Size of the sample for charset detection.
-const DETECTED_BYTES: usize = 64 * 1024;
+const SAMPLE_BYTES: usize = 64 * 1024;
 
 pub(super) fn decode(bytes: &[u8], label: Option<&str>) -> String {
     let label = label.unwrap_or("").trim().to_ascii_lowercase();
     let utf8 = std::str::from_utf8(bytes).ok();
     let declared = Encoding::for_label_no_replacement(label.as_bytes());
     match (label.as_str(), declared, utf8) {
-        ("iso-2022-kr", ..) => shifted(
+        ("iso-2022-kr", ..) => decode_shifted(
             &bytes_without(bytes, b"\x1B$)C"),
             [b"\x0E", b"\x0F"],
             encoding_rs::EUC_KR,
         ),
-        ("hz-gb-2312", ..) => shifted(bytes, [b"~{", b"~}"], encoding_rs::GBK),
+        ("hz-gb-2312", ..) => decode_shifted(bytes, [b"~{", b"~}"], encoding_rs::GBK),
         // Text in another charset is almost never valid UTF-8 by accident.
         (_, declared, Some(text)) if !text.is_ascii() && declared.is_none_or(Encoding::is_single_byte) => {
             text.to_owned()
         }
-        ("" | "us-ascii" | "ascii", ..) => detected(bytes),
+        ("" | "us-ascii" | "ascii", ..) => decode_detected(bytes),
         (_, Some(encoding), _) => {
             let (text, _, has_errors) = encoding.decode(bytes);
             let is_wrong = has_errors
@@ -30,7 +30,7 @@ pub(super) fn decode(bytes: &[u8], label: Option<&str>) -> String {
                     .chars()
                     .all(|letter| letter.is_ascii() || letter == '\u{FFFD}');
             if is_wrong {
-                detected(bytes)
+                decode_detected(bytes)
             } else {
                 text.into_owned()
             }
@@ -38,19 +38,19 @@ pub(super) fn decode(bytes: &[u8], label: Option<&str>) -> String {
         (_, None, _) => match (charset_decoder(label.as_bytes()), label.strip_prefix("cp")) {
             (Some(decoder), _) => decoder(bytes),
             (None, Some(number)) => decode(bytes, Some(&format!("windows-{number}"))),
-            (None, None) => detected(bytes),
+            (None, None) => decode_detected(bytes),
         },
     }
 }
 
 /// Returns the charset that an HTML page declares.
-pub(super) fn of_page(bytes: &[u8]) -> Option<&str> {
+pub(super) fn declared_in_html(bytes: &[u8]) -> Option<&str> {
     let at = memchr::memmem::find(&bytes[..bytes.len().min(4096)], b"charset=")? + "charset=".len();
     let mut words = bytes[at..].split(|byte| b"\"' ;/>".contains(byte));
     std::str::from_utf8(words.find(|word| !word.is_empty())?).ok()
 }
 
-fn detected(bytes: &[u8]) -> String {
+fn decode_detected(bytes: &[u8]) -> String {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Allow);
     if bytes.is_ascii() && !bytes.contains(&0x1B) {
         return String::from_utf8_lossy(bytes).into_owned();
@@ -59,7 +59,7 @@ fn detected(bytes: &[u8]) -> String {
         .iter()
         .position(|&byte| byte == 0x1B || !byte.is_ascii())
         .unwrap_or(0);
-    let sample = &bytes[..bytes.len().min(first + DETECTED_BYTES)];
+    let sample = &bytes[..bytes.len().min(first + SAMPLE_BYTES)];
     detector.feed(sample, sample.len() == bytes.len());
     detector
         .guess(None, Utf8Detection::Allow)
@@ -77,7 +77,7 @@ fn bytes_without(bytes: &[u8], marker: &[u8]) -> Vec<u8> {
 
 /// Decodes a 7-bit form of a double-byte encoding, in which markers replace the high bit. Browser encoding libraries
 /// omit these.
-fn shifted(mut rest: &[u8], [enter, leave]: [&[u8]; 2], encoding: &'static Encoding) -> String {
+fn decode_shifted(mut rest: &[u8], [enter, leave]: [&[u8]; 2], encoding: &'static Encoding) -> String {
     let mut bytes = Vec::new();
     let mut is_shifted = false;
     while let [first, tail @ ..] = rest {

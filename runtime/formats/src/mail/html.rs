@@ -3,9 +3,9 @@
 
 use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
 
-use crate::limits::{Budget, Result, TEXT_BYTES_MAX};
-use crate::table::{self, Cell, SPAN_MAX};
-use crate::text::{Block, push_struck, raised};
+use crate::limits::{ByteBudget, Result, TEXT_BYTES_MAX};
+use crate::table::{self, SPAN_MAX, SourceCell};
+use crate::text::{TextBlock, push_struck, raised};
 
 const BLOCK_ELEMENTS: &[&str] = &[
     "p",
@@ -32,10 +32,10 @@ const BLOCK_ELEMENTS: &[&str] = &[
 ];
 
 #[derive(Default)]
-struct Table {
+struct HtmlTable {
     /// The blocks before the table, in the enclosing cell or body.
-    before: Vec<Block>,
-    rows: Vec<Vec<Cell>>,
+    before: Vec<TextBlock>,
+    rows: Vec<Vec<SourceCell>>,
     /// For each column, the number of further rows that a cell above spans.
     covered: Vec<usize>,
     /// The columns and rows that the open cell spans.
@@ -45,8 +45,8 @@ struct Table {
     marks_header: bool,
 }
 
-struct Reader {
-    blocks: Vec<Block>,
+struct HtmlReader {
+    blocks: Vec<TextBlock>,
     line: String,
     heading: Option<usize>,
     is_preformatted: bool,
@@ -54,14 +54,14 @@ struct Reader {
     hidden: Option<String>,
     /// The open superscript or strikethrough element.
     effect: Option<String>,
-    tables: Vec<Table>,
-    budget: Budget,
+    tables: Vec<HtmlTable>,
+    budget: ByteBudget,
 }
 
-pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
+pub(super) fn blocks(html: &str) -> Result<Vec<TextBlock>> {
     let mut emitter = DefaultEmitter::default();
     emitter.naively_switch_states(true);
-    let mut reader = Reader {
+    let mut reader = HtmlReader {
         blocks: Vec::new(),
         line: String::new(),
         heading: None,
@@ -69,7 +69,7 @@ pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
         hidden: None,
         effect: None,
         tables: Vec::new(),
-        budget: Budget::new(TEXT_BYTES_MAX),
+        budget: ByteBudget::new(TEXT_BYTES_MAX),
     };
     for token in Tokenizer::new_with_emitter(html, emitter).flatten() {
         match token {
@@ -98,7 +98,7 @@ pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
     Ok(reader.blocks)
 }
 
-impl Reader {
+impl HtmlReader {
     fn open(&mut self, tag: &StartTag<()>) -> Result<()> {
         let name = String::from_utf8_lossy(&tag.name);
         let attribute = |name: &str| {
@@ -121,10 +121,10 @@ impl Reader {
                 if let Some(outer) = self.tables.last_mut() {
                     outer.is_layout = true;
                 }
-                self.tables.push(Table {
+                self.tables.push(HtmlTable {
                     before: std::mem::take(&mut self.blocks),
                     is_layout: attribute("role").as_deref() == Some("presentation"),
-                    ..Table::default()
+                    ..HtmlTable::default()
                 });
             }
             "tr" | "td" | "th" => {
@@ -175,8 +175,8 @@ impl Reader {
         let text = std::mem::take(&mut self.line);
         match self.heading {
             _ if text.trim().is_empty() => {}
-            Some(level) => self.blocks.push(Block::Heading(level, text)),
-            None => self.blocks.push(Block::Paragraph(text)),
+            Some(level) => self.blocks.push(TextBlock::Heading(level, text)),
+            None => self.blocks.push(TextBlock::Paragraph(text)),
         }
     }
 
@@ -191,20 +191,20 @@ impl Reader {
             return;
         };
         let first = row.len();
-        row.push(Cell::Content(std::mem::take(&mut self.blocks)));
-        row.extend((1..columns).map(|_| Cell::Left));
+        row.push(SourceCell::Content(std::mem::take(&mut self.blocks)));
+        row.extend((1..columns).map(|_| SourceCell::Left));
         table.covered.resize(table.covered.len().max(row.len()), 0);
         table.covered[first..row.len()].fill(rows - 1);
         table.skip_covered();
     }
 }
 
-impl Table {
+impl HtmlTable {
     fn skip_covered(&mut self) {
         if let Some(row) = self.rows.last_mut() {
             while let Some(remaining @ 1..) = self.covered.get_mut(row.len()) {
                 *remaining -= 1;
-                row.push(Cell::Above);
+                row.push(SourceCell::Above);
             }
         }
     }

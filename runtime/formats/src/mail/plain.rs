@@ -1,7 +1,7 @@
 //! Plain text in a message: flowed lines, quoted replies, and tables with pipes or separators.
 
 use crate::limits::{Result, damaged};
-use crate::text::Text;
+use crate::text::TextBuilder;
 
 /// Joins the lines of `format=flowed` text (RFC 3676). `space` replaces the space that marks a soft break.
 pub(super) fn unflowed(content: &str, space: &str) -> String {
@@ -25,7 +25,7 @@ pub(super) fn unflowed(content: &str, space: &str) -> String {
 }
 
 /// Writes paragraphs and Markdown tables. A quoted paragraph keeps only the `>` markers of its first line.
-pub(super) fn write(content: &str, text: &mut Text) -> Result<()> {
+pub(super) fn write(content: &str, text: &mut TextBuilder) -> Result<()> {
     let lines: Vec<(&str, &str)> = content.lines().map(split_quote).collect();
     let depth = |marks: &str| marks.matches('>').count();
     let belong_together = |last: &(&str, &str), next: &(&str, &str)| {
@@ -58,7 +58,7 @@ pub(super) fn write(content: &str, text: &mut Text) -> Result<()> {
 }
 
 /// Writes comma-, semicolon- or tab-separated values as a table. Lines above the header are paragraphs.
-pub(super) fn write_separated(content: &str, text: &mut Text) -> Result<()> {
+pub(super) fn write_separated(content: &str, text: &mut TextBuilder) -> Result<()> {
     let regularity = |separator: &u8| {
         let lines = content.lines().take(20);
         lines.filter(|line| line.contains(char::from(*separator))).count()

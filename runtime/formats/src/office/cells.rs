@@ -3,27 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
-use anthill_contracts::job::table::Cell;
-use anthill_contracts::ports::extractor::{Extracted, Location, Part};
+use anthill_contracts::job::table::TableCell;
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText, Location};
 use calamine::{Data, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
 
 use super::package::Package;
 use super::{number, workbook};
-use crate::limits::{Budget, Result, UNPACKED_BYTES_MAX, damaged, unpacked_max};
+use crate::limits::{ByteBudget, Result, UNPACKED_BYTES_MAX, damaged, unpacked_max};
 
 /// The number of days between the epochs of the 1900 and 1904 date systems.
 const DAYS_TO_1904: f64 = 1462.0;
 
-pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
-    let mut unpacked = Budget::new(unpacked_max(bytes.len()));
+pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<ExtractedText> {
+    let mut unpacked = ByteBudget::new(unpacked_max(bytes.len()));
     let mut package = Package::open(bytes, &mut unpacked)?;
     let is_uncalculated = package
         .read("xl/workbook.xml")?
         .is_some_and(|xml| crate::kind::contains(&xml, b"fullCalcOnLoad=\"1\""));
     let has_merges = workbook::verify(&mut package)?;
     let mut workbook = Xlsx::new(Cursor::new(bytes)).map_err(damaged)?;
-    let mut budget = Budget::new(UNPACKED_BYTES_MAX);
-    let mut extracted = Extracted {
+    let mut budget = ByteBudget::new(UNPACKED_BYTES_MAX);
+    let mut extracted = ExtractedText {
         text: String::new(),
         locations: Vec::new(),
     };
@@ -36,10 +36,10 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
         let has_placeholders = is_uncalculated
             && formulas
                 .iter()
-                .all(|at| matches!(cells.get(at), Some(Cell::Number { number, .. }) if number == "0"));
+                .all(|at| matches!(cells.get(at), Some(TableCell::Number { number, .. }) if number == "0"));
         for at in formulas {
             if has_placeholders || !cells.contains_key(&at) {
-                cells.insert(at, Cell::Missing);
+                cells.insert(at, TableCell::Missing);
             }
         }
         let rows: BTreeSet<u32> = cells.keys().map(|(row, _)| *row).collect();
@@ -62,12 +62,16 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
         }
         extracted.locations.push(Location {
             start: extracted.text.len() as u64,
-            part: Part::Named(sheet.name),
+            part: DocumentPart::Named(sheet.name),
         });
         for row in rows {
-            let row: Vec<Cell> = columns
+            let row: Vec<TableCell> = columns
                 .iter()
-                .map(|column| cells.remove(&(row, *column)).unwrap_or(Cell::Text(String::new())))
+                .map(|column| {
+                    cells
+                        .remove(&(row, *column))
+                        .unwrap_or(TableCell::Text(String::new()))
+                })
                 .collect();
             let line = serde_json::to_string(&row).map_err(damaged)?;
             budget.spend(line.len())?;
@@ -86,7 +90,7 @@ fn formulas_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<Vec<(u
     Ok(positions)
 }
 
-fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), Cell>> {
+fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<(u32, u32), TableCell>> {
     let mut cells = BTreeMap::new();
     let mut values = workbook.worksheet_cells_reader(sheet).map_err(damaged)?;
     while let Some((value, style)) = values.next_cell_with_style_id().map_err(damaged)? {
@@ -95,7 +99,7 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
             .get(style)
             .and_then(|style| style.number_format.as_ref());
         let format = format.map_or("General", |format| &format.format_code);
-        let numeric = |text, number: f64| Cell::Number {
+        let numeric = |text, number: f64| TableCell::Number {
             text,
             number: number.to_string(),
             format: format.to_owned(),
@@ -104,10 +108,10 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
             Data::Empty => continue,
             Data::Float(number) => numeric(displayed(number, format), number),
             Data::DateTime(date) => numeric(number::date(date), days(date)),
-            Data::Bool(truth) => Cell::Json {
+            Data::Bool(truth) => TableCell::Json {
                 json: truth.to_string(),
             },
-            data => Cell::Text(data.to_string()),
+            data => TableCell::Text(data.to_string()),
         };
         cells.insert(value.get_position(), cell);
     }

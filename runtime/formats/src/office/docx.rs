@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText};
 
 use self::pages::{EXPLICIT_BREAK, RENDERED_BREAK};
 use super::equation;
@@ -12,30 +12,30 @@ use super::package::Package;
 use super::run::{self, is_on};
 use super::styles::Styles;
 use super::xml::{self, Element};
-use crate::limits::{Budget, Result};
-use crate::table::{self, Cell, SPAN_MAX};
-use crate::text::{Block, Text, unread_note};
+use crate::limits::{ByteBudget, Result};
+use crate::table::{self, SPAN_MAX, SourceCell};
+use crate::text::{TextBlock, TextBuilder, unread_note};
 
 mod pages;
 
 /// Precedes the placeholder of an empty form control, which may look like a value.
 const UNFILLED: &str = "[not filled in] ";
 
-struct Reader<'a> {
+struct DocxReader<'a> {
     styles: Styles,
     numbering: Numbering,
     /// Footnotes and endnotes that were not referenced yet, by element name and id.
     notes: HashMap<(String, String), Element<'a>>,
     /// For each open field, its code while that is being read.
     fields: Vec<Option<String>>,
-    budget: &'a mut Budget,
+    budget: &'a mut ByteBudget,
 }
 
 /// A paragraph's text, and the notes and text boxes that follow it.
 #[derive(Default)]
 struct Paragraph {
     text: String,
-    after: Vec<Block>,
+    after: Vec<TextBlock>,
     style: Option<String>,
 }
 
@@ -54,7 +54,7 @@ impl Paragraph {
     fn push_unread(&mut self, mark: &str, what: &str) {
         self.text += mark;
         self.after
-            .push(Block::Paragraph(unread_note(what, SkipReason::Binary)));
+            .push(TextBlock::Paragraph(unread_note(what, SkipReason::Binary)));
     }
 }
 
@@ -62,8 +62,8 @@ pub(super) fn read(
     package: &mut Package,
     main: &str,
     source: &str,
-    budget: &mut Budget,
-) -> Result<Extracted> {
+    budget: &mut ByteBudget,
+) -> Result<ExtractedText> {
     let related = package.relationships(main)?;
     let sources = [
         package.related(&related, "footnotes")?,
@@ -80,7 +80,7 @@ pub(super) fn read(
     }
     let styles = package.related(&related, "styles")?;
     let has_other_breaks = source.contains(":drawing") || styles.contains("pageBreakBefore");
-    let mut reader = Reader {
+    let mut reader = DocxReader {
         styles: Styles::parse(&styles)?,
         numbering: Numbering::parse(&package.related(&related, "numbering")?)?,
         notes,
@@ -88,12 +88,12 @@ pub(super) fn read(
         budget,
     };
     let mut blocks = Vec::new();
-    xml::each(source, 2, |element| {
+    xml::for_each_at_depth(source, 2, |element| {
         let before = blocks.len();
         reader.block(&element, &mut blocks)?;
         // An empty paragraph still occupies a line of the page.
         if blocks.len() == before && element.name == "p" {
-            blocks.push(Block::Paragraph(" ".to_owned()));
+            blocks.push(TextBlock::Paragraph(" ".to_owned()));
         }
         Ok(())
     })?;
@@ -102,7 +102,7 @@ pub(super) fn read(
     let page_count = xml::parse(&properties)
         .ok()
         .and_then(|it| it.at(&["Pages"])?.text.parse().ok());
-    let mut text = Text::default();
+    let mut text = TextBuilder::default();
     match pages::reliable_break(&blocks, page_count) {
         Some(mark) if mark == RENDERED_BREAK || !has_other_breaks => {
             pages::write_by_page(&blocks, mark, &mut text)?;
@@ -115,17 +115,17 @@ pub(super) fn read(
         names.sort_unstable();
         names.dedup();
         for source in names.into_iter().filter_map(|name| package.text(name).ok()) {
-            xml::each(&source, 1, |element| reader.block(&element, &mut blocks))?;
+            xml::for_each_at_depth(&source, 1, |element| reader.block(&element, &mut blocks))?;
         }
         blocks.dedup();
-        text.locate(Part::Named(format!("page {kind}")));
+        text.locate(DocumentPart::Named(format!("page {kind}")));
         text.blocks(&blocks)?;
     }
-    text.finish(package.textless())
+    text.finish(package.no_text_reason())
 }
 
-impl Reader<'_> {
-    fn block(&mut self, element: &Element, blocks: &mut Vec<Block>) -> Result<()> {
+impl DocxReader<'_> {
+    fn block(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
         match element.name.as_str() {
             "p" => self.paragraph(element, blocks),
             "tbl" => {
@@ -141,7 +141,7 @@ impl Reader<'_> {
             }
             "del" | "moveFrom" => Ok(()),
             "oMath" | "oMathPara" => {
-                blocks.push(Block::Paragraph(equation::linear(element)));
+                blocks.push(TextBlock::Paragraph(equation::linear(element)));
                 Ok(())
             }
             "sdt" if is_unfilled(element) => {
@@ -150,13 +150,14 @@ impl Reader<'_> {
                     .children
                     .iter()
                     .try_for_each(|child| self.block(child, blocks))?;
-                if let Some(Block::Paragraph(text) | Block::Heading(_, text)) = blocks.get_mut(first) {
+                if let Some(TextBlock::Paragraph(text) | TextBlock::Heading(_, text)) = blocks.get_mut(first)
+                {
                     text.insert_str(0, UNFILLED);
                 }
                 Ok(())
             }
             "altChunk" => {
-                blocks.push(Block::Paragraph(unread_note(
+                blocks.push(TextBlock::Paragraph(unread_note(
                     "An inserted file",
                     SkipReason::Damaged,
                 )));
@@ -169,11 +170,11 @@ impl Reader<'_> {
         }
     }
 
-    fn row(&mut self, row: &Element) -> Result<Vec<Cell>> {
+    fn row(&mut self, row: &Element) -> Result<Vec<SourceCell>> {
         let count =
             |element: &Element, path: &[&str]| element.at(path)?.number("val").map(|it| it.min(SPAN_MAX));
         let skipped = count(row, &["trPr", "gridBefore"]).unwrap_or(0);
-        let mut cells: Vec<Cell> = (0..skipped).map(|_| Cell::Content(Vec::new())).collect();
+        let mut cells: Vec<SourceCell> = (0..skipped).map(|_| SourceCell::Content(Vec::new())).collect();
         for cell in row.descendants("tc") {
             let continues = |merge: &str| {
                 let merge = cell.at(&["tcPr", merge]);
@@ -188,16 +189,16 @@ impl Reader<'_> {
             });
             self.block(control.unwrap_or(cell), &mut blocks)?;
             cells.push(match (continues("vMerge"), continues("hMerge")) {
-                (true, _) if blocks.is_empty() => Cell::Above,
-                (_, true) if blocks.is_empty() => Cell::Left,
-                _ => Cell::Content(blocks),
+                (true, _) if blocks.is_empty() => SourceCell::Above,
+                (_, true) if blocks.is_empty() => SourceCell::Left,
+                _ => SourceCell::Content(blocks),
             });
-            cells.extend((1..count(cell, &["tcPr", "gridSpan"]).unwrap_or(1)).map(|_| Cell::Left));
+            cells.extend((1..count(cell, &["tcPr", "gridSpan"]).unwrap_or(1)).map(|_| SourceCell::Left));
         }
         Ok(cells)
     }
 
-    fn paragraph(&mut self, element: &Element, blocks: &mut Vec<Block>) -> Result<()> {
+    fn paragraph(&mut self, element: &Element, blocks: &mut Vec<TextBlock>) -> Result<()> {
         let mut paragraph = Paragraph {
             style: element.value(&["pPr", "pStyle"]),
             ..Paragraph::default()
@@ -210,7 +211,9 @@ impl Reader<'_> {
         let properties = self.styles.resolve(element);
         if let Some(list) = properties.list
             && let Some(start) = text.find(|letter: char| !letter.is_whitespace())
-            && let Some(label) = self.numbering.next(list, properties.list_level.unwrap_or(0))
+            && let Some(label) = self
+                .numbering
+                .next_label(list, properties.list_level.unwrap_or(0))
         {
             text.insert_str(start, &(label + " "));
         }
@@ -222,8 +225,8 @@ impl Reader<'_> {
         match properties.heading_level() {
             _ if text.is_empty() => {}
             // Contracts often give whole clauses a heading style.
-            Some(level) if text.len() < 200 => blocks.push(Block::Heading(level, text)),
-            _ => blocks.push(Block::Paragraph(text)),
+            Some(level) if text.len() < 200 => blocks.push(TextBlock::Heading(level, text)),
+            _ => blocks.push(TextBlock::Paragraph(text)),
         }
         blocks.extend(after);
         Ok(())

@@ -1,6 +1,6 @@
 //! Writes an Office equation on one line, such as `(a+b)/2` or `x^2`.
 
-use super::run::{self, Format, is_on};
+use super::run::{self, RunFormat, is_on};
 use super::xml::Element;
 
 pub(super) fn linear(element: &Element) -> String {
@@ -72,7 +72,7 @@ fn sequence(element: &Element) -> String {
     let mut follows_run = true;
     for child in &element.children {
         if child.name == "t" {
-            Format::of(element).push(&child.text, &mut line);
+            RunFormat::of(element).push(&child.text, &mut line);
             continue;
         }
         let is_divisor = child.name == "f" && line.trim_end().ends_with(['÷', '/', ':']);

@@ -8,7 +8,7 @@ use crate::limits::Result;
 const LEVELS: usize = 9;
 
 #[derive(Default)]
-struct Level {
+struct ListLevel {
     start: usize,
     format: String,
     /// The label, with `%1` to `%9` for the levels' numbers.
@@ -16,7 +16,7 @@ struct Level {
     current: Option<usize>,
 }
 
-struct List {
+struct NumberedList {
     definition: usize,
     /// Levels and their start values, applied at the list's first item.
     restarts: Vec<(usize, usize)>,
@@ -24,17 +24,17 @@ struct List {
 
 /// The list numbering of a document. Lists that share a definition also share its counters.
 pub(super) struct Numbering {
-    definitions: HashMap<usize, [Level; LEVELS]>,
-    lists: HashMap<usize, List>,
+    definitions: HashMap<usize, [ListLevel; LEVELS]>,
+    lists: HashMap<usize, NumberedList>,
 }
 
 impl Numbering {
     pub(super) fn parse(source: &str) -> Result<Self> {
         let root = xml::parse(source)?;
         let definition = |element: &Element| {
-            let mut levels = <[Level; LEVELS]>::default();
+            let mut levels = <[ListLevel; LEVELS]>::default();
             for level in element.all("lvl") {
-                *levels.get_mut(level.number("ilvl")?)? = Level {
+                *levels.get_mut(level.number("ilvl")?)? = ListLevel {
                     start: level
                         .at(&["start"])
                         .and_then(|start| start.number("val"))
@@ -54,7 +54,7 @@ impl Numbering {
         let list = |element: &Element| {
             let restart =
                 |it: &Element| Some((it.number("ilvl")?, it.at(&["startOverride"])?.number("val")?));
-            let list = List {
+            let list = NumberedList {
                 definition: element.at(&["abstractNumId"])?.number("val")?,
                 restarts: element.all("lvlOverride").filter_map(restart).collect(),
             };
@@ -67,7 +67,7 @@ impl Numbering {
     }
 
     /// Counts an item and returns its label. A bullet has none.
-    pub(super) fn next(&mut self, list: usize, depth: usize) -> Option<String> {
+    pub(super) fn next_label(&mut self, list: usize, depth: usize) -> Option<String> {
         let list = self.lists.get_mut(&list)?;
         let levels = self.definitions.get_mut(&list.definition)?;
         let restart = list.restarts.extract_if(.., |(level, _)| *level == depth).last();

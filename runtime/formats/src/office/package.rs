@@ -7,7 +7,7 @@ use anthill_contracts::job::document::SkipReason;
 use zip::ZipArchive;
 
 use super::xml;
-use crate::limits::{self, Budget, ENTRIES_MAX, Result, damaged};
+use crate::limits::{self, ByteBudget, ENTRIES_MAX, Result, damaged};
 
 pub(super) struct Package<'a> {
     pub(super) bytes: &'a [u8],
@@ -28,7 +28,7 @@ struct Relationship {
 
 impl<'a> Package<'a> {
     /// Opens a container whose declared sizes are within the limits. Reading an entry then enforces its declared size.
-    pub(super) fn open(bytes: &'a [u8], budget: &mut Budget) -> Result<Self> {
+    pub(super) fn open(bytes: &'a [u8], budget: &mut ByteBudget) -> Result<Self> {
         let archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         if archive.len() > ENTRIES_MAX {
             return Err(SkipReason::UnpacksTooLarge);
@@ -61,7 +61,7 @@ impl<'a> Package<'a> {
     }
 
     /// Returns the skip reason for a document without text.
-    pub(super) fn textless(&self) -> SkipReason {
+    pub(super) fn no_text_reason(&self) -> SkipReason {
         let has_images = self.entries.keys().any(|name| name.contains("media/"));
         if has_images {
             SkipReason::Scanned

@@ -3,26 +3,26 @@
 use std::collections::HashSet;
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::{Extracted, Part};
+use anthill_contracts::ports::extractor::{DocumentPart, ExtractedText};
 
 use super::package::Package;
 use super::xml::{self, Element};
-use crate::limits::{Budget, Result};
-use crate::table::{self, Cell};
-use crate::text::{Block, Text, push_struck, raised};
+use crate::limits::{ByteBudget, Result};
+use crate::table::{self, SourceCell};
+use crate::text::{TextBlock, TextBuilder, push_struck, raised};
 
 pub(super) fn read(
     package: &mut Package,
     main: &str,
     source: &str,
-    budget: &mut Budget,
-) -> Result<Extracted> {
+    budget: &mut ByteBudget,
+) -> Result<ExtractedText> {
     let relationships = package.relationships(main)?;
     let targets = relationships.by_id();
     let presentation = xml::parse(source)?;
-    let mut text = Text::default();
+    let mut text = TextBuilder::default();
     let mut has_text = false;
-    let mut reason = package.textless();
+    let mut reason = package.no_text_reason();
     let mut visited = HashSet::new();
     let slides = presentation
         .at(&["sldIdLst"])
@@ -32,7 +32,7 @@ pub(super) fn read(
         let blocks = name
             .ok_or(SkipReason::Damaged)
             .and_then(|name| slide_blocks(package, name, &mut visited, budget));
-        text.locate(Part::Slide(number));
+        text.locate(DocumentPart::Slide(number));
         match blocks {
             Ok(blocks) => {
                 has_text |= !blocks.is_empty();
@@ -40,7 +40,7 @@ pub(super) fn read(
             }
             Err(SkipReason::Damaged) => {
                 reason = SkipReason::Damaged;
-                text.unread(&format!("Slide {number}"), reason)?;
+                text.note_unread(&format!("Slide {number}"), reason)?;
             }
             Err(other) => return Err(other),
         }
@@ -57,8 +57,8 @@ fn slide_blocks(
     package: &mut Package,
     name: &str,
     visited: &mut HashSet<String>,
-    budget: &mut Budget,
-) -> Result<Vec<Block>> {
+    budget: &mut ByteBudget,
+) -> Result<Vec<TextBlock>> {
     let related = package.relationships(name)?;
     let parts = related
         .of_type("diagramData")
@@ -72,11 +72,11 @@ fn slide_blocks(
         shapes(&xml::parse(&source)?, &mut blocks, budget)?;
     }
     // A title may be anywhere in the drawing order.
-    blocks.sort_by_key(|block| !matches!(block, Block::Heading(..)));
+    blocks.sort_by_key(|block| !matches!(block, TextBlock::Heading(..)));
     Ok(blocks)
 }
 
-fn shapes(element: &Element, blocks: &mut Vec<Block>, budget: &mut Budget) -> Result<()> {
+fn shapes(element: &Element, blocks: &mut Vec<TextBlock>, budget: &mut ByteBudget) -> Result<()> {
     let placeholder = element
         .at(&["nvSpPr", "nvPr", "ph"])
         .and_then(|it| it.attribute("type"));
@@ -84,9 +84,9 @@ fn shapes(element: &Element, blocks: &mut Vec<Block>, budget: &mut Budget) -> Re
         (_, Some("sldNum" | "sldImg" | "dt")) => {}
         (_, Some("title" | "ctrTitle")) => {
             let title = paragraphs(element).collect::<Vec<_>>().join(" ");
-            blocks.extend((!title.is_empty()).then_some(Block::Heading(1, title)));
+            blocks.extend((!title.is_empty()).then_some(TextBlock::Heading(1, title)));
         }
-        ("txBody" | "t", _) => blocks.extend(paragraphs(element).map(Block::Paragraph)),
+        ("txBody" | "t", _) => blocks.extend(paragraphs(element).map(TextBlock::Paragraph)),
         ("tbl", _) => {
             let marks_header = matches!(
                 element
@@ -107,14 +107,14 @@ fn shapes(element: &Element, blocks: &mut Vec<Block>, budget: &mut Budget) -> Re
     Ok(())
 }
 
-fn cell(element: &Element) -> Cell {
+fn cell(element: &Element) -> SourceCell {
     let is = |merge: &str| matches!(element.attribute(merge).as_deref(), Some("1" | "true"));
     if is("hMerge") {
-        Cell::Left
+        SourceCell::Left
     } else if is("vMerge") {
-        Cell::Above
+        SourceCell::Above
     } else {
-        Cell::Content(paragraphs(element).map(Block::Paragraph).collect())
+        SourceCell::Content(paragraphs(element).map(TextBlock::Paragraph).collect())
     }
 }
 

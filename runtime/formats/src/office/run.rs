@@ -5,13 +5,13 @@ use crate::text::{push_struck, raised};
 
 /// The properties of a run or style that change the meaning of text. A field is `None` if it is not set.
 #[derive(Default)]
-pub(super) struct Format {
+pub(super) struct RunFormat {
     font: Option<String>,
     is_struck: Option<bool>,
     is_raised: Option<bool>,
 }
 
-impl Format {
+impl RunFormat {
     pub(super) fn of(element: &Element) -> Self {
         // A run in an equation has two property lists.
         let property = |name| element.all("rPr").find_map(|list| list.at(&[name]));

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::ports::extractor::Part;
+use anthill_contracts::ports::extractor::DocumentPart;
 use calamine::Dimensions;
 
-use crate::limits::{Budget, Result};
+use crate::limits::{ByteBudget, Result};
 use crate::table::{self, Row};
-use crate::text::Text;
+use crate::text::TextBuilder;
 
 /// Maximum number of consecutive empty columns within one table. Cells beyond a wider gap are written separately.
 const COLUMN_GAP_MAX: u32 = 16;
@@ -16,7 +16,7 @@ const COLUMN_GAP_MAX: u32 = 16;
 const LOOKAHEAD: usize = 8;
 
 #[derive(Default, Clone)]
-pub(super) struct Value {
+pub(super) struct SheetValue {
     pub(super) text: String,
     pub(super) is_bold: bool,
     /// The number of further columns that the cell is merged across.
@@ -25,17 +25,23 @@ pub(super) struct Value {
 
 /// The non-empty cells, by 0-based row and column.
 #[derive(Default)]
-pub(super) struct Sheet(BTreeMap<u32, Vec<(u32, Value)>>);
+pub(super) struct Sheet(BTreeMap<u32, Vec<(u32, SheetValue)>>);
 
 /// A row with at least one cell.
 #[derive(Clone, Copy)]
-struct Line<'a> {
+struct SheetLine<'a> {
     row: u32,
-    cells: &'a [(u32, Value)],
+    cells: &'a [(u32, SheetValue)],
 }
 
 impl Sheet {
-    pub(super) fn insert(&mut self, row: u32, column: u32, value: Value, budget: &mut Budget) -> Result<()> {
+    pub(super) fn insert(
+        &mut self,
+        row: u32,
+        column: u32,
+        value: SheetValue,
+        budget: &mut ByteBudget,
+    ) -> Result<()> {
         if !value.text.is_empty() {
             budget.spend(value.text.len() + " | ".len())?;
             let cells = self.0.entry(row).or_default();
@@ -47,7 +53,7 @@ impl Sheet {
     }
 
     /// Repeats a merged cell's value in the other rows that it covers, so that each row is self-contained.
-    pub(super) fn merge(&mut self, regions: &[Dimensions], budget: &mut Budget) -> Result<()> {
+    pub(super) fn merge(&mut self, regions: &[Dimensions], budget: &mut ByteBudget) -> Result<()> {
         for &Dimensions {
             start: (top, left),
             end: (bottom, right),
@@ -68,21 +74,21 @@ impl Sheet {
         Ok(())
     }
 
-    pub(super) fn write(&self, name: &str, text: &mut Text) -> Result<()> {
+    pub(super) fn write(&self, name: &str, text: &mut TextBuilder) -> Result<()> {
         let columns: BTreeSet<u32> = self.0.values().flatten().map(|cell| cell.0).collect();
         let columns: Vec<u32> = columns.into_iter().collect();
         let bands: Vec<&[u32]> = columns
             .chunk_by(|left, right| right - left <= COLUMN_GAP_MAX + 1)
             .collect();
-        let band_of = |cell: &(u32, Value)| bands.partition_point(|band| band[0] <= cell.0) - 1;
+        let band_of = |cell: &(u32, SheetValue)| bands.partition_point(|band| band[0] <= cell.0) - 1;
         let mut lines = vec![Vec::new(); bands.len()];
         for (&row, cells) in &self.0 {
             for cells in cells.chunk_by(|left, right| bands.len() == 1 || band_of(left) == band_of(right)) {
-                lines[band_of(&cells[0])].push(Line { row, cells });
+                lines[band_of(&cells[0])].push(SheetLine { row, cells });
             }
         }
         if !lines.is_empty() {
-            text.locate(Part::Named(format!("sheet {name}")));
+            text.locate(DocumentPart::Named(format!("sheet {name}")));
             text.heading(1, name)?;
         }
         for mut rest in lines.iter().map(Vec::as_slice) {
@@ -101,7 +107,7 @@ impl Sheet {
     }
 }
 
-impl Line<'_> {
+impl SheetLine<'_> {
     fn left(&self) -> u32 {
         self.cells[0].0
     }
@@ -125,8 +131,8 @@ impl Line<'_> {
         self.cells.iter().any(|(_, value)| is_number(&value.text))
     }
 
-    fn part(&self, sheet: &str, left: u32) -> Part {
-        Part::Rows {
+    fn part(&self, sheet: &str, left: u32) -> DocumentPart {
+        DocumentPart::Rows {
             sheet: sheet.to_owned(),
             row: self.row.saturating_add(1),
             column: left.saturating_add(1),
@@ -145,19 +151,19 @@ impl Line<'_> {
 }
 
 /// Returns the number of lines in the table whose header is the first line, or 1 if that line is not a header.
-fn table_length(lines: &[Line]) -> usize {
+fn table_length(lines: &[SheetLine]) -> usize {
     if is_title(lines) {
         return 1;
     }
     let header = &lines[0];
     let is_after_gap = |index: usize| lines[index].row > lines[index - 1].row + 1;
     let ends =
-        |&index: &usize| is_after_gap(index) && starts_other(header, &lines[index - 1], &lines[index..]);
+        |&index: &usize| is_after_gap(index) && starts_new_block(header, &lines[index - 1], &lines[index..]);
     (1..lines.len()).find(ends).unwrap_or(lines.len())
 }
 
 /// Whether the first line is a title, a note, or a label with its value.
-fn is_title(lines: &[Line]) -> bool {
+fn is_title(lines: &[SheetLine]) -> bool {
     let [first, next, ..] = lines else {
         return true;
     };
@@ -185,7 +191,7 @@ fn is_title(lines: &[Line]) -> bool {
 }
 
 /// Whether the lines after a gap are something other than more rows under `header`.
-fn starts_other(header: &Line, previous: &Line, lines: &[Line]) -> bool {
+fn starts_new_block(header: &SheetLine, previous: &SheetLine, lines: &[SheetLine]) -> bool {
     let titles = lines
         .iter()
         .take(LOOKAHEAD)
@@ -213,8 +219,8 @@ fn starts_other(header: &Line, previous: &Line, lines: &[Line]) -> bool {
     repeats_header || !first.has_number() && (is_unlike_data || has_other_columns || is_titled)
 }
 
-fn write_table(sheet: &str, lines: &[Line], text: &mut Text) -> Result<()> {
-    let left = lines.iter().map(Line::left).min().unwrap_or(0);
+fn write_table(sheet: &str, lines: &[SheetLine], text: &mut TextBuilder) -> Result<()> {
+    let left = lines.iter().map(SheetLine::left).min().unwrap_or(0);
     let mut header = match lines {
         [upper, lower, _, ..] => table::joined_header(&upper.row_from(left), &lower.row_from(left)),
         _ => None,

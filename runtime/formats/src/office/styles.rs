@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::run::Format;
+use super::run::RunFormat;
 use super::xml::{self, Element};
 use crate::limits::Result;
 
@@ -17,14 +17,14 @@ pub(super) struct Properties {
     pub(super) list: Option<usize>,
     pub(super) list_level: Option<usize>,
     base: Option<String>,
-    format: Format,
+    format: RunFormat,
 }
 
 impl Properties {
     fn of(element: &Element) -> Self {
         let number = |path: &[&str]| element.at(path)?.number("val");
         Self {
-            format: Format::of(element),
+            format: RunFormat::of(element),
             outline: number(&["pPr", "outlineLvl"]),
             list: number(&["pPr", "numPr", "numId"]),
             list_level: number(&["pPr", "numPr", "ilvl"]),
@@ -44,7 +44,7 @@ pub(super) struct Styles(HashMap<String, Properties>);
 impl Styles {
     pub(super) fn parse(source: &str) -> Result<Self> {
         let mut styles = HashMap::new();
-        xml::each(source, 1, |style| {
+        xml::for_each_at_depth(source, 1, |style| {
             let mut properties = Properties::of(&style);
             // Ids are localized, but the names of built-in styles are always English.
             properties.outline = properties
@@ -57,11 +57,11 @@ impl Styles {
     }
 
     /// Returns the format of a run in a paragraph of this style.
-    pub(super) fn format(&self, run: &Element, paragraph: Option<&String>) -> Format {
+    pub(super) fn format(&self, run: &Element, paragraph: Option<&String>) -> RunFormat {
         let own = run.value(&["rPr", "rStyle"]);
         self.chain(own.as_ref())
             .chain(self.chain(paragraph))
-            .fold(Format::of(run), |format, style| format.or(&style.format))
+            .fold(RunFormat::of(run), |format, style| format.or(&style.format))
     }
 
     /// Returns a style followed by its base styles.

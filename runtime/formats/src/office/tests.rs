@@ -116,7 +116,7 @@ fn declared_and_true_sizes_are_limited() {
     assert_eq!(read("a.docx", &with_declared_size(10)), too_large);
     let small = package(&[("document.xml", "<document/>")]);
     assert_eq!(
-        read_package("a.docx", &small, &mut Budget::new(20)).err(),
+        read_package("a.docx", &small, &mut ByteBudget::new(20)).err(),
         too_large.clone().err()
     );
     let names: Vec<String> = (0..=ENTRIES_MAX).map(|index| index.to_string()).collect();

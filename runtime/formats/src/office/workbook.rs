@@ -3,25 +3,25 @@
 use std::io::{Cursor, Read as _};
 
 use anthill_contracts::job::document::SkipReason;
-use anthill_contracts::ports::extractor::Extracted;
+use anthill_contracts::ports::extractor::ExtractedText;
 use calamine::{Data, Dimensions, Ods, OdsError, Range, Reader, Xls, XlsError, Xlsx, XlsxError};
 
-use self::formats::Codes;
+use self::formats::FormatCodes;
 use super::number;
 use super::package::Package;
-use super::sheet::{Sheet, Value};
+use super::sheet::{Sheet, SheetValue};
 use crate::kind;
-use crate::limits::{Budget, Result, TEXT_BYTES_MAX, damaged};
-use crate::text::{Text, cell_text};
+use crate::limits::{ByteBudget, Result, TEXT_BYTES_MAX, damaged};
+use crate::text::{TextBuilder, cell_text};
 
 mod formats;
 
 /// Reads an XLSX workbook. The cells are streamed, so only non-empty ones take memory.
-pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
+pub(super) fn read_xlsx(package: &mut Package) -> Result<ExtractedText> {
     let has_merges = verify(package)?;
     let mut workbook = Xlsx::new(Cursor::new(package.bytes)).map_err(damaged)?;
-    let mut text = Text::default();
-    let mut budget = Budget::new(TEXT_BYTES_MAX);
+    let mut text = TextBuilder::default();
+    let mut budget = ByteBudget::new(TEXT_BYTES_MAX);
     for name in workbook.sheet_names() {
         let mut cells = match workbook.worksheet_cells_reader(&name) {
             // A sheet that holds only a chart.
@@ -54,7 +54,7 @@ pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
     text.finish(SkipReason::Empty)
 }
 
-pub(super) fn read_xls(bytes: &[u8]) -> Result<Extracted> {
+pub(super) fn read_xls(bytes: &[u8]) -> Result<ExtractedText> {
     let workbook = Xls::new(Cursor::new(bytes)).map_err(|error| match error {
         XlsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
@@ -64,18 +64,18 @@ pub(super) fn read_xls(bytes: &[u8]) -> Result<Extracted> {
     if let Ok(mut found) = file.open_stream("Workbook") {
         found.read_to_end(&mut stream).map_err(damaged)?;
     }
-    read_ranges(workbook, &formats::of_xls(&stream), |workbook, name| {
+    read_ranges(workbook, &formats::from_xls(&stream), |workbook, name| {
         workbook.merge_cells_by_sheet_name(name).unwrap_or_default()
     })
 }
 
-pub(super) fn read_ods(package: &mut Package) -> Result<Extracted> {
+pub(super) fn read_ods(package: &mut Package) -> Result<ExtractedText> {
     verify(package)?;
     let workbook = Ods::new(Cursor::new(package.bytes)).map_err(|error| match error {
         OdsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
     })?;
-    let codes = formats::of_ods(&package.text("content.xml")?)?;
+    let codes = formats::from_ods(&package.text("content.xml")?)?;
     read_ranges(workbook, &codes, |_, _| Vec::new())
 }
 
@@ -89,11 +89,11 @@ pub(super) fn verify(package: &mut Package) -> Result<bool> {
 
 fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
     mut workbook: W,
-    codes: &[Codes],
+    codes: &[FormatCodes],
     merges: impl Fn(&W, &str) -> Vec<Dimensions>,
-) -> Result<Extracted> {
-    let mut text = Text::default();
-    let mut budget = Budget::new(TEXT_BYTES_MAX);
+) -> Result<ExtractedText> {
+    let mut text = TextBuilder::default();
+    let mut budget = ByteBudget::new(TEXT_BYTES_MAX);
     for (index, name) in workbook.sheet_names().into_iter().enumerate() {
         let range: Range<Data> = workbook.worksheet_range(&name).map_err(damaged)?;
         let (top, left) = range.start().unwrap_or_default();
@@ -110,7 +110,7 @@ fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
     text.finish(SkipReason::Empty)
 }
 
-fn value_of(data: &Data, code: Option<&str>) -> Value {
+fn value_of(data: &Data, code: Option<&str>) -> SheetValue {
     let text = match (data, code) {
         (Data::Float(value), Some(code)) => number::formatted(*value, code),
         (Data::Int(value), Some(code)) => {
@@ -123,8 +123,8 @@ fn value_of(data: &Data, code: Option<&str>) -> Value {
         (Data::Bool(value), _) => value.to_string().to_uppercase(),
         _ => data.to_string(),
     };
-    Value {
+    SheetValue {
         text: cell_text(&text),
-        ..Value::default()
+        ..SheetValue::default()
     }
 }

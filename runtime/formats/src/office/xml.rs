@@ -89,7 +89,7 @@ pub(super) fn root_name(source: &str) -> Result<String> {
 }
 
 /// Visits each opening tag, as an element without content.
-pub(super) fn each_tag(source: &str, mut visit: impl FnMut(Element) -> Result<()>) -> Result<()> {
+pub(super) fn for_each_tag(source: &str, mut visit: impl FnMut(Element) -> Result<()>) -> Result<()> {
     let mut reader = Reader::from_str(source);
     loop {
         match reader.read_event().map_err(damaged)? {
@@ -103,7 +103,7 @@ pub(super) fn each_tag(source: &str, mut visit: impl FnMut(Element) -> Result<()
 /// Returns the root element.
 pub(super) fn parse(source: &str) -> Result<Element<'_>> {
     let mut root = None;
-    each(source, 0, |element| {
+    for_each_at_depth(source, 0, |element| {
         root = Some(element);
         Ok(())
     })?;
@@ -111,7 +111,7 @@ pub(super) fn parse(source: &str) -> Result<Element<'_>> {
 }
 
 /// Visits the elements at one depth, one at a time, so that a large part is never in memory as one tree.
-pub(super) fn each<'a>(
+pub(super) fn for_each_at_depth<'a>(
     source: &'a str,
     depth: usize,
     mut visit: impl FnMut(Element<'a>) -> Result<()>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::token::{Token, Tokens};
+use super::token::{PdfTokenizer, Token};
 
 #[derive(Default)]
 pub(super) struct CharacterMap {
@@ -18,7 +18,7 @@ impl CharacterMap {
     pub(super) fn parse(bytes: &[u8]) -> Self {
         let mut map = Self::default();
         let mut operands = Vec::new();
-        for token in Tokens::new(bytes) {
+        for token in PdfTokenizer::new(bytes) {
             let Token::Operator(operator) = token else {
                 operands.push(token);
                 continue;

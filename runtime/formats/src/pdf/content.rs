@@ -10,11 +10,11 @@ use anthill_contracts::job::document::SkipReason;
 use pdf_extract::{Dictionary, Document, Object, Stream};
 
 use super::field;
-use super::file::{self, Page, child, get, items, numbers};
+use super::file::{self, PdfPage, child, get, items, numbers};
 use super::font::Font;
-use super::fragment::{Fragment, Fragments, Placement};
-use super::token::{Token, Tokens};
-use crate::limits::{Budget, Result};
+use super::fragment::{Fragment, Fragments, GlyphPlacement};
+use super::token::{PdfTokenizer, Token};
+use crate::limits::{ByteBudget, Result};
 
 /// Maximum nesting depth of forms.
 const FORM_DEPTH_MAX: usize = 16;
@@ -27,7 +27,7 @@ type Matrix = [f64; 6];
 
 const IDENTITY: Matrix = [1.0, 0.0, 0.0, 1.0, 0.0, 0.0];
 
-pub(super) struct Content {
+pub(super) struct PdfPageContent {
     pub(super) fragments: Vec<Fragment>,
     /// The number of glyphs whose text is unknown.
     pub(super) unmapped: usize,
@@ -39,7 +39,7 @@ pub(super) struct Content {
 }
 
 #[derive(Clone, Copy)]
-struct State {
+struct GraphicsState {
     transform: Matrix,
     text: Matrix,
     line: Matrix,
@@ -53,7 +53,7 @@ struct State {
     is_invisible: bool,
 }
 
-const INITIAL: State = State {
+const INITIAL: GraphicsState = GraphicsState {
     transform: IDENTITY,
     text: IDENTITY,
     line: IDENTITY,
@@ -68,7 +68,7 @@ const INITIAL: State = State {
 
 pub(super) struct Interpreter<'a> {
     document: &'a Document,
-    budget: &'a mut Budget,
+    budget: &'a mut ByteBudget,
     fonts: Vec<Font>,
     font_indexes: HashMap<*const Dictionary, usize>,
     /// Whether each form may show text or images. One that cannot, such as a logo on each page, is unpacked only once.
@@ -82,7 +82,7 @@ pub(super) struct Interpreter<'a> {
 }
 
 impl<'a> Interpreter<'a> {
-    pub(super) fn new(document: &'a Document, budget: &'a mut Budget) -> Self {
+    pub(super) fn new(document: &'a Document, budget: &'a mut ByteBudget) -> Self {
         Self {
             document,
             budget,
@@ -98,7 +98,7 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    pub(super) fn page(&mut self, page: Page<'a>) -> Result<Content> {
+    pub(super) fn page(&mut self, page: PdfPage<'a>) -> Result<PdfPageContent> {
         (self.fragments, self.unmapped, self.image_area) = Default::default();
         (self.open_forms, self.is_incomplete) = Default::default();
         let mut bytes = Vec::new();
@@ -113,7 +113,7 @@ impl<'a> Interpreter<'a> {
                 self.annotation(annotation, page.resources)?;
             }
         }
-        Ok(Content {
+        Ok(PdfPageContent {
             fragments: std::mem::take(&mut self.fragments).finish(),
             unmapped: self.unmapped,
             image_area: self.image_area,
@@ -133,8 +133,8 @@ impl<'a> Interpreter<'a> {
             .filter(|_| !shows_value && !field::is_hidden(self.document, annotation))
             && let Some(Object::Stream(form)) = get(self.document, appearances, b"N")
         {
-            let transform = moved(IDENTITY, left, y);
-            self.form(form, resources, State { transform, ..INITIAL })?;
+            let transform = translate(IDENTITY, left, y);
+            self.form(form, resources, GraphicsState { transform, ..INITIAL })?;
         }
         if let Some(text) = value.filter(|_| self.fragments.glyphs == before) {
             self.budget.spend(text.len())?;
@@ -163,12 +163,17 @@ impl<'a> Interpreter<'a> {
         Ok(bytes)
     }
 
-    fn run(&mut self, bytes: &[u8], resources: Option<&'a Dictionary>, mut state: State) -> Result<()> {
+    fn run(
+        &mut self,
+        bytes: &[u8],
+        resources: Option<&'a Dictionary>,
+        mut state: GraphicsState,
+    ) -> Result<()> {
         let document = self.document;
         let resource = |kind: &[u8], name: &[u8]| get(document, child(document, resources?, kind)?, name);
         let mut saved = Vec::new();
         let mut operands = Vec::new();
-        let mut tokens = Tokens::new(bytes);
+        let mut tokens = PdfTokenizer::new(bytes);
         while let Some(token) = tokens.next() {
             let Token::Operator(operator) = token else {
                 operands.push(token);
@@ -226,7 +231,7 @@ impl<'a> Interpreter<'a> {
         &mut self,
         stream: &'a Stream,
         resources: Option<&'a Dictionary>,
-        mut state: State,
+        mut state: GraphicsState,
     ) -> Result<()> {
         if stream.dict.has(b"Width") {
             self.image_area += area(state.transform);
@@ -262,7 +267,7 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    fn show(&mut self, operands: &[Token], state: &mut State) {
+    fn show(&mut self, operands: &[Token], state: &mut GraphicsState) {
         let Some(font) = state.font.and_then(|index| self.fonts.get_mut(index)) else {
             self.is_incomplete = true;
             return;
@@ -274,7 +279,7 @@ impl<'a> Interpreter<'a> {
         let sin = xy / scale;
         let start = x * cos + y * sin;
         let unit = scale * state.stretch;
-        let mut place = Placement {
+        let mut place = GlyphPlacement {
             left: start,
             right: start,
             y: y * cos - x * sin,
@@ -295,7 +300,7 @@ impl<'a> Interpreter<'a> {
                 _ => continue,
             };
             while !rest.is_empty() {
-                let (glyph, length) = font.next(rest);
+                let (glyph, length) = font.next_glyph(rest);
                 place.left = start + offset * unit;
                 offset += glyph.width * state.size;
                 place.right = start + offset * unit;
@@ -312,11 +317,11 @@ impl<'a> Interpreter<'a> {
                 rest = &rest[length..];
             }
         }
-        state.text = moved(state.text, offset * state.stretch, 0.0);
+        state.text = translate(state.text, offset * state.stretch, 0.0);
     }
 }
 
-impl State {
+impl GraphicsState {
     fn apply(&mut self, operator: &[u8], operands: &[Token]) {
         use Token::Number;
         match (operator, operands) {
@@ -343,14 +348,14 @@ impl State {
                 if operator == b"TD" {
                     self.leading = -y;
                 }
-                self.start_line(moved(self.line, x, y));
+                self.start_line(translate(self.line, x, y));
             }
             (b"T*" | b"'" | b"\"", _) => {
                 if let [Number(word), Number(letter), Token::String(_)] = *operands {
                     self.word_spacing = word;
                     self.letter_spacing = letter;
                 }
-                self.start_line(moved(self.line, 0.0, -self.leading));
+                self.start_line(translate(self.line, 0.0, -self.leading));
             }
             (b"Tr", &[.., Number(mode)]) => self.is_invisible = (mode - 3.0).abs() < 0.5,
             (b"Tc", &[.., Number(value)]) => self.letter_spacing = value,
@@ -384,7 +389,7 @@ fn product(first: Matrix, then: Matrix) -> Matrix {
     ]
 }
 
-fn moved(matrix: Matrix, x: f64, y: f64) -> Matrix {
+fn translate(matrix: Matrix, x: f64, y: f64) -> Matrix {
     product([1.0, 0.0, 0.0, 1.0, x, y], matrix)
 }
 

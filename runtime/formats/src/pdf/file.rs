@@ -18,7 +18,7 @@ use crate::limits::{self, Result, damaged};
 const OVERSIZED: &[u8] = b"OversizedObjectStream";
 
 #[derive(Clone, Copy)]
-pub(super) struct Page<'a> {
+pub(super) struct PdfPage<'a> {
     pub(super) dictionary: &'a Dictionary,
     pub(super) resources: Option<&'a Dictionary>,
 }
@@ -55,7 +55,7 @@ pub(super) fn load(bytes: &[u8]) -> Result<Document> {
 }
 
 /// Returns the pages in order, with `None` for a missing one, so that later pages keep their numbers.
-pub(super) fn pages(document: &Document) -> Vec<Option<Page<'_>>> {
+pub(super) fn pages(document: &Document) -> Vec<Option<PdfPage<'_>>> {
     let root = document.catalog().and_then(|catalog| catalog.get(b"Pages"));
     let mut stack = vec![(root.unwrap_or(&Object::Null), None)];
     let mut visited = HashSet::new();
@@ -71,7 +71,7 @@ pub(super) fn pages(document: &Document) -> Vec<Option<Page<'_>>> {
                 stack.extend(kids.iter().rev().map(|kid| (kid, resources)));
             }
             Some(_) => {}
-            None => pages.push(Some(Page {
+            None => pages.push(Some(PdfPage {
                 dictionary,
                 resources,
             })),

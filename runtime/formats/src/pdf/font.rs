@@ -14,7 +14,7 @@ use pdf_extract::{Dictionary, Document, MediaBox, Object, OutputDev, OutputError
 
 use super::cmap::{self, CharacterMap};
 use super::file::{self, child, get, items, number, numbers};
-use crate::limits::{Budget, Result};
+use crate::limits::{ByteBudget, Result};
 
 /// Width in em of a glyph for which the font specifies none.
 const WIDTH_DEFAULT: f64 = 0.5;
@@ -40,7 +40,7 @@ pub(super) struct Glyph {
     pub(super) width: f64,
 }
 
-enum Codes {
+enum FontEncoding {
     /// Single-byte codes. Holds the font, reduced to the entries that determine its encoding, and its lazily probed
     /// glyphs.
     Simple(Dictionary, OnceCell<Vec<Glyph>>),
@@ -50,7 +50,7 @@ enum Codes {
 }
 
 pub(super) struct Font {
-    codes: Codes,
+    codes: FontEncoding,
     to_unicode: CharacterMap,
     /// Maps a range's first glyph id to its last id and the width of its glyphs.
     widths: BTreeMap<u32, (u32, f64)>,
@@ -62,7 +62,11 @@ pub(super) struct Font {
 }
 
 impl Font {
-    pub(super) fn load(document: &Document, dictionary: &Dictionary, budget: &mut Budget) -> Result<Self> {
+    pub(super) fn load(
+        document: &Document,
+        dictionary: &Dictionary,
+        budget: &mut ByteBudget,
+    ) -> Result<Self> {
         let mut unpack = |parent: &Dictionary, key: &[u8]| {
             let stream = get(document, parent, key).and_then(|it| it.as_stream().ok());
             match stream.map(file::unpack) {
@@ -72,7 +76,7 @@ impl Font {
             }
         };
         let mut font = Self {
-            codes: Codes::Identity,
+            codes: FontEncoding::Identity,
             to_unicode: CharacterMap::parse(&unpack(dictionary, b"ToUnicode")?.unwrap_or_default()),
             widths: BTreeMap::new(),
             default_width: 1.0,
@@ -85,9 +89,9 @@ impl Font {
             font.load_composite_widths(document, descendant);
             let name = String::from_utf8_lossy(name_of(document, dictionary, b"Encoding"));
             if let Some(map) = unpack(dictionary, b"Encoding")? {
-                font.codes = Codes::Mapped(CharacterMap::parse(&map));
+                font.codes = FontEncoding::Mapped(CharacterMap::parse(&map));
             } else if let Some((_, encoding)) = CJK_ENCODINGS.iter().find(|(part, _)| name.contains(part)) {
-                font.codes = Codes::Encoded(encoding);
+                font.codes = FontEncoding::Encoded(encoding);
             }
             return Ok(font);
         }
@@ -115,17 +119,17 @@ impl Font {
             }
             reduced.set("FontDescriptor", programs);
         }
-        font.codes = Codes::Simple(reduced, OnceCell::new());
+        font.codes = FontEncoding::Simple(reduced, OnceCell::new());
         Ok(font)
     }
 
     /// Returns the first glyph of a non-empty string, and the length of its code.
-    pub(super) fn next(&mut self, string: &[u8]) -> (&Glyph, usize) {
+    pub(super) fn next_glyph(&mut self, string: &[u8]) -> (&Glyph, usize) {
         let length = match &self.codes {
-            Codes::Simple(..) => 1,
-            Codes::Identity => 2,
-            Codes::Mapped(map) => map.code_length(string[0]).unwrap_or(2),
-            Codes::Encoded(encoding) => {
+            FontEncoding::Simple(..) => 1,
+            FontEncoding::Identity => 2,
+            FontEncoding::Mapped(map) => map.code_length(string[0]).unwrap_or(2),
+            FontEncoding::Encoded(encoding) => {
                 let is_whole = |code: &[u8]| !encoding.decode_without_bom_handling(code).1;
                 (1..=4)
                     .find(|&length| string.get(..length).is_some_and(is_whole))
@@ -160,7 +164,7 @@ impl Font {
                 .map(|(_, it)| it.1)
         };
         let (text, width) = match &self.codes {
-            Codes::Simple(font, glyphs) => {
+            FontEncoding::Simple(font, glyphs) => {
                 let probed = || glyphs.get_or_init(|| probe(font)).get(code as usize);
                 let width = width(code).or_else(|| Some(probed()?.width).filter(|&width| width > 0.0));
                 (
@@ -168,8 +172,8 @@ impl Font {
                     width.or(Some(WIDTH_DEFAULT)),
                 )
             }
-            Codes::Identity => (text, width(code)),
-            Codes::Mapped(map) => (
+            FontEncoding::Identity => (text, width(code)),
+            FontEncoding::Mapped(map) => (
                 text,
                 width(
                     map.get(code)
@@ -177,7 +181,7 @@ impl Font {
                         .map_or(code, u32::from),
                 ),
             ),
-            Codes::Encoded(encoding) => {
+            FontEncoding::Encoded(encoding) => {
                 let decoded = encoding.decode_without_bom_handling(bytes).0;
                 let width = decoded.is_ascii().then_some(WIDTH_DEFAULT);
                 (text.or_else(|| Some(decoded.into())), width)
@@ -291,7 +295,7 @@ fn show_all_codes(font: &Dictionary) -> Vec<Glyph> {
     let pages = document.add_object(dictionary("Kids", vec![page.into()].into()));
     let catalog = document.add_object(dictionary("Pages", pages.into()));
     document.trailer.set("Root", catalog);
-    let mut shown = Shown(Vec::new());
+    let mut shown = GlyphCollector(Vec::new());
     // The glyphs collected before a failure are still valid.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| {
         pdf_extract::output_doc(&document, &mut shown)
@@ -299,11 +303,11 @@ fn show_all_codes(font: &Dictionary) -> Vec<Glyph> {
     shown.0
 }
 
-struct Shown(Vec<Glyph>);
+struct GlyphCollector(Vec<Glyph>);
 
 type Outcome = Result<(), OutputError>;
 
-impl OutputDev for Shown {
+impl OutputDev for GlyphCollector {
     fn output_character(&mut self, _: &Transform, width: f64, _: f64, _: f64, text: &str) -> Outcome {
         let text = Some(text.into());
         self.0.push(Glyph { text, width });

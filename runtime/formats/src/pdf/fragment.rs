@@ -8,7 +8,7 @@ const CELL_GAP: f64 = 0.8;
 const JUSTIFIED_GAP: f64 = 5.0;
 
 /// The position of a glyph in points. `y` is its baseline and grows upward.
-pub(super) struct Placement {
+pub(super) struct GlyphPlacement {
     pub(super) left: f64,
     pub(super) right: f64,
     pub(super) y: f64,
@@ -55,7 +55,7 @@ impl Fragments {
         self.is_in_string = false;
     }
 
-    pub(super) fn add(&mut self, text: &str, place: &Placement) {
+    pub(super) fn add(&mut self, text: &str, place: &GlyphPlacement) {
         if matches!(text.as_bytes(), b" " | b"\t" | b"\r" | b"\n" | b"\xC2\xA0") {
             self.pending_spaces += 1;
             return;

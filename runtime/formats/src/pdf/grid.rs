@@ -23,12 +23,12 @@ const SORTED_CELL_BYTES_MAX: usize = 20;
 type Cell<'a> = &'a [Fragment];
 
 #[derive(Clone, Copy)]
-pub(super) struct Span {
+pub(super) struct HorizontalSpan {
     left: f64,
     right: f64,
 }
 
-impl Span {
+impl HorizontalSpan {
     fn of(cell: Cell) -> Self {
         let spans = cell.iter().map(|line| Self {
             left: line.left,
@@ -58,17 +58,17 @@ impl Span {
     }
 }
 
-pub(super) struct Table {
+pub(super) struct PdfTable {
     /// The index range of the table's fragments.
     pub(super) range: Range<usize>,
-    pub(super) columns: Vec<Span>,
+    pub(super) columns: Vec<HorizontalSpan>,
     pub(super) rows: Vec<Vec<String>>,
 }
 
 /// Returns the tables of a page. A page that is one large table, but is not drawn row by row, is sorted by position.
-pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<Table> {
-    let drawn = in_order(fragments);
-    let covered = |tables: &[Table]| {
+pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<PdfTable> {
+    let drawn = tables_in_order(fragments);
+    let covered = |tables: &[PdfTable]| {
         let large = tables
             .iter()
             .filter(|it| it.columns.len() > 2 && it.rows.len() > 3);
@@ -83,7 +83,7 @@ pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<Table> {
     for line in sorted.chunk_by_mut(Fragment::is_on_line_of) {
         line.sort_by(|one, other| one.left.total_cmp(&other.left));
     }
-    let found = in_order(&sorted);
+    let found = tables_in_order(&sorted);
     let in_tables: usize = drawn.iter().map(|table| table.range.len()).sum();
     if 4 * covered(&found) < 3 * sorted.len() || covered(&found) < 2 * in_tables {
         return drawn;
@@ -92,7 +92,7 @@ pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<Table> {
     found
 }
 
-fn in_order(fragments: &[Fragment]) -> Vec<Table> {
+fn tables_in_order(fragments: &[Fragment]) -> Vec<PdfTable> {
     let mut tables = Vec::new();
     let mut start = 0;
     while start < fragments.len() {
@@ -102,7 +102,7 @@ fn in_order(fragments: &[Fragment]) -> Vec<Table> {
             .iter()
             .skip(1)
             .all(|cell| cell[0].y < header[0][0].y - 0.8 * cell[0].size);
-        let skipped = if is_caption { 1 } else { length(&header) };
+        let skipped = if is_caption { 1 } else { fragment_count(&header) };
         let table = if is_caption {
             None
         } else {
@@ -114,15 +114,15 @@ fn in_order(fragments: &[Fragment]) -> Vec<Table> {
     tables
 }
 
-fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<Table> {
+fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<PdfTable> {
     let is_prose = header
         .iter()
         .any(|cell| cell[0].text.len() > HEADER_LINE_BYTES_MAX);
     if header.len() < 2 || is_prose || is_list_item(&header) {
         return None;
     }
-    let mut columns: Vec<Span> = header.iter().map(|cell| Span::of(cell)).collect();
-    let mut end = start + length(&header);
+    let mut columns: Vec<HorizontalSpan> = header.iter().map(|cell| HorizontalSpan::of(cell)).collect();
+    let mut end = start + fragment_count(&header);
     let mut rows = vec![header];
     let mut gap_max = 0.0_f64;
     // The last row that fits the columns.
@@ -142,7 +142,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
         };
         let is_near = (0.5..if is_label { spacing } else { 4.0 }).contains(&gap);
         let is_row = is_near && next.len() + above.len() > 2 && !(is_list_item(&next) && rows[0].len() > 2);
-        end += length(&next);
+        end += fragment_count(&next);
         match with_row(&columns, &rows[..=regular], &next) {
             Some(widened) if is_row && next.len() > 1 => {
                 columns = widened;
@@ -160,7 +160,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
     rows.truncate(count);
     merge_complementary(&mut columns, &rows);
     let column_of = |cell: Cell| {
-        let left = Span::of(cell).left;
+        let left = HorizontalSpan::of(cell).left;
         columns
             .partition_point(|it| it.right <= left)
             .min(columns.len() - 1)
@@ -173,7 +173,7 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
         .iter()
         .map(|row| (0..columns.len()).map(|column| text(row, column)).collect())
         .collect();
-    (rows.len() > 1).then_some(Table {
+    (rows.len() > 1).then_some(PdfTable {
         range: start..end,
         columns,
         rows,
@@ -187,7 +187,9 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
     while let Some(first) = rest.first()
         && cells.len() < COLUMNS_MAX
     {
-        let floor = cells.last().map_or(f64::MIN, |cell| Span::of(cell).right);
+        let floor = cells
+            .last()
+            .map_or(f64::MIN, |cell| HorizontalSpan::of(cell).right);
         // A short cell may be centred in its row or at its bottom, so a neighbour can start well above it.
         let is_level =
             (bottom(&cells) - 0.9 * first.size..fragments[0].y + 8.0 * first.size).contains(&first.y);
@@ -198,7 +200,7 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
             let distance = (pair[0].y - pair[1].y) / pair[0].size;
             (0.6..2.2).contains(&distance)
                 && pair[1].left > floor
-                && Span::of(&pair[..1]).is_aligned_with(Span::of(&pair[1..]))
+                && HorizontalSpan::of(&pair[..1]).is_aligned_with(HorizontalSpan::of(&pair[1..]))
         };
         let lines_max = if cells.is_empty() {
             first_lines_max
@@ -223,13 +225,13 @@ fn bottom(row: &[Cell]) -> f64 {
     lines.map(|line| line.y).fold(f64::MAX, f64::min)
 }
 
-fn length(row: &[Cell]) -> usize {
+fn fragment_count(row: &[Cell]) -> usize {
     row.iter().map(|cell| cell.len()).sum()
 }
 
 /// Returns the columns widened to include `row`, or `None` if a cell bridges two columns, two cells share a column, or
 /// most cells are not aligned.
-fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Span>> {
+fn with_row(columns: &[HorizontalSpan], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<HorizontalSpan>> {
     let mut columns = columns.to_vec();
     let mut last = None;
     let mut aligned = 0;
@@ -238,9 +240,9 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
             .into_iter()
             .chain(rows.last())
             .flatten()
-            .map(|cell| Span::of(cell))
+            .map(|cell| HorizontalSpan::of(cell))
     };
-    for span in row.iter().map(|cell| Span::of(cell)) {
+    for span in row.iter().map(|cell| HorizontalSpan::of(cell)) {
         aligned += usize::from(references().any(|other| other.is_aligned_with(span)));
         let index = columns.partition_point(|column| column.right <= span.left);
         match columns[index..]
@@ -256,7 +258,7 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
     }
     // A centred header is aligned with none of the cells below it. It has as many cells, or one fewer if the row labels
     // have no heading.
-    let unnamed = usize::from(columns[0].right <= Span::of(rows[0][0]).left);
+    let unnamed = usize::from(columns[0].right <= HorizontalSpan::of(rows[0][0]).left);
     let is_like_header = rows.len() == 1
         && row.len() == rows[0].len() + unnamed
         && columns.len() == row.len()
@@ -265,8 +267,10 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
 }
 
 /// Merges adjacent columns if no row fills both, such as a left-aligned header and its right-aligned numbers.
-fn merge_complementary(columns: &mut Vec<Span>, rows: &[Vec<Cell>]) {
-    let fills = |row: &[Cell], column: Span| row.iter().any(|cell| Span::of(cell).overlaps(column));
+fn merge_complementary(columns: &mut Vec<HorizontalSpan>, rows: &[Vec<Cell>]) {
+    let fills = |row: &[Cell], column: HorizontalSpan| {
+        row.iter().any(|cell| HorizontalSpan::of(cell).overlaps(column))
+    };
     columns.dedup_by(|right, left| {
         let merges = !rows.iter().any(|row| fills(row, *left) && fills(row, *right));
         if merges {

@@ -1,10 +1,10 @@
 //! Writes the headings, paragraphs and tables of each page, and joins paragraphs and tables across page breaks.
 
 use super::fragment::Fragment;
-use super::grid::{self, Span, Table};
+use super::grid::{self, HorizontalSpan, PdfTable};
 use super::prose;
 use crate::limits::Result;
-use crate::text::Text;
+use crate::text::TextBuilder;
 
 /// A heading's font size relative to the page's main text, for levels 1 to 3.
 const HEADING_RATIOS: [f64; 3] = [1.7, 1.35, 1.15];
@@ -18,11 +18,16 @@ pub(super) struct Layout {
     /// The last line of the previous page, if it ended with a paragraph.
     last_line: Option<String>,
     /// The columns and header of a table that reached the end of the previous page.
-    open_table: Option<(Vec<Span>, Vec<String>)>,
+    open_table: Option<(Vec<HorizontalSpan>, Vec<String>)>,
 }
 
 impl Layout {
-    pub(super) fn write(&mut self, mut fragments: Vec<Fragment>, page: u32, text: &mut Text) -> Result<()> {
+    pub(super) fn write(
+        &mut self,
+        mut fragments: Vec<Fragment>,
+        page: u32,
+        text: &mut TextBuilder,
+    ) -> Result<()> {
         remove_page_number(&mut fragments, page);
         let main_size = main_size(&fragments);
         let mut open_table = self.open_table.take();
@@ -49,7 +54,12 @@ impl Layout {
         self.write_prose(&fragments[start..], main_size, text)
     }
 
-    fn write_table(&mut self, mut table: Table, fragments: &[Fragment], text: &mut Text) -> Result<()> {
+    fn write_table(
+        &mut self,
+        mut table: PdfTable,
+        fragments: &[Fragment],
+        text: &mut TextBuilder,
+    ) -> Result<()> {
         text.start_table();
         let has_header = !is_data(&table.rows[0]) && !crate::table::starts_with_data(&table.rows);
         if has_header && crate::table::is_header_doubtful(&table.rows) {
@@ -70,7 +80,7 @@ impl Layout {
         Ok(())
     }
 
-    fn write_prose(&mut self, fragments: &[Fragment], main_size: f64, text: &mut Text) -> Result<()> {
+    fn write_prose(&mut self, fragments: &[Fragment], main_size: f64, text: &mut TextBuilder) -> Result<()> {
         let lines = prose::lines(fragments);
         for (index, paragraph) in prose::paragraphs(&lines).into_iter().enumerate() {
             let content = prose::joined(paragraph.iter(), &lines);

@@ -318,7 +318,7 @@ fn stream_bombs_are_rejected() {
     }
     let repeated = pdf(&[&"/Form Do ".repeat(100)]);
     assert_eq!(
-        super::read(&repeated, &mut Budget::new(10_000)),
+        super::read(&repeated, &mut ByteBudget::new(10_000)),
         Err(SkipReason::UnpacksTooLarge)
     );
 }
@@ -332,7 +332,7 @@ fn overlapping_words_of_a_text_layer_stay_apart() {
 }
 
 #[test]
-fn a_field_without_an_appearance_has_its_value_beside_its_label() {
+fn field_without_appearance_is_read_beside_its_label() {
     let fields = "/Annots[<</Rect[95 697 200 710]/Parent<</FT/Tx/V(Delft)>>>><</Rect[58 598 68 608]/FT/Btn/AS/Yes>><</Rect[95 500 200 510]/FT/Tx/Ff 8192/V(secret)>>]";
     let plain = pdf(&[&placed(&[(70, 700, "City:"), (70, 600, "Paid")])]);
     let form = String::from_utf8_lossy(&plain).replace("/Contents", &format!("{fields}/Contents"));

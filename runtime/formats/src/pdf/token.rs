@@ -13,12 +13,12 @@ pub(super) enum Token<'a> {
     Operator(&'a [u8]),
 }
 
-pub(super) struct Tokens<'a> {
+pub(super) struct PdfTokenizer<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl<'a> Tokens<'a> {
+impl<'a> PdfTokenizer<'a> {
     pub(super) const fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
@@ -100,7 +100,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-impl<'a> Iterator for Tokens<'a> {
+impl<'a> Iterator for PdfTokenizer<'a> {
     type Item = Token<'a>;
 
     fn next(&mut self) -> Option<Token<'a>> {

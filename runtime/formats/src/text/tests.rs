@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns the text with `<PART>` at each location.
-pub(crate) fn shown(extracted: &Extracted) -> String {
+pub(crate) fn shown(extracted: &ExtractedText) -> String {
     let mut text = extracted.text.clone();
     assert!(
         extracted
@@ -12,10 +12,10 @@ pub(crate) fn shown(extracted: &Extracted) -> String {
     );
     for location in extracted.locations.iter().rev() {
         let name = match &location.part {
-            Part::Page(page) => format!("<page {page}>"),
-            Part::Slide(slide) => format!("<slide {slide}>"),
-            Part::Rows { sheet, row, column } => format!("<{sheet} R{row}C{column}>"),
-            Part::Named(name) => format!("<{name}>"),
+            DocumentPart::Page(page) => format!("<page {page}>"),
+            DocumentPart::Slide(slide) => format!("<slide {slide}>"),
+            DocumentPart::Rows { sheet, row, column } => format!("<{sheet} R{row}C{column}>"),
+            DocumentPart::Named(name) => format!("<{name}>"),
         };
         text.insert_str(location.start.try_into().expect("an offset"), &name);
     }
@@ -29,11 +29,11 @@ pub(crate) fn read(path: &str, bytes: &[u8]) -> Result<String> {
 
 #[test]
 fn content_never_becomes_markup() {
-    let mut text = Text::default();
+    let mut text = TextBuilder::default();
     let blocks = [
-        Block::Heading(9, "Two\nlines".to_owned()),
-        Block::Paragraph("# 1 choice\n \n| pipe\u{1B}\nof\u{FB01}ce".to_owned()),
-        Block::Table(vec![vec!["a|b".to_owned(), String::new(), "c\nd".to_owned()]]),
+        TextBlock::Heading(9, "Two\nlines".to_owned()),
+        TextBlock::Paragraph("# 1 choice\n \n| pipe\u{1B}\nof\u{FB01}ce".to_owned()),
+        TextBlock::Table(vec![vec!["a|b".to_owned(), String::new(), "c\nd".to_owned()]]),
     ];
     text.blocks(&blocks).expect("within the limit");
     assert_eq!(
@@ -44,8 +44,8 @@ fn content_never_becomes_markup() {
 
 #[test]
 fn text_past_the_limit_is_rejected() {
-    let mut text = Text::default();
-    let piece = Extracted {
+    let mut text = TextBuilder::default();
+    let piece = ExtractedText {
         text: "x".repeat(TEXT_BYTES_MAX / 2),
         locations: Vec::new(),
     };

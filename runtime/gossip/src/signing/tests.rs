@@ -4,14 +4,14 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Proposal, SignalBody, Trigger};
 use anthill_kit::node_key::NodeKey;
-use anthill_signals::base::{Contribution, KnowledgeBase, Opening};
+use anthill_signals::base::{Contribution, KnowledgeBase, KnowledgeInit};
 use anthill_signals::facts::dedup::signal_id;
-use anthill_signals::facts::fact::{Cell, CellKey, RESERVED_NODES_START, ScopeId};
-use anthill_signals::facts::replica::Entry;
+use anthill_signals::facts::fact::{CellKey, EvidenceCell, RESERVED_NODES_START, ScopeId};
+use anthill_signals::facts::replica::EntryKey;
 
 use super::*;
-use crate::message::{Kind, SignedPacker, Writing, runs};
-use crate::{Config, Gossip, MESSAGE_BYTES_MAX, Output, Peer, Send};
+use crate::message::{GossipMessageKind, MessageWriter, SignedBatchEncoder, contiguous_spans};
+use crate::{Gossip, GossipConfig, GossipMessage, GossipOutput, GossipPeer, MESSAGE_BYTES_MAX};
 
 const NOW: u64 = 1_790_000_000_000;
 
@@ -19,11 +19,11 @@ fn signer(node: u64) -> Signer {
     Signer::new(node, Arc::new(NodeKey(node)))
 }
 
-fn peer(node: u64) -> Peer {
-    Peer {
+fn peer(node: u64) -> GossipPeer {
+    GossipPeer {
         node,
         tenants: [1].into(),
-        ..Peer::default()
+        ..GossipPeer::default()
     }
 }
 
@@ -35,15 +35,16 @@ struct Node {
 
 /// A node that signs and has written nothing, with links to these.
 fn node(number: u64, peers: &[u64]) -> Node {
-    let mut gossip = Gossip::new(Config::new(peer(number), number)).signed(Arc::new(NodeKey(number)));
+    let mut gossip =
+        Gossip::new(GossipConfig::new(peer(number), number)).with_signatures(Arc::new(NodeKey(number)));
     for other in peers {
-        gossip.add(peer(*other));
+        gossip.add_peer(peer(*other));
     }
-    let opening = Opening {
+    let opening = KnowledgeInit {
         node: number,
         inc: 1,
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     };
     Node {
         number,
@@ -53,12 +54,12 @@ fn node(number: u64, peers: &[u64]) -> Node {
 }
 
 impl Node {
-    fn hears(&mut self, from: u64, message: &[u8]) -> Output {
+    fn hears(&mut self, from: u64, message: &[u8]) -> GossipOutput {
         self.gossip.on_message(&mut self.base, from, message, NOW)
     }
 
     fn holds(&self, fact: &Fact) -> bool {
-        self.base.replica().holds(fact)
+        self.base.replica().contains(fact)
     }
 
     /// How far it says to a peer that it has come with the stream of a fact.
@@ -99,13 +100,13 @@ impl Node {
 }
 
 /// Carries messages until there are none left.
-fn carry(nodes: &mut [Node], from: usize, output: Output) {
+fn carry(nodes: &mut [Node], from: usize, output: GossipOutput) {
     let from = nodes[from].number;
-    let mut open: Vec<(u64, Send)> = output.sends.into_iter().map(|sent| (from, sent)).collect();
-    while let Some((from, Send { to, bytes })) = open.pop() {
+    let mut open: Vec<(u64, GossipMessage)> = output.messages.into_iter().map(|sent| (from, sent)).collect();
+    while let Some((from, GossipMessage { to, bytes })) = open.pop() {
         if let Some(node) = nodes.iter_mut().find(|node| node.number == to) {
             let output = node.hears(from, &bytes);
-            open.extend(output.sends.into_iter().map(|sent| (to, sent)));
+            open.extend(output.messages.into_iter().map(|sent| (to, sent)));
         }
     }
 }
@@ -123,38 +124,38 @@ fn talk(nodes: &mut [Node], rounds: usize) {
 /// The first node compares ranges with another one.
 fn compare(nodes: &mut [Node], with: u64) {
     let Node { base, gossip, .. } = &mut nodes[0];
-    let mut output = Output::default();
-    gossip.begin_repair(base.replica(), with, &mut output);
+    let mut output = GossipOutput::default();
+    gossip.start_repair(base.replica(), with, &mut output);
     carry(nodes, 0, output);
 }
 
 /// Evidence of a signal of this number, under a count of its node.
 fn evidence(node: u64, signal: u64, seq: u64, total: u32) -> Fact {
     Fact::Cell {
-        origin: Origin { tenant: 1, node },
+        origin: FactOrigin { tenant: 1, node },
         key: CellKey {
             signal: SignalId::of_parts(&[&signal.to_le_bytes()]),
             scope: ScopeId(7),
             bundle: BundleClass::default(),
         },
-        cell: Cell {
+        cell: EvidenceCell {
             stamp: Stamp { inc: 1, seq },
             at: NOW,
             total,
-            ..Cell::default()
+            ..EvidenceCell::default()
         },
     }
 }
 
 /// A message that brings these facts, each with what is said to vouch for it.
 fn message(facts: &[(Fact, Option<Vec<u8>>)]) -> Vec<u8> {
-    let mut packer = SignedPacker::new(&[]);
+    let mut packer = SignedBatchEncoder::new(&[]);
     for (fact, proof) in facts {
         packer.push(fact, proof.as_deref());
     }
     let facts: Vec<Fact> = facts.iter().map(|(fact, _)| fact.clone()).collect();
-    let mut writing = Writing::new(Kind::Give);
-    writing.facts(&runs(&facts), packer, &[]);
+    let mut writing = MessageWriter::new(GossipMessageKind::Push);
+    writing.write_facts(&contiguous_spans(&facts), packer, &[]);
     writing.finish()
 }
 
@@ -164,7 +165,7 @@ fn signed(node: u64, fact: &Fact) -> (Fact, Option<Vec<u8>>) {
 }
 
 #[test]
-fn facts_come_through_a_relay_and_are_given_once() {
+fn facts_pass_through_a_relay_without_resending() {
     let mut nodes = [node(1, &[2]), node(2, &[1, 3]), node(3, &[2])];
     let advice = nodes[0].learns("Read the introduction before anything else.");
     talk(&mut nodes, 5);
@@ -174,11 +175,11 @@ fn facts_come_through_a_relay_and_are_given_once() {
     talk(&mut nodes, 5);
     compare(&mut nodes, 2);
     assert_eq!(sent(&nodes), before);
-    assert!(nodes.iter().all(|node| node.gossip.stats().refused_facts == 0));
+    assert!(nodes.iter().all(|node| node.gossip.stats().rejected_facts == 0));
 }
 
 #[test]
-fn a_relay_can_neither_change_nor_invent_nor_strip() {
+fn a_relay_cannot_forge_facts_or_strip_signatures() {
     let fact = evidence(1, 1, 1, 5);
     let changed = evidence(1, 1, 1, 50);
     let (_, proof) = signed(1, &fact);
@@ -189,17 +190,17 @@ fn a_relay_can_neither_change_nor_invent_nor_strip() {
     }
     for (sent, expected) in [
         ((fact.clone(), proof.clone()), None),
-        ((changed.clone(), proof), Some(Refused::Forged)),
-        (signed(2, &changed), Some(Refused::Forged)),
-        ((fact.clone(), longer), Some(Refused::Forged)),
-        ((fact.clone(), Some(Vec::new())), Some(Refused::Unsigned)),
+        ((changed.clone(), proof), Some(GossipRejection::Forged)),
+        (signed(2, &changed), Some(GossipRejection::Forged)),
+        ((fact.clone(), longer), Some(GossipRejection::Forged)),
+        ((fact.clone(), Some(Vec::new())), Some(GossipRejection::Unsigned)),
         // A program that does not sign has no such section.
-        ((fact.clone(), None), Some(Refused::Unsigned)),
-        (signed(2, &zone), Some(Refused::Zone)),
+        ((fact.clone(), None), Some(GossipRejection::Unsigned)),
+        (signed(2, &zone), Some(GossipRejection::Zone)),
     ] {
         let mut reader = node(3, &[2]);
         let output = reader.hears(2, &message(std::slice::from_ref(&sent)));
-        assert_eq!(output.refused.keys().next().copied(), expected, "{sent:?}");
+        assert_eq!(output.rejected.keys().next().copied(), expected, "{sent:?}");
         assert_eq!(reader.holds(&sent.0), expected.is_none());
         assert!(output.offenders.is_empty());
     }
@@ -207,7 +208,7 @@ fn a_relay_can_neither_change_nor_invent_nor_strip() {
 
 /// A snapshot can contain any origin, so a node may hold a reserved one. It stays there and blocks nothing else.
 #[test]
-fn a_stored_fact_of_a_reserved_origin_is_kept_and_does_not_spread() {
+fn reserved_origin_fact_is_kept_but_not_replicated() {
     let reserved = evidence(RESERVED_NODES_START, 1, 1, 5);
     let mut nodes = [node(1, &[2]), node(2, &[1])];
     nodes[0].base.import(vec![reserved.clone()], NOW);
@@ -220,7 +221,7 @@ fn a_stored_fact_of_a_reserved_origin_is_kept_and_does_not_spread() {
 
 /// Operators see no other counter of the exchange.
 #[test]
-fn what_is_refused_is_counted_by_its_reason() {
+fn rejected_facts_are_counted_by_reason() {
     let fact = evidence(1, 1, 1, 5);
     let mut never = fact.clone();
     if let Fact::Cell { cell, .. } = &mut never {
@@ -235,19 +236,31 @@ fn what_is_refused_is_counted_by_its_reason() {
     }
     let whole = message(&[signed(1, &fact)]);
     let cut = whole[..whole.len() - 1].to_vec();
-    let usual = Config::new(peer(3), 3).burst_bytes;
+    let usual = GossipConfig::new(peer(3), 3).burst_bytes;
     for (burst_bytes, sent, expected) in [
         (usual, whole.clone(), None),
-        (0, whole, Some(Refused::Limited)),
-        (usual, cut, Some(Refused::Unreadable)),
-        (usual, vec![0; MESSAGE_BYTES_MAX + 1], Some(Refused::Unreadable)),
-        (usual, message(&[signed(1, &never)]), Some(Refused::Damaged)),
-        (usual, message(&[signed(1, &planted)]), Some(Refused::Unfit)),
+        (0, whole, Some(GossipRejection::RateLimited)),
+        (usual, cut, Some(GossipRejection::Unreadable)),
+        (
+            usual,
+            vec![0; MESSAGE_BYTES_MAX + 1],
+            Some(GossipRejection::Unreadable),
+        ),
+        (
+            usual,
+            message(&[signed(1, &never)]),
+            Some(GossipRejection::Malformed),
+        ),
+        (
+            usual,
+            message(&[signed(1, &planted)]),
+            Some(GossipRejection::Unfit),
+        ),
     ] {
         let mut reader = node(3, &[1]);
         reader.gossip.config.burst_bytes = burst_bytes;
-        let counted: BTreeMap<Refused, u64> = expected.map(|why| (why, 1)).into_iter().collect();
-        assert_eq!(reader.hears(1, &sent).refused, counted);
+        let counted: BTreeMap<GossipRejection, u64> = expected.map(|why| (why, 1)).into_iter().collect();
+        assert_eq!(reader.hears(1, &sent).rejected, counted);
     }
 }
 
@@ -270,22 +283,23 @@ impl Signatures for Named {
 
 /// A node that says of itself and believes of another one that it works for both tenants.
 fn named(number: u64, other: u64) -> Node {
-    let both = |node: u64| Peer {
+    let both = |node: u64| GossipPeer {
         tenants: [1, 2].into(),
         ..peer(node)
     };
     let mut node = node(number, &[]);
-    node.gossip = Gossip::new(Config::new(both(number), number)).signed(Arc::new(Named(NodeKey(number))));
-    node.gossip.add(both(other));
+    node.gossip = Gossip::new(GossipConfig::new(both(number), number))
+        .with_signatures(Arc::new(Named(NodeKey(number))));
+    node.gossip.add_peer(both(other));
     node
 }
 
 /// A tombstone of the second node, which works for the second tenant.
-fn tomb(target: Target, why: Why) -> Fact {
-    let by = Origin { tenant: 2, node: 2 };
+fn tomb(target: TombstoneTarget, why: TombstoneReason) -> Fact {
+    let by = FactOrigin { tenant: 2, node: 2 };
     Fact::Tomb {
         stamp: Stamp { inc: 1, seq: 1 },
-        tomb: Tomb {
+        tomb: Tombstone {
             target,
             why,
             by,
@@ -295,34 +309,43 @@ fn tomb(target: Target, why: Why) -> Fact {
 }
 
 #[test]
-fn a_node_speaks_for_no_tenant_that_its_certificate_does_not_name() {
-    let own = Origin { tenant: 2, node: 3 };
-    let other = Origin { tenant: 1, node: 1 };
+fn node_writes_only_for_tenants_in_its_certificate() {
+    let own = FactOrigin { tenant: 2, node: 3 };
+    let other = FactOrigin { tenant: 1, node: 1 };
     for (fact, expected) in [
-        (evidence(2, 1, 1, 5), Some(Refused::Tenant)),
-        (tomb(Target::Tenant(1), Why::Erasure), Some(Refused::Tenant)),
+        (evidence(2, 1, 1, 5), Some(GossipRejection::Tenant)),
         (
-            tomb(Target::Origin(other), Why::Quarantine),
-            Some(Refused::Tenant),
+            tomb(TombstoneTarget::Tenant(1), TombstoneReason::Erasure),
+            Some(GossipRejection::Tenant),
         ),
-        (tomb(Target::Tenant(2), Why::Erasure), None),
-        (tomb(Target::Origin(own), Why::Quarantine), None),
+        (
+            tomb(TombstoneTarget::Origin(other), TombstoneReason::Quarantine),
+            Some(GossipRejection::Tenant),
+        ),
+        (tomb(TombstoneTarget::Tenant(2), TombstoneReason::Erasure), None),
+        (
+            tomb(TombstoneTarget::Origin(own), TombstoneReason::Quarantine),
+            None,
+        ),
     ] {
         let mut reader = named(3, 2);
         let output = reader.hears(2, &message(&[signed(2, &fact)]));
-        assert_eq!(output.refused.keys().next().copied(), expected, "{fact:?}");
+        assert_eq!(output.rejected.keys().next().copied(), expected, "{fact:?}");
         assert_eq!(reader.holds(&fact), expected.is_none());
         // Its own node keeps to that as well.
         let mut writer = named(2, 3);
         writer.base.import(vec![fact.clone()], NOW);
-        let sends = writer.gossip.on_fresh(writer.base.replica(), &[fact]).sends;
+        let sends = writer
+            .gossip
+            .on_local_facts(writer.base.replica(), &[fact])
+            .messages;
         assert_eq!(sends.is_empty(), expected.is_some());
     }
 }
 
 /// It took any signal out of use on all nodes whose id it had heard.
 #[test]
-fn a_node_revokes_what_its_own_tenants_have_said_and_no_other_one_shares() {
+fn node_cannot_revoke_signals_of_other_tenants() {
     use Visibility::{Public, Tenant};
     for (claims, is_revoked) in [
         ([(2, Tenant)].as_slice(), true),
@@ -335,7 +358,7 @@ fn a_node_revokes_what_its_own_tenants_have_said_and_no_other_one_shares() {
             let mut learned = None;
             for claim in claims {
                 let said = node.learns_for(*claim, "Read the introduction before anything else.");
-                if let Entry::Signal(signal, _) = said.entry() {
+                if let EntryKey::Signal(signal, _) = said.entry() {
                     learned = Some(signal);
                 }
             }
@@ -343,26 +366,33 @@ fn a_node_revokes_what_its_own_tenants_have_said_and_no_other_one_shares() {
         };
         let mut reader = named(3, 2);
         let signal = learn(&mut reader);
-        let revoked = tomb(Target::Signal(signal), Why::Quarantine);
+        let revoked = tomb(TombstoneTarget::Signal(signal), TombstoneReason::Quarantine);
         let output = reader.hears(2, &message(&[signed(2, &revoked)]));
         assert_eq!(
-            output.refused.contains_key(&Refused::Rule),
+            output.rejected.contains_key(&GossipRejection::Rule),
             !is_revoked,
             "{claims:?}"
         );
-        assert_eq!(reader.base.replica().is_dead(signal), is_revoked, "{claims:?}");
+        assert_eq!(
+            reader.base.replica().is_signal_revoked(signal),
+            is_revoked,
+            "{claims:?}"
+        );
         // Its own node keeps to that as well.
         let mut writer = named(2, 3);
         learn(&mut writer);
         writer.base.import(vec![revoked.clone()], NOW);
-        let sends = writer.gossip.on_fresh(writer.base.replica(), &[revoked]).sends;
+        let sends = writer
+            .gossip
+            .on_local_facts(writer.base.replica(), &[revoked])
+            .messages;
         assert_eq!(sends.is_empty(), !is_revoked, "{claims:?}");
     }
 }
 
 /// Others asked for it with every round, and refused it.
 #[test]
-fn what_a_node_may_not_say_it_does_not_tell_of() {
+fn a_node_does_not_advertise_unauthorized_facts() {
     let mut writer = named(2, 3);
     let advice = writer.learns("Read the introduction before anything else.");
     assert_eq!(advice.origin().tenant, 1);
@@ -376,85 +406,91 @@ fn an_older_value_changes_nothing() {
     let newer = evidence(1, 1, 2, 6);
     reader.hears(2, &message(&[signed(1, &newer)]));
     let output = reader.hears(2, &message(&[signed(1, &older)]));
-    assert!(output.news.is_empty() && output.refused.is_empty());
+    assert!(output.new_facts.is_empty() && output.rejected.is_empty());
     assert!(reader.holds(&newer));
 }
 
 #[test]
-fn nodes_without_keys_pass_over_signatures() {
+fn nodes_without_keys_ignore_signatures() {
     let mut reader = node(3, &[]);
-    reader.gossip = Gossip::new(Config::new(peer(3), 3));
-    reader.gossip.add(peer(2));
+    reader.gossip = Gossip::new(GossipConfig::new(peer(3), 3));
+    reader.gossip.add_peer(peer(2));
     let fact = evidence(1, 1, 1, 5);
     reader.hears(2, &message(&[signed(1, &fact)]));
     assert!(reader.holds(&fact));
 }
 
 #[test]
-fn what_one_peer_cannot_prove_others_are_asked_for() {
+fn unproven_facts_are_requested_from_other_peers() {
     let mut reader = node(3, &[1, 2]);
     let fact = evidence(1, 1, 1, 5);
     reader.hears(2, &message(&[(fact.clone(), None)]));
     let told = |reader: &Node| (reader.tells(1, &fact), reader.tells(2, &fact));
     assert_eq!(told(&reader), (None, Some(1)));
     // With its writer there is a key that was not known before.
-    reader.gossip.add(peer(1));
+    reader.gossip.add_peer(peer(1));
     assert_eq!(told(&reader), (None, None));
 }
 
 #[test]
-fn no_more_streams_are_noted_of_a_peer_than_the_bound() {
+fn tracked_streams_per_peer_are_limited() {
     let peer = u64::MAX;
-    let mut shown = Shown::default();
-    let streams = (0..=SHOWN_STREAMS_MAX as u64).map(|node| Stream {
-        origin: Origin { tenant: 1, node },
+    let mut shown = UnprovenStreams::default();
+    let streams = (0..=UNPROVEN_STREAMS_MAX as u64).map(|node| OriginStream {
+        origin: FactOrigin { tenant: 1, node },
         inc: 1,
     });
-    let streams: BTreeSet<Stream> = streams.collect();
+    let streams: BTreeSet<OriginStream> = streams.collect();
     for stream in &streams {
-        let span = Span {
+        let span = VersionSpan {
             stream: *stream,
             after: 0,
             upto: 1,
         };
-        shown.note(peer, &Versions::new(), span, &streams);
+        shown.record(peer, &VersionVector::new(), span, &streams);
     }
-    assert_eq!(shown.by(peer).count(), SHOWN_STREAMS_MAX);
+    assert_eq!(shown.for_peer(peer).count(), UNPROVEN_STREAMS_MAX);
 }
 
 #[test]
-fn a_message_is_checked_up_to_the_bound_and_the_rest_is_asked_for() {
+fn facts_over_the_verification_limit_are_requested_again() {
     let mut reader = node(3, &[1]);
-    let numbers = 1..=CHECKS_MAX as u64 + 1;
+    let numbers = 1..=VERIFICATIONS_MAX as u64 + 1;
     let facts: Vec<_> = numbers
         .map(|number| signed(1, &evidence(1, number, number, 5)))
         .collect();
     let output = reader.hears(1, &message(&facts));
-    assert_eq!((output.news.len(), output.refused.len()), (CHECKS_MAX, 0));
-    assert_eq!(reader.tells(1, &facts[0].0), Some(CHECKS_MAX as u64));
+    assert_eq!(
+        (output.new_facts.len(), output.rejected.len()),
+        (VERIFICATIONS_MAX, 0)
+    );
+    assert_eq!(reader.tells(1, &facts[0].0), Some(VERIFICATIONS_MAX as u64));
 }
 
 /// Why an origin is not believed.
-fn sentence(node: &Node, origin: Origin) -> Option<Why> {
-    let tomb = node.base.replica().tomb(Target::Origin(origin));
+fn sentence(node: &Node, origin: FactOrigin) -> Option<TombstoneReason> {
+    let tomb = node.base.replica().tombstone(TombstoneTarget::Origin(origin));
     tomb.map(|tomb| tomb.why)
 }
 
 #[test]
-fn an_origin_that_says_two_things_at_once_is_convicted_on_every_node() {
+fn an_equivocating_origin_is_convicted_on_every_node() {
     let mut nodes = [node(1, &[2, 7]), node(2, &[1, 3, 7]), node(3, &[2])];
     let facts = [evidence(7, 1, 1, 5), evidence(7, 1, 1, 6)];
     for (node, fact) in nodes.iter_mut().zip(&facts) {
         node.hears(7, &message(&[signed(7, fact)]));
-        node.gossip.remove(7);
+        node.gossip.remove_peer(7);
         assert!(node.holds(fact));
     }
     compare(&mut nodes, 2);
     talk(&mut nodes, 10);
     // The third has seen neither value, and the proof alone.
     for node in &nodes {
-        assert_eq!(sentence(node, facts[0].origin()), Some(Why::Equivocation));
-        assert_eq!(node.gossip.stats().refused_facts, 0, "node {}", node.number);
+        assert_eq!(
+            sentence(node, facts[0].origin()),
+            Some(TombstoneReason::Equivocation)
+        );
+        assert_eq!(node.gossip.stats().rejected_facts, 0, "node {}", node.number);
     }
 }
 
@@ -464,24 +500,24 @@ fn a_forged_contradiction_convicts_no_origin() {
     let other = evidence(1, 1, 1, 6);
     let tomb = Fact::Tomb {
         stamp: Stamp { inc: 1, seq: 1 },
-        tomb: Tomb {
-            target: Target::Origin(one.origin()),
-            why: Why::Equivocation,
-            by: Origin { tenant: 1, node: 2 },
+        tomb: Tombstone {
+            target: TombstoneTarget::Origin(one.origin()),
+            why: TombstoneReason::Equivocation,
+            by: FactOrigin { tenant: 1, node: 2 },
             at: NOW,
         },
     };
     let proof = |node, facts: [&Fact; 2]| {
         let facts = facts.map(|fact| SignedHash {
-            hash: hash_of(fact),
+            hash: hash_fact(fact),
             signature: signer(node).sign(fact),
         });
         let stamp = one.stamp();
-        let proof = signer(2).conviction(&tomb, &Contradiction { stamp, facts });
+        let proof = signer(2).prove_equivocation(&tomb, &EquivocationProof { stamp, facts });
         (tomb.clone(), Some(proof.into_vec()))
     };
     for (sent, expected) in [
-        (proof(1, [&one, &other]), Some(Why::Equivocation)),
+        (proof(1, [&one, &other]), Some(TombstoneReason::Equivocation)),
         (proof(2, [&one, &other]), None),
         (proof(1, [&one, &one]), None),
         (signed(2, &tomb), None),
@@ -490,14 +526,14 @@ fn a_forged_contradiction_convicts_no_origin() {
         let output = reader.hears(2, &message(&[sent]));
         assert_eq!(sentence(&reader, one.origin()), expected);
         assert_eq!(
-            output.refused.contains_key(&Refused::Unproven),
+            output.rejected.contains_key(&GossipRejection::Unproven),
             expected.is_none()
         );
     }
 }
 
 #[test]
-fn a_node_whose_store_was_put_back_is_not_convicted() {
+fn node_restored_from_backup_is_not_convicted() {
     let mut nodes = [node(1, &[2]), node(2, &[1])];
     nodes[0].base.start(NOW);
     let lost = nodes[0].learns("Read the introduction before anything else.");
@@ -515,7 +551,7 @@ fn a_node_whose_store_was_put_back_is_not_convicted() {
 }
 
 #[test]
-fn what_a_node_gets_back_of_its_own_begins_a_new_incarnation() {
+fn recovering_its_own_facts_starts_a_new_incarnation() {
     let mut nodes = [node(1, &[2]), node(2, &[1])];
     let lost = nodes[0].learns("Read the introduction before anything else.");
     talk(&mut nodes, 3);

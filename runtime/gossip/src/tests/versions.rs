@@ -4,7 +4,7 @@
 //! The newer nodes are connected only through the older one.
 
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count};
-use anthill_signals::facts::codec::{self, Packer};
+use anthill_signals::facts::codec::{self, BatchEncoder};
 
 use super::*;
 
@@ -15,10 +15,10 @@ const ROUNDS_BETWEEN_CHECKS: u64 = u64::MAX;
 type Seven = BTreeMap<Name, u64>;
 
 /// What names such a count.
-type Name = (Option<SignalId>, Vec<u8>, Origin);
+type Name = (Option<SignalId>, Vec<u8>, FactOrigin);
 
 fn sevens(replica: &Replica) -> Seven {
-    let read = replica.others(7).map(|(origin, other)| {
+    let read = replica.extensions(7).map(|(origin, other)| {
         let count: [u8; 8] = other.content.as_slice().try_into().expect("eight bytes");
         let name = (other.about, other.key.clone(), origin);
         (name, u64::from_be_bytes(count))
@@ -26,9 +26,9 @@ fn sevens(replica: &Replica) -> Seven {
     read.collect()
 }
 
-fn other(kind: u8, number: u64, count: u64) -> Other {
+fn other(kind: u8, number: u64, count: u64) -> ExtensionFact {
     let about = SignalId::of_parts(&[&number.to_le_bytes()]);
-    Other {
+    ExtensionFact {
         kind,
         at: 0,
         about: (!number.is_multiple_of(3)).then_some(about),
@@ -39,7 +39,7 @@ fn other(kind: u8, number: u64, count: u64) -> Other {
 
 struct Member {
     replica: Replica,
-    writer: Writer,
+    writer: FactWriter,
     gossip: Gossip,
 }
 
@@ -55,7 +55,7 @@ struct Row {
     loss: f64,
     /// Members that take part.
     up: usize,
-    convicted: BTreeSet<Origin>,
+    convicted: BTreeSet<FactOrigin>,
     /// What was written of kind 7, with its time.
     written: BTreeMap<Name, (u64, u64)>,
 }
@@ -68,8 +68,8 @@ fn params() -> Params {
     }
 }
 
-fn peer(place: usize) -> Peer {
-    Peer {
+fn peer(place: usize) -> GossipPeer {
+    GossipPeer {
         node: place as u64 + 1,
         tenants: [1].into(),
         groups: [].into(),
@@ -77,13 +77,13 @@ fn peer(place: usize) -> Peer {
 }
 
 fn machine(place: usize, seed: u64) -> Gossip {
-    let mut config = Config::new(peer(place), seed);
-    config.tree_rounds = ROUNDS_BETWEEN_CHECKS;
-    config.first_tree_rounds = ROUNDS_BETWEEN_CHECKS;
+    let mut config = GossipConfig::new(peer(place), seed);
+    config.repair_rounds = ROUNDS_BETWEEN_CHECKS;
+    config.first_repair_rounds = ROUNDS_BETWEEN_CHECKS;
     let mut gossip = Gossip::new(config);
     for other in [place.wrapping_sub(1), place + 1] {
         if other < 3 {
-            gossip.add(peer(other));
+            gossip.add_peer(peer(other));
         }
     }
     gossip
@@ -96,7 +96,7 @@ impl Row {
             let replica = Replica::new(&params());
             let node = peer(place).node;
             Member {
-                writer: Writer::resume(&replica, Origin { tenant: 1, node }, 1),
+                writer: FactWriter::resume(&replica, FactOrigin { tenant: 1, node }, 1),
                 replica,
                 gossip: machine(place, chance.u64(..)),
             }
@@ -113,9 +113,9 @@ impl Row {
         }
     }
 
-    fn carry(&mut self, from: usize, output: Output) {
+    fn carry(&mut self, from: usize, output: GossipOutput) {
         self.convicted.extend(output.offenders);
-        for Send { to, bytes } in output.sends {
+        for GossipMessage { to, bytes } in output.messages {
             let to = usize::try_from(to - 1).expect("one of three");
             for _ in 0..=usize::from(self.chance.f64() < 0.3) {
                 let due = self.now + 1 + self.chance.usize(..150) as u64;
@@ -158,18 +158,18 @@ impl Row {
         let fact = match what {
             // The older one says nothing that it does not know.
             0 | 1 if place != 1 => writer
-                .other(replica, other(7, name, count), now)
+                .write_extension(replica, other(7, name, count), now)
                 .expect("it is small"),
             2 if place != 1 => writer
-                .other(replica, other(200, name, count), now)
+                .write_extension(replica, other(200, name, count), now)
                 .expect("it is small"),
-            _ => writer.cell(replica, key(number), now, |cell| cell.total += 1),
+            _ => writer.update_cell(replica, key(number), now, |cell| cell.total += 1),
         };
-        let output = gossip.on_fresh(replica, std::slice::from_ref(&fact));
+        let output = gossip.on_local_facts(replica, std::slice::from_ref(&fact));
         if let Fact::Other { origin, other, .. } = fact
             && other.kind == 7
         {
-            let Other { at, about, key, .. } = *other;
+            let ExtensionFact { at, about, key, .. } = *other;
             self.written.insert((about, key, origin), (at, count));
         }
         self.carry(place, output);
@@ -178,12 +178,12 @@ impl Row {
     /// The older one dies, and comes back with its rows and, mostly, with how far it had come.
     fn restart(&mut self) {
         let Member { replica, writer, .. } = &self.members[1];
-        let rows: Vec<_> = replica.facts().map(|fact| codec::row(&fact)).collect();
+        let rows: Vec<_> = replica.facts().map(|fact| codec::encode_row(&fact)).collect();
         let versions = replica.versions();
-        let Writer { origin, stamp } = *writer;
+        let FactWriter { origin, stamp } = *writer;
         let facts = rows
             .iter()
-            .map(|(key, value)| codec::fact(key, value).expect("a row"));
+            .map(|(key, value)| codec::decode_row(key, value).expect("a row"));
         let mut replica = Replica::new(&params());
         if self.chance.f64() < 0.7 {
             replica.restore(facts, &versions, self.now);
@@ -198,7 +198,7 @@ impl Row {
             }
         }
         self.members[1] = Member {
-            writer: Writer::resume(&replica, origin, stamp.inc + 1),
+            writer: FactWriter::resume(&replica, origin, stamp.inc + 1),
             replica,
             gossip: machine(1, self.chance.u64(..)),
         };
@@ -207,7 +207,7 @@ impl Row {
     /// The second newer one joins, with a snapshot of what the older one holds.
     fn join(&mut self) {
         let facts: Vec<Fact> = self.members[1].replica.facts().collect();
-        let snapshot = codec::snapshot_of(&facts);
+        let snapshot = codec::encode_snapshot(&facts);
         for fact in codec::read_snapshot(&snapshot).expect("it is whole") {
             self.members[2].replica.merge(fact, self.now);
         }
@@ -216,7 +216,7 @@ impl Row {
 
     fn collect(&mut self) {
         for member in &mut self.members[..self.up] {
-            member.replica.collect(self.now);
+            member.replica.collect_garbage(self.now);
         }
     }
 
@@ -225,7 +225,7 @@ impl Row {
         let living = self
             .written
             .iter()
-            .filter(|(_, (at, _))| !fixed::is_past(self.now - at, HALF_LIFE_MS));
+            .filter(|(_, (at, _))| !fixed::is_expired(self.now - at, HALF_LIFE_MS));
         living.map(|(name, (_, count))| (name.clone(), *count)).collect()
     }
 
@@ -278,22 +278,22 @@ fn life(seed: u64) -> usize {
 }
 
 #[test]
-fn newer_programs_lose_nothing_through_an_older_one() {
+fn newer_nodes_lose_nothing_through_an_older_relay() {
     let ends: usize = (0..200).map(life).sum();
     assert!(ends > 1_000, "{ends} facts were looked for");
 }
 
 /// A message that gives these facts as the whole of their stream, some of them with a byte too many.
-fn spoilt(kind: Kind, facts: &[Fact], is_spoilt: impl Fn(usize) -> bool) -> Vec<u8> {
-    let mut plain = Packer::new(&[]);
-    let mut packer = SignedPacker::new(&[]);
+fn spoilt(kind: GossipMessageKind, facts: &[Fact], is_spoilt: impl Fn(usize) -> bool) -> Vec<u8> {
+    let mut plain = BatchEncoder::new(&[]);
+    let mut packer = SignedBatchEncoder::new(&[]);
     for fact in facts {
         plain.push(fact);
         packer.push(fact, None);
     }
     let values = plain.values_len();
-    let mut writing = Writing::new(kind);
-    writing.facts(&runs(facts), packer, &[]);
+    let mut writing = MessageWriter::new(kind);
+    writing.write_facts(&contiguous_spans(facts), packer, &[]);
     let message = writing.finish();
     let batch = message.len() - values;
     // The batch is the last section; its front stays, and the length before it grows by one.
@@ -302,7 +302,7 @@ fn spoilt(kind: Kind, facts: &[Fact], is_spoilt: impl Fn(usize) -> bool) -> Vec<
     let mut place = 0;
     while !from.is_empty() {
         out.push(from.byte().expect("a kind"));
-        let length: usize = from.small().expect("a length");
+        let length: usize = from.varint_as().expect("a length");
         let body = from.take(length).expect("a body");
         let more = usize::from(is_spoilt(place));
         put_count(&mut out, length + more);
@@ -314,8 +314,8 @@ fn spoilt(kind: Kind, facts: &[Fact], is_spoilt: impl Fn(usize) -> bool) -> Vec<
     let mut whole = message[..2].to_vec();
     while !from.is_empty() {
         let tag = from.byte().expect("a section");
-        let length: usize = from.small().expect("a length");
-        let body = from.take(length.min(from.left())).expect("a body");
+        let length: usize = from.varint_as().expect("a length");
+        let body = from.take(length.min(from.remaining())).expect("a body");
         let is_batch = from.is_empty();
         whole.push(tag);
         put_count(&mut whole, if is_batch { body.len() + out.len() } else { length });
@@ -331,28 +331,32 @@ fn pair(count: usize) -> ([Member; 2], Vec<Fact>) {
         let replica = Replica::default();
         let node = peer(place).node;
         Member {
-            writer: Writer::resume(&replica, Origin { tenant: 1, node }, 1),
+            writer: FactWriter::resume(&replica, FactOrigin { tenant: 1, node }, 1),
             replica,
             gossip: machine(place, 7),
         }
     });
     let Member { replica, writer, .. } = &mut pair[0];
-    let facts = (0..count).map(|number| writer.cell(replica, key(number), START_MS, |cell| cell.total += 1));
+    let facts =
+        (0..count).map(|number| writer.update_cell(replica, key(number), START_MS, |cell| cell.total += 1));
     let facts = facts.collect();
     (pair, facts)
 }
 
 /// Messages go back and forth until neither side answers.
-fn exchange(pair: &mut [Member; 2], from: usize, output: Output) {
-    let mut messages: Vec<(usize, Vec<u8>)> =
-        output.sends.into_iter().map(|sent| (from, sent.bytes)).collect();
+fn exchange(pair: &mut [Member; 2], from: usize, output: GossipOutput) {
+    let mut messages: Vec<(usize, Vec<u8>)> = output
+        .messages
+        .into_iter()
+        .map(|sent| (from, sent.bytes))
+        .collect();
     let mut count = 0;
     while let Some((from, bytes)) = messages.pop() {
         count += 1;
         assert!(count < 20, "an exchange ends");
         let Member { replica, gossip, .. } = &mut pair[1 - from];
         let output = gossip.on_message(replica, peer(from).node, &bytes, START_MS);
-        messages.extend(output.sends.into_iter().map(|sent| (1 - from, sent.bytes)));
+        messages.extend(output.messages.into_iter().map(|sent| (1 - from, sent.bytes)));
     }
 }
 
@@ -365,13 +369,16 @@ fn rounds(pair: &mut [Member; 2], count: usize) {
 }
 
 #[test]
-fn a_value_with_a_byte_too_many_costs_itself_and_holds_nothing_up() {
+fn malformed_value_is_quarantined_without_blocking_others() {
     let (mut pair, facts) = pair(5);
     let Member { replica, gossip, .. } = &mut pair[1];
-    let message = spoilt(Kind::Give, &facts, |place| place == 2);
+    let message = spoilt(GossipMessageKind::Push, &facts, |place| place == 2);
     gossip.on_message(replica, 1, &message, START_MS);
     let stats = *gossip.stats();
-    assert_eq!((stats.news, stats.quarantined, stats.refused), (4, 1, 0));
+    assert_eq!(
+        (stats.new_facts, stats.quarantined, stats.rejected_messages),
+        (4, 1, 0)
+    );
     assert_eq!(
         replica.versions(),
         pair[0].replica.versions(),
@@ -382,51 +389,54 @@ fn a_value_with_a_byte_too_many_costs_itself_and_holds_nothing_up() {
     assert_eq!(pair[1].replica.cell_count(), 4);
     // Whoever gives it once more in answer to a comparison of ranges is not asked once more for that.
     let Member { replica, gossip, .. } = &mut pair[1];
-    let again = spoilt(Kind::Tree, &facts[2..3], |_| true);
+    let again = spoilt(GossipMessageKind::Repair, &facts[2..3], |_| true);
     let output = gossip.on_message(replica, 1, &again, START_MS);
-    assert_eq!((output.sends, gossip.stats().quarantined), (vec![], 2));
+    assert_eq!((output.messages, gossip.stats().quarantined), (vec![], 2));
     // Where it was spoilt on the way and not by its sender, the comparison brings it.
-    let mut output = Output::default();
-    gossip.begin_repair(replica, 1, &mut output);
+    let mut output = GossipOutput::default();
+    gossip.start_repair(replica, 1, &mut output);
     exchange(&mut pair, 1, output);
     assert!(rows(&pair[0].replica) == rows(&pair[1].replica));
 }
 
 #[test]
-fn a_stream_of_which_nothing_can_be_taken_is_not_asked_for_for_ever() {
+fn undecodable_stream_is_not_requested_forever() {
     let (mut pair, facts) = pair(5);
     let Member { replica, gossip, .. } = &mut pair[1];
-    let message = spoilt(Kind::Give, &facts, |_| true);
+    let message = spoilt(GossipMessageKind::Push, &facts, |_| true);
     gossip.on_message(replica, 1, &message, START_MS);
-    assert_eq!((gossip.stats().news, gossip.stats().quarantined), (0, 5));
+    assert_eq!((gossip.stats().new_facts, gossip.stats().quarantined), (0, 5));
     assert_eq!(replica.versions(), pair[0].replica.versions());
     rounds(&mut pair, 5);
     assert_eq!(pair[0].gossip.stats().facts_sent, 0);
 }
 
 #[test]
-fn messages_sections_and_findings_that_are_not_known_do_no_harm() {
+fn unknown_messages_sections_and_findings_are_harmless() {
     let (pair, _) = pair(1);
     let [mut left, _] = pair;
     let mut on_message = |bytes: &[u8]| left.gossip.on_message(&mut left.replica, 2, bytes, START_MS);
-    assert_eq!(on_message(&[codec::VERSION, 9, 1, 2, 3]).sends, []);
-    let mut ask = Writing::new(Kind::Ask);
-    ask.long(&Versions::new());
+    assert_eq!(on_message(&[codec::VERSION, 9, 1, 2, 3]).messages, []);
+    let mut ask = MessageWriter::new(GossipMessageKind::Pull);
+    ask.write_long_versions(&VersionVector::new());
     let mut ask = ask.finish();
     ask.extend_from_slice(&[77, 3, 1, 2, 3]);
     ask[0] += 1;
-    assert_eq!(on_message(&ask).sends.len(), 1, "it is answered");
+    assert_eq!(on_message(&ask).messages.len(), 1, "it is answered");
     // A finding of another kind, and then one that wants everything below a prefix: a leaf without entries.
     let mut body = vec![9, 2, 0xff, 0xff, 2, 0];
     body.extend_from_slice(&[0; 8]);
     put_count(&mut body, 0);
-    let mut tree = Writing::new(Kind::Tree);
-    tree.tree(&body);
+    let mut tree = MessageWriter::new(GossipMessageKind::Repair);
+    tree.write_tree(&body);
     assert_eq!(
-        on_message(&tree.finish()).sends.len(),
+        on_message(&tree.finish()).messages.len(),
         1,
         "what comes after it is seen"
     );
     let stats = *left.gossip.stats();
-    assert_eq!((stats.unknown, stats.refused, stats.quarantined), (2, 0, 0));
+    assert_eq!(
+        (stats.unknown, stats.rejected_messages, stats.quarantined),
+        (2, 0, 0)
+    );
 }

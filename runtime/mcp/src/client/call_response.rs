@@ -31,7 +31,7 @@ pub(super) async fn read(
     match (status.as_u16(), challenge) {
         (202 | 204, _) => return Ok(PostResponse::Accepted),
         (200..300, _) if kind.is_some_and(|kind| kind.to_lowercase().starts_with("text/event-stream")) => {
-            return Ok(events(response, id, limits.max_sse_event_size));
+            return Ok(event_stream(response, id, limits.max_sse_event_size));
         }
         (401, Some(challenge)) => return Err(HttpError::AuthRequired(AuthRequiredError::new(challenge))),
         (403, Some(challenge)) => {
@@ -66,7 +66,7 @@ pub(super) async fn read(
     Ok(PostResponse::Json(message, None))
 }
 
-fn events(response: Response, id: &RequestId, bytes_max: usize) -> PostResponse {
+fn event_stream(response: Response, id: &RequestId, bytes_max: usize) -> PostResponse {
     let since_event = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&since_event);
     let chunks = response.bytes_stream().map(move |chunk| match chunk {

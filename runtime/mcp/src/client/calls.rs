@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpCall};
-use anthill_contracts::ports::tool::{OwnTool, ToolContext, WriteOutcome, canonical_json};
+use anthill_contracts::ports::tool::{BundleTool, ToolContext, WriteOutcome, canonical_json};
 use rmcp::model::{
     CallToolRequest, CallToolRequestParams, CancelledNotificationParam, ClientRequest, ErrorCode, RequestId,
     RequestParamsMeta as _,
@@ -17,8 +17,8 @@ use rmcp::service::PeerRequestOptions;
 use rmcp::{Peer, RoleClient, ServiceError};
 use serde_json::{Value, json};
 
-use super::connection::Connection;
-use super::results::text_of;
+use super::connection::McpConnection;
+use super::results::result_text;
 
 /// Maximum number of times that a server may request input in one call.
 const ROUNDS_MAX: usize = 10;
@@ -43,8 +43,8 @@ impl Drop for Cancellation {
 
 /// Calls a tool. Its arguments include the answers that a person has added.
 pub(super) async fn call(
-    connection: &Connection,
-    locked: &OwnTool,
+    connection: &McpConnection,
+    locked: &BundleTool,
     call: &McpCall,
     arguments: &Value,
     context: &ToolContext,
@@ -58,7 +58,7 @@ pub(super) async fn call(
     for _ in 0..ROUNDS_MAX {
         let result = match request(connection, params.clone()).await {
             Ok(result) => result,
-            Err(error) => return failed(connection, &error),
+            Err(error) => return failure_outcome(connection, &error),
         };
         match result["resultType"].as_str() {
             Some("input_required") => {}
@@ -67,7 +67,7 @@ pub(super) async fn call(
             }
             _ if result["isError"] == true => {
                 // The protocol does not guarantee that a failed write changed nothing.
-                let text = reporter.redact(&text_of(&result, context.needs_whole));
+                let text = reporter.redact(&result_text(&result, context.needs_whole));
                 let is_harmless = call.server.errors_have_no_effect;
                 return if is_harmless || !locked.effect.writes() {
                     WriteOutcome::NoEffect(text)
@@ -75,7 +75,7 @@ pub(super) async fn call(
                     WriteOutcome::Unknown(format!("the server reported an error: {text}"))
                 };
             }
-            _ => return WriteOutcome::Done(reporter.redact(&text_of(&result, context.needs_whole))),
+            _ => return WriteOutcome::Done(reporter.redact(&result_text(&result, context.needs_whole))),
         }
         let mut responses = BTreeMap::new();
         for (id, request) in result["inputRequests"].as_object().into_iter().flatten() {
@@ -104,7 +104,7 @@ pub(super) async fn call(
 }
 
 /// Sends one request. Each progress notification resets its timeout.
-async fn request(connection: &Connection, params: CallToolRequestParams) -> Result<Value, ServiceError> {
+async fn request(connection: &McpConnection, params: CallToolRequestParams) -> Result<Value, ServiceError> {
     let request = ClientRequest::CallToolRequest(CallToolRequest::new(params));
     let options = PeerRequestOptions::with_timeout(connection.silence_max).reset_timeout_on_progress();
     let handle = connection
@@ -117,14 +117,14 @@ async fn request(connection: &Connection, params: CallToolRequestParams) -> Resu
     serde_json::to_value(response?).map_err(|_| ServiceError::UnexpectedResponse)
 }
 
-fn failed(connection: &Connection, error: &ServiceError) -> WriteOutcome {
+fn failure_outcome(connection: &McpConnection, error: &ServiceError) -> WriteOutcome {
     let reporter = &connection.reporter;
     let rejections = [
         ErrorCode::INVALID_PARAMS,
         ErrorCode::INVALID_REQUEST,
         ErrorCode::METHOD_NOT_FOUND,
     ];
-    connection.doubt();
+    connection.invalidate_tools();
     match error {
         ServiceError::McpError(error) if rejections.contains(&error.code) => {
             WriteOutcome::NoEffect(reporter.failure(&format!("rejected the call: {}", error.message)))

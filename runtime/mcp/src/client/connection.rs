@@ -27,8 +27,8 @@ use rmcp::{ClientHandler, Peer, RoleClient};
 use serde_json::{Value, json};
 
 use super::Ports;
-use super::http::{Refusal, SessionClient, cause, refusal};
-use super::launch::{Launched, blocked, launch};
+use super::http::{McpRejection, SessionClient, classify_rejection, root_cause};
+use super::launch::{LaunchedServer, blocked, launch};
 use super::oauth::Authorizer;
 use super::pipes::{Pipes, Symptom};
 
@@ -53,8 +53,8 @@ pub(super) fn fingerprint(description: &str, arguments: &Value) -> Digest {
 }
 
 /// An open connection. Dropping it ends a stdio server.
-pub(super) struct Connection {
-    service: RunningService<RoleClient, Handler>,
+pub(super) struct McpConnection {
+    service: RunningService<RoleClient, McpClientHandler>,
     pub(super) reporter: Reporter,
     pub(super) silence_max: Duration,
     /// Redacts only credentials. A tool list must not depend on the other variables, which differ between machines.
@@ -78,13 +78,13 @@ pub(super) struct Reporter {
 
 impl Reporter {
     pub(super) fn redact(&self, text: &str) -> String {
-        let text = self.redactor.text(text);
+        let text = self.redactor.redact(text);
         let token = self
             .authorizer
             .as_ref()
             .and_then(|authorizer| authorizer.last_token());
         Redactor::new(token.as_deref().map(|token| ("TOKEN", token)))
-            .text(&text)
+            .redact(&text)
             .into_owned()
     }
 
@@ -107,11 +107,11 @@ impl Reporter {
         otherwise: fn(String) -> WriteOutcome,
     ) -> WriteOutcome {
         let detail = self.error(what, error);
-        match refusal(error) {
-            Some(Refusal::Later(wait)) => WriteOutcome::Later { detail, wait },
-            Some(Refusal::SessionEnded) => WriteOutcome::NotSent(detail),
-            Some(Refusal::Unauthorized(cause)) => self.unauthorized(cause.as_deref()),
-            Some(Refusal::Final) => WriteOutcome::NoEffect(detail),
+        match classify_rejection(error) {
+            Some(McpRejection::Later(wait)) => WriteOutcome::Later { detail, wait },
+            Some(McpRejection::SessionEnded) => WriteOutcome::NotSent(detail),
+            Some(McpRejection::Unauthorized(cause)) => self.unauthorized(cause.as_deref()),
+            Some(McpRejection::Final) => WriteOutcome::NoEffect(detail),
             None => otherwise(detail),
         }
     }
@@ -152,16 +152,16 @@ impl Reporter {
         {
             return self.failure(what);
         }
-        self.failure(&format!("{what}: {}", cause(error)))
+        self.failure(&format!("{what}: {}", root_cause(error)))
     }
 }
 
-struct Handler {
+struct McpClientHandler {
     reporter: Reporter,
     is_list_stale: AtomicBool,
 }
 
-impl ClientHandler for Handler {
+impl ClientHandler for McpClientHandler {
     fn get_info(&self) -> ClientConfig {
         let capabilities: Result<ClientCapabilities, _> =
             serde_json::from_value(json!({ "elicitation": { "form": {} } }));
@@ -187,7 +187,7 @@ impl ClientHandler for Handler {
     }
 }
 
-impl Connection {
+impl McpConnection {
     pub(super) async fn open(
         ports: &Ports,
         server: &McpServer,
@@ -222,22 +222,22 @@ impl Connection {
             authorizer: launched.authorizer(),
             redactor: Arc::new(Redactor::new(secrets.clone())),
         };
-        let handler = Handler {
+        let handler = McpClientHandler {
             reporter: reporter.clone(),
             is_list_stale: AtomicBool::default(),
         };
         let is_first = matches!(lifecycle, ClientLifecycleMode::Auto { .. });
         let silence_max = Duration::from_secs(server.silence_seconds_max.into());
         let limit = HANDSHAKE_MAX.max(silence_max);
-        let has_session = Arc::new(AtomicBool::new(matches!(launched, Launched::Process(_))));
+        let has_session = Arc::new(AtomicBool::new(matches!(launched, LaunchedServer::Process(_))));
         let handshake = async {
             match launched {
-                Launched::Process(process) => {
+                LaunchedServer::Process(process) => {
                     let own = reporter.clone();
                     let pipes = Pipes::new(process, reporter.symptom.clone(), move |line| own.redact(line));
                     handler.serve_with_lifecycle(pipes, lifecycle).await
                 }
-                Launched::Endpoint(client, config, authorizer) => {
+                LaunchedServer::Endpoint(client, config, authorizer) => {
                     let has_session = Arc::clone(&has_session);
                     let client = SessionClient {
                         stream: Arc::default(),
@@ -253,7 +253,7 @@ impl Connection {
         let service = match tokio::time::timeout(limit, Box::pin(handshake)).await {
             Ok(Ok(service)) => service,
 
-            Ok(Err(error)) if is_first && let Some(other) = other_handshake(&error) => {
+            Ok(Err(error)) if is_first && let Some(other) = fallback_handshake(&error) => {
                 return Box::pin(Self::open_with(ports, server, files, tenant, other)).await;
             }
             Ok(Err(error)) => return Err(reporter.outcome("is unavailable", &error, WriteOutcome::NotSent)),
@@ -288,7 +288,7 @@ impl Connection {
     }
 
     /// Makes the next call list the tools again, which also tests the connection.
-    pub(super) fn doubt(&self) {
+    pub(super) fn invalidate_tools(&self) {
         self.service
             .service()
             .is_list_stale
@@ -336,9 +336,9 @@ impl Connection {
                 let description = tool.description.unwrap_or_default();
                 bytes += tool.name.len() + description.len() + schema.len();
                 let listed = ListedTool {
-                    description: self.credentials.text(&description).into_owned(),
+                    description: self.credentials.redact(&description).into_owned(),
                     arguments: Arc::new(
-                        serde_json::from_str(&self.credentials.text(&schema)).unwrap_or_default(),
+                        serde_json::from_str(&self.credentials.redact(&schema)).unwrap_or_default(),
                     ),
                     is_read_only: tool.annotations.and_then(|hints| hints.read_only_hint) == Some(true),
                 };
@@ -356,7 +356,7 @@ impl Connection {
 }
 
 /// Returns the handshake to try on a new connection after detection of the protocol revision has failed, if any.
-fn other_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode> {
+fn fallback_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode> {
     match error {
         // A slow server read both handshakes, and accepted the first.
         ClientInitializeError::JsonRpcError(error)
@@ -367,7 +367,7 @@ fn other_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode>
             })
         }
         // An older server may respond to an unknown method with anything, or exit.
-        _ => refusal(error)
+        _ => classify_rejection(error)
             .is_none()
             .then_some(ClientLifecycleMode::Initialize),
     }

@@ -36,7 +36,7 @@ type Events = BoxStream<'static, Result<Sse, SseError>>;
 const STREAM_WAIT: Duration = Duration::from_secs(2);
 
 /// A response after which a request is known to have had no effect.
-pub(super) enum Refusal {
+pub(super) enum McpRejection {
     /// The request should be retried, after the delay if there is one.
     Later(Option<Duration>),
     SessionEnded,
@@ -65,26 +65,27 @@ pub(super) fn redirects() -> Policy {
 }
 
 /// Classifies an error as a rejection, if it is one.
-pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
+pub(super) fn classify_rejection(error: &(dyn Error + 'static)) -> Option<McpRejection> {
     match innermost(error).downcast_ref::<HttpError>()? {
-        HttpError::SessionExpired => Some(Refusal::SessionEnded),
+        HttpError::SessionExpired => Some(McpRejection::SessionEnded),
         HttpError::AuthRequired(_) | HttpError::Auth(AuthError::AuthorizationRequired) => {
-            Some(Refusal::Unauthorized(None))
+            Some(McpRejection::Unauthorized(None))
         }
-        HttpError::Auth(error) if is_outage(error) => Some(Refusal::Later(None)),
-        HttpError::Auth(error) => Some(Refusal::Unauthorized(Some(cause(error)))),
-        HttpError::InsufficientScope(_) => Some(Refusal::Final),
+        HttpError::Auth(error) if is_outage(error) => Some(McpRejection::Later(None)),
+        HttpError::Auth(error) => Some(McpRejection::Unauthorized(Some(root_cause(error)))),
+        HttpError::InsufficientScope(_) => Some(McpRejection::Final),
         HttpError::HttpStatus(error) => {
             let header = |name: &str| error.retry_after.as_deref().filter(|_| name == "retry-after");
-            let wait = retry_after::asked(header, SystemClock::new().now());
-            (error.status == 429 || error.status == 503 && wait.is_some()).then_some(Refusal::Later(wait))
+            let wait = retry_after::requested_delay(header, SystemClock::new().now());
+            (error.status == 429 || error.status == 503 && wait.is_some())
+                .then_some(McpRejection::Later(wait))
         }
         // rmcp reports other statuses only as text.
         HttpError::UnexpectedServerResponse(text) => {
             match text.strip_prefix("HTTP ")?.get(..3)?.parse().ok()? {
-                401 => Some(Refusal::Unauthorized(None)),
-                425 => Some(Refusal::Later(None)),
-                400..=407 | 409..=499 => Some(Refusal::Final),
+                401 => Some(McpRejection::Unauthorized(None)),
+                425 => Some(McpRejection::Later(None)),
+                400..=407 | 409..=499 => Some(McpRejection::Final),
                 _ => None,
             }
         }
@@ -93,7 +94,7 @@ pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
 }
 
 /// Returns the message of an error's root cause, which the errors of rmcp's transports hide behind type names.
-pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
+pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     let error = innermost(error);
     let error: &dyn Error = match error.downcast_ref::<HttpError>() {
         Some(HttpError::Client(error)) => error,
@@ -121,7 +122,7 @@ fn is_outage(error: &AuthError) -> bool {
 }
 
 /// Repairs a malformed response so that it completes the request `id`.
-fn answering(
+fn repair_response(
     response: StreamableHttpPostResponse,
     id: RequestId,
     has_stream: bool,
@@ -134,9 +135,9 @@ fn answering(
         Json(ServerJsonRpcMessage::Error(error), session) => {
             Json(ServerJsonRpcMessage::error(error.error, Some(id)), session)
         }
-        Json(message, session) if responses::answered(&message) != Some(&id) => {
+        Json(message, session) if responses::response_id(&message) != Some(&id) => {
             let message = responses::read(&json!(message).to_string(), &id)
-                .filter(|message| responses::answered(message).is_some());
+                .filter(|message| responses::response_id(message).is_some());
             Json(
                 message.unwrap_or_else(|| responses::invalid(&id, "it does not answer the request")),
                 session,
@@ -258,7 +259,7 @@ impl StreamableHttpClient for SessionClient {
         let rejection = response
             .as_ref()
             .err()
-            .filter(|error| matches!(refusal(*error), Some(Refusal::Unauthorized(_))));
+            .filter(|error| matches!(classify_rejection(*error), Some(McpRejection::Unauthorized(_))));
         if let Some((authorizer, error)) = self.authorizer.as_ref().zip(rejection) {
             let challenge = match error {
                 HttpError::AuthRequired(error) => Some(&*error.www_authenticate_header),
@@ -275,7 +276,7 @@ impl StreamableHttpClient for SessionClient {
                 || error.www_authenticate_header.contains("insufficient_scope"))
         {
             authorizer
-                .demand(error.required_scope.as_deref().unwrap_or_default())
+                .add_missing_scopes(error.required_scope.as_deref().unwrap_or_default())
                 .await?;
             let required_scope = error
                 .required_scope
@@ -297,7 +298,7 @@ impl StreamableHttpClient for SessionClient {
                     && tokio::time::timeout(STREAM_WAIT, self.stream.wait())
                         .await
                         .is_ok();
-                Ok(answering(response, request.id, has_stream))
+                Ok(repair_response(response, request.id, has_stream))
             }
             _ => response,
         }

@@ -27,7 +27,7 @@ const REQUESTS_MAX: usize = 256;
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A server that is ready for the handshake.
-pub(super) enum Launched {
+pub(super) enum LaunchedServer {
     Process(Box<dyn Process>),
     Endpoint(
         reqwest::Client,
@@ -36,7 +36,7 @@ pub(super) enum Launched {
     ),
 }
 
-impl Launched {
+impl LaunchedServer {
     pub(super) fn authorizer(&self) -> Option<Arc<Authorizer>> {
         match self {
             Self::Process(_) => None,
@@ -109,7 +109,7 @@ impl<'a> Expander<'a> {
     }
 
     fn package(&self, argv: &[String]) -> Result<Option<Package>, WriteOutcome> {
-        let package = Package::of(argv, &self.ports.packages);
+        let package = Package::parse(argv, &self.ports.packages);
         package.map_err(|problem| blocked(self.server, ReasonCode::ProgramFailed, &problem))
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn launch(
     server: &McpServer,
     files: &ProgramFiles,
     tenant: &TenantId,
-) -> Result<(Launched, Vec<(String, String)>), WriteOutcome> {
+) -> Result<(LaunchedServer, Vec<(String, String)>), WriteOutcome> {
     let mut expander = Expander::new(ports, server);
     let unusable = |problem: String| blocked(server, ReasonCode::ProgramFailed, &problem);
     let launched =
@@ -152,7 +152,7 @@ pub(super) fn launch(
                     .into_iter()
                     .map(|(name, value)| (name.into(), value));
                 let started = ports.programs.start(&program, files, &variables.collect());
-                Launched::Process(started.map_err(|failure| {
+                LaunchedServer::Process(started.map_err(|failure| {
                     let problem = format!(
                         "failed: {}. A change to `.mcp.json` applies only to new jobs",
                         failure.detail
@@ -191,7 +191,7 @@ pub(super) fn launch(
                     .max_sse_event_size(RESPONSE_BYTES_MAX)
                     // Reinitializing would send the call again.
                     .reinit_on_expired_session(false);
-                Launched::Endpoint(
+                LaunchedServer::Endpoint(
                     (ports.http)(&ports.network, Some(super::http::redirects()))
                         .map_err(|why| unusable(format!("cannot be reached: {why}")))?,
                     Box::new(config),

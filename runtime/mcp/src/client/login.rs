@@ -21,8 +21,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::Client;
 use super::calls::describe;
-use super::http::cause;
-use super::launch::{Launched, launch};
+use super::http::root_cause;
+use super::launch::{LaunchedServer, launch};
 use super::oauth::{Authorizer, Login, RENEWAL_SECONDS, store_error};
 
 /// Maximum number of bytes that are read from a browser's request.
@@ -45,7 +45,10 @@ impl Client {
         if authorizer.settings.client_credentials {
             return Err("it uses `clientCredentials`, which need no login".to_owned());
         }
-        let response = probe.send().await.map_err(|error| cause(&error.without_url()))?;
+        let response = probe
+            .send()
+            .await
+            .map_err(|error| root_cause(&error.without_url()))?;
         let challenge = response
             .headers()
             .get(WWW_AUTHENTICATE)
@@ -57,7 +60,7 @@ impl Client {
         PendingLogin::start(authorizer, &server.name, challenge, listener).await.map_err(|error| match error {
             AuthError::RegistrationFailed(_) if response.status().is_success() => "the server does not require a login".to_owned(),
             AuthError::RegistrationFailed(ref why) if !why.contains("scope") => format!("{error}; register a client with its provider and set `oauth.clientId`, or send a token in `headers`"),
-            _ => cause(&error),
+            _ => root_cause(&error),
         })
     }
 
@@ -67,7 +70,7 @@ impl Client {
             .0
             .replace(&server.name, None)
             .await
-            .map_err(|error| cause(&error))
+            .map_err(|error| root_cause(&error))
     }
 
     /// Returns a server's authorizer, and a request without a token to which the server responds with its challenge.
@@ -78,7 +81,7 @@ impl Client {
     ) -> Result<(Arc<Authorizer>, reqwest::RequestBuilder), String> {
         let is_remote = matches!(server.transport, McpTransport::Http { .. });
         let launched = is_remote.then(|| launch(&self.ports, server, &ProgramFiles::default(), tenant));
-        let Some((Launched::Endpoint(client, config, Some(authorizer)), _)) =
+        let Some((LaunchedServer::Endpoint(client, config, Some(authorizer)), _)) =
             launched.transpose().map_err(describe)?
         else {
             return Err("OAuth needs a server with a `url` and without an `Authorization` header".to_owned());
@@ -189,7 +192,7 @@ impl PendingLogin {
             self.login.credentials = self.store.load().await?;
             self.authorizer.replace(&self.name, Some(&self.login)).await
         };
-        finishing.await.map(drop).map_err(|error| cause(&error))
+        finishing.await.map(drop).map_err(|error| root_cause(&error))
     }
 }
 

@@ -229,7 +229,7 @@ impl Authorizer {
     }
 
     /// Records scopes that the server demands, so that the next token request includes them.
-    pub(super) async fn demand(&self, scopes: &str) -> Result<(), AuthError> {
+    pub(super) async fn add_missing_scopes(&self, scopes: &str) -> Result<(), AuthError> {
         let (version, mut login) = self.load().await?;
         // Skip the write during a renewal, because it would end the lease. The next rejected call tries again.
         if version > 0 && login.leased_until <= now() {

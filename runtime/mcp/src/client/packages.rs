@@ -27,7 +27,7 @@ pub struct Package {
 
 impl Package {
     /// Parses a command. Returns `None` if it does not run `npx` or `uvx`.
-    pub(super) fn of(argv: &[String], root: &Path) -> Result<Option<Self>, String> {
+    pub(super) fn parse(argv: &[String], root: &Path) -> Result<Option<Self>, String> {
         let mut words = argv.iter().map(String::as_str);
         let runner = words
             .next()

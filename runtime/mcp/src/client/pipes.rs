@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anthill_contracts::ports::program::{Heard, Process, Told};
+use anthill_contracts::ports::program::{Process, ProcessEvent, ProgramInput};
 use rmcp::RoleClient;
 use rmcp::model::{ClientJsonRpcMessage, RequestId, ServerJsonRpcMessage};
 use rmcp::transport::Transport;
@@ -19,7 +19,7 @@ use super::revision::for_revision;
 
 /// The delay before non-message output is searched for responses, because it may be a log of a response that is about
 /// to follow.
-const PAUSE: Duration = Duration::from_millis(500);
+const SALVAGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum size of the buffered non-message output.
 const UNREAD_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -105,12 +105,12 @@ async fn pump(
     symptom: Symptom,
     redact: impl Fn(&str) -> String,
 ) {
-    let mut told = Told::default();
+    let mut told = ProgramInput::default();
     let mut pending: Vec<RequestId> = Vec::new();
     let mut newest = None;
     // Non-message lines that have not been searched for responses yet.
     let mut unread = String::new();
-    let mut pause = pin!(sleep(PAUSE));
+    let mut pause = pin!(sleep(SALVAGE_DELAY));
     // Some servers respond to a notification with an error that has no request ID.
     let mut has_notified = false;
     loop {
@@ -133,25 +133,25 @@ async fn pump(
             heard = process.exchange(std::mem::take(&mut told)) => Some(heard),
         };
         let messages = match heard {
-            None => responses::salvaged(&std::mem::take(&mut unread), &pending),
-            Some(Heard::TooMuch(bytes)) => {
+            None => responses::salvage(&std::mem::take(&mut unread), &pending),
+            Some(ProcessEvent::TooMuch(bytes)) => {
                 return symptom.set(format!("it was killed for printing more than {bytes} bytes"));
             }
-            Some(Heard::Ended(exit)) => {
-                for message in responses::salvaged(&unread, &pending) {
+            Some(ProcessEvent::Ended(exit)) => {
+                for message in responses::salvage(&unread, &pending) {
                     let _ = received.send(message).await;
                 }
-                return symptom.set(format!("it ended with {}", exit.words()));
+                return symptom.set(format!("it ended with {}", exit.describe()));
             }
-            Some(Heard::Line(line)) => {
+            Some(ProcessEvent::Line(line)) => {
                 let line = String::from_utf8_lossy(&line);
                 let line = line.trim_start_matches('\u{feff}').trim();
-                let message = responses::whole(line, &pending);
+                let message = responses::parse_message(line, &pending);
                 let other = message
                     .is_none()
                     .then(|| serde_json::from_str(line).ok())
                     .flatten();
-                let id = other.as_ref().and_then(responses::answered);
+                let id = other.as_ref().and_then(responses::response_id);
                 if !has_notified && json!(id).as_i64() > newest {
                     return symptom.set(format!(
                         "it sent an invalid response: no request has the ID {}",
@@ -164,7 +164,7 @@ async fn pump(
                     let noise: String = redact(line).chars().take(NOISE_CHARS_MAX).collect();
                     symptom.set(format!("it printed a line that is no MCP message: {noise}"));
                     if unread.is_empty() || line.ends_with('{') {
-                        pause.set(sleep(PAUSE));
+                        pause.set(sleep(SALVAGE_DELAY));
                     }
                     unread.extend([line, "\n"]);
                 }
@@ -172,7 +172,7 @@ async fn pump(
             }
         };
         for message in messages {
-            if let Some(answered) = responses::answered(&message) {
+            if let Some(answered) = responses::response_id(&message) {
                 pending.retain(|id| id != answered);
                 has_notified = false;
             }

@@ -8,7 +8,7 @@ use serde_json::{Deserializer, Value, json};
 const KEYS: [&str; 4] = ["\"jsonrpc\"", "\"id\"", "\"result\"", "\"error\""];
 
 /// Returns the ID of the request that a message responds to.
-pub(super) const fn answered(message: &ServerJsonRpcMessage) -> Option<&RequestId> {
+pub(super) const fn response_id(message: &ServerJsonRpcMessage) -> Option<&RequestId> {
     match message {
         ServerJsonRpcMessage::Response(response) => Some(&response.id),
         ServerJsonRpcMessage::Error(error) => error.id.as_ref(),
@@ -17,26 +17,26 @@ pub(super) const fn answered(message: &ServerJsonRpcMessage) -> Option<&RequestI
 }
 
 /// Parses text that is exactly one message. A response is accepted only for one of the `pending` requests.
-pub(super) fn whole(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
+pub(super) fn parse_message(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
     let is_sound = |message: &ServerJsonRpcMessage| match message {
         // rmcp drops unknown keys, so an empty result may have lost its content.
         ServerJsonRpcMessage::Response(response) if matches!(&response.result, ServerResult::CallToolResult(result) if result.content.is_empty()) => {
             false
         }
         ServerJsonRpcMessage::Response(_) | ServerJsonRpcMessage::Error(_) => {
-            answered(message).is_some_and(|id| pending.contains(id))
+            response_id(message).is_some_and(|id| pending.contains(id))
         }
         _ => true,
     };
     serde_json::from_str(text)
         .ok()
         .filter(is_sound)
-        .or_else(|| repaired(serde_json::from_str(text).ok()?, pending))
+        .or_else(|| repair(serde_json::from_str(text).ok()?, pending))
 }
 
 /// Finds responses among other output, in batches and across lines. A response without a request ID fails all `pending`
 /// requests that got no other.
-pub(super) fn salvaged(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
+pub(super) fn salvage(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
     let mut found = Vec::new();
     let mut problem = None;
     while let Some(start) = text.find('{') {
@@ -65,7 +65,7 @@ pub(super) fn salvaged(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonR
                         value["error"]["message"].as_str().unwrap_or("it is a result")
                     ));
                 }
-                found.extend(repaired(value, pending));
+                found.extend(repair(value, pending));
             }
             Some(Err(error)) => {
                 let length: usize = candidate
@@ -96,7 +96,7 @@ pub(super) fn salvaged(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonR
     }
     let open = pending
         .iter()
-        .filter(|id| !found.iter().any(|message| answered(message) == Some(id)));
+        .filter(|id| !found.iter().any(|message| response_id(message) == Some(id)));
     let failures: Vec<_> = open
         .filter_map(|id| Some(invalid(id, problem.as_ref()?)))
         .collect();
@@ -116,7 +116,7 @@ pub(super) fn is_json(output: &[u8]) -> bool {
 /// Parses the response to one request from an HTTP body or a server-sent event.
 pub(super) fn read(text: &str, id: &RequestId) -> Option<ServerJsonRpcMessage> {
     let pending = std::slice::from_ref(id);
-    whole(text, pending).or_else(|| salvaged(text, pending).pop())
+    parse_message(text, pending).or_else(|| salvage(text, pending).pop())
 }
 
 /// Returns an error response for a request whose outcome is unknown.
@@ -133,7 +133,7 @@ fn has_known_result(message: &Value) -> bool {
         .any(|key| !message["result"][key].is_null())
 }
 
-fn repaired(mut value: Value, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
+fn repair(mut value: Value, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
     let fields = value.as_object_mut()?;
     fields.retain(|_, value| !value.is_null() && *value != false);
     let is_bare = fields.len() == 2;

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// Returns the content, followed by the structured content if it differs. For a program, which parses the text, nothing
 /// is appended.
-pub(super) fn text_of(result: &Value, is_for_program: bool) -> String {
+pub(super) fn result_text(result: &Value, is_for_program: bool) -> String {
     let blocks = blocks_of(&result["content"]);
     let text = blocks.join("\n");
     let structured = &result["structuredContent"];
@@ -14,14 +14,14 @@ pub(super) fn text_of(result: &Value, is_for_program: bool) -> String {
         .filter(|fields| fields.len() == 1)
         .and_then(|fields| fields.values().next());
     let is_same = |value: &Value| {
-        is_written(value, &text)
+        matches_text(value, &text)
             || *value == result["content"]
             || value.as_array().is_some_and(|items| {
                 items.len() == blocks.len()
                     && items
                         .iter()
                         .zip(&blocks)
-                        .all(|(item, block)| is_written(item, block))
+                        .all(|(item, block)| matches_text(item, block))
             })
     };
     let has_other_keys = || {
@@ -40,7 +40,7 @@ pub(super) fn text_of(result: &Value, is_for_program: bool) -> String {
     }
 }
 
-fn is_written(value: &Value, text: &str) -> bool {
+fn matches_text(value: &Value, text: &str) -> bool {
     value == text || serde_json::from_str::<Value>(text).is_ok_and(|parsed| parsed == *value)
 }
 

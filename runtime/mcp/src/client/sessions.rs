@@ -13,12 +13,12 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::ports::calls::CallFilter;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpServer, SESSION_LOST};
 use anthill_contracts::ports::store::{StepRow, Store, StoreError};
-use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
+use anthill_contracts::ports::tool::{BundleTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::calls;
-use super::connection::Connection;
+use super::connection::McpConnection;
 
 /// Maximum number of reads that are repeated.
 const READS_MAX: usize = 64;
@@ -27,7 +27,7 @@ const READS_MAX: usize = 64;
 pub(super) struct NextCall<'a> {
     pub(super) store: &'a dyn Store,
     pub(super) context: &'a ToolContext,
-    pub(super) connection: &'a Connection,
+    pub(super) connection: &'a McpConnection,
     pub(super) server: &'a McpServer,
     pub(super) arguments: &'a Value,
     pub(super) is_write: bool,
@@ -35,7 +35,7 @@ pub(super) struct NextCall<'a> {
 
 /// A job's calls to one server, on the current connection and on earlier ones.
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct McpSession {
     /// The successful calls on earlier connections, with their positions among the job's steps.
     lost: Vec<(usize, StepRow)>,
     /// The number of the job's successful calls, including the ones on this connection.
@@ -51,7 +51,7 @@ pub(super) struct Session {
     last_caller: Option<TaskId>,
 }
 
-impl Session {
+impl McpSession {
     /// Starts the session of a new connection.
     pub(super) async fn open(
         store: &dyn Store,
@@ -63,7 +63,8 @@ impl Session {
             let Some((tool, true)) = tool_of(&step, context, server) else {
                 continue;
             };
-            if !tool.effect.writes() || decoded::<ToolOutput>(store, step.answer).await?.text != DRAFT_RESULT
+            if !tool.effect.writes()
+                || load_json::<ToolOutput>(store, step.answer).await?.text != DRAFT_RESULT
             {
                 lost.push((position, step));
             }
@@ -81,7 +82,7 @@ impl Session {
     }
 
     /// Records a successful call. `read` is the call, or `None` if it was a write.
-    pub(super) fn note(&mut self, task_id: TaskId, read: Option<ToolCall>) {
+    pub(super) fn record_success(&mut self, task_id: TaskId, read: Option<ToolCall>) {
         self.calls += 1;
         self.remember(task_id, read);
     }
@@ -105,7 +106,7 @@ impl Session {
         let task_id = call.context.task_id;
         let answer = format!("{ANSWER_PREFIX}session");
         let is_accepted = call.arguments.get(&answer).is_some();
-        if is_accepted || self.is_restored(call, can_restore).await? {
+        if is_accepted || self.try_restore(call, can_restore).await? {
             self.ready.insert(task_id);
             self.notified.remove(&task_id);
             self.last_caller = Some(task_id);
@@ -128,13 +129,16 @@ impl Session {
         )))
     }
 
-    async fn is_restored(&mut self, call: &NextCall<'_>, can_restore: bool) -> Result<bool, WriteOutcome> {
+    async fn try_restore(&mut self, call: &NextCall<'_>, can_restore: bool) -> Result<bool, WriteOutcome> {
         let task_id = call.context.task_id;
         if self.notified.contains(&task_id) {
-            return Ok(matches!(notice(call).await.map_err(unsent)?, Some((_, true))));
+            return Ok(matches!(
+                last_loss_notice(call).await.map_err(unsent)?,
+                Some((_, true))
+            ));
         }
         if !self.ready.contains(&task_id) && !self.lost.is_empty() {
-            let from = match notice(call).await.map_err(unsent)? {
+            let from = match last_loss_notice(call).await.map_err(unsent)? {
                 Some((_, false)) => return Ok(false),
                 Some((position, true)) => position,
                 None => 0,
@@ -178,7 +182,7 @@ impl Session {
                 tool_of(step, call.context, call.server).is_none_or(|(tool, _)| tool.effect.writes());
             // A note means that the call ran with arguments that an approver edited.
             if is_write
-                || decoded::<ToolOutput>(call.store, step.answer)
+                || load_json::<ToolOutput>(call.store, step.answer)
                     .await
                     .map_err(unsent)?
                     .note
@@ -187,7 +191,7 @@ impl Session {
                 return Ok(false);
             }
             tasks.push(step.task_id);
-            reads.push(decoded(call.store, step.request).await.map_err(unsent)?);
+            reads.push(load_json(call.store, step.request).await.map_err(unsent)?);
         }
         if !repeat(call, &reads).await? {
             return Ok(false);
@@ -218,7 +222,7 @@ async fn repeat(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOu
 
 /// Returns the position of the last lost-session notice in a task's current attempt, and whether its model has
 /// responded since.
-async fn notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, StoreError> {
+async fn last_loss_notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, StoreError> {
     let ToolContext { job_id, task_id, .. } = *call.context;
     let steps = call.store.steps(job_id).await?;
     let mut has_responded = false;
@@ -258,7 +262,11 @@ async fn was_approved(call: &NextCall<'_>) -> Result<bool, StoreError> {
 }
 
 /// Returns the tool that a step has called on a server, and whether it succeeded.
-fn tool_of<'a>(step: &StepRow, context: &'a ToolContext, server: &McpServer) -> Option<(&'a OwnTool, bool)> {
+fn tool_of<'a>(
+    step: &StepRow,
+    context: &'a ToolContext,
+    server: &McpServer,
+) -> Option<(&'a BundleTool, bool)> {
     let StepKind::Tool { tool, ok, .. } = &step.kind else {
         return None;
     };
@@ -266,7 +274,7 @@ fn tool_of<'a>(step: &StepRow, context: &'a ToolContext, server: &McpServer) -> 
     matches!(&tool.run, ToolRun::Mcp(call) if call.server.name == server.name).then_some((tool, *ok))
 }
 
-async fn decoded<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<T, StoreError> {
+async fn load_json<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<T, StoreError> {
     let blob = store.blob(digest).await?;
     serde_json::from_slice(blob.bytes()).map_err(|error| StoreError::Corrupt {
         detail: error.to_string(),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn local_servers_are_told_from_hosted_ones() {
+fn local_and_hosted_servers_are_distinguished() {
     for address in [
         "127.0.0.1",
         "localhost",

@@ -6,7 +6,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Usd;
 use serde_json::Value;
 
-use super::table::{Entry, FORMAT, PriceTable, TableError};
+use super::table::{FORMAT, PriceTable, PriceTableEntry, TableError};
 use crate::config::{LongContextPrice, PriceConfig};
 
 /// `LiteLLM`'s names for the prices of input, output, cache reads and cache writes.
@@ -56,7 +56,7 @@ impl PriceTable {
     }
 }
 
-fn entry(fields: &Value) -> Option<Entry> {
+fn entry(fields: &Value) -> Option<PriceTableEntry> {
     if !matches!(fields["mode"].as_str(), None | Some("chat" | "responses")) {
         return None;
     }
@@ -74,7 +74,7 @@ fn entry(fields: &Value) -> Option<Entry> {
             .ok()
             .filter(|tokens| *tokens > 0)
     };
-    Some(Entry {
+    Some(PriceTableEntry {
         changes: BTreeMap::new(),
         price: PriceConfig {
             usd_per_million_in: (*input)?,

@@ -16,12 +16,12 @@ pub struct PriceTable {
     pub(super) format: u32,
     /// The day on which the prices were current, as `YYYY-MM-DD`.
     pub date: String,
-    pub(super) models: BTreeMap<String, Entry>,
+    pub(super) models: BTreeMap<String, PriceTableEntry>,
 }
 
 /// The price and limits of one model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct PriceTableEntry {
     pub(super) price: PriceConfig,
     /// Announced price changes, keyed by the UTC date on which they take effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -67,7 +67,7 @@ impl PriceTable {
     }
 
     /// Returns a model's entry, its price at `now`, and the date on which that price was known to be valid.
-    pub(super) fn find(&self, name: &str, now: &str) -> Option<(&Entry, PriceConfig, &str)> {
+    pub(super) fn find(&self, name: &str, now: &str) -> Option<(&PriceTableEntry, PriceConfig, &str)> {
         let entry = self.models.get(name)?;
         Some(
             match entry.changes.iter().rfind(|(start, _)| start.as_str() <= now) {

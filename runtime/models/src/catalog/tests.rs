@@ -138,7 +138,7 @@ fn unusable_tables_are_rejected() {
 }
 
 #[test]
-fn the_configuration_precedes_the_newer_table_and_that_the_older() {
+fn precedence_is_config_then_newer_then_older_table() {
     let built_in = PriceTable::built_in();
     let (known, entry) = built_in.models.first_key_value().expect("a model");
     let model: ModelName = known.parse().expect("a name");
@@ -236,7 +236,7 @@ fn the_built_in_table_is_plausible() {
 }
 
 #[test]
-fn a_price_changes_on_its_day_and_a_dated_name_has_that_of_its_model() {
+fn prices_change_on_schedule_and_dated_names_inherit_them() {
     const NEW_YEAR_2027: u64 = 1_798_761_600_000;
     let catalog = Catalog::default();
     let input = |name: &str, now: u64| {

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::ProviderConfig;
 
 /// Body fields that cannot be overridden, because budgets and the conversation depend on them.
-const OWN_FIELDS: [&str; 12] = [
+const RESERVED_FIELDS: [&str; 12] = [
     "model",
     "messages",
     "input",
@@ -28,7 +28,7 @@ const OWN_FIELDS: [&str; 12] = [
 ];
 
 /// Headers that frame the request or carry the key.
-const OWN_HEADERS: [&str; 6] = [
+const RESERVED_HEADERS: [&str; 6] = [
     "host",
     "content-length",
     "transfer-encoding",
@@ -57,8 +57,8 @@ pub struct ModelOptions {
 
 impl ModelOptions {
     /// Returns the body fields, headers and query parameters that the model adds to every request.
-    pub(crate) const fn extras(&self) -> Extras<'_> {
-        Extras {
+    pub(crate) const fn extras(&self) -> RequestExtras<'_> {
+        RequestExtras {
             body: &self.body,
             headers: &self.headers,
             query: &self.query,
@@ -97,15 +97,18 @@ impl ModelOptions {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Extras<'a> {
+pub(crate) struct RequestExtras<'a> {
     pub(super) body: &'a Map<String, Value>,
     pub(super) headers: &'a BTreeMap<String, String>,
     pub(super) query: &'a BTreeMap<String, String>,
 }
 
-impl Extras<'_> {
+impl RequestExtras<'_> {
     pub(super) fn check(self) -> Result<(), String> {
-        if let Some(field) = OWN_FIELDS.iter().find(|field| self.body.contains_key(**field)) {
+        if let Some(field) = RESERVED_FIELDS
+            .iter()
+            .find(|field| self.body.contains_key(**field))
+        {
             let remedy = if field.starts_with("max_") {
                 "set `work.answer_tokens_max` in the job"
             } else {
@@ -116,7 +119,7 @@ impl Extras<'_> {
             ));
         }
         for (name, value) in self.headers {
-            if OWN_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
+            if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
                 return Err(format!(
                     "`headers` cannot set `{name}`; remove it (keys use `key_env` and `key_header`)"
                 ));

@@ -16,7 +16,7 @@ fn at(kind: ProviderKind, url: &str) -> ProviderConfig {
 }
 
 #[test]
-fn a_table_says_only_what_differs() {
+fn omitted_settings_keep_their_defaults() {
     let config = parse(
         r#"
         [providers.local]
@@ -57,7 +57,7 @@ fn unknown_keys_are_errors() {
 }
 
 #[test]
-fn keys_have_the_usual_variables() {
+fn api_keys_default_to_the_standard_variables() {
     let anthropic = ProviderConfig::new(ProviderKind::Anthropic);
     assert_eq!(
         anthropic.key_variable("anthropic").as_deref(),
@@ -73,7 +73,7 @@ fn keys_have_the_usual_variables() {
 }
 
 #[test]
-fn base_urls_work_as_people_write_them() {
+fn common_base_url_forms_are_accepted() {
     let check = |kind, url: &str, expected: &str| {
         let endpoint = at(kind, url).endpoint("p").expect(url);
         assert_eq!(endpoint.as_str(), expected);
@@ -107,7 +107,7 @@ fn base_urls_work_as_people_write_them() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_at_once() {
+fn invalid_providers_and_prices_are_rejected() {
     let with = |name: &str, provider: ProviderConfig| ModelsConfig {
         providers: [(name.to_owned(), provider)].into(),
         ..ModelsConfig::default()

@@ -73,7 +73,7 @@ fn texts(count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn texts_go_out_in_batches_and_come_back_in_order() {
+async fn texts_are_batched_and_results_keep_their_order() {
     let first: Vec<(usize, Vec<f64>)> = (0..BATCH_MAX)
         .rev()
         .map(|n| (n, vec![1.0, f64::from(u8::try_from(n).expect("small")) / 64.0]))
@@ -95,19 +95,19 @@ async fn texts_go_out_in_batches_and_come_back_in_order() {
 
 /// A reload reached the providers of models, and embeddings were asked at the old address until the next start.
 #[tokio::test]
-async fn a_provider_that_has_moved_is_asked_at_its_new_address() {
+async fn a_reconfigured_client_uses_the_new_address() {
     let (old, client) = client([]);
     let (new, models) = server([embedded(&[(0, vec![1.0])])]);
     let refused = client.renewed(&ModelsConfig::default()).err();
     assert!(matches!(refused, Some(ModelError::Refused { .. })), "{refused:?}");
-    client.take(client.renewed(&models).expect("it can be asked"));
+    client.set_server(client.renewed(&models).expect("it can be asked"));
     let vectors = client.embed(&texts(1)).await;
     assert_eq!(vectors.expect("it answers"), [[127]]);
     assert_eq!((old.seen().len(), new.seen().len()), (0, 1));
 }
 
 #[tokio::test]
-async fn what_does_not_fit_is_refused_in_the_end() {
+async fn a_malformed_response_fails_after_retries() {
     for (bad, said) in [
         (embedded(&[(0, vec![1.0, 2.0])]), "1 embeddings for 2 texts"),
         (
@@ -142,7 +142,7 @@ async fn what_does_not_fit_is_refused_in_the_end() {
 }
 
 #[tokio::test]
-async fn texts_above_the_bounds_are_refused_before_they_are_sent() {
+async fn texts_over_the_limits_are_rejected_before_sending() {
     let (peer, client) = client([]);
     for (texts, is_refused) in [
         (texts(TEXTS_MAX), false),
@@ -158,10 +158,10 @@ async fn texts_above_the_bounds_are_refused_before_they_are_sent() {
 }
 
 #[test]
-fn an_embedding_with_numbers_above_the_bound_is_refused() {
-    let longest = eight_bits(&vec![1.0; DIMENSIONS_MAX]).expect("it is as long as it may be");
+fn embedding_dimensions_are_limited() {
+    let longest = quantize(&vec![1.0; DIMENSIONS_MAX]).expect("it is as long as it may be");
     assert_eq!(longest.len(), DIMENSIONS_MAX);
-    let refused = eight_bits(&vec![1.0; DIMENSIONS_MAX + 1]).expect_err("one number too many");
+    let refused = quantize(&vec![1.0; DIMENSIONS_MAX + 1]).expect_err("one number too many");
     assert!(
         refused.to_string().contains("an embedding has more than"),
         "{refused}"
@@ -169,7 +169,7 @@ fn an_embedding_with_numbers_above_the_bound_is_refused() {
 }
 
 #[tokio::test]
-async fn a_passing_failure_is_tried_again_and_the_key_is_never_shown() {
+async fn transient_failures_are_retried_and_the_key_redacted() {
     let busy = answer(429, &json!({"error": {"message": format!("slow down, {KEY}")}}));
     let good = embedded(&[(0, vec![1.0])]);
     let (_peer, first) = client([busy.clone(), good.clone()]);
@@ -205,7 +205,7 @@ impl Write for Lines {
 
 /// Servers quote the input that they do not like; one quoted a task in the log of every try.
 #[tokio::test]
-async fn what_a_server_says_of_a_text_is_neither_logged_nor_told() {
+async fn echoed_text_reaches_neither_logs_nor_errors() {
     const SECRET: &str = "the merger with Globex";
     let quoting = |status: u16, code: &str| {
         let message = format!("cannot tokenize: {SECRET}");
@@ -245,7 +245,7 @@ async fn what_a_server_says_of_a_text_is_neither_logged_nor_told() {
 }
 
 #[test]
-fn a_configuration_that_cannot_work_is_refused() {
+fn an_unusable_configuration_is_rejected() {
     let keys: KeyResolver = Arc::new(|_| None);
     let new = |provider: &str| {
         let clock = Arc::new(SystemClock::new());
@@ -257,7 +257,7 @@ fn a_configuration_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn indexes_may_be_missing_where_the_order_is_clear() {
+fn indexes_are_optional_if_the_order_is_unambiguous() {
     let (_peer, client) = client([]);
     for (indexes, expected) in [
         ([None, Some(1)], Some([[127], [-127]])),
@@ -272,7 +272,7 @@ fn indexes_may_be_missing_where_the_order_is_clear() {
                 item["index"] = index.into();
             }
         }
-        let vectors = client.vectors(json!({ "data": data }).to_string().as_bytes(), 2);
+        let vectors = client.parse_vectors(json!({ "data": data }).to_string().as_bytes(), 2);
         let vectors = vectors.ok().map(|(vectors, _)| vectors);
         assert_eq!(json!(vectors), json!(expected), "{indexes:?}");
     }

@@ -3,7 +3,7 @@
 use anthill_contracts::ports::model::{AnswerSchema, Message, ModelRequest, Price, Usage};
 use serde_json::json;
 
-use super::{cost, is_truncated, prompt_tokens_max, prompt_tokens_usual, worst_case};
+use super::{cost, is_truncated, prompt_tokens_max, prompt_tokens_typical, worst_case};
 
 fn request() -> ModelRequest {
     ModelRequest {
@@ -18,14 +18,14 @@ fn request() -> ModelRequest {
 }
 
 #[test]
-fn the_bound_counts_everything_that_is_sent() {
+fn worst_case_counts_everything_that_is_sent() {
     let bare = prompt_tokens_max(&request());
     assert_eq!(
         bare,
         5 + 2 * 16,
         "half of ten bytes, and two messages with the instructions"
     );
-    assert_eq!(prompt_tokens_usual(&request()), 3);
+    assert_eq!(prompt_tokens_typical(&request()), 3);
     let mut more = request();
     more.answer_schema = Some(AnswerSchema {
         name: "ab".to_owned(),
@@ -41,7 +41,7 @@ fn the_bound_counts_everything_that_is_sent() {
 }
 
 #[test]
-fn a_price_rounds_up_and_its_absence_is_said() {
+fn costs_round_up_and_missing_prices_are_flagged() {
     let price = Price::flat(1, 3_000_000);
     let bound = worst_case(&request(), Some(price));
     assert!(bound.priced);

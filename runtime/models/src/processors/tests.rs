@@ -1,14 +1,18 @@
 //! Tests of the limit on concurrently computed answers.
 
-use super::{CONCURRENCY_MAX, at_once};
+use super::{CONCURRENCY_MAX, limit_for_processors};
 
 #[test]
-fn processors_above_the_bound_bring_no_more_answers_at_once() {
+fn concurrency_follows_the_cpu_count_up_to_a_limit() {
     for (processors, answers) in [
         (1, 1),
         (CONCURRENCY_MAX, CONCURRENCY_MAX),
         (CONCURRENCY_MAX + 1, CONCURRENCY_MAX),
     ] {
-        assert_eq!(at_once(processors), answers, "{processors} processors");
+        assert_eq!(
+            limit_for_processors(processors),
+            answers,
+            "{processors} processors"
+        );
     }
 }

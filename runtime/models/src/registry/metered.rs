@@ -6,26 +6,31 @@ use std::time::Duration;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
+    DeltaSink, ModelApi, ModelError, ModelProvider, ModelReply, ModelRequest, Price, RequestScheduler,
+    WorstCase,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use metrics::{counter, gauge, histogram};
 
 use crate::metrics::{
-    CACHE_SAVED_DOLLARS, CACHE_TOKENS_TOTAL, REQUEST_SECONDS, REQUESTS_TOTAL, TOKENS_TOTAL, provider_known,
+    CACHE_SAVED_DOLLARS, CACHE_TOKENS_TOTAL, REQUEST_SECONDS, REQUESTS_TOTAL, TOKENS_TOTAL, register_provider,
 };
 
 /// A provider that records request, token and cache metrics for `inner`.
-pub(crate) struct Metered {
+pub(crate) struct MeteredProvider {
     name: String,
-    inner: Arc<dyn Provider>,
+    inner: Arc<dyn ModelProvider>,
     clock: Arc<dyn Clock>,
 }
 
-impl Metered {
-    pub(crate) fn wrap(name: &str, inner: Arc<dyn Provider>, clock: &Arc<dyn Clock>) -> Arc<dyn Provider> {
-        provider_known(name);
+impl MeteredProvider {
+    pub(crate) fn wrap(
+        name: &str,
+        inner: Arc<dyn ModelProvider>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<dyn ModelProvider> {
+        register_provider(name);
         Arc::new(Self {
             name: name.to_owned(),
             inner,
@@ -63,7 +68,7 @@ impl Metered {
     }
 }
 
-impl Provider for Metered {
+impl ModelProvider for MeteredProvider {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         self.inner.worst_case(request)
     }
@@ -88,7 +93,7 @@ impl Provider for Metered {
         &self,
         request: Arc<ModelRequest>,
         deltas: DeltaSink,
-        turns: Arc<dyn RequestTurns>,
+        turns: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
             let start = self.clock.mono();

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Millis, Usd};
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_contracts::ports::model::{Draft, ModelError, ModelRequest, Models as _, Provider, StopReason};
+use anthill_contracts::ports::model::{
+    ModelError, ModelProvider, ModelRequest, Models as _, SimulatedReply, StopReason,
+};
 
 use super::{KeyResolver, Registry, SCRIPTS_MAX};
 use crate::config::{ModelsConfig, PriceConfig, ProviderConfig, ProviderKind};
@@ -14,8 +16,8 @@ fn name(text: &str) -> ModelName {
     text.parse().expect("a model name")
 }
 
-fn silent(_: &ModelRequest) -> Draft {
-    Draft {
+fn silent(_: &ModelRequest) -> SimulatedReply {
+    SimulatedReply {
         text: String::new(),
         tool_calls: Vec::new(),
         stop: StopReason::End,
@@ -37,7 +39,7 @@ fn error(registry: &Registry, model: &str) -> ModelError {
     }
 }
 
-fn priced(provider: &Arc<dyn Provider>, model: &str) -> bool {
+fn priced(provider: &Arc<dyn ModelProvider>, model: &str) -> bool {
     let request = ModelRequest {
         model: name(model),
         system: String::new(),
@@ -51,13 +53,13 @@ fn priced(provider: &Arc<dyn Provider>, model: &str) -> bool {
 }
 
 #[test]
-fn the_built_in_model_is_always_there_and_costs_nothing() {
+fn the_builtin_model_is_always_available_and_free() {
     let provider = empty().provider(&ModelName::default()).expect("built in");
     assert!(priced(&provider, "builtin/extract"));
 }
 
 #[test]
-fn an_unknown_model_is_told_with_what_there_is() {
+fn unknown_model_error_lists_the_known_models() {
     let ModelError::Unknown { model, known } = error(&empty(), "opnai/gpt-5") else {
         panic!("another error");
     };
@@ -74,7 +76,7 @@ fn an_unknown_model_is_told_with_what_there_is() {
 }
 
 #[test]
-fn a_key_is_asked_for_by_name_and_only_when_needed() {
+fn keys_are_resolved_lazily_and_named_if_missing() {
     let missing = error(&empty(), "anthropic/claude");
     assert_eq!(
         missing,
@@ -116,7 +118,7 @@ fn a_provider_is_built_once() {
 }
 
 #[test]
-fn another_configuration_spares_the_providers_that_it_leaves_alone() {
+fn reload_keeps_unchanged_providers() {
     let local = |idle_timeout| ProviderConfig {
         idle_timeout,
         ..ProviderConfig::new(ProviderKind::Openai)
@@ -175,7 +177,7 @@ fn scripts_are_found_by_path_and_by_name() {
 }
 
 #[test]
-fn a_script_above_the_bound_is_refused_and_the_others_stay() {
+fn open_scripts_are_limited() {
     let file = tempfile::NamedTempFile::with_suffix(".toml").expect("a file");
     std::fs::write(file.path(), "[[rules]]\ntext = \"hi\"").expect("written");
     let script = |number: usize| (format!("s{number}"), file.path().to_owned());

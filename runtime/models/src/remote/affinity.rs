@@ -25,7 +25,7 @@ const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
 /// A server and, optionally, one of its slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Placement {
+pub(crate) struct ServerPlacement {
     /// 0 for `base_url`, then the `replicas`.
     pub(crate) server: usize,
     /// `None` lets the server choose.
@@ -34,33 +34,41 @@ pub(crate) struct Placement {
 
 /// The load and health of a provider's servers.
 #[derive(Debug, Default)]
-pub(crate) struct Affinity(Mutex<State>);
+pub(crate) struct Affinity(Mutex<AffinityState>);
 
 #[derive(Debug, Default)]
-struct State {
-    in_flight: BTreeMap<Placement, usize>,
+struct AffinityState {
+    in_flight: BTreeMap<ServerPlacement, usize>,
     avoided_until: BTreeMap<usize, Duration>,
 }
 
 /// Counts a request as in flight at its placement until dropped.
-pub(crate) struct Seat<'a> {
+pub(crate) struct PlacementGuard<'a> {
     affinity: &'a Affinity,
-    pub(crate) placement: Placement,
+    pub(crate) placement: ServerPlacement,
 }
 
 impl Affinity {
     /// Chooses the server and slot for an attempt.
-    pub(crate) fn seat(&self, config: &ProviderConfig, request: &ModelRequest, now: Duration) -> Seat<'_> {
+    pub(crate) fn assign(
+        &self,
+        config: &ProviderConfig,
+        request: &ModelRequest,
+        now: Duration,
+    ) -> PlacementGuard<'_> {
         let has_choice = !config.replicas.is_empty() || config.slots.is_some();
-        let prefix = has_choice.then(|| prefix_of(request)).flatten();
+        let prefix = has_choice.then(|| prefix_hash(request)).flatten();
         let slots: Vec<Option<u32>> = match config.slots.filter(|_| prefix.is_some()) {
             Some(slots) => (0..slots).map(Some).collect(),
             None => vec![None],
         };
-        let places = (0..=config.replicas.len())
-            .flat_map(|server| slots.iter().map(move |slot| Placement { server, slot: *slot }));
+        let places = (0..=config.replicas.len()).flat_map(|server| {
+            slots
+                .iter()
+                .map(move |slot| ServerPlacement { server, slot: *slot })
+        });
         let mut state = self.lock();
-        let rank = |place: &Placement| {
+        let rank = |place: &ServerPlacement| {
             let avoided = state
                 .avoided_until
                 .get(&place.server)
@@ -79,20 +87,20 @@ impl Affinity {
         };
         let placement = places.min_by_key(rank).unwrap_or_default();
         *state.in_flight.entry(placement).or_default() += 1;
-        Seat {
+        PlacementGuard {
             affinity: self,
             placement,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AffinityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Seat<'_> {
+impl PlacementGuard<'_> {
     /// Avoids this server for [`AVOIDED_FOR`] after it has failed.
-    pub(crate) fn avoid(&self, now: Duration) {
+    pub(crate) fn mark_failed(&self, now: Duration) {
         self.affinity
             .lock()
             .avoided_until
@@ -100,7 +108,7 @@ impl Seat<'_> {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for PlacementGuard<'_> {
     fn drop(&mut self) {
         self.affinity
             .lock()
@@ -111,7 +119,7 @@ impl Drop for Seat<'_> {
 }
 
 /// Returns the hash of the prompt's prefix, or `None` if the prompt is shorter than [`PREFIX_BYTES`].
-fn prefix_of(request: &ModelRequest) -> Option<Digest> {
+fn prefix_hash(request: &ModelRequest) -> Option<Digest> {
     let tools = request.tools.iter().map(|tool| tool.description.as_str());
     let raw = request
         .raw

@@ -9,23 +9,25 @@ use anthill_contracts::ports::model::{Effort, Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::{Map, Value, json};
 
-use super::calls::Piece;
-use super::failure::Failure;
-use super::protocol::{Answer, Assembly, BLOCKS_MAX, Parts, Progress, args_object};
+use super::body_context::BodyContext;
+use super::calls::ToolCallFragment;
+use super::failure::AttemptFailure;
+use super::protocol::{
+    AssembledResponse, BLOCKS_MAX, EventAssembler, PartialResponse, StreamProgress, args_object,
+};
+use super::provider_state::{self, LayoutPart};
 use super::sse::{DONE, SseEvent};
-use super::state::{self, Slot};
-use super::usage::{Tally, count};
-use super::wire::Wire;
+use super::usage::{ReportedUsage, count};
 
 /// The types of the blocks that hold reasoning.
-const THOUGHTS: [&str; 2] = ["thinking", "redacted_thinking"];
+const REASONING_BLOCK_TYPES: [&str; 2] = ["thinking", "redacted_thinking"];
 
 /// The number of blocks before a cache marker that Anthropic searches for an earlier cache entry. A response with many
 /// tool calls adds more blocks than this.
 const LOOKBACK_BLOCKS: usize = 20;
 
 /// Returns the body of a request.
-pub(crate) fn body(wire: &Wire<'_>) -> Value {
+pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     let request = wire.request;
     let mut body = json!({ "model": request.model.name(), "max_tokens": wire.limit, "stream": true });
     body["messages"] = messages(wire).into();
@@ -56,10 +58,10 @@ pub(crate) fn body(wire: &Wire<'_>) -> Value {
 }
 
 fn tool(tool: &ToolSpec) -> Value {
-    json!({ "name": tool.name, "description": tool.description, "input_schema": super::tool_schema::accepted(&tool.schema) })
+    json!({ "name": tool.name, "description": tool.description, "input_schema": super::tool_schema::normalize(&tool.schema) })
 }
 
-fn messages(wire: &Wire<'_>) -> Vec<Value> {
+fn messages(wire: &BodyContext<'_>) -> Vec<Value> {
     let mut merged: Vec<(&str, Vec<Value>)> = Vec::new();
     for (position, turn) in wire.request.messages.iter().enumerate() {
         let (role, mut blocks) = blocks(wire, position, turn);
@@ -84,7 +86,7 @@ fn messages(wire: &Wire<'_>) -> Vec<Value> {
         .collect()
 }
 
-fn blocks(wire: &Wire<'_>, position: usize, turn: &Message) -> (&'static str, Vec<Value>) {
+fn blocks(wire: &BodyContext<'_>, position: usize, turn: &Message) -> (&'static str, Vec<Value>) {
     match turn {
         Message::User { text, images } => {
             let mut blocks = wire.text_parts("text", position, text);
@@ -99,11 +101,16 @@ fn blocks(wire: &Wire<'_>, position: usize, turn: &Message) -> (&'static str, Ve
             tool_calls,
             state,
         } => {
-            let slots = state::in_order(wire.state(state.as_ref()), &THOUGHTS, text, tool_calls);
+            let slots = provider_state::in_order(
+                wire.state(state.as_ref()),
+                &REASONING_BLOCK_TYPES,
+                text,
+                tool_calls,
+            );
             let blocks = slots.into_iter().map(|slot| match slot {
-                Slot::Thought(block) => block.clone(),
-                Slot::Text(text, _) => json!({ "type": "text", "text": text }),
-                Slot::Call(call) => {
+                LayoutPart::Thought(block) => block.clone(),
+                LayoutPart::Text(text, _) => json!({ "type": "text", "text": text }),
+                LayoutPart::Call(call) => {
                     json!({ "type": "tool_use", "id": call.call, "name": call.tool, "input": args_object(&call.args) })
                 }
             });
@@ -117,7 +124,7 @@ fn blocks(wire: &Wire<'_>, position: usize, turn: &Message) -> (&'static str, Ve
 }
 
 /// A content block of a response.
-enum Block {
+enum AnthropicBlock {
     /// Text, with its length in bytes.
     Text(usize),
     Call,
@@ -129,23 +136,27 @@ enum Block {
 
 /// Assembles a response from Anthropic's stream events.
 #[derive(Default)]
-pub(crate) struct Stream {
-    parts: Parts,
-    blocks: BTreeMap<u64, Block>,
+pub(crate) struct AnthropicStream {
+    parts: PartialResponse,
+    blocks: BTreeMap<u64, AnthropicBlock>,
     stop: Option<String>,
 }
 
-impl Stream {
+impl AnthropicStream {
     fn start(&mut self, message: &Value) {
-        self.parts.identify(message);
+        self.parts.record_identity(message);
         // No output exists yet, so the output token count is only a placeholder.
-        self.count(&message["usage"], None);
+        self.record_usage(&message["usage"], None);
     }
 
     /// Handles a complete message that was not streamed.
-    fn whole(&mut self, message: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
+    fn handle_whole_message(
+        &mut self,
+        message: &Value,
+        on_text: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<(), AttemptFailure> {
         self.start(message);
-        self.count_all(&message["usage"]);
+        self.record_full_usage(&message["usage"]);
         for (index, block) in message["content"].as_array().into_iter().flatten().enumerate() {
             self.block_start(index as u64, block, on_text)?;
         }
@@ -165,12 +176,12 @@ impl Stream {
         }
     }
 
-    fn count_all(&mut self, usage: &Value) {
-        self.count(usage, count(usage, "/output_tokens"));
+    fn record_full_usage(&mut self, usage: &Value) {
+        self.record_usage(usage, count(usage, "/output_tokens"));
     }
 
     /// Records token usage. Anthropic's counts are cumulative, and its input count excludes cache reads and writes.
-    fn count(&mut self, usage: &Value, tokens_out: Option<u64>) {
+    fn record_usage(&mut self, usage: &Value, tokens_out: Option<u64>) {
         // The totals cover only the message's own iterations, and exclude compactions.
         let others = usage["iterations"]
             .as_array()
@@ -202,7 +213,7 @@ impl Stream {
         let written = count(usage, "/cache_creation_input_tokens");
         let parts = [count(usage, "/input_tokens"), cached, written];
         let sum = parts.into_iter().flatten().fold(0, u64::saturating_add);
-        self.parts.tally.merge(Tally {
+        self.parts.tally.merge(ReportedUsage {
             tokens_in: (sum > 0).then_some(sum),
             cached_in: cached,
             cache_written: written,
@@ -218,17 +229,19 @@ impl Stream {
         index: u64,
         start: &Value,
         on_text: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AttemptFailure> {
         if self.blocks.len() >= BLOCKS_MAX {
-            return Err(Failure::malformed(format!("more than {BLOCKS_MAX} blocks")));
+            return Err(AttemptFailure::malformed(format!(
+                "more than {BLOCKS_MAX} blocks"
+            )));
         }
         let block = match start["type"].as_str() {
             Some("text") => {
-                self.parts.content.take(&start["text"], on_text);
-                Block::Text(start["text"].as_str().map_or(0, str::len))
+                self.parts.content.push(&start["text"], on_text);
+                AnthropicBlock::Text(start["text"].as_str().map_or(0, str::len))
             }
             Some("tool_use") => {
-                self.parts.calls.piece(Piece {
+                self.parts.calls.push(ToolCallFragment {
                     index: Some(index),
                     id: start["id"].as_str(),
                     name: start["name"].as_str(),
@@ -236,18 +249,18 @@ impl Stream {
                     // arguments here.
                     args: Some(&start["input"])
                         .filter(|input| input.as_object().is_some_and(|input| !input.is_empty())),
-                    whole: None,
+                    raw: None,
                 })?;
-                Block::Call
+                AnthropicBlock::Call
             }
             kind => {
-                self.parts.content.think(start);
+                self.parts.content.push_reasoning(start);
                 match start
                     .as_object()
-                    .filter(|_| kind.is_some_and(|kind| THOUGHTS.contains(&kind)))
+                    .filter(|_| kind.is_some_and(|kind| REASONING_BLOCK_TYPES.contains(&kind)))
                 {
-                    Some(fields) => Block::Thought(fields.clone()),
-                    None => Block::Other,
+                    Some(fields) => AnthropicBlock::Thought(fields.clone()),
+                    None => AnthropicBlock::Other,
                 }
             }
         };
@@ -255,26 +268,30 @@ impl Stream {
         Ok(())
     }
 
-    fn block_delta(&mut self, data: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
+    fn block_delta(
+        &mut self,
+        data: &Value,
+        on_text: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<(), AttemptFailure> {
         let index = count(data, "/index").unwrap_or(0);
         let delta = &data["delta"];
         match (self.blocks.get_mut(&index), delta["partial_json"].is_null()) {
-            (Some(Block::Text(bytes)), _) => {
+            (Some(AnthropicBlock::Text(bytes)), _) => {
                 *bytes += delta["text"].as_str().map_or(0, str::len);
-                self.parts.content.take(&delta["text"], on_text);
+                self.parts.content.push(&delta["text"], on_text);
             }
-            (Some(Block::Call), false) => self.parts.calls.piece(Piece {
+            (Some(AnthropicBlock::Call), false) => self.parts.calls.push(ToolCallFragment {
                 index: Some(index),
                 args: Some(&delta["partial_json"]),
-                ..Piece::default()
+                ..ToolCallFragment::default()
             })?,
-            (Some(Block::Thought(fields)), _) => {
-                self.parts.content.think(delta);
-                state::join(delta, fields);
+            (Some(AnthropicBlock::Thought(fields)), _) => {
+                self.parts.content.push_reasoning(delta);
+                provider_state::merge_fragment(delta, fields);
             }
-            (Some(Block::Other), _) => self.parts.content.think(delta),
+            (Some(AnthropicBlock::Other), _) => self.parts.content.push_reasoning(delta),
             (None, _) => {
-                return Err(Failure::malformed(format!(
+                return Err(AttemptFailure::malformed(format!(
                     "received a delta for block {index}, which was never started"
                 )));
             }
@@ -285,24 +302,24 @@ impl Stream {
     }
 }
 
-impl Assembly for Stream {
+impl EventAssembler for AnthropicStream {
     fn event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<Progress, Failure> {
+    ) -> Result<StreamProgress, AttemptFailure> {
         if event.data.trim() == DONE {
-            return Ok(Progress::Ended);
+            return Ok(StreamProgress::Ended);
         }
-        let Some(data) = self.parts.read(event)? else {
-            return Ok(Progress::More);
+        let Some(data) = self.parts.parse_event(event)? else {
+            return Ok(StreamProgress::More);
         };
         self.parts.has_event = true;
         match data["type"].as_str().unwrap_or(event.name.as_str()) {
             "message_start" => self.start(&data["message"]),
             "message" => {
-                self.whole(&data, on_text)?;
-                return Ok(Progress::Ended);
+                self.handle_whole_message(&data, on_text)?;
+                return Ok(StreamProgress::Ended);
             }
             "content_block_start" => {
                 let index = count(&data, "/index").unwrap_or(0);
@@ -310,50 +327,54 @@ impl Assembly for Stream {
             }
             "content_block_delta" => self.block_delta(&data, on_text)?,
             "message_delta" => {
-                self.count_all(&data["usage"]);
+                self.record_full_usage(&data["usage"]);
                 self.end(&data["delta"]);
             }
-            "message_stop" => return Ok(Progress::Ended),
+            "message_stop" => return Ok(StreamProgress::Ended),
             // Pings, block ends, and event types added to the protocol in the future.
             _ => {}
         }
-        Ok(Progress::More)
+        Ok(StreamProgress::More)
     }
 
     fn pass_through(&mut self) {
         self.parts.passes_through = true;
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &PartialResponse {
         &self.parts
     }
 
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
-        let stop = match self.stop.as_deref().ok_or_else(|| self.parts.cut())? {
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
+        let stop = match self
+            .stop
+            .as_deref()
+            .ok_or_else(|| self.parts.truncation_failure())?
+        {
             "max_tokens" => StopReason::Length,
             "model_context_window_exceeded" => StopReason::Context,
             "refusal" => StopReason::Refusal,
             "schema_enforcement_failed" => StopReason::SchemaFailure,
             "content_filter" | "content_filtered" | "guardrail_intervened" => StopReason::Filtered,
             "error" => {
-                return Err(
-                    Failure::passing("the provider ended the response with the stop reason `error`")
-                        .counted(),
-                );
+                return Err(AttemptFailure::transient(
+                    "the provider ended the response with the stop reason `error`",
+                )
+                .with_final_usage());
             }
-            reason => self.parts.end_by(reason)?,
+            reason => self.parts.stop_reason_for(reason)?,
         };
         let has_thoughts = self
             .blocks
             .values()
-            .any(|block| matches!(block, Block::Thought(_)));
+            .any(|block| matches!(block, AnthropicBlock::Thought(_)));
         let layout = self.blocks.into_values().filter_map(|block| match block {
-            Block::Text(bytes) => Some(state::text_slot(bytes, &Value::Null)),
-            Block::Call => Some(state::call_slot()),
-            Block::Thought(fields) => Some(Value::Object(fields)),
-            Block::Other => None,
+            AnthropicBlock::Text(bytes) => Some(provider_state::text_placeholder(bytes, &Value::Null)),
+            AnthropicBlock::Call => Some(provider_state::call_placeholder()),
+            AnthropicBlock::Thought(fields) => Some(Value::Object(fields)),
+            AnthropicBlock::Other => None,
         });
-        let answer = self.parts.into_answer(stop);
+        let answer = self.parts.into_response(stop);
         Ok(if has_thoughts {
             answer.with_thoughts(layout.collect())
         } else {

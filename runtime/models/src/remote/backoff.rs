@@ -52,7 +52,7 @@ impl Backoff {
 
 /// Returns the retry delay that the headers request in any common format, or `None` if it is missing or invalid.
 pub(crate) fn retry_after(headers: &HeaderMap, clock: &Arc<dyn Clock>) -> Option<Duration> {
-    anthill_text::retry_after::asked(|name| headers.get(name)?.to_str().ok(), clock.now())
+    anthill_text::retry_after::requested_delay(|name| headers.get(name)?.to_str().ok(), clock.now())
 }
 
 #[cfg(test)]

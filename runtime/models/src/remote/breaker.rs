@@ -15,40 +15,40 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The number of recent attempts that the breaker considers.
-const RECENT: usize = 20;
+const WINDOW_SIZE: usize = 20;
 /// The number of consecutive successful probes that end an outage.
-const ANSWERS: u32 = 2;
+const SUCCESSES_TO_CLOSE: u32 = 2;
 /// The wait before the first probe.
 const PROBE_WAIT_FIRST: Duration = Duration::from_secs(1);
 /// Maximum delay between a failed probe and the next one.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time to leave probing to other nodes if this node's latest attempt failed too.
-const LEFT_MAX: Duration = Duration::from_mins(1);
+const CONFIRMED_DEFERRAL_MAX: Duration = Duration::from_mins(1);
 /// Maximum time to leave probing to other nodes if only they have seen the outage.
-const DOUBTED_MAX: Duration = Duration::from_secs(10);
+const UNCONFIRMED_DEFERRAL_MAX: Duration = Duration::from_secs(10);
 /// The time after an outage starts during which reports from other nodes cannot start another one.
-const HEED_AGAIN: Duration = Duration::from_mins(10);
+const PEER_REPORT_COOLDOWN: Duration = Duration::from_mins(10);
 
 /// The circuit breaker of one model.
 #[derive(Default)]
-pub(crate) struct Breaker {
+pub(crate) struct CircuitBreaker {
     /// The outcomes of recent attempts, with `true` for a failure.
     recent: VecDeque<bool>,
     /// Whether the provider is assumed to exist, so that failures may open the breaker.
     is_trusted: bool,
     outage: Option<Outage>,
     /// The time at which this node may probe if other nodes are ahead of it.
-    turn: Duration,
+    probe_at: Duration,
     /// The earliest time at which reports from other nodes can start an outage.
-    heeds_from: Duration,
+    peer_cooldown_until: Duration,
 }
 
 /// The breaker's classification of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Attempt {
+pub(crate) enum AttemptKind {
     /// Started while the breaker was closed.
-    Usual,
+    Normal,
     /// The single attempt allowed at a time during an outage.
     Probe,
 }
@@ -61,17 +61,17 @@ pub(crate) struct Outage {
     /// The message of the latest failure.
     pub(crate) reason: String,
     /// The earliest time for the next probe.
-    pub(crate) next: Duration,
+    pub(crate) next_probe: Duration,
     /// The time after which this node probes regardless of other nodes.
-    latest: Duration,
+    probe_deadline: Duration,
     wait: Duration,
-    is_probed: bool,
-    answers: u32,
+    is_probing: bool,
+    successes: u32,
     /// Whether this node has seen a failure itself, and not only received reports from others.
-    is_seen: bool,
+    is_confirmed: bool,
 }
 
-impl Breaker {
+impl CircuitBreaker {
     pub(crate) fn outage(&self) -> Option<&Outage> {
         self.outage.as_ref()
     }
@@ -80,18 +80,21 @@ impl Breaker {
     pub(crate) fn wait(&self, now: Duration) -> Duration {
         match &self.outage {
             None => Duration::ZERO,
-            Some(outage) if outage.is_probed => Duration::MAX,
-            Some(outage) => outage.next.max(self.turn.min(outage.latest)).saturating_sub(now),
+            Some(outage) if outage.is_probing => Duration::MAX,
+            Some(outage) => outage
+                .next_probe
+                .max(self.probe_at.min(outage.probe_deadline))
+                .saturating_sub(now),
         }
     }
 
     /// Applies the reports of other nodes. If any of them reports an outage, `turn` is the time at which this node may
     /// probe.
-    pub(crate) fn heed(&mut self, now: Duration, turn: Option<Duration>) {
-        self.turn = turn.unwrap_or_default();
-        match (self.outage.as_ref().map(|outage| outage.is_seen), turn) {
-            (None, Some(_)) if now >= self.heeds_from => {
-                self.begin_outage(now, "other nodes get no response".to_owned());
+    pub(crate) fn apply_peer_reports(&mut self, now: Duration, turn: Option<Duration>) {
+        self.probe_at = turn.unwrap_or_default();
+        match (self.outage.as_ref().map(|outage| outage.is_confirmed), turn) {
+            (None, Some(_)) if now >= self.peer_cooldown_until => {
+                self.start_outage(now, "other nodes get no response".to_owned());
             }
             (Some(false), None) => self.outage = None,
             _ => {}
@@ -99,43 +102,43 @@ impl Breaker {
     }
 
     /// Returns the time until the next probe, if this node has confirmed the outage itself.
-    pub(crate) fn closed_for(&self, now: Duration) -> Option<Duration> {
-        let outage = self.outage.as_ref().filter(|outage| outage.is_seen)?;
-        Some(outage.next.saturating_sub(now))
+    pub(crate) fn time_until_probe(&self, now: Duration) -> Option<Duration> {
+        let outage = self.outage.as_ref().filter(|outage| outage.is_confirmed)?;
+        Some(outage.next_probe.saturating_sub(now))
     }
 
     /// Records the start of an attempt and returns its kind.
-    pub(crate) fn begin(&mut self) -> Attempt {
+    pub(crate) fn start_attempt(&mut self) -> AttemptKind {
         match &mut self.outage {
-            None => Attempt::Usual,
+            None => AttemptKind::Normal,
             Some(outage) => {
-                outage.is_probed = true;
-                Attempt::Probe
+                outage.is_probing = true;
+                AttemptKind::Probe
             }
         }
     }
 
     /// Records that the current probe ended without an outcome.
-    pub(crate) fn abandoned(&mut self) {
+    pub(crate) fn abandon_probe(&mut self) {
         if let Some(outage) = &mut self.outage {
-            outage.is_probed = false;
+            outage.is_probing = false;
         }
     }
 
     /// Records a response from the provider. Returns whether it ends an outage.
-    pub(crate) fn answered(&mut self, attempt: Attempt) -> bool {
+    pub(crate) fn record_success(&mut self, attempt: AttemptKind) -> bool {
         self.is_trusted = true;
         let Some(outage) = &mut self.outage else {
-            self.note(false);
+            self.push_outcome(false);
             return false;
         };
         // An attempt that started before the outage cannot end it.
-        if attempt == Attempt::Usual {
+        if attempt == AttemptKind::Normal {
             return false;
         }
-        outage.is_probed = false;
-        outage.answers += 1;
-        let is_over = outage.answers >= ANSWERS || !outage.is_seen;
+        outage.is_probing = false;
+        outage.successes += 1;
+        let is_over = outage.successes >= SUCCESSES_TO_CLOSE || !outage.is_confirmed;
         if is_over {
             self.outage = None;
             self.recent.clear();
@@ -144,24 +147,24 @@ impl Breaker {
     }
 
     /// Records a transient failure. Returns whether it starts an outage.
-    pub(crate) fn failed(&mut self, now: Duration, attempt: Attempt, reason: String) -> bool {
+    pub(crate) fn record_failure(&mut self, now: Duration, attempt: AttemptKind, reason: String) -> bool {
         if let Some(outage) = &mut self.outage {
-            if attempt == Attempt::Probe {
+            if attempt == AttemptKind::Probe {
                 outage.reason = reason;
                 outage.wait = (outage.wait * 2).min(PROBE_WAIT_MAX);
-                outage.next = now + outage.wait;
-                outage.latest = now + LEFT_MAX;
-                outage.is_probed = false;
-                outage.answers = 0;
-                outage.is_seen = true;
+                outage.next_probe = now + outage.wait;
+                outage.probe_deadline = now + CONFIRMED_DEFERRAL_MAX;
+                outage.is_probing = false;
+                outage.successes = 0;
+                outage.is_confirmed = true;
             }
             return false;
         }
-        self.note(true);
+        self.push_outcome(true);
         let failures = self.recent.iter().filter(|is_failure| **is_failure).count();
-        let begins = self.is_trusted && failures > RECENT / 2;
+        let begins = self.is_trusted && failures > WINDOW_SIZE / 2;
         if begins {
-            self.begin_outage(now, reason);
+            self.start_outage(now, reason);
         }
         begins
     }
@@ -173,32 +176,42 @@ impl Breaker {
 
     /// Records that a request has exhausted its retries. Returns whether this starts an outage, which requires more
     /// than `retries_max` consecutive failures with no success in between.
-    pub(crate) fn used_up(&mut self, now: Duration, retries_max: u32, reason: String) -> bool {
+    pub(crate) fn record_retries_exhausted(
+        &mut self,
+        now: Duration,
+        retries_max: u32,
+        reason: String,
+    ) -> bool {
         let in_a_row = self.recent.iter().rev().take_while(|is_failure| **is_failure);
         let begins = self.outage.is_none() && in_a_row.count() > retries_max as usize;
         if begins {
-            self.begin_outage(now, reason);
+            self.start_outage(now, reason);
         }
         begins
     }
 
-    fn begin_outage(&mut self, now: Duration, reason: String) {
-        let is_seen = self.recent.back() == Some(&true);
-        self.heeds_from = now + HEED_AGAIN;
+    fn start_outage(&mut self, now: Duration, reason: String) {
+        let is_confirmed = self.recent.back() == Some(&true);
+        self.peer_cooldown_until = now + PEER_REPORT_COOLDOWN;
         self.outage = Some(Outage {
             since: now,
             reason,
-            next: now + PROBE_WAIT_FIRST,
-            latest: now + if is_seen { LEFT_MAX } else { DOUBTED_MAX },
+            next_probe: now + PROBE_WAIT_FIRST,
+            probe_deadline: now
+                + if is_confirmed {
+                    CONFIRMED_DEFERRAL_MAX
+                } else {
+                    UNCONFIRMED_DEFERRAL_MAX
+                },
             wait: PROBE_WAIT_FIRST,
-            is_probed: false,
-            answers: 0,
-            is_seen,
+            is_probing: false,
+            successes: 0,
+            is_confirmed,
         });
     }
 
-    fn note(&mut self, is_failure: bool) {
-        if self.recent.len() == RECENT {
+    fn push_outcome(&mut self, is_failure: bool) {
+        if self.recent.len() == WINDOW_SIZE {
             self.recent.pop_front();
         }
         self.recent.push_back(is_failure);

@@ -11,9 +11,9 @@ use anthill_contracts::ports::model::{Message, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
 use serde_json::{Map, Value};
 
-use super::failure::Failure;
-use super::sse::Balance;
-use super::state;
+use super::failure::AttemptFailure;
+use super::provider_state;
+use super::sse::BracketTracker;
 
 /// Maximum length of a tool name in both protocols.
 const NAME_CHARS_MAX: usize = 64;
@@ -40,7 +40,7 @@ pub(crate) struct RawCall {
 
 /// A streamed fragment of a tool call.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Piece<'a> {
+pub(crate) struct ToolCallFragment<'a> {
     /// The position of the call in the response.
     pub(crate) index: Option<u64>,
     pub(crate) id: Option<&'a str>,
@@ -49,87 +49,89 @@ pub(crate) struct Piece<'a> {
     /// All or part of the arguments.
     pub(crate) args: Option<&'a Value>,
     /// The fragment's full JSON, for the fields that must be sent back with the call.
-    pub(crate) whole: Option<&'a Value>,
+    pub(crate) raw: Option<&'a Value>,
 }
 
 /// Assembles the tool calls of one response.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
-    building: Vec<Building>,
+pub(crate) struct ToolCallAssembler {
+    partial: Vec<PartialToolCall>,
 }
 
 #[derive(Debug, Default)]
-struct Building {
+struct PartialToolCall {
     index: Option<u64>,
     id: String,
     name: String,
     args: String,
     /// The offset of the last fragment in `args`.
-    last: usize,
-    balance: Balance,
+    last_offset: usize,
+    balance: BracketTracker,
     /// Whether its tool takes free text instead of JSON.
     is_custom: bool,
     state: Map<String, Value>,
 }
 
-impl Calls {
+impl ToolCallAssembler {
     pub(crate) fn is_empty(&self) -> bool {
-        self.building.iter().all(Building::is_blank)
+        self.partial.iter().all(PartialToolCall::is_blank)
     }
 
     /// Returns the total size of the calls' names and arguments.
     pub(crate) fn bytes(&self) -> usize {
-        self.building
+        self.partial
             .iter()
             .map(|call| call.name.len() + call.args.len())
             .sum()
     }
 
     /// Adds a fragment to the call that it continues, or starts a new call.
-    pub(crate) fn piece(&mut self, piece: Piece<'_>) -> Result<(), Failure> {
-        let piece = Piece {
+    pub(crate) fn push(&mut self, piece: ToolCallFragment<'_>) -> Result<(), AttemptFailure> {
+        let piece = ToolCallFragment {
             id: piece.id.filter(|id| !id.is_empty()),
             name: piece.name.filter(|name| !name.is_empty()),
             ..piece
         };
-        let place = match self.building.iter().rposition(|call| call.owns(&piece)) {
-            Some(place) if piece.is_addressed() || place + 1 == self.building.len() => place,
-            _ if self.building.len() >= CALLS_MAX => {
-                return Err(Failure::malformed(format!("more than {CALLS_MAX} tool calls")));
+        let place = match self.partial.iter().rposition(|call| call.owns(&piece)) {
+            Some(place) if piece.is_addressed() || place + 1 == self.partial.len() => place,
+            _ if self.partial.len() >= CALLS_MAX => {
+                return Err(AttemptFailure::malformed(format!(
+                    "more than {CALLS_MAX} tool calls"
+                )));
             }
             _ => {
-                self.building.push(Building {
+                self.partial.push(PartialToolCall {
                     index: piece.index,
-                    ..Building::default()
+                    ..PartialToolCall::default()
                 });
-                self.building.len() - 1
+                self.partial.len() - 1
             }
         };
-        self.building[place].take(&piece);
+        self.partial[place].append(&piece);
         Ok(())
     }
 
     /// Returns the calls in the model's order.
     pub(crate) fn finish(mut self) -> Vec<RawCall> {
-        self.building.sort_by_key(|call| call.index);
-        self.building
+        self.partial.sort_by_key(|call| call.index);
+        self.partial
             .into_iter()
             .filter(|call| !call.is_blank())
-            .map(Building::finish)
+            .map(PartialToolCall::finish)
             .collect()
     }
 }
 
-impl Piece<'_> {
+impl ToolCallFragment<'_> {
     /// Whether the fragment identifies its call by index or ID.
     const fn is_addressed(&self) -> bool {
         self.index.is_some() || self.id.is_some()
     }
 }
 
-impl Building {
+impl PartialToolCall {
     /// Whether `piece` continues this call.
-    fn owns(&self, piece: &Piece<'_>) -> bool {
+    fn owns(&self, piece: &ToolCallFragment<'_>) -> bool {
         let same_index = match (self.index, piece.index) {
             (Some(own), Some(index)) => own == index,
             _ => true,
@@ -139,7 +141,7 @@ impl Building {
             _ => None,
         };
         // A name after complete arguments starts the next call, unless the fragment only repeats this one.
-        let begins_next = piece.name.is_some() && self.is_whole() && !self.is_repeated_by(piece);
+        let begins_next = piece.name.is_some() && self.is_complete() && !self.is_repeated_by(piece);
         match same_id {
             // A new ID starts a new call, unless it has no name: some servers generate an ID for each fragment.
             Some(false) => same_index && piece.index.is_some() && piece.name.is_none(),
@@ -148,7 +150,7 @@ impl Building {
     }
 
     /// Whether `piece` has an index or ID and only repeats this call's name and arguments.
-    fn is_repeated_by(&self, piece: &Piece<'_>) -> bool {
+    fn is_repeated_by(&self, piece: &ToolCallFragment<'_>) -> bool {
         let same_name = piece.name.is_none_or(|name| name == self.name);
         let same_args = match piece.args {
             Some(Value::String(text)) => text.is_empty() || *text == self.args,
@@ -165,32 +167,32 @@ impl Building {
         self.name.is_empty() && self.args.is_empty() && self.id.is_empty()
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         !self.name.is_empty() && self.balance.is_complete()
     }
 
-    fn take(&mut self, piece: &Piece<'_>) {
+    fn append(&mut self, piece: &ToolCallFragment<'_>) {
         if let Some(id) = piece.id.filter(|_| self.id.is_empty()) {
             id.clone_into(&mut self.id);
         }
         if let Some(name) = piece.name {
-            self.take_name(name);
+            self.append_name(name);
         }
-        if let Some(whole) = piece.whole {
+        if let Some(whole) = piece.raw {
             self.is_custom |= whole["custom"].is_object();
-            state::keep(whole, &state::OF_CALL, &mut self.state);
+            provider_state::merge_fields(whole, &provider_state::CALL_FIELDS, &mut self.state);
         }
         match piece.args {
-            Some(Value::String(text)) => self.take_args(text),
+            Some(Value::String(text)) => self.append_args(text),
             Some(Value::Object(fields)) if fields.is_empty() && !self.args.is_empty() => {}
-            Some(whole @ (Value::Object(_) | Value::Array(_))) => self.take_args(&whole.to_string()),
+            Some(whole @ (Value::Object(_) | Value::Array(_))) => self.append_args(&whole.to_string()),
             _ => {}
         }
     }
 
     /// Extends the name. A fragment that starts with the current name replaces it, because some servers repeat the name
     /// or resend it as it grows.
-    fn take_name(&mut self, name: &str) {
+    fn append_name(&mut self, name: &str) {
         if name.starts_with(self.name.as_str()) {
             name.clone_into(&mut self.name);
         } else if self.args.is_empty() {
@@ -198,21 +200,21 @@ impl Building {
         }
     }
 
-    fn take_args(&mut self, text: &str) {
+    fn append_args(&mut self, text: &str) {
         if text.is_empty() {
             return;
         }
-        self.last = self.args.len();
+        self.last_offset = self.args.len();
         self.args.push_str(text);
         for byte in text.bytes() {
-            self.balance.take(byte);
+            self.balance.push(byte);
         }
     }
 
     fn finish(self) -> RawCall {
         let is_value = |text: &str| serde_json::from_str::<Value>(text).is_ok();
         // Some servers resend the full arguments at the end, or with every fragment.
-        let last = &self.args[self.last..];
+        let last = &self.args[self.last_offset..];
         let args = if !self.is_custom
             && last.trim_start().starts_with('{')
             && !is_value(&self.args)
@@ -233,12 +235,12 @@ impl Building {
 
 /// Converts raw calls for the runtime. Each gets an ID that is unique in the conversation, and a name that matches a
 /// tool or is at least valid to send back.
-pub(crate) fn finished(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolCall> {
+pub(crate) fn normalize(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolCall> {
     if request.raw.is_some() {
         // Clients of the model endpoint get the calls unchanged, because the calls are later used to look up their
         // reasoning.
         let calls = calls.into_iter().map(|call| ToolCall {
-            args: anthill_endpoint::references::arguments_of(&call.args),
+            args: anthill_endpoint::references::parse_arguments(&call.args),
             call: call.id,
             tool: call.name,
         });
@@ -255,14 +257,14 @@ pub(crate) fn finished(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolC
     calls
         .into_iter()
         .map(|call| ToolCall {
-            call: unique(&call.id, &mut taken, &mut next),
+            call: unique_id(&call.id, &mut taken, &mut next),
             tool: tool_name(&call.name, &request.tools),
-            args: arguments(&call.args),
+            args: parse_arguments(&call.args),
         })
         .collect()
 }
 
-fn unique(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String {
+fn unique_id(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String {
     let id = id.trim();
     // Strict servers accept fewer characters, but some models put `.` and `:` in their IDs and parse them again later.
     let is_id_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':');
@@ -308,7 +310,7 @@ fn tool_name(name: &str, tools: &[ToolSpec]) -> String {
 
 /// Parses the arguments. Invalid JSON is passed on as a string, so that the tool's schema rejects it and the model sees
 /// the error.
-fn arguments(args: &str) -> Value {
+fn parse_arguments(args: &str) -> Value {
     let text = args.trim();
     if text.is_empty() {
         return Value::Object(Map::new());

@@ -15,11 +15,11 @@ use crate::config::ConfigError;
 const TLS_PAUSE: Duration = Duration::from_mins(10);
 
 /// Builds a client that keeps at most this many idle connections.
-type Build = Box<dyn Fn(usize) -> Result<Client, ConfigError> + Send + Sync>;
+type ClientFactory = Box<dyn Fn(usize) -> Result<Client, ConfigError> + Send + Sync>;
 
 /// The HTTP clients of one provider.
 pub(super) struct Connections {
-    build: Build,
+    build: ClientFactory,
     pooled: Client,
     unpooled: OnceLock<Client>,
     has_tls: bool,
@@ -28,7 +28,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn new(build: Build, has_tls: bool) -> Result<Self, ConfigError> {
+    pub(super) fn new(build: ClientFactory, has_tls: bool) -> Result<Self, ConfigError> {
         Ok(Self {
             pooled: build(usize::MAX)?,
             build,

@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 8;
 
 /// The text and reasoning of a response received so far.
 #[derive(Debug, Default)]
-pub(crate) struct Content {
+pub(crate) struct ContentBuffer {
     pub(crate) text: String,
     /// Whether the text is a refusal by the model.
     pub(crate) refused: bool,
@@ -24,13 +24,13 @@ pub(crate) struct Content {
     thought_bytes: u64,
 }
 
-impl Content {
+impl ContentBuffer {
     /// Appends the content of a message or delta, and passes any response text to `on_text`.
-    pub(crate) fn take(&mut self, content: &Value, on_text: &mut (dyn FnMut(&str) + Send)) {
-        self.take_at(content, on_text, 0);
+    pub(crate) fn push(&mut self, content: &Value, on_text: &mut (dyn FnMut(&str) + Send)) {
+        self.push_nested(content, on_text, 0);
     }
 
-    fn take_at(&mut self, content: &Value, on_text: &mut (dyn FnMut(&str) + Send), depth: usize) {
+    fn push_nested(&mut self, content: &Value, on_text: &mut (dyn FnMut(&str) + Send), depth: usize) {
         match content {
             Value::String(text) if !text.is_empty() => {
                 self.text.push_str(text);
@@ -38,7 +38,7 @@ impl Content {
             }
             Value::Array(parts) if depth < DEPTH_MAX => {
                 for part in parts {
-                    self.take_at(part, on_text, depth + 1);
+                    self.push_nested(part, on_text, depth + 1);
                 }
             }
             Value::Object(part) if depth < DEPTH_MAX => {
@@ -47,9 +47,9 @@ impl Content {
                     .into_iter()
                     .find_map(|key| part.get(key));
                 match (kind, inner) {
-                    ("refusal", Some(Value::String(text))) => self.refuse(text),
-                    (kind, Some(inner)) if is_text(kind) => self.take_at(inner, on_text, depth + 1),
-                    (_, Some(inner)) => self.think(inner),
+                    ("refusal", Some(Value::String(text))) => self.push_refusal(text),
+                    (kind, Some(inner)) if is_text(kind) => self.push_nested(inner, on_text, depth + 1),
+                    (_, Some(inner)) => self.push_reasoning(inner),
                     (_, None) => {}
                 }
             }
@@ -58,7 +58,7 @@ impl Content {
     }
 
     /// Appends the text of a refusal.
-    pub(crate) fn refuse(&mut self, text: &str) {
+    pub(crate) fn push_refusal(&mut self, text: &str) {
         if !text.is_empty() {
             self.text.push_str(text);
             self.refused = true;
@@ -66,11 +66,11 @@ impl Content {
     }
 
     /// Appends reasoning in any supported form.
-    pub(crate) fn think(&mut self, thoughts: &Value) {
-        self.think_at(thoughts, 0);
+    pub(crate) fn push_reasoning(&mut self, thoughts: &Value) {
+        self.push_nested_reasoning(thoughts, 0);
     }
 
-    fn think_at(&mut self, thoughts: &Value, depth: usize) {
+    fn push_nested_reasoning(&mut self, thoughts: &Value, depth: usize) {
         match thoughts {
             Value::String(text) => {
                 self.thought_bytes += text.len() as u64;
@@ -80,13 +80,13 @@ impl Content {
             }
             Value::Array(parts) if depth < DEPTH_MAX => {
                 for part in parts {
-                    self.think_at(part, depth + 1);
+                    self.push_nested_reasoning(part, depth + 1);
                 }
             }
             Value::Object(part) if depth < DEPTH_MAX => {
                 for key in ["text", "thinking", "summary", "content", "reasoning"] {
                     if let Some(inner) = part.get(key) {
-                        self.think_at(inner, depth + 1);
+                        self.push_nested_reasoning(inner, depth + 1);
                     }
                 }
             }

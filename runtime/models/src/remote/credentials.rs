@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::ports::clock::Clock;
 
-use super::failure::{Failure, FailureKind};
+use super::failure::{AttemptFailure, FailureKind};
 use super::key::Key;
 use super::key_command::KeyCommand;
 use crate::config::{ConfigError, KeyResolver, ProviderConfig};
@@ -42,9 +42,9 @@ impl Credentials {
     }
 
     /// Returns the key to send, running the key command if necessary.
-    pub(crate) async fn current(&self, clock: &dyn Clock) -> Result<Arc<Key>, Failure> {
+    pub(crate) async fn current(&self, clock: &dyn Clock) -> Result<Arc<Key>, AttemptFailure> {
         match &self.command {
-            Some(command) => command.key(clock).await.map_err(Failure::passing),
+            Some(command) => command.key(clock).await.map_err(AttemptFailure::transient),
             None => Ok(Arc::clone(
                 &self.current.lock().unwrap_or_else(PoisonError::into_inner),
             )),
@@ -52,7 +52,7 @@ impl Credentials {
     }
 
     /// Discards `key` if `failure` is a rejection of it. Returns whether it was.
-    pub(crate) async fn discard(self: &Arc<Self>, key: &Arc<Key>, failure: &Failure) -> bool {
+    pub(crate) async fn discard(self: &Arc<Self>, key: &Arc<Key>, failure: &AttemptFailure) -> bool {
         // AWS rejects an expired token with 403.
         let is_forbidden =
             self.command.is_some() && failure.error.as_ref().is_some_and(|error| error.0 == Some(403));

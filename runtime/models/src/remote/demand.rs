@@ -8,51 +8,51 @@
 use std::time::Duration;
 
 /// The window over which requests are counted. Queued requests count as if they were sent within it.
-const SPAN: Duration = Duration::from_secs(10);
+const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// An exponentially decaying count of the requests that this node has sent.
 #[derive(Default)]
-pub(crate) struct Sent {
+pub(crate) struct RequestRateMeter {
     /// The count at time `at`.
-    lately: f64,
+    count: f64,
     at: Duration,
 }
 
-impl Sent {
+impl RequestRateMeter {
     /// Records a sent request.
-    pub(crate) fn add(&mut self, now: Duration) {
-        self.lately = self.lately(now) + 1.0;
+    pub(crate) fn record(&mut self, now: Duration) {
+        self.count = self.decayed_count(now) + 1.0;
         self.at = now;
     }
 
     /// Returns the demand in requests per minute, including `waiting` queued requests.
     pub(crate) fn per_minute(&self, now: Duration, waiting: f64) -> f64 {
-        (self.lately(now) + waiting) * 60.0 / SPAN.as_secs_f64()
+        (self.decayed_count(now) + waiting) * 60.0 / RATE_WINDOW.as_secs_f64()
     }
 
-    fn lately(&self, now: Duration) -> f64 {
-        let passed = now.saturating_sub(self.at).as_secs_f64() / SPAN.as_secs_f64();
-        self.lately * (-passed).exp()
+    fn decayed_count(&self, now: Duration) -> f64 {
+        let passed = now.saturating_sub(self.at).as_secs_f64() / RATE_WINDOW.as_secs_f64();
+        self.count * (-passed).exp()
     }
 }
 
 /// The demand of each node, in requests per minute.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Demand {
+pub(crate) struct FleetDemand {
     /// This node's demand, which is above 0 because it has a request to send.
-    pub(crate) own: f64,
+    pub(crate) local: f64,
     /// The demands of the other active nodes.
     pub(crate) others: Vec<f64>,
 }
 
-impl Demand {
+impl FleetDemand {
     /// Returns this node's share, from 0 to 1, of a limit of `per_minute` requests.
-    pub(crate) fn part(&self, per_minute: f64) -> f64 {
+    pub(crate) fn share(&self, per_minute: f64) -> f64 {
         if self.others.is_empty() {
             return 1.0;
         }
         let mut wanted = self.others.clone();
-        wanted.push(self.own);
+        wanted.push(self.local);
         wanted.sort_by(f64::total_cmp);
         let all = wanted.len() as f64;
         let mut left = per_minute;
@@ -60,12 +60,12 @@ impl Demand {
         for one in wanted {
             let even = left / nodes;
             if one >= even {
-                return self.own.min(even) / per_minute;
+                return self.local.min(even) / per_minute;
             }
             left -= one;
             nodes -= 1.0;
         }
-        (self.own + left / all) / per_minute
+        (self.local + left / all) / per_minute
     }
 }
 

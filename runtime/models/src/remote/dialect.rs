@@ -27,7 +27,7 @@ pub(crate) const EFFORT: &str = "reasoning_effort";
 
 /// The request format that a model's server accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Dialect {
+pub(crate) struct ServerDialect {
     /// Whether a provider of Chat Completions serves this model through Responses.
     pub(crate) uses_responses: bool,
     /// Whether the model was found to be unavailable through Chat Completions.
@@ -57,7 +57,7 @@ pub(crate) fn settings(kind: ProviderKind) -> impl Iterator<Item = (&'static str
     .into_iter()
 }
 
-impl Dialect {
+impl ServerDialect {
     /// Whether the optional `part` is omitted from requests.
     pub(crate) fn drops(&self, part: &str) -> bool {
         self.dropped.contains(part)
@@ -75,7 +75,7 @@ impl Dialect {
     /// Returns the output limit of a request.
     pub(crate) fn limit(&self, request: &ModelRequest) -> u32 {
         let room = self.context_tokens.map(|context| {
-            let room = context.saturating_sub(estimate::prompt_tokens_usual(request));
+            let room = context.saturating_sub(estimate::prompt_tokens_typical(request));
             u32::try_from(room).unwrap_or(u32::MAX).max(ANSWER_TOKENS_FLOOR)
         });
         let caps = room.into_iter().chain(self.output_tokens_max);

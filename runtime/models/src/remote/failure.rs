@@ -1,6 +1,6 @@
 //! The failure of one attempt, and the parsing of providers' error responses.
 
-mod meaning;
+mod classify;
 
 use std::fmt;
 use std::time::Duration;
@@ -21,20 +21,20 @@ const CODE_BYTES_MAX: usize = 40;
     clippy::struct_excessive_bools,
     reason = "they are independent facts about one try"
 )]
-pub(crate) struct Failure {
+pub(crate) struct AttemptFailure {
     pub(crate) kind: FailureKind,
     /// A description of the failure. The provider's message, if any, follows the first colon.
     pub(crate) detail: String,
     /// The retry delay that the provider requested.
     pub(crate) retry_after: Option<Duration>,
     /// Whether the request was rate limited, which does not indicate a provider fault.
-    pub(crate) is_busy: bool,
+    pub(crate) is_rate_limited: bool,
     /// Whether the provider may have processed the request, and so may bill it.
     pub(crate) is_accepted: bool,
     /// Whether the server explicitly rejected the request.
     pub(crate) is_refusal: bool,
     /// Whether the provider ended the response itself, so that the token counts are final.
-    pub(crate) is_counted: bool,
+    pub(crate) has_final_usage: bool,
     /// The server's error message in lowercase, if a different request format may help. It is not redacted and must
     /// never be shown.
     pub(crate) complaint: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct Failure {
 
 /// The part of a response that has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Received {
+pub(crate) enum ResponseProgress {
     #[default]
     Nothing,
     /// Events without output or token counts.
@@ -68,45 +68,45 @@ pub(crate) enum FailureKind {
     /// The request would be rejected again.
     Refused,
     /// The response did not come from the model API, but from a wrong address, a proxy or a login page.
-    Astray,
+    WrongEndpoint,
     /// A retry may succeed.
-    Passing,
+    Transient,
     /// The response violates the protocol.
     Malformed,
 }
 
-impl Failure {
+impl AttemptFailure {
     fn new(kind: FailureKind, detail: impl Into<String>) -> Self {
         Self {
             kind,
             detail: detail.into(),
             retry_after: None,
-            is_busy: false,
+            is_rate_limited: false,
             is_accepted: false,
             is_refusal: false,
-            is_counted: false,
+            has_final_usage: false,
             complaint: None,
             error: None,
         }
     }
 
     /// Creates a transient failure, such as a connection error or a timeout.
-    pub(crate) fn passing(detail: impl Into<String>) -> Self {
-        Self::new(FailureKind::Passing, detail)
+    pub(crate) fn transient(detail: impl Into<String>) -> Self {
+        Self::new(FailureKind::Transient, detail)
     }
 
     /// Creates the failure for a stream that ended before its end marker.
-    pub(crate) fn cut(detail: impl Into<String>) -> Self {
-        Self::passing(detail)
+    pub(crate) fn truncated(detail: impl Into<String>) -> Self {
+        Self::transient(detail)
     }
 
     pub(crate) fn malformed(detail: impl Into<String>) -> Self {
         Self::new(FailureKind::Malformed, detail)
     }
 
-    pub(crate) fn counted(self) -> Self {
+    pub(crate) fn with_final_usage(self) -> Self {
         Self {
-            is_counted: true,
+            has_final_usage: true,
             ..self
         }
     }
@@ -123,12 +123,12 @@ impl Failure {
     ///
     /// Gateways report rejections with status 200, and the Responses API does so after its opening events. Neither is
     /// billed.
-    pub(crate) fn within(self, received: Received) -> Self {
+    pub(crate) fn with_progress(self, received: ResponseProgress) -> Self {
         let is_free = self.is_refusal
             && match received {
-                Received::Nothing => true,
-                Received::Opening => self.is_busy || !self.may_pass(),
-                Received::Output => false,
+                ResponseProgress::Nothing => true,
+                ResponseProgress::Opening => self.is_rate_limited || !self.is_retryable(),
+                ResponseProgress::Output => false,
             };
         Self {
             is_accepted: !is_free,
@@ -137,39 +137,39 @@ impl Failure {
     }
 
     /// Creates the failure for an HTTP error status.
-    pub(crate) fn of_status(status: StatusCode, said: &Said) -> Self {
+    pub(crate) fn from_status(status: StatusCode, said: &ProviderErrorBody) -> Self {
         let status = status.as_u16();
-        Self::told(Some(status), said, &format!("HTTP {status}"))
+        Self::from_provider_error(Some(status), said, &format!("HTTP {status}"))
     }
 
     /// Creates the failure for an error in the body of a successful HTTP response.
-    pub(crate) fn in_answer(said: &Said) -> Self {
+    pub(crate) fn from_inline_error(said: &ProviderErrorBody) -> Self {
         let begin = match said.status {
             Some(status) => format!("the response contains an error (code {status})"),
             None => "the response contains an error".to_owned(),
         };
-        Self::told(said.status, said, &begin)
+        Self::from_provider_error(said.status, said, &begin)
     }
 
-    fn told(status: Option<u16>, said: &Said, begin: &str) -> Self {
-        let kind = meaning::of(status, said);
-        let is_busy = kind == FailureKind::Passing && meaning::is_rate_limit(status, said);
-        let is_about_form = !is_busy
+    fn from_provider_error(status: Option<u16>, said: &ProviderErrorBody, begin: &str) -> Self {
+        let kind = classify::failure_kind(status, said);
+        let is_rate_limited = kind == FailureKind::Transient && classify::is_rate_limit(status, said);
+        let is_about_form = !is_rate_limited
             && !matches!(kind, FailureKind::Key | FailureKind::Filtered)
             && (kind == FailureKind::TooLong || matches!(status, None | Some(400 | 404 | 413 | 422 | 500)));
         Self {
-            retry_after: said.wait,
-            is_busy,
+            retry_after: said.retry_after,
+            is_rate_limited,
             is_refusal: true,
             error: Some(Box::new((status, said.object.clone()))),
             complaint: is_about_form.then(|| format!("{} {}", said.param, said.message).to_ascii_lowercase()),
-            ..Self::new(kind, said.after(begin))
+            ..Self::new(kind, said.describe(begin))
         }
     }
 
     /// Whether a retry may succeed.
-    pub(crate) const fn may_pass(&self) -> bool {
-        matches!(self.kind, FailureKind::Passing | FailureKind::Malformed)
+    pub(crate) const fn is_retryable(&self) -> bool {
+        matches!(self.kind, FailureKind::Transient | FailureKind::Malformed)
     }
 
     /// Whether the provider confirmed that the response is over, so that the model generates no more tokens. A gateway
@@ -179,7 +179,7 @@ impl Failure {
         let is_lost = ["timeout", "timed out", "connect", "network"]
             .iter()
             .any(|sign| words.contains(sign));
-        (self.is_refusal || self.is_counted) && !is_lost
+        (self.is_refusal || self.has_final_usage) && !is_lost
     }
 
     pub(crate) const fn retry_after(&self) -> Option<Duration> {
@@ -187,7 +187,7 @@ impl Failure {
     }
 
     /// Returns the description without the provider's message, which follows the first colon.
-    pub(crate) fn outline(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         self.detail.split(':').next().unwrap_or_default().to_owned()
     }
 
@@ -213,17 +213,17 @@ impl Failure {
             FailureKind::TooLong => ModelError::PromptTooLong { provider, detail },
             FailureKind::Filtered => ModelError::Filtered { provider, detail },
             FailureKind::Refused => ModelError::Refused { provider, detail },
-            FailureKind::Passing => ModelError::Unavailable {
+            FailureKind::Transient => ModelError::Unavailable {
                 provider,
                 attempts,
                 detail,
             },
-            FailureKind::Malformed | FailureKind::Astray => ModelError::Malformed { provider, detail },
+            FailureKind::Malformed | FailureKind::WrongEndpoint => ModelError::Malformed { provider, detail },
         }
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for AttemptFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.detail)
     }
@@ -231,7 +231,7 @@ impl fmt::Display for Failure {
 
 /// A provider's error response, parsed from any of the common formats.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Said {
+pub(crate) struct ProviderErrorBody {
     pub(crate) message: String,
     /// The error code or type.
     pub(crate) kind: String,
@@ -239,23 +239,23 @@ pub(crate) struct Said {
     pub(crate) param: String,
     /// The HTTP status given in the body.
     pub(crate) status: Option<u16>,
-    pub(crate) wait: Option<Duration>,
+    pub(crate) retry_after: Option<Duration>,
     /// The error object as JSON, or empty if it has no `message`.
     pub(crate) object: String,
 }
 
-impl Said {
+impl ProviderErrorBody {
     /// Parses the body of an HTTP error response.
-    pub(crate) fn of_body(body: &str) -> Self {
+    pub(crate) fn from_body(body: &str) -> Self {
         let json = body.trim().trim_start_matches("data:").trim_start();
         match serde_json::from_str::<Value>(json) {
-            Ok(value) => Self::of_value(&value, true).unwrap_or_default(),
-            Err(_) => Self::of_text(body),
+            Ok(value) => Self::from_value(&value, true).unwrap_or_default(),
+            Err(_) => Self::from_text(body),
         }
     }
 
     /// Wraps an unstructured message.
-    pub(crate) fn of_text(text: &str) -> Self {
+    pub(crate) fn from_text(text: &str) -> Self {
         Self {
             message: one_line(text),
             ..Self::default()
@@ -263,7 +263,7 @@ impl Said {
     }
 
     /// Parses `value` as an error, or returns `None` if it is not one. Set `is_error` if it is known to be an error.
-    pub(crate) fn of_value(value: &Value, is_error: bool) -> Option<Self> {
+    pub(crate) fn from_value(value: &Value, is_error: bool) -> Option<Self> {
         let said_something = |value: &&Value| match value {
             Value::Null | Value::Bool(_) => false,
             Value::String(text) => !text.is_empty(),
@@ -273,8 +273,8 @@ impl Said {
         };
         if let Some(error) = value.get("error").filter(said_something) {
             // Some providers put the code next to the error object instead of inside it.
-            let own = Self::of_error(error);
-            let beside = Self::of_error(value);
+            let own = Self::from_error_object(error);
+            let beside = Self::from_error_object(value);
             return Some(Self {
                 kind: if own.kind.is_empty() {
                     beside.kind
@@ -282,17 +282,17 @@ impl Said {
                     own.kind
                 },
                 status: own.status.or(beside.status),
-                wait: own.wait.or(beside.wait),
+                retry_after: own.retry_after.or(beside.retry_after),
                 ..own
             });
         }
         if let Some(Value::Array(errors)) = value.get("errors").filter(said_something) {
-            return errors.first().map(Self::of_error);
+            return errors.first().map(Self::from_error_object);
         }
         // Some providers send a numeric code, which is 0 on success, next to a message.
         for (place, number) in [(&value["base_resp"], "status_code"), (value, "error_code")] {
             if place[number].as_i64().is_some_and(|code| code != 0) {
-                return Some(Self::of_error(place));
+                return Some(Self::from_error_object(place));
             }
         }
         let is_answer = value.get("choices").is_some() || value.get("content").is_some();
@@ -304,16 +304,16 @@ impl Said {
             let kind = value[*name].as_str().unwrap_or_default().to_ascii_lowercase();
             kind.ends_with("error") || kind.ends_with("exception")
         });
-        let is_bare =
-            is_named || (has_words && ((!is_answer && !has_type) || Self::of_error(value).status.is_some()));
+        let is_bare = is_named
+            || (has_words && ((!is_answer && !has_type) || Self::from_error_object(value).status.is_some()));
         match value {
-            Value::Array(values) if is_error => Self::of_value(values.first()?, true),
-            _ => (is_bare || is_error).then(|| Self::of_error(value)),
+            Value::Array(values) if is_error => Self::from_value(values.first()?, true),
+            _ => (is_bare || is_error).then(|| Self::from_error_object(value)),
         }
     }
 
     /// Parses the error object itself.
-    fn of_error(error: &Value) -> Self {
+    fn from_error_object(error: &Value) -> Self {
         let details = || error["details"].as_array().into_iter().flatten();
         let reason = details().find_map(|detail| detail.get("reason"));
         let names = [
@@ -355,7 +355,7 @@ impl Said {
                 .as_array()
                 .is_some_and(|reasons| !reasons.is_empty());
         let kind = if is_flagged { "moderation" } else { kind };
-        let wait = details().find_map(|detail| seconds(detail["retryDelay"].as_str()?));
+        let retry_after = details().find_map(|detail| parse_seconds(detail["retryDelay"].as_str()?));
         // Gateways report only that an upstream server failed, and put its message in the metadata.
         let behind = metadata["raw"].as_str().map(one_line);
         Self {
@@ -366,7 +366,7 @@ impl Said {
             kind: kind.to_owned(),
             param: error["param"].as_str().unwrap_or_default().to_owned(),
             status,
-            wait,
+            retry_after,
             object: if error["message"].is_string() {
                 error.to_string()
             } else {
@@ -376,7 +376,7 @@ impl Said {
     }
 
     /// Formats the message and code, prefixed with `begin`.
-    fn after(&self, begin: &str) -> String {
+    fn describe(&self, begin: &str) -> String {
         let words = match (self.message.as_str(), self.kind.as_str()) {
             ("", "") => return begin.to_owned(),
             ("", kind) => kind.to_owned(),
@@ -387,7 +387,7 @@ impl Said {
     }
 
     /// Removes everything that may quote the request. The code is kept only if it looks like an identifier.
-    pub(crate) fn without_words(self) -> Self {
+    pub(crate) fn without_message(self) -> Self {
         let kind = if is_code(&self.kind) {
             self.kind
         } else {
@@ -410,7 +410,7 @@ fn is_code(kind: &str) -> bool {
 }
 
 /// Parses a duration in Google's format, such as `1.5s`.
-fn seconds(text: &str) -> Option<Duration> {
+fn parse_seconds(text: &str) -> Option<Duration> {
     let count = text.trim().strip_suffix('s')?.parse().ok()?;
     Duration::try_from_secs_f64(count).ok()
 }

@@ -2,7 +2,7 @@
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
-use super::redact::Redactor;
+use super::redact::KeyRedactor;
 use crate::config::{ProviderConfig, ProviderKind};
 
 /// An API key that is ready to send.
@@ -10,12 +10,12 @@ pub(crate) struct Key {
     /// The header that carries the key. Empty for a provider without a key.
     pub(crate) headers: HeaderMap,
     /// Removes the key from the provider's messages.
-    pub(crate) redactor: Redactor,
+    pub(crate) redactor: KeyRedactor,
 }
 
 impl Key {
     pub(super) fn new(config: &ProviderConfig, key: Option<String>) -> Result<Self, &'static str> {
-        let redactor = Redactor::new(key.as_deref());
+        let redactor = KeyRedactor::new(key.as_deref());
         let name = match (&config.key_header, config.kind) {
             (Some(name), _) => name
                 .parse()

@@ -27,14 +27,14 @@ const OUTPUT_BYTES_MAX: u64 = 64 * 1024;
 pub(super) struct KeyCommand {
     provider: String,
     config: ProviderConfig,
-    state: Mutex<State>,
+    state: Mutex<KeyCommandState>,
     /// Held while the command runs.
-    turn: tokio::sync::Mutex<()>,
+    run_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
-    cached: Option<Cached>,
+struct KeyCommandState {
+    cached: Option<CachedKey>,
     /// The number of finished runs.
     runs: u64,
     /// The outcome of the latest run, for the requests that waited for it.
@@ -43,14 +43,14 @@ struct State {
 
 /// A key, with its renewal and expiry times on the monotonic clock.
 #[derive(Clone)]
-struct Cached {
+struct CachedKey {
     key: Arc<Key>,
     renew_at: Duration,
     expires_at: Duration,
 }
 
 /// A running command. Dropping it kills its process group, unless the command has exited.
-struct Running(Child);
+struct KeyCommandChild(Child);
 
 impl KeyCommand {
     pub(super) fn new(provider: &str, config: &ProviderConfig) -> Self {
@@ -58,7 +58,7 @@ impl KeyCommand {
             provider: provider.to_owned(),
             config: config.clone(),
             state: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            run_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -68,11 +68,11 @@ impl KeyCommand {
         let runs = self.state().runs;
         let _turn = match self.unexpired(clock) {
             Some(cached) if clock.mono() < cached.renew_at => return Ok(cached.key),
-            Some(cached) => match self.turn.try_lock() {
+            Some(cached) => match self.run_lock.try_lock() {
                 Ok(turn) => turn,
                 Err(_) => return Ok(cached.key),
             },
-            None => self.turn.lock().await,
+            None => self.run_lock.lock().await,
         };
         let shared = self.outcome_after(runs);
         if let Some(outcome) = shared {
@@ -81,7 +81,7 @@ impl KeyCommand {
         let renewed = self.run(clock).await.or_else(|problem| {
             let old = self.unexpired(clock).ok_or_else(|| problem.clone())?;
             tracing::warn!(provider = %self.provider, problem, "cannot renew a provider's key; using the previous one");
-            Ok::<_, String>(Cached {
+            Ok::<_, String>(CachedKey {
                 renew_at: clock.mono() + RETRY_AFTER,
                 ..old
             })
@@ -106,11 +106,11 @@ impl KeyCommand {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, KeyCommandState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn unexpired(&self, clock: &dyn Clock) -> Option<Cached> {
+    fn unexpired(&self, clock: &dyn Clock) -> Option<CachedKey> {
         self.state()
             .cached
             .clone()
@@ -123,15 +123,15 @@ impl KeyCommand {
         state.outcome.clone().filter(|_| state.runs > runs)
     }
 
-    async fn run(&self, clock: &dyn Clock) -> Result<Cached, String> {
+    async fn run(&self, clock: &dyn Clock) -> Result<CachedKey, String> {
         let started = clock.mono();
         let limit = self.config.connect_timeout.duration();
-        let output = tokio::time::timeout(limit, output_of(&self.config.key_command)).await;
+        let output = tokio::time::timeout(limit, capture_output(&self.config.key_command)).await;
         let output = output
             .map_err(|_| format!("`key_command` did not finish within {limit:?}; see `connect_timeout`"))??;
-        let (token, lifetime) = token_in(&output)
+        let (token, lifetime) = parse_token(&output)
             .ok_or("`key_command` printed no key: expected the key alone, or JSON with `access_token` and `expires_in`")?;
-        Ok(Cached {
+        Ok(CachedKey {
             key: Arc::new(Key::new(&self.config, Some(token))?),
             renew_at: started.saturating_add(lifetime.map_or(RENEW_AFTER, |lifetime| lifetime / 4 * 3)),
             expires_at: started.saturating_add(lifetime.unwrap_or(Duration::MAX)),
@@ -139,7 +139,7 @@ impl KeyCommand {
     }
 }
 
-impl Drop for Running {
+impl Drop for KeyCommandChild {
     fn drop(&mut self) {
         if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
             // The group may have exited already.
@@ -149,7 +149,7 @@ impl Drop for Running {
 }
 
 /// Runs a command without a shell, and returns its standard output.
-async fn output_of(words: &[String]) -> Result<Vec<u8>, String> {
+async fn capture_output(words: &[String]) -> Result<Vec<u8>, String> {
     let (program, arguments) = words.split_first().ok_or("`key_command` is empty")?;
     let failed =
         |error: std::io::Error| format!("cannot run `key_command`: {error}; check the path of its program");
@@ -159,7 +159,7 @@ async fn output_of(words: &[String]) -> Result<Vec<u8>, String> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
-    let mut running = Running(command.spawn().map_err(failed)?);
+    let mut running = KeyCommandChild(command.spawn().map_err(failed)?);
     let mut pipe = running
         .0
         .stdout
@@ -183,7 +183,7 @@ async fn output_of(words: &[String]) -> Result<Vec<u8>, String> {
 }
 
 /// Parses a bare key, or an OAuth token response with the key's lifetime.
-fn token_in(output: &[u8]) -> Option<(String, Option<Duration>)> {
+fn parse_token(output: &[u8]) -> Option<(String, Option<Duration>)> {
     let mut token = str::from_utf8(output).ok()?.trim().to_owned();
     let mut lifetime = None;
     if token.starts_with('{') {

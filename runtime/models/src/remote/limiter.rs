@@ -3,7 +3,7 @@
 //! Attempts wait in a queue, and only the head checks the limits, so a newly learned limit applies to all waiters. Send
 //! times are not assigned on arrival, because they would reflect outdated limits.
 //!
-//! The requests' `RequestTurns` decide the queue order. The head holds a concurrency slot while it checks the limits,
+//! The requests' `RequestScheduler` decide the queue order. The head holds a concurrency slot while it checks the limits,
 //! so that the result is still valid when it sends. It releases the slot if it must wait, so that requests for other
 //! models can use it.
 //!
@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::ProviderNews;
-use anthill_contracts::ports::model::{ModelDelay, ModelError, RequestTurn, RequestTurns};
+use anthill_contracts::ports::model::{ModelDelay, ModelError, RequestPermit, RequestScheduler};
 use metrics::{gauge, histogram};
 use reqwest::header::HeaderMap;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-use super::breaker::{Attempt, Breaker};
-use super::demand::{Demand, Sent};
-use super::failure::{Failure, FailureKind};
-use super::limits;
-use super::pace::{Pace, Place};
-use super::peers::{Account, AccountModel, LIFETIME, Others};
+use super::breaker::{AttemptKind, CircuitBreaker};
+use super::demand::{FleetDemand, RequestRateMeter};
+use super::failure::{AttemptFailure, FailureKind};
+use super::peers::{AccountModel, PeerModelStatus, ProviderAccount, REPORT_LIFETIME};
+use super::rate_headers;
+use super::rate_limit::{ModelRateLimiter, SendTicket};
 use super::time_left::TimeLeft;
 use crate::config::ProviderConfig;
 use crate::metrics::{OPEN_BREAKERS, PACE_SECONDS};
@@ -41,11 +41,11 @@ pub(crate) struct Limiters {
     concurrency_max: u32,
     permits: Arc<Semaphore>,
     wait_max: Duration,
-    account: Account,
+    account: ProviderAccount,
     by_model: Mutex<BTreeMap<String, Arc<Limiter>>>,
     /// The start of the current run of provider-wide failures and its latest error, or `None` if the last request got a
     /// response.
-    unanswered: Mutex<Option<(Timestamp, String)>>,
+    failing_since: Mutex<Option<(Timestamp, String)>>,
 }
 
 /// The rate limiter and circuit breaker of one model.
@@ -55,8 +55,8 @@ pub(crate) struct Limiter {
     /// The provider's concurrency limit, shared by all of its models.
     permits: Arc<Semaphore>,
     /// Held by the attempt at the head of the queue.
-    line: tokio::sync::Mutex<()>,
-    state: Mutex<State>,
+    queue_head: tokio::sync::Mutex<()>,
+    state: Mutex<LimiterState>,
     /// Wakes the head of the queue.
     changed: Notify,
     /// Cloned by each queued attempt, so that the reference count gives the queue length.
@@ -65,22 +65,22 @@ pub(crate) struct Limiter {
     account: AccountModel,
 }
 
-struct State {
-    pace: Pace,
-    breaker: Breaker,
-    sent: Sent,
+struct LimiterState {
+    pace: ModelRateLimiter,
+    breaker: CircuitBreaker,
+    sent: RequestRateMeter,
     /// The time until which the rate limit or an outage blocks the head of the queue, or `Duration::MAX` if that is
     /// unknown. Waiting for a concurrency slot does not count.
-    held: Option<Duration>,
+    blocked_until: Option<Duration>,
 }
 
 /// Permission to send one attempt, which holds a concurrency slot. Dropping it without an outcome, as on cancellation,
 /// counts as neither success nor failure.
-pub(crate) struct Admission<'a> {
+pub(crate) struct AttemptPermit<'a> {
     limiter: &'a Limiter,
-    place: Place,
-    attempt: Attempt,
-    _room: (RequestTurn, SemaphorePermit<'a>),
+    ticket: SendTicket,
+    attempt: AttemptKind,
+    _slot: (RequestPermit, SemaphorePermit<'a>),
 }
 
 impl Limiters {
@@ -88,7 +88,7 @@ impl Limiters {
         provider: &str,
         config: &ProviderConfig,
         clock: Arc<dyn Clock>,
-        account: Account,
+        account: ProviderAccount,
     ) -> Self {
         Self {
             provider: provider.to_owned(),
@@ -98,16 +98,16 @@ impl Limiters {
             wait_max: config.retry_wait_max.duration(),
             account,
             by_model: Mutex::default(),
-            unanswered: Mutex::default(),
+            failing_since: Mutex::default(),
         }
     }
 
     /// Records the final outcome of a request, after all its attempts.
-    pub(crate) fn ended(&self, error: Option<&ModelError>) {
+    pub(crate) fn record_outcome(&self, error: Option<&ModelError>) {
         // An error about one request or one model shows that the provider is up.
         let failure =
             error.filter(|error| error.concerns_all() && !matches!(error, ModelError::ModelMissing { .. }));
-        let mut unanswered = self.unanswered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unanswered = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
         let first = unanswered.take().map(|(since, _)| since);
         *unanswered = failure.map(|error| (first.unwrap_or_else(|| self.clock.now()), error.to_string()));
     }
@@ -115,16 +115,19 @@ impl Limiters {
     /// Returns the start and reason of the provider's outage, or `None` if the last request got a response and no
     /// breaker is open.
     pub(crate) fn outage(&self) -> Option<(Timestamp, String)> {
-        let unanswered = self.unanswered.lock().unwrap_or_else(PoisonError::into_inner);
+        let unanswered = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         let outages = by_model.values().filter_map(|limiter| limiter.delay()?.outage);
         outages.chain(unanswered.clone()).min_by_key(|(since, _)| *since)
     }
 
     /// Returns the status of each model that this node uses, for the other nodes.
-    pub(crate) fn news(&self) -> Vec<ProviderNews> {
+    pub(crate) fn peer_reports(&self) -> Vec<ProviderNews> {
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
-        by_model.values().filter_map(|limiter| limiter.news()).collect()
+        by_model
+            .values()
+            .filter_map(|limiter| limiter.peer_report())
+            .collect()
     }
 
     /// Wakes the head of each queue to recheck the reports of other nodes.
@@ -142,7 +145,7 @@ impl Limiters {
     }
 
     /// Returns the limiter for `model`, creating it if necessary.
-    pub(crate) fn of(&self, model: &str) -> Arc<Limiter> {
+    pub(crate) fn for_model(&self, model: &str) -> Arc<Limiter> {
         let mut by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(limiter) = by_model.get(model) {
             return Arc::clone(limiter);
@@ -156,12 +159,12 @@ impl Limiters {
             provider: self.provider.clone(),
             clock: Arc::clone(&self.clock),
             permits: Arc::clone(&self.permits),
-            line: tokio::sync::Mutex::default(),
-            state: Mutex::new(State {
-                pace: Pace::new(free, self.wait_max),
-                breaker: Breaker::default(),
-                sent: Sent::default(),
-                held: None,
+            queue_head: tokio::sync::Mutex::default(),
+            state: Mutex::new(LimiterState {
+                pace: ModelRateLimiter::new(free, self.wait_max),
+                breaker: CircuitBreaker::default(),
+                sent: RequestRateMeter::default(),
+                blocked_until: None,
             }),
             changed: Notify::new(),
             waiting: Arc::default(),
@@ -182,9 +185,9 @@ impl Limiter {
     pub(crate) async fn admit(
         &self,
         tokens: u64,
-        turns: &dyn RequestTurns,
+        turns: &dyn RequestScheduler,
         left: &mut TimeLeft,
-    ) -> Option<Admission<'_>> {
+    ) -> Option<AttemptPermit<'_>> {
         let came = self.clock.mono();
         let has_fallback = turns.fallback().is_some();
         if turns.are_patient() || has_fallback {
@@ -193,29 +196,29 @@ impl Limiter {
         let _waiting = Arc::clone(&self.waiting);
         let _next = turns.next().await;
         // If `turns` does not queue requests, several may be next at once.
-        let _first = self.line.lock().await;
-        let (room, (place, attempt)) = loop {
+        let _first = self.queue_head.lock().await;
+        let (room, (ticket, attempt)) = loop {
             let turn = turns.place().await;
             let permit = self.permits.acquire().await;
             let room = (turn, permit.expect("the semaphore is never closed"));
-            match self.ask(tokens) {
+            match self.try_admit(tokens) {
                 Ok(admitted) => break (room, admitted),
                 Err(_) if has_fallback && self.lock().breaker.outage().is_some() => return None,
                 Err(wait) => {
                     drop(room);
                     // Other attempts' responses may shorten the wait, as may the expiry of other nodes' reports.
-                    let waiting = tokio::time::timeout(wait.min(LIFETIME), self.changed.notified());
+                    let waiting = tokio::time::timeout(wait.min(REPORT_LIFETIME), self.changed.notified());
                     let _ = left.spend(waiting).await.ok()?;
                 }
             }
         };
         let waited = self.clock.mono().saturating_sub(came);
         histogram!(PACE_SECONDS, "provider" => self.provider.clone()).record(waited.as_secs_f64());
-        Some(Admission {
+        Some(AttemptPermit {
             limiter: self,
-            place,
+            ticket,
             attempt,
-            _room: room,
+            _slot: room,
         })
     }
 
@@ -227,12 +230,19 @@ impl Limiter {
 
     /// Records that a request has exhausted its retries, ending with `failure`. During an outage that this node has
     /// confirmed, returns the time until the next probe.
-    pub(crate) fn used_up(&self, retries_max: u32, failure: &Failure) -> Option<Duration> {
-        self.change(|state, now| {
-            if state.breaker.used_up(now, retries_max, failure.outline()) {
-                self.tell_outage(failure);
+    pub(crate) fn record_retries_exhausted(
+        &self,
+        retries_max: u32,
+        failure: &AttemptFailure,
+    ) -> Option<Duration> {
+        self.update(|state, now| {
+            if state
+                .breaker
+                .record_retries_exhausted(now, retries_max, failure.summary())
+            {
+                self.report_outage(failure);
             }
-            state.breaker.closed_for(now)
+            state.breaker.time_until_probe(now)
         })
     }
 
@@ -246,7 +256,7 @@ impl Limiter {
             let ago = millis(mono.saturating_sub(outage.since));
             (Timestamp(now.0.saturating_sub(ago)), outage.reason.clone())
         });
-        let held = state.held.filter(|until| *until > mono);
+        let held = state.blocked_until.filter(|until| *until > mono);
         if outage.is_none() && held.is_none() {
             return None;
         }
@@ -256,29 +266,29 @@ impl Limiter {
         Some(ModelDelay { outage, until })
     }
 
-    fn ask(&self, tokens: u64) -> Result<(Place, Attempt), Duration> {
-        let others = self.account.others(self.clock.mono());
+    fn try_admit(&self, tokens: u64) -> Result<(SendTicket, AttemptKind), Duration> {
+        let others = self.account.peer_status(self.clock.mono());
         let mut state = self.lock();
         let now = self.clock.mono();
-        self.heed(&mut state, now, others);
-        let admitted = state.ask(now, tokens);
-        state.held = admitted.as_ref().err().map(|wait| now.saturating_add(*wait));
+        self.apply_peer_reports(&mut state, now, others);
+        let admitted = state.try_admit(now, tokens);
+        state.blocked_until = admitted.as_ref().err().map(|wait| now.saturating_add(*wait));
         if admitted.is_ok() {
-            state.sent.add(now);
+            state.sent.record(now);
         }
         admitted
     }
 
     /// Applies the reports of other nodes to the rate limiter and the breaker.
-    fn heed(&self, state: &mut State, now: Duration, others: Others) {
-        let demand = Demand {
+    fn apply_peer_reports(&self, state: &mut LimiterState, now: Duration, others: PeerModelStatus) {
+        let demand = FleetDemand {
             // The calling attempt always counts as waiting.
-            own: state.sent.per_minute(now, self.held(state).max(1.0)),
-            others: others.wanted,
+            local: state.sent.per_minute(now, self.blocked_count(state).max(1.0)),
+            others: others.demands,
         };
-        state.pace.heed(now, demand, others.pace);
+        state.pace.apply_peer_reports(now, demand, others.pace);
         let was_open = state.breaker.outage().is_some();
-        state.breaker.heed(now, others.turn);
+        state.breaker.apply_peer_reports(now, others.probe_at);
         match (was_open, state.breaker.outage().is_some()) {
             (false, true) => {
                 self.count_open(1.0);
@@ -293,39 +303,40 @@ impl Limiter {
     }
 
     /// Returns this model's status for the other nodes.
-    fn news(&self) -> Option<ProviderNews> {
+    fn peer_report(&self) -> Option<ProviderNews> {
         let state = self.lock();
         let now = self.clock.mono();
-        let wanted = state.sent.per_minute(now, self.held(&state));
-        let closed_for = state.breaker.closed_for(now);
-        self.account.news(wanted, state.pace.found(now), closed_for)
+        let wanted = state.sent.per_minute(now, self.blocked_count(&state));
+        let closed_for = state.breaker.time_until_probe(now);
+        self.account
+            .report(wanted, state.pace.observed_rate(now), closed_for)
     }
 
     /// Returns the number of attempts that are blocked by the rate limit or the breaker.
-    fn held(&self, state: &State) -> f64 {
-        if state.held.is_some() {
+    fn blocked_count(&self, state: &LimiterState) -> f64 {
+        if state.blocked_until.is_some() {
             (Arc::strong_count(&self.waiting) - 1) as f64
         } else {
             0.0
         }
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut LimiterState, Duration) -> T) -> T {
         let result = change(&mut self.lock(), self.clock.mono());
         self.changed.notify_one();
         result
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LimiterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Logs and counts the opening of the breaker.
-    fn tell_outage(&self, failure: &Failure) {
+    fn report_outage(&self, failure: &AttemptFailure) {
         self.count_open(1.0);
         tracing::warn!(
             provider = %self.provider,
-            reason = failure.outline(),
+            reason = failure.summary(),
             "most requests are failing; sending one request at a time until the provider recovers"
         );
     }
@@ -336,14 +347,14 @@ impl Limiter {
     }
 }
 
-impl State {
-    fn ask(&mut self, now: Duration, tokens: u64) -> Result<(Place, Attempt), Duration> {
+impl LimiterState {
+    fn try_admit(&mut self, now: Duration, tokens: u64) -> Result<(SendTicket, AttemptKind), Duration> {
         let wait = self.breaker.wait(now);
         if !wait.is_zero() {
             return Err(wait);
         }
-        let place = self.pace.ask(now, tokens)?;
-        Ok((place, self.breaker.begin()))
+        let place = self.pace.try_acquire(now, tokens)?;
+        Ok((place, self.breaker.start_attempt()))
     }
 }
 
@@ -355,63 +366,65 @@ impl Drop for Limiter {
     }
 }
 
-impl Admission<'_> {
+impl AttemptPermit<'_> {
     /// Records the rate limits in the response headers. Call it as soon as they arrive.
-    pub(crate) fn heard(&self, headers: &HeaderMap) {
-        let limits = limits::read(headers, self.limiter.clock.now());
+    pub(crate) fn record_headers(&self, headers: &HeaderMap) {
+        let limits = rate_headers::read(headers, self.limiter.clock.now());
         self.limiter
-            .change(|state, now| state.pace.heard(now, &self.place, limits));
+            .update(|state, now| state.pace.record_limits(now, &self.ticket, limits));
     }
 
     /// Records a complete response and the tokens that the provider counted.
-    pub(crate) fn answered(mut self, tokens: Option<u64>) {
-        let attempt = self.end();
-        self.limiter.change(|state, now| {
+    pub(crate) fn record_success(mut self, tokens: Option<u64>) {
+        let attempt = self.take_kind();
+        self.limiter.update(|state, now| {
             if let Some(tokens) = tokens {
-                state.pace.answered(&self.place, tokens);
+                state.pace.record_usage(&self.ticket, tokens);
             }
-            self.has_answer(state, now, attempt);
+            self.mark_reachable(state, now, attempt);
         });
     }
 
     /// Records a failure. During an outage, returns the time until the next probe.
-    pub(crate) fn failed(mut self, failure: &Failure) -> Option<Duration> {
-        let attempt = self.end();
-        self.limiter.change(|state, now| {
+    pub(crate) fn record_failure(mut self, failure: &AttemptFailure) -> Option<Duration> {
+        let attempt = self.take_kind();
+        self.limiter.update(|state, now| {
             // A connection failure has no headers, so stop waiting for them.
-            state.pace.heard(now, &self.place, [None, None]);
-            if failure.is_busy {
-                state.pace.refused(now, &self.place, failure.retry_after);
+            state.pace.record_limits(now, &self.ticket, [None, None]);
+            if failure.is_rate_limited {
+                state
+                    .pace
+                    .record_rate_limited(now, &self.ticket, failure.retry_after);
             }
-            if failure.kind != FailureKind::Passing || failure.is_busy {
-                self.has_answer(state, now, attempt);
-            } else if state.breaker.failed(now, attempt, failure.outline()) {
-                self.limiter.tell_outage(failure);
+            if failure.kind != FailureKind::Transient || failure.is_rate_limited {
+                self.mark_reachable(state, now, attempt);
+            } else if state.breaker.record_failure(now, attempt, failure.summary()) {
+                self.limiter.report_outage(failure);
             }
             let outage = state.breaker.outage()?;
-            Some(outage.next.saturating_sub(now))
+            Some(outage.next_probe.saturating_sub(now))
         })
     }
 
     /// Records that the provider responded, even if with an error.
-    fn has_answer(&self, state: &mut State, now: Duration, attempt: Attempt) {
-        if state.breaker.answered(attempt) {
-            state.pace.resume(now, &self.place);
+    fn mark_reachable(&self, state: &mut LimiterState, now: Duration, attempt: AttemptKind) {
+        if state.breaker.record_success(attempt) {
+            state.pace.resume(now, &self.ticket);
             self.limiter.count_open(-1.0);
             tracing::info!(provider = %self.limiter.provider, "the provider has recovered");
         }
     }
 
     /// Takes the attempt's kind, so that `drop` does not report an abandoned probe.
-    fn end(&mut self) -> Attempt {
-        std::mem::replace(&mut self.attempt, Attempt::Usual)
+    fn take_kind(&mut self) -> AttemptKind {
+        std::mem::replace(&mut self.attempt, AttemptKind::Normal)
     }
 }
 
-impl Drop for Admission<'_> {
+impl Drop for AttemptPermit<'_> {
     fn drop(&mut self) {
-        if self.attempt == Attempt::Probe {
-            self.limiter.change(|state, _| state.breaker.abandoned());
+        if self.attempt == AttemptKind::Probe {
+            self.limiter.update(|state, _| state.breaker.abandon_probe());
         }
     }
 }

@@ -10,15 +10,17 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, ModelApi, ModelRequest};
 use serde_json::json;
 
-use super::dialect::{CACHE, Dialect, EFFORT, SCHEMA, SLOT, STALE_THOUGHTS, THOUGHTS, digest, settings};
-use super::failure::{Failure, FailureKind};
+use super::dialect::{
+    CACHE, EFFORT, SCHEMA, SLOT, STALE_THOUGHTS, ServerDialect, THOUGHTS, digest, settings,
+};
+use super::failure::{AttemptFailure, FailureKind};
 use super::schema::{self, SchemaForm};
-use super::target::Outgoing;
+use super::target::PreparedRequest;
 use crate::config::ProviderKind;
 use crate::estimate;
 
 /// The optional parts of a request, each with the words that servers use for it.
-const NAMES: [(&str, &[&str]); 10] = [
+const OPTIONAL_PART_NAMES: [(&str, &[&str]); 10] = [
     (SLOT, &[SLOT, "slot"]),
     ("stream_options", &["stream_options", "include_usage"]),
     ("include", &["include", "encrypted_content"]),
@@ -87,7 +89,7 @@ const LIMIT_NAMES: [&str; 5] = [
 ];
 
 /// Phrases that indicate a rejection of the output limit's name rather than its value.
-const ABOUT_NAME: [&str; 10] = [
+const BAD_NAME_PHRASES: [&str; 10] = [
     "max_completion_tokens",
     "unsupported",
     "not supported",
@@ -110,7 +112,7 @@ const CHANGES_MAX: u32 = 12;
 const REMEMBERED_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum DialectChange {
     UseResponses,
     RenameLimit,
     OutputMax(u32),
@@ -120,22 +122,24 @@ enum Change {
     Schema(Digest, SchemaForm),
 }
 
-impl Dialect {
-    fn apply(&mut self, change: Change) {
+impl ServerDialect {
+    fn apply(&mut self, change: DialectChange) {
         match change {
-            Change::UseResponses => (self.uses_responses, self.lacks_chat) = (true, true),
+            DialectChange::UseResponses => (self.uses_responses, self.lacks_chat) = (true, true),
             // If the name was the problem, lowering the limit was not needed.
-            Change::RenameLimit => (self.renames_limit, self.output_tokens_max) = (!self.renames_limit, None),
-            Change::OutputMax(tokens) => self.output_tokens_max = Some(tokens),
-            Change::Context(tokens) => self.context_tokens = Some(tokens),
-            Change::Drop(part) => drop(self.dropped.insert(part)),
-            Change::DropSetting(setting) => {
+            DialectChange::RenameLimit => {
+                (self.renames_limit, self.output_tokens_max) = (!self.renames_limit, None);
+            }
+            DialectChange::OutputMax(tokens) => self.output_tokens_max = Some(tokens),
+            DialectChange::Context(tokens) => self.context_tokens = Some(tokens),
+            DialectChange::Drop(part) => drop(self.dropped.insert(part)),
+            DialectChange::DropSetting(setting) => {
                 if self.settings.len() >= REMEMBERED_MAX {
                     self.settings.pop_first();
                 }
                 self.settings.insert(setting);
             }
-            Change::Schema(schema, form) => {
+            DialectChange::Schema(schema, form) => {
                 if self.schemas.len() >= REMEMBERED_MAX {
                     self.schemas.pop_first();
                 }
@@ -148,48 +152,54 @@ impl Dialect {
 /// The search for a dialect in which the server accepts one request.
 pub(crate) struct Negotiation {
     /// The dialect for the next attempt.
-    pub(crate) dialect: Dialect,
+    pub(crate) dialect: ServerDialect,
     changes: u32,
-    open: Option<Refusal>,
+    pending: Option<PendingRejection>,
 }
 
 /// A rejection that the current change is meant to fix.
-struct Refusal {
-    failure: Failure,
+struct PendingRejection {
+    failure: AttemptFailure,
     /// The dialect that was rejected.
-    dialect: Dialect,
-    untried: VecDeque<Change>,
+    dialect: ServerDialect,
+    untried: VecDeque<DialectChange>,
 }
 
 impl Negotiation {
-    pub(crate) const fn new(dialect: Dialect) -> Self {
+    pub(crate) const fn new(dialect: ServerDialect) -> Self {
         Self {
             dialect,
             changes: 0,
-            open: None,
+            pending: None,
         }
     }
 
     /// Changes the dialect in response to a failure. Returns the failure to report if no change is left to try.
     pub(crate) fn adapt(
         &mut self,
-        failure: Failure,
+        failure: AttemptFailure,
         request: &ModelRequest,
-        sent: &Outgoing,
-    ) -> Result<(), Failure> {
+        sent: &PreparedRequest,
+    ) -> Result<(), AttemptFailure> {
         if failure.is_accepted || self.changes >= CHANGES_MAX {
             return Err(failure);
         }
-        let lacks_endpoint = matches!(failure.kind, FailureKind::Astray | FailureKind::ModelMissing);
-        let is_unchanged = |open: &mut Refusal| {
+        let lacks_endpoint = matches!(
+            failure.kind,
+            FailureKind::WrongEndpoint | FailureKind::ModelMissing
+        );
+        let is_unchanged = |open: &mut PendingRejection| {
             let has_switched = open.dialect.lacks_chat != self.dialect.lacks_chat;
             open.failure.complaint == failure.complaint || (has_switched && lacks_endpoint)
         };
-        let mut refusal = self.open.take_if(is_unchanged).unwrap_or_else(|| Refusal {
-            untried: changes(&failure, request, sent, &self.dialect),
-            dialect: self.dialect.clone(),
-            failure,
-        });
+        let mut refusal = self
+            .pending
+            .take_if(is_unchanged)
+            .unwrap_or_else(|| PendingRejection {
+                untried: candidate_changes(&failure, request, sent, &self.dialect),
+                dialect: self.dialect.clone(),
+                failure,
+            });
         self.dialect.clone_from(&refusal.dialect);
         let Some(change) = refusal.untried.pop_front() else {
             return Err(refusal.failure);
@@ -197,12 +207,12 @@ impl Negotiation {
         tracing::debug!(model = %request.model, ?change, "the provider rejected the request; sending it in another form");
         self.dialect.apply(change);
         self.changes += 1;
-        self.open = Some(refusal);
+        self.pending = Some(refusal);
         Ok(())
     }
 
     /// Returns the dialect to remember after the server has accepted it, or `None` if nothing changed.
-    pub(crate) fn learned(&self) -> Option<Dialect> {
+    pub(crate) fn learned(&self) -> Option<ServerDialect> {
         let mut dialect = (self.changes > 0).then(|| self.dialect.clone())?;
         dialect.dropped.remove(STALE_THOUGHTS);
         Some(dialect)
@@ -210,19 +220,22 @@ impl Negotiation {
 }
 
 /// Returns the changes that may fix a failure, most likely first.
-fn changes(
-    failure: &Failure,
+fn candidate_changes(
+    failure: &AttemptFailure,
     request: &ModelRequest,
-    sent: &Outgoing,
-    dialect: &Dialect,
-) -> VecDeque<Change> {
+    sent: &PreparedRequest,
+    dialect: &ServerDialect,
+) -> VecDeque<DialectChange> {
     let complaint = failure.complaint.as_deref().unwrap_or_default();
     let words: Vec<&str> = complaint
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
         .collect();
     let place = |names: &[&str]| words.iter().position(|word| names.contains(word));
-    let mut named: Vec<(usize, Vec<Change>)> = Vec::new();
-    for (part, names) in NAMES.into_iter().filter(|(part, _)| sent.optional.contains(part)) {
+    let mut named: Vec<(usize, Vec<DialectChange>)> = Vec::new();
+    for (part, names) in OPTIONAL_PART_NAMES
+        .into_iter()
+        .filter(|(part, _)| sent.optional.contains(part))
+    {
         let changes = match (part, &request.answer_schema) {
             (SCHEMA, Some(answer)) => {
                 let key = digest(&answer.schema);
@@ -232,23 +245,23 @@ fn changes(
                     .then_some(SchemaForm::Plain)
                     .into_iter()
                     .chain([SchemaForm::Omitted]);
-                forms.map(|form| Change::Schema(key, form)).collect()
+                forms.map(|form| DialectChange::Schema(key, form)).collect()
             }
             // These protocols define reasoning items, so a rejection concerns this conversation only.
-            (THOUGHTS, _) if sent.kind != ProviderKind::Openai => vec![Change::Drop(STALE_THOUGHTS)],
+            (THOUGHTS, _) if sent.kind != ProviderKind::Openai => vec![DialectChange::Drop(STALE_THOUGHTS)],
             _ => match settings(sent.kind).find(|(name, _)| *name == part) {
-                Some((_, pointer)) => vec![Change::DropSetting(digest(&json!([
+                Some((_, pointer)) => vec![DialectChange::DropSetting(digest(&json!([
                     part,
                     sent.body.pointer(pointer)
                 ])))],
-                None => vec![Change::Drop(part)],
+                None => vec![DialectChange::Drop(part)],
             },
         };
         named.extend(place(names).map(|place| (place, changes)));
     }
-    if failure.may_pass() {
+    if failure.is_retryable() {
         // llama.cpp reports a schema that it cannot compile as a server error.
-        named.retain(|(_, changes)| matches!(changes[0], Change::Schema(..)));
+        named.retain(|(_, changes)| matches!(changes[0], DialectChange::Schema(..)));
         return named.into_iter().flat_map(|(_, changes)| changes).collect();
     }
     let names_limit = place(&LIMIT_NAMES);
@@ -260,16 +273,21 @@ fn changes(
     let wants_effort =
         place(&[EFFORT]).is_some() && !sent.optional.contains(&EFFORT) && !request.tools.is_empty();
     // An OpenAI-compatible gateway may serve only Responses.
-    let lacks_path = sent.tries_chat && failure.kind == FailureKind::Astray;
+    let lacks_path = sent.tries_chat && failure.kind == FailureKind::WrongEndpoint;
     if sent.api == ModelApi::Chat && (place(&["responses"]).is_some() || wants_effort || lacks_path) {
-        named.insert(0, (0, vec![Change::UseResponses]));
+        named.insert(0, (0, vec![DialectChange::UseResponses]));
     }
     named.sort_by_key(|(place, _)| *place);
     named.into_iter().flat_map(|(_, changes)| changes).collect()
 }
 
 /// Returns the changes for a rejection that names the output limit or reports that the request is too long.
-fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_named: bool) -> Vec<Change> {
+fn limit_changes(
+    failure: &AttemptFailure,
+    request: &ModelRequest,
+    sent: &PreparedRequest,
+    is_named: bool,
+) -> Vec<DialectChange> {
     let complaint = failure.complaint.as_deref().unwrap_or_default();
     let numbers = complaint.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | ','));
     let numbers: Vec<u32> = numbers
@@ -278,7 +296,7 @@ fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_
     let halve = |limit: &u32| (*limit > ANSWER_TOKENS_FLOOR).then(|| (limit / 2).max(ANSWER_TOKENS_FLOOR));
     let halves = std::iter::successors(halve(&sent.limit), halve);
     if failure.kind == FailureKind::TooLong {
-        let prompt = estimate::prompt_tokens_usual(request);
+        let prompt = estimate::prompt_tokens_typical(request);
         let too_much = estimate::prompt_tokens_max(request) + u64::from(sent.limit);
         // Whether the message contains a size that the prompt alone may fit in.
         let may_fit = numbers
@@ -293,7 +311,11 @@ fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_
             .filter(|_| is_named || may_fit)
             .map(|limit| prompt + u64::from(limit));
         let guesses = guesses.filter(|size| named.is_none_or(|named| *size < named));
-        return named.into_iter().chain(guesses).map(Change::Context).collect();
+        return named
+            .into_iter()
+            .chain(guesses)
+            .map(DialectChange::Context)
+            .collect();
     }
     let allowed = numbers
         .iter()
@@ -304,13 +326,16 @@ fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_
     let halves = halves
         .filter(|limit| allowed.is_none_or(|allowed| *limit < allowed || allowed < ANSWER_TOKENS_FLOOR));
     let limits: BTreeSet<u32> = allowed.into_iter().chain(halves).collect();
-    let mut changes: Vec<Change> = limits.into_iter().rev().map(Change::OutputMax).collect();
+    let mut changes: Vec<DialectChange> = limits.into_iter().rev().map(DialectChange::OutputMax).collect();
     // Many servers ignore the newer name, which would remove the limit, so it is used only if the name was rejected.
-    if sent.kind == ProviderKind::Openai && ABOUT_NAME.iter().any(|words| complaint.contains(words)) {
+    if sent.kind == ProviderKind::Openai && BAD_NAME_PHRASES.iter().any(|words| complaint.contains(words)) {
         let is_about_size =
             allowed.is_some_and(|allowed| allowed >= ANSWER_TOKENS_FLOOR) || numbers.contains(&sent.limit);
         let is_about_name = !is_about_size && complaint.contains("max_completion_tokens");
-        changes.insert(if is_about_name { 0 } else { changes.len() }, Change::RenameLimit);
+        changes.insert(
+            if is_about_name { 0 } else { changes.len() },
+            DialectChange::RenameLimit,
+        );
     }
     changes
 }

@@ -8,16 +8,18 @@ use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
 use serde_json::{Map, Value, json};
 
-use super::calls::Piece;
-use super::failure::{Failure, Said, shorten};
-use super::protocol::{Answer, Assembly, Parts, Progress, args_object, data_url};
+use super::body_context::BodyContext;
+use super::calls::ToolCallFragment;
+use super::failure::{AttemptFailure, ProviderErrorBody, shorten};
+use super::protocol::{
+    AssembledResponse, EventAssembler, PartialResponse, StreamProgress, args_object, data_url,
+};
 use super::sse::{DONE, SseEvent};
-use super::usage::Tally;
-use super::wire::Wire;
-use super::{schema, state};
+use super::usage::ReportedUsage;
+use super::{provider_state, schema};
 
 /// Returns the request body. `limit_key` is the name of the output limit field.
-pub(crate) fn body(wire: &Wire<'_>, limit_key: &str) -> Value {
+pub(crate) fn body(wire: &BodyContext<'_>, limit_key: &str) -> Value {
     let request = wire.request;
     let mut body = json!({
         "model": request.model.name(),
@@ -62,7 +64,7 @@ pub(crate) fn body(wire: &Wire<'_>, limit_key: &str) -> Value {
     body
 }
 
-fn message(wire: &Wire<'_>, position: usize, message: &Message) -> Value {
+fn message(wire: &BodyContext<'_>, position: usize, message: &Message) -> Value {
     match message {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("text", position, text);
@@ -91,7 +93,7 @@ fn message(wire: &Wire<'_>, position: usize, message: &Message) -> Value {
                 answer["tool_calls"] = tool_calls.iter().map(earlier_call).collect();
             }
             if let Some(state) = wire.state(state.as_ref()) {
-                state::give_back(state, &mut answer);
+                provider_state::restore_chat_state(state, &mut answer);
             }
             answer
         }
@@ -110,34 +112,38 @@ fn earlier_call(call: &ToolCall) -> Value {
 fn tool(tool: &ToolSpec) -> Value {
     let mut function = json!({ "name": tool.name, "description": tool.description });
     // Passing the value to `json!` would serialize it again.
-    function["parameters"] = super::tool_schema::accepted(&tool.schema);
+    function["parameters"] = super::tool_schema::normalize(&tool.schema);
     json!({ "type": "function", "function": function })
 }
 
 /// Assembles a response from Chat Completions chunks.
 #[derive(Default)]
-pub(crate) struct Stream {
-    parts: Parts,
+pub(crate) struct ChatCompletionsStream {
+    parts: PartialResponse,
     finish: Option<String>,
     state: Map<String, Value>,
 }
 
-impl Stream {
+impl ChatCompletionsStream {
     /// Handles a choice, which is either partial (`delta`) or complete (`message`).
-    fn choice(&mut self, choice: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
+    fn handle_choice(
+        &mut self,
+        choice: &Value,
+        on_text: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<(), AttemptFailure> {
         // Gateways report upstream errors inside the choice.
         if let Some(said) = Some(choice)
             .filter(|choice| !choice["error"].is_null())
-            .and_then(|choice| Said::of_value(choice, false))
+            .and_then(|choice| ProviderErrorBody::from_value(choice, false))
         {
-            return Err(Failure::in_answer(&said).counted());
+            return Err(AttemptFailure::from_inline_error(&said).with_final_usage());
         }
         for part in [&choice["delta"], &choice["message"]] {
-            self.message(part, on_text)?;
+            self.handle_message(part, on_text)?;
         }
         // Some servers use the legacy completions format for chats.
         if choice["delta"].is_null() && choice["message"].is_null() {
-            self.parts.content.take(&choice["text"], on_text);
+            self.parts.content.push(&choice["text"], on_text);
         }
         if let Some(reason) = choice["finish_reason"]
             .as_str()
@@ -148,26 +154,30 @@ impl Stream {
         Ok(())
     }
 
-    fn message(&mut self, message: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
-        self.parts.content.take(&message["content"], on_text);
+    fn handle_message(
+        &mut self,
+        message: &Value,
+        on_text: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<(), AttemptFailure> {
+        self.parts.content.push(&message["content"], on_text);
         self.parts
             .content
-            .refuse(message["refusal"].as_str().unwrap_or_default());
+            .push_refusal(message["refusal"].as_str().unwrap_or_default());
         // Gateways duplicate the reasoning in several fields.
         let thoughts = ["reasoning_content", "reasoning", "thinking", "reasoning_details"]
             .into_iter()
             .map(|field| &message[field])
             .find(|thoughts| !thoughts.is_null());
         if let Some(thoughts) = thoughts {
-            self.parts.content.think(thoughts);
+            self.parts.content.push_reasoning(thoughts);
         }
-        state::keep(message, &state::OF_MESSAGE, &mut self.state);
+        provider_state::merge_fields(message, &provider_state::MESSAGE_FIELDS, &mut self.state);
         for call in message["tool_calls"].as_array().into_iter().flatten() {
-            self.parts.calls.piece(Piece {
+            self.parts.calls.push(ToolCallFragment {
                 index: call["index"].as_u64(),
                 id: call["id"].as_str(),
-                whole: Some(call),
-                ..function(
+                raw: Some(call),
+                ..function_fragment(
                     call.get("custom")
                         .filter(|custom| custom.is_object())
                         .unwrap_or(&call["function"]),
@@ -175,29 +185,31 @@ impl Stream {
             })?;
         }
         if message["function_call"].is_object() {
-            self.parts.calls.piece(function(&message["function_call"]))?;
+            self.parts
+                .calls
+                .push(function_fragment(&message["function_call"]))?;
         }
         Ok(())
     }
 
-    fn stop(&self) -> Result<StopReason, Failure> {
+    fn stop_reason(&self) -> Result<StopReason, AttemptFailure> {
         let Some(finish) = &self.finish else {
-            return Err(self.parts.cut());
+            return Err(self.parts.truncation_failure());
         };
-        match end_by(finish) {
-            Some(End::Broken) => Err(Failure::passing(format!(
+        match abnormal_finish(finish) {
+            Some(AbnormalFinish::Broken) => Err(AttemptFailure::transient(format!(
                 "the provider ended the response with the finish reason `{}`",
                 shorten(finish)
             ))
-            .counted()),
-            Some(End::Stop(stop)) => Ok(stop),
-            None => self.parts.end_by(finish),
+            .with_final_usage()),
+            Some(AbnormalFinish::Stop(stop)) => Ok(stop),
+            None => self.parts.stop_reason_for(finish),
         }
     }
 }
 
 /// A finish reason other than normal completion.
-enum End {
+enum AbnormalFinish {
     /// A limit, filter or refusal ended the response.
     Stop(StopReason),
     /// The response is unusable, and a retry may help.
@@ -206,16 +218,16 @@ enum End {
 
 /// Classifies a finish reason, or returns `None` if it is not known to be abnormal. In a compound reason such as
 /// `content_filter: RECITATION`, the last known word is used.
-fn end_by(finish: &str) -> Option<End> {
+fn abnormal_finish(finish: &str) -> Option<AbnormalFinish> {
     let lower = finish.to_ascii_lowercase().replace('-', "_");
     if lower == "other" {
-        return Some(End::Broken);
+        return Some(AbnormalFinish::Broken);
     }
     lower.rsplit([':', ' ', '/', '.']).find_map(|reason| {
         Some(match reason {
-            "length" | "max_tokens" | "max_output_tokens" => End::Stop(StopReason::Length),
+            "length" | "max_tokens" | "max_output_tokens" => AbnormalFinish::Stop(StopReason::Length),
             "model_context_window_exceeded" | "context_length_exceeded" | "model_length" => {
-                End::Stop(StopReason::Context)
+                AbnormalFinish::Stop(StopReason::Context)
             }
             "content_filter"
             | "content_filtered"
@@ -227,9 +239,9 @@ fn end_by(finish: &str) -> Option<End> {
             | "language"
             | "spii"
             | "model_armor"
-            | "guardrail_intervened" => End::Stop(StopReason::Filtered),
-            "refusal" => End::Stop(StopReason::Refusal),
-            "schema_enforcement_failed" => End::Stop(StopReason::SchemaFailure),
+            | "guardrail_intervened" => AbnormalFinish::Stop(StopReason::Filtered),
+            "refusal" => AbnormalFinish::Stop(StopReason::Refusal),
+            "schema_enforcement_failed" => AbnormalFinish::Stop(StopReason::SchemaFailure),
             "error"
             | "failed"
             | "abort"
@@ -244,54 +256,54 @@ fn end_by(finish: &str) -> Option<End> {
             | "too_many_tool_calls"
             | "missing_thought_signature"
             | "finish_reason_unspecified"
-            | "unexpected_tool_call" => End::Broken,
+            | "unexpected_tool_call" => AbnormalFinish::Broken,
             _ => return None,
         })
     })
 }
 
-fn function(function: &Value) -> Piece<'_> {
-    Piece {
+fn function_fragment(function: &Value) -> ToolCallFragment<'_> {
+    ToolCallFragment {
         name: function["name"].as_str(),
         args: function.get("arguments").or_else(|| function.get("input")),
-        ..Piece::default()
+        ..ToolCallFragment::default()
     }
 }
 
-impl Assembly for Stream {
+impl EventAssembler for ChatCompletionsStream {
     fn event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<Progress, Failure> {
+    ) -> Result<StreamProgress, AttemptFailure> {
         if event.data.trim().eq_ignore_ascii_case(DONE) {
-            return Ok(Progress::Ended);
+            return Ok(StreamProgress::Ended);
         }
-        let Some(data) = self.parts.read(event)? else {
-            return Ok(Progress::More);
+        let Some(data) = self.parts.parse_event(event)? else {
+            return Ok(StreamProgress::More);
         };
-        self.parts.identify(&data);
-        self.parts.tally.merge(Tally::of_openai(&data["usage"]));
+        self.parts.record_identity(&data);
+        self.parts.tally.merge(ReportedUsage::from_openai(&data["usage"]));
         if let Some(choice) = data.pointer("/choices/0") {
-            self.choice(choice, on_text)?;
+            self.handle_choice(choice, on_text)?;
         }
         self.parts.has_event = true;
-        Ok(Progress::More)
+        Ok(StreamProgress::More)
     }
 
     fn pass_through(&mut self) {
         self.parts.passes_through = true;
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &PartialResponse {
         &self.parts
     }
 
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
-        let stop = self.stop()?;
-        let mut answer = self.parts.into_answer(stop);
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
+        let stop = self.stop_reason()?;
+        let mut answer = self.parts.into_response(stop);
         let of_calls: Vec<_> = answer.calls.iter().map(|call| &call.state).collect();
-        answer.state = state::of_answer(&self.state, &of_calls);
+        answer.state = provider_state::chat_state(&self.state, &of_calls);
         Ok(answer)
     }
 }

@@ -9,30 +9,30 @@ use serde_json::Value;
 
 /// Serializes a value so that each schema in it lists its properties in the order of `required`, followed by the
 /// optional ones.
-pub(crate) struct Ordered<'a> {
+pub(crate) struct SchemaOrdered<'a> {
     value: &'a Value,
     /// The keys to write first if the value is an object.
     first: &'a [Value],
 }
 
-impl<'a> Ordered<'a> {
+impl<'a> SchemaOrdered<'a> {
     pub(crate) const fn new(value: &'a Value) -> Self {
         Self { value, first: &[] }
     }
 }
 
-impl<'a> Serialize for Ordered<'a> {
+impl<'a> Serialize for SchemaOrdered<'a> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fields = match self.value {
             Value::Object(fields) => fields,
-            Value::Array(items) => return serializer.collect_seq(items.iter().map(Ordered::new)),
+            Value::Array(items) => return serializer.collect_seq(items.iter().map(SchemaOrdered::new)),
             plain => return plain.serialize(serializer),
         };
         let required = fields.get("required").and_then(Value::as_array);
         let required = required.map_or(&[][..], Vec::as_slice);
         let entry = |(name, value): (&'a String, &'a Value)| {
             let first = if name == "properties" { required } else { &[] };
-            (name, Ordered { value, first })
+            (name, SchemaOrdered { value, first })
         };
         if self.first.is_empty() {
             return serializer.collect_map(fields.iter().map(entry));

@@ -25,58 +25,61 @@ use reqwest::Url;
 use super::demand::rounded;
 
 /// The time after which a report expires unless it is repeated.
-pub(crate) const LIFETIME: Duration = Duration::from_secs(10);
+pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 /// The interval at which an unchanged report is repeated.
-const REPEAT: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay between one node's probe and the next node's.
-const LATER: Duration = Duration::from_secs(5);
+const PROBE_STAGGER: Duration = Duration::from_secs(5);
 /// The domain separator of account fingerprints, so that no other hash can be mistaken for one.
-const HASHED_FOR: &[u8] = b"anthill 2026 provider account";
+const FINGERPRINT_DOMAIN: &[u8] = b"anthill 2026 provider account";
 
 /// The latest provider reports received from and sent to other nodes.
 #[derive(Default)]
-pub(crate) struct Peers {
-    pub(crate) here: u64,
-    heard: BTreeMap<u64, Heard>,
+pub(crate) struct PeerReports {
+    pub(crate) local_node: u64,
+    received: BTreeMap<u64, ReceivedReport>,
     /// The time and summary of this node's latest report.
-    said: (Duration, Vec<Outline>),
+    last_sent: (Duration, Vec<ReportSummary>),
 }
 
 /// The latest report of one node.
-struct Heard {
+struct ReceivedReport {
     at: Duration,
     by_model: BTreeMap<u64, ProviderNews>,
 }
 
 /// The values whose change triggers a report at once: the model, the log2 of its request rate, and whether it has an
 /// outage.
-type Outline = (u64, Option<u32>, bool);
+type ReportSummary = (u64, Option<u32>, bool);
 
 /// The combined reports of the other nodes on one model.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Others {
+pub(crate) struct PeerModelStatus {
     /// Each node's demand, in requests per minute.
-    pub(crate) wanted: Vec<f64>,
+    pub(crate) demands: Vec<f64>,
     /// The most recently learned rate of the account.
     pub(crate) pace: Option<ProviderPace>,
     /// The time at which this node may probe, if any other node reports an outage.
-    pub(crate) turn: Option<Duration>,
+    pub(crate) probe_at: Option<Duration>,
 }
 
-impl Peers {
+impl PeerReports {
     /// Stores a node's report, replacing its previous one.
-    pub(crate) fn hear(&mut self, now: Duration, from: u64, news: Vec<ProviderNews>) {
-        self.heard.retain(|_, heard| now < heard.at + LIFETIME);
-        if self.heard.len() < MEMBERS_MAX || self.heard.contains_key(&from) {
+    pub(crate) fn receive(&mut self, now: Duration, from: u64, news: Vec<ProviderNews>) {
+        self.received.retain(|_, heard| now < heard.at + REPORT_LIFETIME);
+        if self.received.len() < MEMBERS_MAX || self.received.contains_key(&from) {
             let news = news.into_iter().take(ProviderNews::MODELS_MAX);
             let by_model = news.map(|news| (news.about, news)).collect();
-            self.heard.insert(from, Heard { at: now, by_model });
+            self.received.insert(from, ReceivedReport { at: now, by_model });
         }
     }
 
     /// Combines the unexpired reports on the model `about`.
-    pub(crate) fn of(&self, about: u64, now: Duration) -> Others {
-        let fresh = self.heard.iter().filter(|(_, heard)| now < heard.at + LIFETIME);
+    pub(crate) fn status_of(&self, about: u64, now: Duration) -> PeerModelStatus {
+        let fresh = self
+            .received
+            .iter()
+            .filter(|(_, heard)| now < heard.at + REPORT_LIFETIME);
         let said: Vec<(u64, Duration, &ProviderNews)> = fresh
             .filter_map(|(from, heard)| Some((*from, heard.at, heard.by_model.get(&about)?)))
             .collect();
@@ -88,17 +91,17 @@ impl Peers {
         let turns = said.iter().filter_map(|(from, at, news)| {
             let probe = at.saturating_add(news.closed_for?.duration());
             // The node with the lowest number probes first.
-            let is_before = *from < self.here;
+            let is_before = *from < self.local_node;
             Some(if is_before {
-                probe.saturating_add(LATER)
+                probe.saturating_add(PROBE_STAGGER)
             } else {
                 Duration::ZERO
             })
         });
-        Others {
+        PeerModelStatus {
             pace: paces.min_by_key(|(ago, _)| *ago).map(|(_, pace)| pace),
-            turn: turns.max(),
-            wanted: said.iter().map(|(_, _, news)| f64::from(news.wanted)).collect(),
+            probe_at: turns.max(),
+            demands: said.iter().map(|(_, _, news)| f64::from(news.wanted)).collect(),
         }
     }
 
@@ -112,11 +115,11 @@ impl Peers {
                 news.closed_for.is_some(),
             )
         };
-        let outlines: Vec<Outline> = news.iter().map(outline).collect();
-        let (before, said) = &self.said;
-        let is_due = outlines != *said || (!news.is_empty() && now >= *before + REPEAT);
+        let outlines: Vec<ReportSummary> = news.iter().map(outline).collect();
+        let (before, said) = &self.last_sent;
+        let is_due = outlines != *said || (!news.is_empty() && now >= *before + REPORT_INTERVAL);
         if is_due {
-            self.said = (now, outlines);
+            self.last_sent = (now, outlines);
         }
         is_due
     }
@@ -124,22 +127,23 @@ impl Peers {
 
 /// A provider account, with access to the reports of the nodes that share it.
 #[derive(Default)]
-pub(crate) struct Account {
+pub(crate) struct ProviderAccount {
     /// A hash of the provider's URL and the key. `None` without a key, because the same URL may then be a different
     /// server on each node.
     fingerprint: Option<Digest>,
-    peers: Arc<Mutex<Peers>>,
+    peers: Arc<Mutex<PeerReports>>,
 }
 
 /// One model of a provider account.
 pub(crate) struct AccountModel {
     about: Option<u64>,
-    peers: Arc<Mutex<Peers>>,
+    peers: Arc<Mutex<PeerReports>>,
 }
 
-impl Account {
-    pub(crate) fn new(url: &Url, key: Option<&str>, peers: Arc<Mutex<Peers>>) -> Self {
-        let of_key = |key: &str| Digest::of_parts([HASHED_FOR, url.as_str().as_bytes(), key.as_bytes()]);
+impl ProviderAccount {
+    pub(crate) fn new(url: &Url, key: Option<&str>, peers: Arc<Mutex<PeerReports>>) -> Self {
+        let of_key =
+            |key: &str| Digest::of_parts([FINGERPRINT_DOMAIN, url.as_str().as_bytes(), key.as_bytes()]);
         Self {
             fingerprint: key.map(of_key),
             peers,
@@ -160,16 +164,16 @@ impl Account {
 
 impl AccountModel {
     /// Returns the other nodes' combined reports on this model.
-    pub(crate) fn others(&self, now: Duration) -> Others {
+    pub(crate) fn peer_status(&self, now: Duration) -> PeerModelStatus {
         let Some(about) = self.about else {
-            return Others::default();
+            return PeerModelStatus::default();
         };
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.of(about, now)
+        peers.status_of(about, now)
     }
 
     /// Builds this node's report on the model, or returns `None` if it has no demand or the account has no key.
-    pub(crate) fn news(
+    pub(crate) fn report(
         &self,
         wanted: f64,
         pace: Option<ProviderPace>,

@@ -3,31 +3,31 @@
 use anthill_contracts::ports::model::{Image, RawReply, StopReason};
 use serde_json::{Value, json};
 
-use super::calls::{CALLS_MAX, Calls, RawCall};
-use super::content::Content;
-use super::failure::{Failure, Received, Said};
+use super::calls::{CALLS_MAX, RawCall, ToolCallAssembler};
+use super::content::ContentBuffer;
+use super::failure::{AttemptFailure, ProviderErrorBody, ResponseProgress};
 use super::sse::{ERROR_EVENT, SseEvent};
-use super::usage::Tally;
+use super::usage::ReportedUsage;
 
 /// Maximum number of blocks or items in one response, which allows reasoning and text before each tool call.
 pub(crate) const BLOCKS_MAX: usize = 3 * CALLS_MAX;
 
 /// Assembles a response from a protocol's events.
-pub(crate) trait Assembly: Send {
+pub(crate) trait EventAssembler: Send {
     /// Handles one event, and passes any response text to `on_text`.
     fn event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<Progress, Failure>;
+    ) -> Result<StreamProgress, AttemptFailure>;
 
     /// Returns what has arrived so far.
-    fn parts(&self) -> &Parts;
+    fn parts(&self) -> &PartialResponse;
 
     /// Returns the response after the end marker or the end of the body. Fails if the model had not finished.
-    fn finish(self: Box<Self>) -> Result<Answer, Failure>;
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure>;
 
-    /// Sets [`Parts::passes_through`] if the protocol uses it.
+    /// Sets [`PartialResponse::passes_through`] if the protocol uses it.
     fn pass_through(&mut self) {}
 
     /// Whether the response is a single JSON value, which the provider sends only after the model has finished.
@@ -41,33 +41,33 @@ pub(crate) trait Assembly: Send {
     }
 
     /// Returns how much of the response has arrived.
-    fn progress(&self) -> Received {
+    fn progress(&self) -> ResponseProgress {
         let parts = self.parts();
         let has_output =
             !parts.content.text.is_empty() || parts.content.thought_bytes() > 0 || !parts.calls.is_empty();
         if has_output || parts.has_output || parts.tally.tokens_in.is_some() {
-            Received::Output
+            ResponseProgress::Output
         } else if parts.has_event {
-            Received::Opening
+            ResponseProgress::Opening
         } else {
-            Received::Nothing
+            ResponseProgress::Nothing
         }
     }
 }
 
 /// The finish reasons with which servers report normal completion.
 #[rustfmt::skip]
-const OWN_ENDS: [&str; 22] = [
+const NORMAL_FINISH_REASONS: [&str; 22] = [
     "stop", "stop_sequence", "stop_sequences", "stop_word", "stopped", "eos", "eos_token", "eot", "end", "end_turn", "end_of_turn", "endoftext",
     "complete", "completed", "done", "finished", "normal", "success", "tool_calls", "tool_call", "tool_use", "function_call",
 ];
 
 /// The protocol-independent parts of a response received so far.
 #[derive(Default)]
-pub(crate) struct Parts {
-    pub(crate) content: Content,
-    pub(crate) calls: Calls,
-    pub(crate) tally: Tally,
+pub(crate) struct PartialResponse {
+    pub(crate) content: ContentBuffer,
+    pub(crate) calls: ToolCallAssembler,
+    pub(crate) tally: ReportedUsage,
     /// The model name that the provider reported.
     pub(crate) model: Option<String>,
     pub(crate) id: Option<String>,
@@ -82,15 +82,15 @@ pub(crate) struct Parts {
     pub(crate) other_bytes: usize,
 }
 
-impl Parts {
+impl PartialResponse {
     /// Parses an event's data. If it is an error, records any final token counts that it carries.
-    pub(crate) fn read(&mut self, event: &SseEvent) -> Result<Option<Value>, Failure> {
+    pub(crate) fn parse_event(&mut self, event: &SseEvent) -> Result<Option<Value>, AttemptFailure> {
         event_json(event).map_err(|failure| {
             let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
-            let tally = Tally::of_openai(&data["usage"]);
+            let tally = ReportedUsage::from_openai(&data["usage"]);
             self.tally.merge(tally);
             if tally.tokens_in.is_some() {
-                failure.counted()
+                failure.with_final_usage()
             } else {
                 failure
             }
@@ -104,7 +104,7 @@ impl Parts {
     }
 
     /// Records the first model name and the first ID that the provider reports.
-    pub(crate) fn identify(&mut self, response: &Value) {
+    pub(crate) fn record_identity(&mut self, response: &Value) {
         for (known, name) in [(&mut self.model, "model"), (&mut self.id, "id")] {
             if known.is_none() {
                 *known = response[name]
@@ -117,21 +117,21 @@ impl Parts {
 
     /// Maps a finish reason that is not a known failure to a stop reason. An unknown reason is an error, unless the
     /// response is passed through.
-    pub(crate) fn end_by(&self, reason: &str) -> Result<StopReason, Failure> {
+    pub(crate) fn stop_reason_for(&self, reason: &str) -> Result<StopReason, AttemptFailure> {
         let lower = reason.to_ascii_lowercase().replace('-', "_");
         let is_own = lower
             .split([':', ' ', '/', '.'])
-            .any(|word| OWN_ENDS.contains(&word));
+            .any(|word| NORMAL_FINISH_REASONS.contains(&word));
         if is_own || self.passes_through {
-            return Ok(self.own_end());
+            return Ok(self.normal_stop_reason());
         }
         let message = format!("the provider ended the response with the unknown reason `{reason:.100}`");
-        Err(Failure::passing(message).counted())
+        Err(AttemptFailure::transient(message).with_final_usage())
     }
 
     /// Returns the stop reason for a normal completion. It depends on the content, because some servers report a plain
     /// stop along with tool calls.
-    pub(crate) fn own_end(&self) -> StopReason {
+    pub(crate) fn normal_stop_reason(&self) -> StopReason {
         if self.content.refused {
             StopReason::Refusal
         } else if self.calls.is_empty() {
@@ -142,8 +142,8 @@ impl Parts {
     }
 
     /// Returns the failure for a stream that ended without a finish reason.
-    pub(crate) fn cut(&self) -> Failure {
-        Failure::cut(if self.has_event {
+    pub(crate) fn truncation_failure(&self) -> AttemptFailure {
+        AttemptFailure::truncated(if self.has_event {
             "the stream ended before its end marker, without a finish reason"
         } else {
             "the response is empty"
@@ -151,7 +151,7 @@ impl Parts {
     }
 
     /// Converts the parts to a response without provider state.
-    pub(crate) fn into_answer(self, stop: StopReason) -> Answer {
+    pub(crate) fn into_response(self, stop: StopReason) -> AssembledResponse {
         let mut calls = self.calls.finish();
         match (stop, calls.last_mut()) {
             (StopReason::Refusal | StopReason::Filtered | StopReason::SchemaFailure, _) => calls.clear(),
@@ -161,7 +161,7 @@ impl Parts {
             }
             _ => {}
         }
-        Answer {
+        AssembledResponse {
             thought_bytes: self.content.thought_bytes(),
             // Reasoning may replace missing text only after a normal completion.
             text: if stop == StopReason::End {
@@ -170,7 +170,7 @@ impl Parts {
                 self.content.text
             },
             calls,
-            call_places: Vec::new(),
+            call_offsets: Vec::new(),
             stop,
             tally: self.tally,
             model: self.model,
@@ -183,7 +183,7 @@ impl Parts {
 
 /// Whether the end marker has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum StreamProgress {
     More,
     /// Any further events are ignored.
     Ended,
@@ -191,16 +191,16 @@ pub(crate) enum Progress {
 
 /// A complete response from a provider.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct AssembledResponse {
     pub(crate) text: String,
     /// The tool calls in the model's order.
     pub(crate) calls: Vec<RawCall>,
     /// The length of the text before each call. Only the Responses protocol sets this.
-    pub(crate) call_places: Vec<usize>,
+    pub(crate) call_offsets: Vec<usize>,
     pub(crate) stop: StopReason,
     /// The size of the reasoning that arrived separately from the text.
     pub(crate) thought_bytes: u64,
-    pub(crate) tally: Tally,
+    pub(crate) tally: ReportedUsage,
     /// The model name that the provider reported.
     pub(crate) model: Option<String>,
     pub(crate) id: Option<String>,
@@ -210,9 +210,9 @@ pub(crate) struct Answer {
     pub(crate) raw: Option<RawReply>,
 }
 
-impl Answer {
+impl AssembledResponse {
     /// Whether the response has no text, reasoning or tool calls.
-    pub(crate) const fn is_silent(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.text.is_empty() && self.calls.is_empty() && self.thought_bytes == 0
     }
 
@@ -228,7 +228,7 @@ impl Answer {
 
 /// Parses an event's data as JSON. Returns `None` for empty data, and a failure with the provider's message for an
 /// error event.
-pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, Failure> {
+pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, AttemptFailure> {
     let data = event.data.trim();
     let is_error = event.name == ERROR_EVENT;
     if data.is_empty() && !is_error {
@@ -236,12 +236,14 @@ pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, Failure> {
     }
     match serde_json::from_str::<Value>(data) {
         Ok(Value::Null) if !is_error => Ok(None),
-        Ok(value) => match Said::of_value(&value, is_error) {
-            Some(said) => Err(Failure::in_answer(&said)),
+        Ok(value) => match ProviderErrorBody::from_value(&value, is_error) {
+            Some(said) => Err(AttemptFailure::from_inline_error(&said)),
             None => Ok(Some(value)),
         },
-        Err(_) if is_error => Err(Failure::in_answer(&Said::of_text(data))),
-        Err(error) => Err(Failure::malformed(format!(
+        Err(_) if is_error => Err(AttemptFailure::from_inline_error(&ProviderErrorBody::from_text(
+            data,
+        ))),
+        Err(error) => Err(AttemptFailure::malformed(format!(
             "an event of the stream is not JSON: {error}"
         ))),
     }

@@ -17,20 +17,20 @@ const PREFIXES: [&str; 8] = ["sk-", "sk_", "gsk_", "xai-", "AIza", "key-", "pk-"
 
 /// Removes known secrets, and words that look like keys, from text.
 #[derive(Clone, Default)]
-pub(crate) struct Redactor {
+pub(crate) struct KeyRedactor {
     /// Matches the known secrets in whatever form a response echoes them.
-    own: redact::Redactor,
+    known: redact::Redactor,
 }
 
-impl Redactor {
+impl KeyRedactor {
     pub(crate) fn new(key: Option<&str>) -> Self {
         Self {
-            own: redact::Redactor::new(key.map(|key| (NAME, key))),
+            known: redact::Redactor::new(key.map(|key| (NAME, key))),
         }
     }
 
     /// Creates a redactor for the query values and sensitive header values that may be secrets.
-    pub(crate) fn of_extras<'a>(
+    pub(crate) fn from_extras<'a>(
         url: &Url,
         headers: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>,
     ) -> Self {
@@ -44,13 +44,13 @@ impl Redactor {
             .iter()
             .map(|(_, value)| value.strip_prefix("Bearer ").unwrap_or(value));
         Self {
-            own: redact::Redactor::new(values.map(|value| (NAME, value))),
+            known: redact::Redactor::new(values.map(|value| (NAME, value))),
         }
     }
 
     /// Returns `text` with all keys redacted.
     pub(crate) fn clean(&self, text: &str) -> String {
-        let text = self.own.text(text);
+        let text = self.known.redact(text);
         let mut clean = String::with_capacity(text.len());
         let mut rest = &*text;
         while let Some(start) = rest.find(is_key_char) {

@@ -2,33 +2,33 @@
 //! usual.
 
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelDelta, ModelRequest, RawReply, RawRequest, Relayed, StopReason,
+    DeltaSink, ModelDelta, ModelRequest, RawReply, RawRequest, RelayedChunk, StopReason,
 };
-use anthill_endpoint::output::{EventWriter, Gatherer, Output, Stage, event};
+use anthill_endpoint::output::{EventWriter, ModelOutput, ResponseAssembler, StreamStage, event};
 use anthill_endpoint::{StopSequences, ToolUse, upstream};
 
-use super::failure::Failure;
-use super::protocol::{Answer, Assembly, Parts, Progress};
+use super::failure::AttemptFailure;
+use super::protocol::{AssembledResponse, EventAssembler, PartialResponse, StreamProgress};
 use super::sse::SseEvent;
-use super::target::Outgoing;
+use super::target::PreparedRequest;
 
 /// An assembler that also produces the client's response.
 pub(super) struct Relay<'a> {
-    inner: Box<dyn Assembly>,
+    inner: Box<dyn EventAssembler>,
     request: &'a ModelRequest,
     raw: &'a RawRequest,
     ignored: Vec<String>,
     deltas: &'a DeltaSink,
-    mode: Mode<'a>,
+    mode: RelayMode<'a>,
 }
 
-enum Mode<'a> {
-    Passing(Passing),
+enum RelayMode<'a> {
+    PassThrough(PassThroughRelay),
     Translating(EventWriter<'a>, StopSequences),
 }
 
-struct Passing {
-    gatherer: Gatherer,
+struct PassThroughRelay {
+    gatherer: ResponseAssembler,
     /// Events buffered until the first output, so that an earlier failure can be retried without the client noticing.
     opening: Option<String>,
     /// Whether all further events are buffered until the response is journaled.
@@ -40,7 +40,7 @@ impl<'a> Relay<'a> {
     pub(super) fn new(
         request: &'a ModelRequest,
         raw: &'a RawRequest,
-        outgoing: &Outgoing,
+        outgoing: &PreparedRequest,
         deltas: &'a DeltaSink,
     ) -> Self {
         let ignored = outgoing
@@ -48,18 +48,18 @@ impl<'a> Relay<'a> {
             .as_ref()
             .map(|client| client.ignored.clone())
             .unwrap_or_default();
-        deltas(ModelDelta::Relayed(Relayed::Begin(ignored.clone())));
-        let mut inner = outgoing.assembly();
+        deltas(ModelDelta::Relayed(RelayedChunk::Begin(ignored.clone())));
+        let mut inner = outgoing.assembler();
         let mode = if outgoing.api == raw.api {
             inner.pass_through();
-            Mode::Passing(Passing {
-                gatherer: Gatherer::new(raw.api),
+            RelayMode::PassThrough(PassThroughRelay {
+                gatherer: ResponseAssembler::new(raw.api),
                 opening: Some(String::new()),
                 is_held: false,
             })
         } else {
             let stops = outgoing.client.as_ref().map(|client| client.stops.clone());
-            Mode::Translating(EventWriter::new(raw), stops.unwrap_or_default())
+            RelayMode::Translating(EventWriter::new(raw), stops.unwrap_or_default())
         };
         Self {
             inner,
@@ -72,32 +72,33 @@ impl<'a> Relay<'a> {
     }
 }
 
-impl Passing {
+impl PassThroughRelay {
     /// Handles an event and returns the events to relay to the client, if any.
-    fn take(&mut self, raw: &RawRequest, sse: &SseEvent) -> Option<Relayed> {
-        let completed = self.gatherer.completed(&sse.data, &raw.delivery);
+    fn handle_event(&mut self, raw: &RawRequest, sse: &SseEvent) -> Option<RelayedChunk> {
+        let completed = self.gatherer.fill_missing_fields(&sse.data, &raw.delivery);
         let data = completed.as_ref().unwrap_or(&sse.data);
-        let stage = self.gatherer.take(data);
-        let is_unwanted = stage == Stage::Usage && !raw.delivery.streams_usage;
-        if !raw.delivery.streams || stage == Stage::Whole || is_unwanted {
+        let stage = self.gatherer.push(data);
+        let is_unwanted = stage == StreamStage::Usage && !raw.delivery.streams_usage;
+        if !raw.delivery.streams || stage == StreamStage::Whole || is_unwanted {
             return None;
         }
         let mut events = event(&sse.name, data);
         if raw.delivery.is_receipt {
             events = with_receipt(&events, &self.gatherer.id(), raw);
         }
-        if let Some(opening) = self.opening.as_mut().filter(|_| stage == Stage::Opening) {
+        if let Some(opening) = self.opening.as_mut().filter(|_| stage == StreamStage::Opening) {
             opening.push_str(&events);
             return None;
         }
         events.insert_str(0, &self.opening.take().unwrap_or_default());
         // A task may run a tool as soon as it receives the call, so the call must be journaled first for a replay to
         // find it.
-        self.is_held |= stage == Stage::End || stage == Stage::Call && !raw.resolved.is_plain_call;
+        self.is_held |=
+            stage == StreamStage::End || stage == StreamStage::Call && !raw.resolved.is_plain_call;
         Some(if self.is_held {
-            Relayed::Held(events)
+            RelayedChunk::Held(events)
         } else {
-            Relayed::Events(events)
+            RelayedChunk::Events(events)
         })
     }
 }
@@ -109,44 +110,48 @@ fn with_receipt(json: &str, id: &str, raw: &RawRequest) -> String {
     json.replacen(&format!("\"{id}\""), &format!("\"{}\"", raw.delivery.id), 1)
 }
 
-impl Assembly for Relay<'_> {
-    fn event(&mut self, sse: &SseEvent, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
+impl EventAssembler for Relay<'_> {
+    fn event(
+        &mut self,
+        sse: &SseEvent,
+        on_text: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<StreamProgress, AttemptFailure> {
         let raw = self.raw;
         let deltas = self.deltas;
         match &mut self.mode {
-            Mode::Passing(passing) => {
+            RelayMode::PassThrough(passing) => {
                 let progress = self.inner.event(sse, on_text)?;
-                if let Some(relayed) = passing.take(raw, sse) {
+                if let Some(relayed) = passing.handle_event(raw, sse) {
                     deltas(ModelDelta::Relayed(relayed));
                 }
                 Ok(progress)
             }
-            Mode::Translating(writer, stops) => self.inner.event(sse, &mut |text| {
+            RelayMode::Translating(writer, stops) => self.inner.event(sse, &mut |text| {
                 on_text(text);
-                let text = stops.pass(text);
+                let text = stops.push(text);
                 if raw.delivery.streams && !text.is_empty() {
-                    deltas(ModelDelta::Relayed(Relayed::Events(writer.text(&text))));
+                    deltas(ModelDelta::Relayed(RelayedChunk::Events(writer.text(&text))));
                 }
             }),
         }
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &PartialResponse {
         self.inner.parts()
     }
 
     fn is_whole(&self) -> bool {
-        matches!(self.mode, Mode::Passing(_)) && !self.raw.delivery.streams
+        matches!(self.mode, RelayMode::PassThrough(_)) && !self.raw.delivery.streams
     }
 
     fn has_relayed(&self) -> bool {
         match &self.mode {
-            Mode::Passing(passing) => passing.opening.is_none(),
-            Mode::Translating(writer, _) => !writer.written().is_empty(),
+            RelayMode::PassThrough(passing) => passing.opening.is_none(),
+            RelayMode::Translating(writer, _) => !writer.written().is_empty(),
         }
     }
 
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
         let Self {
             inner,
             request,
@@ -155,17 +160,17 @@ impl Assembly for Relay<'_> {
             deltas,
             mode,
         } = *self;
-        let relay = |events| deltas(ModelDelta::Relayed(Relayed::Held(events)));
+        let relay = |events| deltas(ModelDelta::Relayed(RelayedChunk::Held(events)));
         let mut answer = inner.finish()?;
         let body = match mode {
-            Mode::Passing(passing) => {
+            RelayMode::PassThrough(passing) => {
                 let mut response = passing.gatherer.finish();
                 if raw.delivery.is_receipt {
                     response.set("id", &raw.delivery.id);
                 }
                 response.to_string()
             }
-            Mode::Translating(writer, stops) => {
+            RelayMode::Translating(writer, stops) => {
                 let cut = stops
                     .first_in(&answer.text)
                     .filter(|_| answer.stop != StopReason::Refusal);
@@ -173,7 +178,7 @@ impl Assembly for Relay<'_> {
                     answer.text.truncate(end);
                     answer
                         .calls
-                        .truncate(answer.call_places.partition_point(|place| *place <= end));
+                        .truncate(answer.call_offsets.partition_point(|place| *place <= end));
                     answer.stop = if answer.calls.is_empty() {
                         StopReason::End
                     } else {
@@ -183,7 +188,7 @@ impl Assembly for Relay<'_> {
                     answer.state = None;
                 }
                 complete_calls(&mut answer, raw);
-                let output = Output {
+                let output = ModelOutput {
                     stop_sequence: cut.map(|(_, sequence)| sequence.clone()),
                     ..output_of(&answer, request, raw, writer.written())
                 };
@@ -205,7 +210,7 @@ impl Assembly for Relay<'_> {
 
 /// Fills in `{}` for missing arguments and replaces missing or duplicate IDs. Some servers number the calls of each
 /// response from 0.
-fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
+fn complete_calls(answer: &mut AssembledResponse, raw: &RawRequest) {
     let custom = upstream::custom_tools(raw);
     for call in &mut answer.calls {
         if call.args.trim().is_empty() && !custom.contains(&call.name) {
@@ -225,7 +230,12 @@ fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
 }
 
 /// Converts a response for translation. `written` is the text that the client has already received.
-fn output_of(answer: &Answer, request: &ModelRequest, raw: &RawRequest, written: &str) -> Output {
+fn output_of(
+    answer: &AssembledResponse,
+    request: &ModelRequest,
+    raw: &RawRequest,
+    written: &str,
+) -> ModelOutput {
     let custom = upstream::custom_tools(raw);
     let calls = answer.calls.iter().map(|call| ToolUse {
         id: call.id.clone(),
@@ -241,13 +251,13 @@ fn output_of(answer: &Answer, request: &ModelRequest, raw: &RawRequest, written:
         refusal
     };
     let is_continued = !is_refusal && answer.text.starts_with(written);
-    Output {
+    ModelOutput {
         text: if is_continued { &answer.text } else { written }.to_owned(),
         refusal: is_refusal.then(|| refusal.to_owned()),
         calls: calls.collect(),
         stop: answer.stop,
         stop_sequence: None,
-        usage: answer.tally.settle(request, answer.is_silent()).0,
+        usage: answer.tally.settle(request, answer.is_empty()).0,
         reasoning_tokens: answer.tally.reasoning.unwrap_or(0),
     }
 }

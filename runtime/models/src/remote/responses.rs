@@ -8,18 +8,20 @@ use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;
 use serde_json::{Value, json};
 
-use super::calls::Piece;
-use super::content::Content;
-use super::failure::{Failure, Said, shorten};
-use super::protocol::{Answer, Assembly, BLOCKS_MAX, Parts, Progress, args_object, data_url};
+use super::body_context::BodyContext;
+use super::calls::ToolCallFragment;
+use super::content::ContentBuffer;
+use super::failure::{AttemptFailure, ProviderErrorBody, shorten};
+use super::protocol::{
+    AssembledResponse, BLOCKS_MAX, EventAssembler, PartialResponse, StreamProgress, args_object, data_url,
+};
+use super::provider_state::{self, LayoutPart};
 use super::schema;
 use super::sse::{DONE, SseEvent};
-use super::state::{self, Slot};
-use super::usage::Tally;
-use super::wire::Wire;
+use super::usage::ReportedUsage;
 
 /// Returns the body of a request.
-pub(crate) fn body(wire: &Wire<'_>) -> Value {
+pub(crate) fn body(wire: &BodyContext<'_>) -> Value {
     let request = wire.request;
     let mut body = json!({
         "model": request.model.name(),
@@ -68,13 +70,13 @@ fn tool(tool: &ToolSpec) -> Value {
         "type": "function",
         "name": tool.name,
         "description": tool.description,
-        "parameters": super::tool_schema::accepted(&tool.schema),
+        "parameters": super::tool_schema::normalize(&tool.schema),
         "strict": false,
     })
 }
 
 /// Appends the input items for a message. Item IDs are omitted, because they would refer to stored items.
-fn add_items(wire: &Wire<'_>, position: usize, message: &Message, items: &mut Vec<Value>) {
+fn add_items(wire: &BodyContext<'_>, position: usize, message: &Message, items: &mut Vec<Value>) {
     match message {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("input_text", position, text);
@@ -88,16 +90,17 @@ fn add_items(wire: &Wire<'_>, position: usize, message: &Message, items: &mut Ve
             tool_calls,
             state,
         } => {
-            let slots = state::in_order(wire.state(state.as_ref()), &["reasoning"], text, tool_calls);
+            let slots =
+                provider_state::in_order(wire.state(state.as_ref()), &["reasoning"], text, tool_calls);
             items.extend(slots.into_iter().map(|slot| match slot {
-                Slot::Thought(item) => item.clone(),
-                Slot::Text(text, Value::Null) => {
+                LayoutPart::Thought(item) => item.clone(),
+                LayoutPart::Text(text, Value::Null) => {
                     json!({ "type": "message", "role": "assistant", "content": text })
                 }
-                Slot::Text(text, phase) => {
+                LayoutPart::Text(text, phase) => {
                     json!({ "type": "message", "role": "assistant", "content": text, "phase": phase })
                 }
-                Slot::Call(call) => json!({
+                LayoutPart::Call(call) => json!({
                     "type": "function_call",
                     "call_id": call.call,
                     "name": call.tool,
@@ -113,27 +116,29 @@ fn add_items(wire: &Wire<'_>, position: usize, message: &Message, items: &mut Ve
 
 /// Assembles a response from Responses API events.
 #[derive(Default)]
-pub(crate) struct Stream {
-    parts: Parts,
+pub(crate) struct ResponsesStream {
+    parts: PartialResponse,
     /// The finished items.
     items: Vec<Value>,
     /// Whether the current message is commentary, which is dropped if a final message follows.
     is_commentary: bool,
     /// Set when the response has ended.
-    end: Option<End>,
+    end: Option<ResponseEnd>,
 }
 
 #[derive(Clone, Copy)]
-enum End {
-    Own,
+enum ResponseEnd {
+    Normal,
     Early(StopReason),
 }
 
-impl Stream {
+impl ResponsesStream {
     /// Handles the final response object. `status` is the event's status, used if the object has none.
-    fn end(&mut self, status: &str, response: &Value) -> Result<Progress, Failure> {
-        self.parts.identify(response);
-        self.parts.tally.merge(Tally::of_openai(&response["usage"]));
+    fn end(&mut self, status: &str, response: &Value) -> Result<StreamProgress, AttemptFailure> {
+        self.parts.record_identity(response);
+        self.parts
+            .tally
+            .merge(ReportedUsage::from_openai(&response["usage"]));
         if let Some(output) = response["output"]
             .as_array()
             .filter(|output| output.len() > self.items.len())
@@ -142,33 +147,36 @@ impl Stream {
         }
         let reason = response["incomplete_details"]["reason"].as_str();
         self.end = Some(match (response["status"].as_str().unwrap_or(status), reason) {
-            ("completed", _) => End::Own,
-            ("incomplete", None | Some("max_output_tokens" | "max_tokens")) => End::Early(StopReason::Length),
-            ("incomplete", Some("content_filter")) => End::Early(StopReason::Filtered),
+            ("completed", _) => ResponseEnd::Normal,
+            ("incomplete", None | Some("max_output_tokens" | "max_tokens")) => {
+                ResponseEnd::Early(StopReason::Length)
+            }
+            ("incomplete", Some("content_filter")) => ResponseEnd::Early(StopReason::Filtered),
             (status, reason) => {
-                let said = Said::of_value(response, false).map(|said| Failure::in_answer(&said));
+                let said = ProviderErrorBody::from_value(response, false)
+                    .map(|said| AttemptFailure::from_inline_error(&said));
                 let why = shorten(reason.unwrap_or(status));
                 let failure = said.unwrap_or_else(|| {
-                    Failure::passing(format!("the provider ended the response as `{why}`"))
+                    AttemptFailure::transient(format!("the provider ended the response as `{why}`"))
                 });
-                return Err(failure.counted());
+                return Err(failure.with_final_usage());
             }
         });
-        Ok(Progress::Ended)
+        Ok(StreamProgress::Ended)
     }
 }
 
-impl Assembly for Stream {
+impl EventAssembler for ResponsesStream {
     fn event(
         &mut self,
         event: &SseEvent,
         on_text: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<Progress, Failure> {
+    ) -> Result<StreamProgress, AttemptFailure> {
         if event.data.trim() == DONE {
-            return Ok(Progress::Ended);
+            return Ok(StreamProgress::Ended);
         }
-        let Some(mut data) = self.parts.read(event)? else {
-            return Ok(Progress::More);
+        let Some(mut data) = self.parts.parse_event(event)? else {
+            return Ok(StreamProgress::More);
         };
         self.parts.has_event = true;
         if data["object"] == "response" {
@@ -176,17 +184,17 @@ impl Assembly for Stream {
         }
         let kind = data["type"].as_str().unwrap_or(&event.name);
         match kind.strip_prefix("response.").unwrap_or_default() {
-            "output_text.delta" if !self.is_commentary => self.parts.content.take(&data["delta"], on_text),
+            "output_text.delta" if !self.is_commentary => self.parts.content.push(&data["delta"], on_text),
             "refusal.delta" => self
                 .parts
                 .content
-                .refuse(data["delta"].as_str().unwrap_or_default()),
+                .push_refusal(data["delta"].as_str().unwrap_or_default()),
             "output_item.added" => {
                 self.parts.has_output = true;
                 self.is_commentary = is_commentary(&data["item"]);
             }
             "output_item.done" if self.items.len() >= BLOCKS_MAX => {
-                return Err(Failure::malformed(format!("more than {BLOCKS_MAX} items")));
+                return Err(AttemptFailure::malformed(format!("more than {BLOCKS_MAX} items")));
             }
             "output_item.done" => self.items.extend(data.get_mut("item").map(Value::take)),
             status @ ("completed" | "incomplete" | "failed" | "cancelled") => {
@@ -194,21 +202,21 @@ impl Assembly for Stream {
             }
             _ => self.parts.other_bytes += data["delta"].as_str().map_or(0, str::len),
         }
-        Ok(Progress::More)
+        Ok(StreamProgress::More)
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &PartialResponse {
         &self.parts
     }
 
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
         let Self {
             mut parts,
             items,
             end,
             ..
         } = *self;
-        let end = end.ok_or_else(|| parts.cut())?;
+        let end = end.ok_or_else(|| parts.truncation_failure())?;
         let streamed = std::mem::take(&mut parts.content);
         let mut layout = Vec::new();
         let mut has_thoughts = false;
@@ -221,26 +229,26 @@ impl Assembly for Stream {
                 Some("message") if has_final && is_commentary(&item) => {}
                 Some("message") => {
                     let before = parts.content.text.len();
-                    parts.content.take(&item["content"], &mut |_| {});
-                    layout.push(state::text_slot(
+                    parts.content.push(&item["content"], &mut |_| {});
+                    layout.push(provider_state::text_placeholder(
                         parts.content.text.len() - before,
                         &item["phase"],
                     ));
                 }
                 Some("function_call" | "custom_tool_call") => {
-                    parts.calls.piece(Piece {
+                    parts.calls.push(ToolCallFragment {
                         index: Some(index),
                         id: item["call_id"].as_str(),
                         name: item["name"].as_str(),
                         args: item.get("arguments").or_else(|| item.get("input")),
-                        whole: None,
+                        raw: None,
                     })?;
-                    layout.push(state::call_slot());
+                    layout.push(provider_state::call_placeholder());
                     call_places.push(parts.content.text.len());
                 }
                 Some("reasoning") => {
                     has_thoughts = true;
-                    layout.extend(reasoning(item, &mut parts.content));
+                    layout.extend(returnable_reasoning(item, &mut parts.content));
                 }
                 _ => {}
             }
@@ -250,11 +258,11 @@ impl Assembly for Stream {
             parts.content.refused = streamed.refused;
         }
         let stop = match end {
-            End::Own => parts.own_end(),
-            End::Early(stop) => stop,
+            ResponseEnd::Normal => parts.normal_stop_reason(),
+            ResponseEnd::Early(stop) => stop,
         };
-        let mut answer = parts.into_answer(stop);
-        answer.call_places = call_places;
+        let mut answer = parts.into_response(stop);
+        answer.call_offsets = call_places;
         if has_thoughts {
             return Ok(answer.with_thoughts(layout));
         }
@@ -272,8 +280,8 @@ fn is_commentary(item: &Value) -> bool {
 
 /// Returns a reasoning item to send back, or `None` if it has only an ID, because the provider stores nothing under
 /// that ID.
-fn reasoning(mut item: Value, content: &mut Content) -> Option<Value> {
-    content.think(&item["content"]);
+fn returnable_reasoning(mut item: Value, content: &mut ContentBuffer) -> Option<Value> {
+    content.push_reasoning(&item["content"]);
     let is_filled =
         |value: &Value| value.as_str().is_some_and(|text| !text.is_empty()) || value.get(0).is_some();
     let can_return = is_filled(&item["encrypted_content"]) || is_filled(&item["content"]);

@@ -8,46 +8,46 @@ use std::time::Duration;
 
 const REQUESTS_PER_RETRY: u32 = 10;
 /// Retries per minute that are always allowed: four each for eight concurrent requests.
-const RETRIES_ALWAYS: u32 = 32;
+const RETRIES_MIN: u32 = 32;
 /// The length of each bucket of the one-minute sliding window.
-const PART_SECONDS: u64 = 10;
-const PARTS: u64 = 6;
+const BUCKET_SECONDS: u64 = 10;
+const BUCKETS: u64 = 6;
 
 /// The requests and retries of the last minute.
 #[derive(Default)]
-pub(crate) struct RetryBudget(Vec<Part>);
+pub(crate) struct RetryBudget(Vec<RetryBucket>);
 
 /// The counts in one bucket of the window.
 #[derive(Default)]
-struct Part {
+struct RetryBucket {
     number: u64,
     requests: u32,
     retries: u32,
 }
 
 impl RetryBudget {
-    pub(crate) fn asked(&mut self, now: Duration) {
-        self.part(now).requests += 1;
+    pub(crate) fn record_request(&mut self, now: Duration) {
+        self.current_bucket(now).requests += 1;
     }
 
     /// Takes one retry from the budget. Returns `false` if none is left.
-    pub(crate) fn may_retry(&mut self, now: Duration) -> bool {
-        self.part(now);
-        let sum = |count: fn(&Part) -> u32| self.0.iter().map(count).sum::<u32>();
-        let allowed = RETRIES_ALWAYS.max(sum(|part| part.requests) / REQUESTS_PER_RETRY);
+    pub(crate) fn try_acquire(&mut self, now: Duration) -> bool {
+        self.current_bucket(now);
+        let sum = |count: fn(&RetryBucket) -> u32| self.0.iter().map(count).sum::<u32>();
+        let allowed = RETRIES_MIN.max(sum(|part| part.requests) / REQUESTS_PER_RETRY);
         let is_allowed = sum(|part| part.retries) < allowed;
-        self.part(now).retries += u32::from(is_allowed);
+        self.current_bucket(now).retries += u32::from(is_allowed);
         is_allowed
     }
 
     /// Returns the bucket for `now`, dropping expired ones.
-    fn part(&mut self, now: Duration) -> &mut Part {
-        let number = now.as_secs() / PART_SECONDS;
-        self.0.retain(|part| part.number + PARTS > number);
+    fn current_bucket(&mut self, now: Duration) -> &mut RetryBucket {
+        let number = now.as_secs() / BUCKET_SECONDS;
+        self.0.retain(|part| part.number + BUCKETS > number);
         if self.0.last().is_none_or(|part| part.number != number) {
-            self.0.push(Part {
+            self.0.push(RetryBucket {
                 number,
-                ..Part::default()
+                ..RetryBucket::default()
             });
         }
         self.0.last_mut().expect("the part of this moment is there")

@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 64;
 /// Maximum number of subschemas visited. Merging and references can multiply them.
 const VISITS_MAX: u32 = 10_000;
 /// Keywords that are copied unchanged. Other value constraints are dropped, except for supported patterns and formats.
-const KEPT: [&str; 4] = ["type", "description", "enum", "const"];
+const COPIED_KEYWORDS: [&str; 4] = ["type", "description", "enum", "const"];
 /// The string formats that both vendors support.
 const FORMATS: [&str; 9] = [
     "date-time",
@@ -49,7 +49,7 @@ pub(crate) enum SchemaForm {
 
 /// Returns the schema to send and whether it is closed, or `None` if the protocol cannot express it.
 pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm) -> Option<(Value, bool)> {
-    let narrowing = Closer {
+    let narrowing = SchemaCloser {
         root: schema,
         requires_all: kind != ProviderKind::Anthropic,
         keeps_patterns: form == SchemaForm::Full,
@@ -116,7 +116,7 @@ pub(crate) fn name(name: &str) -> String {
 }
 
 /// Converts a schema and its subschemas to the closed form.
-struct Closer<'a> {
+struct SchemaCloser<'a> {
     root: &'a Value,
     /// Whether every property must be required, and optional ones nullable instead.
     requires_all: bool,
@@ -124,7 +124,7 @@ struct Closer<'a> {
     visits: Cell<u32>,
 }
 
-impl Closer<'_> {
+impl SchemaCloser<'_> {
     fn close(&self, schema: &Value, depth: usize) -> Option<Value> {
         let fields = schema.as_object().filter(|_| self.may_visit(depth))?;
         let mut closed = self.close_fields(fields, depth)?;
@@ -155,7 +155,7 @@ impl Closer<'_> {
         let is_kept = |(key, value): &(&String, &Value)| match (key.as_str(), value.as_str()) {
             ("pattern", Some(pattern)) => self.keeps_patterns && is_simple(pattern),
             ("format", Some(format)) => self.keeps_patterns && FORMATS.contains(&format),
-            (key, _) => KEPT.contains(&key),
+            (key, _) => COPIED_KEYWORDS.contains(&key),
         };
         let kept = fields.iter().filter(is_kept);
         let mut out: Map<String, Value> = kept.map(|(key, value)| (key.clone(), value.clone())).collect();

@@ -5,47 +5,52 @@ use anthill_endpoint::json::Object;
 
 use serde_json::json;
 
-use super::failure::Failure;
-use super::protocol::{Answer, Assembly, Parts, Progress};
+use super::failure::AttemptFailure;
+use super::protocol::{AssembledResponse, EventAssembler, PartialResponse, StreamProgress};
 use super::sse::SseEvent;
-use super::usage::{Tally, count};
+use super::usage::{ReportedUsage, count};
 
 /// Assembles a response that is a single JSON object.
 #[derive(Default)]
-pub(super) struct Single(Parts);
+pub(super) struct SingleObjectAssembler(PartialResponse);
 
-impl Assembly for Single {
-    fn event(&mut self, sse: &SseEvent, _: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
-        let response = Object::of(&sse.data);
+impl EventAssembler for SingleObjectAssembler {
+    fn event(
+        &mut self,
+        sse: &SseEvent,
+        _: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<StreamProgress, AttemptFailure> {
+        let response = Object::parse(&sse.data);
         if response
             .get("data")
             .or_else(|| response.get("input_tokens"))
             .is_none()
         {
-            self.0.read(sse)?;
-            return Err(Failure::malformed(
+            self.0.parse_event(sse)?;
+            return Err(AttemptFailure::malformed(
                 "the response has neither embeddings nor a count",
             ));
         }
         let usage = response.read("usage");
-        self.0.identify(&json!({ "model": response.text("model") }));
+        self.0
+            .record_identity(&json!({ "model": response.text("model") }));
         self.0.has_event = true;
-        self.0.tally = Tally {
+        self.0.tally = ReportedUsage {
             tokens_in: count(&usage, "/prompt_tokens").or_else(|| count(&usage, "/total_tokens")),
             tokens_out: Some(0),
-            ..Tally::default()
+            ..ReportedUsage::default()
         };
-        Ok(Progress::Ended)
+        Ok(StreamProgress::Ended)
     }
 
-    fn parts(&self) -> &Parts {
+    fn parts(&self) -> &PartialResponse {
         &self.0
     }
 
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
+    fn finish(self: Box<Self>) -> Result<AssembledResponse, AttemptFailure> {
         if !self.0.has_event {
-            return Err(self.0.cut());
+            return Err(self.0.truncation_failure());
         }
-        Ok(self.0.into_answer(StopReason::End))
+        Ok(self.0.into_response(StopReason::End))
     }
 }

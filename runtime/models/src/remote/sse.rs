@@ -41,7 +41,7 @@ pub(crate) enum SseError {
 
 /// The format of a response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Form {
+enum BodyFormat {
     /// Only whitespace has arrived so far.
     #[default]
     Unknown,
@@ -56,14 +56,14 @@ enum Form {
 pub(crate) struct SseDecoder {
     /// Whether the body is expected to be one value, in which case only the response size limit applies.
     is_whole: bool,
-    form: Form,
+    form: BodyFormat,
     line: Vec<u8>,
     after_return: bool,
-    begun: bool,
+    has_started: bool,
     name: String,
     data: String,
     data_lines: usize,
-    balance: Balance,
+    balance: BracketTracker,
     /// The number of bytes scanned, counting rescans.
     #[cfg(test)]
     pub(crate) work: usize,
@@ -85,13 +85,13 @@ impl SseDecoder {
             self.work += bytes.len();
         }
         for &byte in bytes {
-            if self.form == Form::Unknown {
-                self.form = self.form_by(byte)?;
+            if self.form == BodyFormat::Unknown {
+                self.form = self.detect_format(byte)?;
             }
             match self.form {
-                Form::Unknown => self.keep(byte)?,
-                Form::Values => self.value_byte(byte, events)?,
-                Form::Events => self.event_byte(byte, events)?,
+                BodyFormat::Unknown => self.leading_byte(byte)?,
+                BodyFormat::Values => self.value_byte(byte, events)?,
+                BodyFormat::Events => self.event_byte(byte, events)?,
             }
         }
         Ok(())
@@ -100,31 +100,33 @@ impl SseDecoder {
     /// Ends the body and emits any pending event, even without its blank line.
     pub(crate) fn finish(&mut self, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         match self.form {
-            Form::Unknown => Ok(()),
-            Form::Events => {
+            BodyFormat::Unknown => Ok(()),
+            BodyFormat::Events => {
                 if !self.line.is_empty() {
                     self.end_line(events)?;
                 }
                 self.dispatch(events);
                 Ok(())
             }
-            Form::Values => self.end_value(events),
+            BodyFormat::Values => self.end_value(events),
         }
     }
 
     /// Detects the format from the first byte that is not whitespace or part of a byte order mark.
-    fn form_by(&self, byte: u8) -> Result<Form, SseError> {
+    fn detect_format(&self, byte: u8) -> Result<BodyFormat, SseError> {
         Ok(match byte {
-            b'{' | b'[' => Form::Values,
+            b'{' | b'[' => BodyFormat::Values,
             b'<' => return Err(SseError::Page),
-            b' ' | b'\t' | b'\n' | b'\r' | 0xEF => Form::Unknown,
-            0xBB | 0xBF if self.line.last().is_some_and(|last| matches!(last, 0xEF | 0xBB)) => Form::Unknown,
-            _ => Form::Events,
+            b' ' | b'\t' | b'\n' | b'\r' | 0xEF => BodyFormat::Unknown,
+            0xBB | 0xBF if self.line.last().is_some_and(|last| matches!(last, 0xEF | 0xBB)) => {
+                BodyFormat::Unknown
+            }
+            _ => BodyFormat::Events,
         })
     }
 
     /// Skips leading whitespace. Bytes of a byte order mark are buffered, so that they count towards the size limit.
-    fn keep(&mut self, byte: u8) -> Result<(), SseError> {
+    fn leading_byte(&mut self, byte: u8) -> Result<(), SseError> {
         match byte {
             0xEF | 0xBB | 0xBF => self.push_byte(byte),
             _ => Ok(()),
@@ -140,12 +142,12 @@ impl SseDecoder {
     }
 
     fn value_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
-        self.forget_mark();
+        self.discard_bom();
         if self.line.is_empty() && byte.is_ascii_whitespace() {
             return Ok(());
         }
         self.push_byte(byte)?;
-        self.balance.take(byte);
+        self.balance.push(byte);
         if self.balance.is_complete() {
             self.end_value(events)?;
         }
@@ -153,7 +155,7 @@ impl SseDecoder {
     }
 
     fn end_value(&mut self, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
-        self.balance = Balance::default();
+        self.balance = BracketTracker::default();
         let value = std::mem::take(&mut self.line);
         let data = String::from_utf8(value).map_err(|_| SseError::NotUtf8)?;
         if !data.trim().is_empty() {
@@ -166,7 +168,7 @@ impl SseDecoder {
     }
 
     fn event_byte(&mut self, byte: u8, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
-        self.forget_mark();
+        self.discard_bom();
         let after_return = std::mem::replace(&mut self.after_return, byte == b'\r');
         match byte {
             b'\n' if after_return => Ok(()),
@@ -176,8 +178,8 @@ impl SseDecoder {
     }
 
     /// Discards a byte order mark that was buffered before the format was known.
-    fn forget_mark(&mut self) {
-        if !std::mem::replace(&mut self.begun, true) {
+    fn discard_bom(&mut self) {
+        if !std::mem::replace(&mut self.has_started, true) {
             self.line.clear();
         }
     }
@@ -250,15 +252,15 @@ fn is_whole(data: &str) -> bool {
 
 /// Tracks the brackets of a JSON value byte by byte, to find its end without rescanning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Balance {
+pub(crate) struct BracketTracker {
     depth: usize,
     in_string: bool,
     escaped: bool,
     opened: bool,
 }
 
-impl Balance {
-    pub(crate) fn take(&mut self, byte: u8) {
+impl BracketTracker {
+    pub(crate) fn push(&mut self, byte: u8) {
         if self.in_string {
             let is_escape = byte == b'\\' && !self.escaped;
             self.in_string = byte != b'"' || self.escaped;

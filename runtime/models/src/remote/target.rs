@@ -9,19 +9,19 @@ use reqwest::Url;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
-use super::affinity::Placement;
-use super::dialect::{self, Dialect};
-use super::ordered::Ordered;
-use super::protocol::Assembly;
+use super::affinity::ServerPlacement;
+use super::body_context::{BodyContext, CacheMarker, shared_prefix};
+use super::dialect::{self, ServerDialect};
+use super::ordered::SchemaOrdered;
+use super::protocol::EventAssembler;
 use super::schema::{self, SchemaForm};
-use super::wire::{Marker, Wire, shared_prefix};
 use super::{anthropic, openai, responses, single};
 use crate::catalog::ModelFacts;
 use crate::config::{ProviderConfig, ProviderKind};
 
 /// A provider and one of its models.
 #[derive(Clone, Copy)]
-pub(crate) struct Target<'a> {
+pub(crate) struct ModelTarget<'a> {
     /// The provider's name.
     pub(crate) name: &'a str,
     pub(crate) config: &'a ProviderConfig,
@@ -29,7 +29,7 @@ pub(crate) struct Target<'a> {
 }
 
 /// A request that is ready to send.
-pub(crate) struct Outgoing {
+pub(crate) struct PreparedRequest {
     pub(crate) kind: ProviderKind,
     pub(crate) api: ModelApi,
     /// Whether the request uses Chat Completions although the provider is configured for Responses.
@@ -49,20 +49,20 @@ pub(crate) struct Outgoing {
     pub(crate) dropped: Vec<&'static str>,
 }
 
-impl Target<'_> {
+impl ModelTarget<'_> {
     /// Returns the dialect to use until another one is learned.
-    pub(crate) fn first_dialect(self) -> Dialect {
+    pub(crate) fn first_dialect(self) -> ServerDialect {
         let url = self.config.endpoint(self.name).ok();
         let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
-        Dialect {
+        ServerDialect {
             uses_responses: host == "api.openai.com",
             // Many compatible servers silently ignore the newer name, which would remove the limit.
             renames_limit: host.ends_with(".openai.azure.com"),
-            ..Dialect::default()
+            ..ServerDialect::default()
         }
     }
 
-    pub(super) fn kind(self, dialect: &Dialect) -> ProviderKind {
+    pub(super) fn kind(self, dialect: &ServerDialect) -> ProviderKind {
         match self.config.kind {
             ProviderKind::Openai if dialect.uses_responses => ProviderKind::Responses,
             kind => kind,
@@ -75,9 +75,9 @@ impl Target<'_> {
     }
 
     /// Builds a request in this dialect.
-    pub(crate) fn outgoing(self, request: &ModelRequest, dialect: &Dialect) -> Outgoing {
+    pub(crate) fn build_request(self, request: &ModelRequest, dialect: &ServerDialect) -> PreparedRequest {
         let kind = self.kind(dialect);
-        let wire = self.wire(request, dialect, kind);
+        let wire = self.body_context(request, dialect, kind);
         let mut body = match kind {
             ProviderKind::Anthropic => anthropic::body(&wire),
             ProviderKind::Openai => openai::body(&wire, dialect.limit_key()),
@@ -99,15 +99,21 @@ impl Target<'_> {
             passed.add_to(api_of(kind), &mut body);
         }
         let dropped = dialect.prune(kind, &mut body, &mut optional);
-        Outgoing {
+        PreparedRequest {
             optional,
             dropped,
-            ..self.addressed(kind, api_of(kind), body, wire.limit)
+            ..self.base_request(kind, api_of(kind), body, wire.limit)
         }
     }
 
     /// Returns a request with `body`, the URL for `api`, and the model's configured headers and query.
-    pub(super) fn addressed(self, kind: ProviderKind, api: ModelApi, body: Value, limit: u32) -> Outgoing {
+    pub(super) fn base_request(
+        self,
+        kind: ProviderKind,
+        api: ModelApi,
+        body: Value,
+        limit: u32,
+    ) -> PreparedRequest {
         let own = self.facts.options.extras();
         let mut url = self
             .config
@@ -116,7 +122,7 @@ impl Target<'_> {
         own.add_query(&mut url);
         let mut headers = HeaderMap::new();
         own.add_headers(&mut headers);
-        Outgoing {
+        PreparedRequest {
             kind,
             api,
             tries_chat: api == ModelApi::Chat && self.config.kind == ProviderKind::Responses,
@@ -131,7 +137,12 @@ impl Target<'_> {
     }
 
     /// Directs a request to the given server and slot.
-    pub(crate) fn place(self, outgoing: &mut Outgoing, placement: Placement, dialect: &Dialect) {
+    pub(crate) fn apply_placement(
+        self,
+        outgoing: &mut PreparedRequest,
+        placement: ServerPlacement,
+        dialect: &ServerDialect,
+    ) {
         if let Some(replica) = placement
             .server
             .checked_sub(1)
@@ -139,7 +150,7 @@ impl Target<'_> {
         {
             outgoing.url = self
                 .config
-                .at(replica)
+                .with_base_url(replica)
                 .url(self.name, path_of(outgoing.kind, outgoing.api))
                 .expect("the configuration was checked");
             self.facts.options.extras().add_query(&mut outgoing.url);
@@ -150,7 +161,12 @@ impl Target<'_> {
         }
     }
 
-    fn wire<'a>(self, request: &'a ModelRequest, dialect: &'a Dialect, kind: ProviderKind) -> Wire<'a> {
+    fn body_context<'a>(
+        self,
+        request: &'a ModelRequest,
+        dialect: &'a ServerDialect,
+        kind: ProviderKind,
+    ) -> BodyContext<'a> {
         let mut system = Cow::Borrowed(request.system.as_str());
         let mut sent = None;
         let mut wants_object = false;
@@ -195,12 +211,12 @@ impl Target<'_> {
         });
         let is_claude = request.model.name().to_ascii_lowercase().contains("claude");
         let marker = match kind {
-            ProviderKind::Anthropic => Some(Marker::Anthropic),
+            ProviderKind::Anthropic => Some(CacheMarker::Anthropic),
             // Gateways such as OpenRouter and LiteLLM forward Anthropic's markers.
-            ProviderKind::Openai if is_claude => Some(Marker::Anthropic),
-            _ => pays_for_writes.then_some(Marker::Openai),
+            ProviderKind::Openai if is_claude => Some(CacheMarker::Anthropic),
+            _ => pays_for_writes.then_some(CacheMarker::Openai),
         };
-        Wire {
+        BodyContext {
             request,
             system,
             limit: dialect.limit(request),
@@ -215,22 +231,22 @@ impl Target<'_> {
     }
 }
 
-impl Outgoing {
+impl PreparedRequest {
     /// Serializes the body for sending. A client's body is moved out in the process.
-    pub(crate) fn take_text(&mut self) -> String {
+    pub(crate) fn take_body(&mut self) -> String {
         match &mut self.client {
             Some(client) => merged(std::mem::take(&mut client.body), &self.body).to_string(),
-            None => serde_json::to_string(&Ordered::new(&self.body)).expect("a value is JSON"),
+            None => serde_json::to_string(&SchemaOrdered::new(&self.body)).expect("a value is JSON"),
         }
     }
 
     /// Returns a new assembler for the response.
-    pub(crate) fn assembly(&self) -> Box<dyn Assembly> {
+    pub(crate) fn assembler(&self) -> Box<dyn EventAssembler> {
         match self.kind {
-            _ if !self.api.generates() => Box::<single::Single>::default(),
-            ProviderKind::Anthropic => Box::<anthropic::Stream>::default(),
-            ProviderKind::Openai => Box::<openai::Stream>::default(),
-            ProviderKind::Responses => Box::<responses::Stream>::default(),
+            _ if !self.api.generates() => Box::<single::SingleObjectAssembler>::default(),
+            ProviderKind::Anthropic => Box::<anthropic::AnthropicStream>::default(),
+            ProviderKind::Openai => Box::<openai::ChatCompletionsStream>::default(),
+            ProviderKind::Responses => Box::<responses::ResponsesStream>::default(),
         }
     }
 }

@@ -13,15 +13,15 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::model::{
-    AfterFailure, AtOnce, DeltaSink, Message, ModelDelta, ModelError, ModelReply, ModelRequest,
-    Provider as _, RequestTurn, RequestTurns, Retry,
+    AfterFailure, DeltaSink, ImmediateScheduler, Message, ModelDelta, ModelError, ModelProvider as _,
+    ModelReply, ModelRequest, RequestPermit, RequestScheduler, Retry,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_kit::fault_proxy::{FaultProxy, NetFault};
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
-use super::{Remote, RemoteParts};
+use super::{RemoteProvider, RemoteProviderParts};
 use crate::catalog::Catalog;
 use crate::config::{ModelsConfig, PriceConfig, ProviderConfig, ProviderKind};
 
@@ -76,7 +76,7 @@ fn config(kind: ProviderKind, url: &str) -> ProviderConfig {
     }
 }
 
-fn remote(config: ProviderConfig) -> Remote {
+fn remote(config: ProviderConfig) -> RemoteProvider {
     let price = PriceConfig {
         usd_per_million_in: anthill_contracts::job::budget::Usd(2_000_000),
         usd_per_million_out: anthill_contracts::job::budget::Usd(10_000_000),
@@ -86,7 +86,7 @@ fn remote(config: ProviderConfig) -> Remote {
         prices: [("test/priced".to_owned(), price)].into(),
         ..ModelsConfig::default()
     };
-    Remote::new(RemoteParts {
+    RemoteProvider::new(RemoteProviderParts {
         name: "test".to_owned(),
         config,
         key: Some(KEY.to_owned()),
@@ -165,13 +165,13 @@ struct Turns {
     are_patient: bool,
 }
 
-impl RequestTurns for Turns {
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
-        AtOnce.next()
+impl RequestScheduler for Turns {
+    fn next(&self) -> BoxFuture<'_, RequestPermit> {
+        ImmediateScheduler.next()
     }
 
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
-        AtOnce.place()
+    fn place(&self) -> BoxFuture<'_, RequestPermit> {
+        ImmediateScheduler.place()
     }
 
     fn retry(&self) -> Retry {
@@ -183,13 +183,13 @@ impl RequestTurns for Turns {
     }
 }
 
-async fn ask(remote: &Remote, request: ModelRequest) -> (Result<ModelReply, ModelError>, Heard) {
+async fn ask(remote: &RemoteProvider, request: ModelRequest) -> (Result<ModelReply, ModelError>, Heard) {
     ask_with(remote, request, Turns::default()).await
 }
 
 /// Sends a request as an agent does: again after each charged try that is to be retried.
 async fn ask_with(
-    remote: &Remote,
+    remote: &RemoteProvider,
     request: ModelRequest,
     mut turns: Turns,
 ) -> (Result<ModelReply, ModelError>, Heard) {

@@ -22,7 +22,7 @@ impl TimeLeft {
         Self { clock, left: all }
     }
 
-    pub(crate) const fn get(&self) -> Duration {
+    pub(crate) const fn remaining(&self) -> Duration {
         self.left
     }
 

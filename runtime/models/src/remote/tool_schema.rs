@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 /// The keywords that providers reject at the root.
-const REJECTED: [&str; 6] = ["$ref", "allOf", "anyOf", "oneOf", "not", "enum"];
+const REJECTED_KEYWORDS: [&str; 6] = ["$ref", "allOf", "anyOf", "oneOf", "not", "enum"];
 
 /// Maximum number of subschemas merged into the root. References may form a cycle.
 const PARTS_MAX: usize = 256;
 
-pub(super) fn accepted(schema: &Value) -> Value {
+pub(super) fn normalize(schema: &Value) -> Value {
     let mut root = schema.as_object().cloned().unwrap_or_default();
-    let removed: Map<String, Value> = REJECTED
+    let removed: Map<String, Value> = REJECTED_KEYWORDS
         .iter()
         .filter_map(|key| root.remove_entry(*key))
         .collect();

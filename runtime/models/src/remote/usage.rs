@@ -5,7 +5,9 @@
 //! that is plausible, and otherwise at the reserved upper bound.
 
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::ports::model::{Billing, Counted, ModelReply, ModelRequest, Price, Rates, Usage};
+use anthill_contracts::ports::model::{
+    Billing, ModelReply, ModelRequest, Price, Rates, TokenCountSource, Usage,
+};
 use anthill_endpoint::survey;
 use serde_json::Value;
 
@@ -16,14 +18,14 @@ use crate::estimate;
 const ABOVE_BOUND_MAX: u64 = 16;
 
 /// Tokens that are plausible regardless of the bound.
-const BELIEVED_ALWAYS: u64 = 65_536;
+const PLAUSIBLE_SLACK_TOKENS: u64 = 65_536;
 
 /// Tokens that are added to the bound if hosted features explain a larger count.
 const HIDDEN_TOKENS: u64 = 10_000_000;
 
 /// The token counts reported so far for one response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Tally {
+pub(crate) struct ReportedUsage {
     /// Prompt tokens, including cached ones.
     pub(crate) tokens_in: Option<u64>,
     /// The part of `tokens_in` that was read from the cache.
@@ -39,7 +41,7 @@ pub(crate) struct Tally {
     pub(crate) total: Option<u64>,
 }
 
-impl Tally {
+impl ReportedUsage {
     /// Merges later counts. They are cumulative, so the larger value wins, and a missing or zero field changes nothing.
     pub(crate) fn merge(&mut self, later: Self) {
         let larger = |old: &mut Option<u64>, new: Option<u64>| *old = (*old).max(new);
@@ -54,13 +56,13 @@ impl Tally {
 
     /// Returns the tokens that count towards the rate limit, if both input and output were reported. Cached tokens are
     /// excluded, because they are often exempt.
-    pub(crate) fn used(self) -> Option<u64> {
+    pub(crate) fn rate_limit_tokens(self) -> Option<u64> {
         let tokens_in = self.tokens_in?.saturating_sub(self.cached_in.unwrap_or(0));
         Some(tokens_in.saturating_add(self.tokens_out?))
     }
 
     /// Parses the usage of either `OpenAI` protocol, under any of the field names that servers use.
-    pub(crate) fn of_openai(usage: &Value) -> Self {
+    pub(crate) fn from_openai(usage: &Value) -> Self {
         let first = |names: &[&str]| {
             names
                 .iter()
@@ -111,7 +113,7 @@ impl Tally {
 
     /// Returns the usage to charge and its source. `is_silent` means that the response has no text, reasoning or calls,
     /// so that zero output tokens is plausible.
-    pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, Counted) {
+    pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, TokenCountSource) {
         let bound_in = estimate::prompt_tokens_max(request);
         let bound_out = u64::from(request.answer_tokens_max);
         let hidden = if request.raw.as_deref().is_some_and(survey::has_hidden_input) {
@@ -119,7 +121,7 @@ impl Tally {
         } else {
             0
         };
-        let is_believed = |tokens, bound: u64| is_believed(tokens, bound.saturating_add(hidden));
+        let is_believed = |tokens, bound: u64| is_plausible(tokens, bound.saturating_add(hidden));
         let counted_in = self.tokens_in.filter(|tokens| is_believed(*tokens, bound_in));
         let counted_out = self
             .tokens_out
@@ -127,21 +129,21 @@ impl Tally {
         let total = self
             .total
             .filter(|tokens| is_believed(*tokens, bound_in.saturating_add(bound_out)));
-        let tokens_in = counted_in.or_else(|| rest(total, counted_out));
+        let tokens_in = counted_in.or_else(|| remainder(total, counted_out));
         // Some providers include reasoning only in the total. It is billed as output.
-        let tokens_out = counted_out.max(rest(total, counted_in));
+        let tokens_out = counted_out.max(remainder(total, counted_in));
         let (tokens_in, tokens_out, counted) = match (tokens_in, tokens_out, total) {
-            (Some(tokens_in), Some(tokens_out), _) => (tokens_in, tokens_out, Counted::Provider),
+            (Some(tokens_in), Some(tokens_out), _) => (tokens_in, tokens_out, TokenCountSource::Provider),
             // The split is unknown, so attribute as much as possible to output, which costs more.
             (None, None, Some(total)) => {
                 let tokens_out = bound_out.min(total);
-                (total - tokens_out, tokens_out, Counted::Partly)
+                (total - tokens_out, tokens_out, TokenCountSource::Partly)
             }
-            (None, None, None) => (bound_in, bound_out, Counted::Bound),
+            (None, None, None) => (bound_in, bound_out, TokenCountSource::Bound),
             (tokens_in, tokens_out, _) => (
                 tokens_in.unwrap_or(bound_in),
                 tokens_out.unwrap_or(bound_out),
-                Counted::Partly,
+                TokenCountSource::Partly,
             ),
         };
         let cached_in = self.cached_in.filter(|tokens| *tokens <= tokens_in).unwrap_or(0);
@@ -169,7 +171,7 @@ impl Tally {
         let price = price.unwrap_or_default();
         let mut rates = price.at(usage.tokens_in);
         if bound_in > 0 {
-            rates = price.dearest(bound_in);
+            rates = price.max_rates(bound_in);
             usage.cached_in = 0;
             usage.cache_written = 0;
         }
@@ -220,17 +222,17 @@ pub(crate) fn count(object: &Value, pointer: &str) -> Option<u64> {
 
 fn number(value: &Value) -> Option<u64> {
     match value {
-        Value::Number(number) => number.as_u64().or_else(|| whole(number.as_f64()?)),
+        Value::Number(number) => number.as_u64().or_else(|| round_up(number.as_f64()?)),
         Value::String(text) => {
             let text = text.trim();
-            text.parse().ok().or_else(|| whole(text.parse().ok()?))
+            text.parse().ok().or_else(|| round_up(text.parse().ok()?))
         }
         _ => None,
     }
 }
 
 /// Rounds a fractional token count up.
-fn whole(number: f64) -> Option<u64> {
+fn round_up(number: f64) -> Option<u64> {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -240,15 +242,15 @@ fn whole(number: f64) -> Option<u64> {
 }
 
 /// Whether a count is plausible: not zero, and not far above `bound`.
-const fn is_believed(tokens: u64, bound: u64) -> bool {
+const fn is_plausible(tokens: u64, bound: u64) -> bool {
     tokens > 0
         && tokens
             <= bound
                 .saturating_mul(ABOVE_BOUND_MAX)
-                .saturating_add(BELIEVED_ALWAYS)
+                .saturating_add(PLAUSIBLE_SLACK_TOKENS)
 }
 
-fn rest(total: Option<u64>, part: Option<u64>) -> Option<u64> {
+fn remainder(total: Option<u64>, part: Option<u64>) -> Option<u64> {
     let rest = total?.checked_sub(part?)?;
     (rest > 0).then_some(rest)
 }

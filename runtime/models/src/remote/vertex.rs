@@ -4,7 +4,7 @@ use anthill_contracts::ports::model::ModelApi;
 use anthill_endpoint::json::Object;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::target::Outgoing;
+use super::target::PreparedRequest;
 use crate::config::ProviderKind;
 
 /// The URL path segment that identifies a Vertex AI endpoint.
@@ -21,12 +21,12 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@');
 
 /// Rewrites a Vertex request's URL and returns its adapted body. Other providers' requests are unchanged.
-pub(super) fn adapt(outgoing: &mut Outgoing, model: &str, text: String) -> String {
+pub(super) fn adapt(outgoing: &mut PreparedRequest, model: &str, text: String) -> String {
     let location = outgoing.url.path().split_once(PUBLISHER);
     let Some((location, _)) = location.filter(|_| outgoing.kind == ProviderKind::Anthropic) else {
         return text;
     };
-    let mut body = Object::of(&text);
+    let mut body = Object::parse(&text);
     if !body.has("anthropic_version") {
         body.set("anthropic_version", VERSION);
     }

@@ -32,7 +32,7 @@ impl WarmUps {
     /// Waits until a request may be sent, and returns the sink to send it with. The first request's sink releases the
     /// others on its first delta or when dropped.
     pub(super) async fn wait(&self, request: &ModelRequest, now: Duration, deltas: DeltaSink) -> DeltaSink {
-        let Some(prefix) = prefix_of(request) else {
+        let Some(prefix) = prefix_hash(request) else {
             return deltas;
         };
         let mut started = {
@@ -59,7 +59,7 @@ impl WarmUps {
 }
 
 /// Returns the hash of the prefix that a task's first request shares with others, if it is long enough to be cached.
-fn prefix_of(request: &ModelRequest) -> Option<Digest> {
+fn prefix_hash(request: &ModelRequest) -> Option<Digest> {
     let [first] = &request.messages[..] else {
         return None;
     };

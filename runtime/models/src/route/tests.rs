@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use super::{CA_FILE_BYTES_MAX, Way, certificates};
+use super::{CA_FILE_BYTES_MAX, ResolvedRoute, certificates};
 use crate::config::{ConfigError, KeyResolver, ProviderConfig, ProviderKind};
 
 fn variables(pairs: &[(&str, &str)]) -> KeyResolver {
@@ -21,7 +21,7 @@ fn find(url: &str, proxy: Option<&str>, pairs: &[(&str, &str)]) -> Result<String
         ..ProviderConfig::new(ProviderKind::Openai)
     };
     let url = url.parse().expect("a URL");
-    Way::find("p", &config, &url, &variables(pairs)).map(|way| way.route.to_string())
+    ResolvedRoute::resolve("p", &config, &url, &variables(pairs)).map(|way| way.route.to_string())
 }
 
 #[track_caller]
@@ -80,7 +80,7 @@ fn an_empty_variable_is_an_unset_one() {
 }
 
 #[test]
-fn exceptions_and_this_machine_are_reached_directly() {
+fn no_proxy_hosts_and_loopback_bypass_the_proxy() {
     let with = |exceptions: &'static str| [("ALL_PROXY", "http://a:1"), ("no_proxy", exceptions)];
     for (url, exceptions) in [
         ("http://model.example/", "model.example"),
@@ -107,7 +107,7 @@ fn exceptions_and_this_machine_are_reached_directly() {
 }
 
 #[test]
-fn the_configuration_goes_above_the_environment() {
+fn the_configuration_overrides_the_environment() {
     let environment = [("ALL_PROXY", "http://a:1"), ("NO_PROXY", "*")];
     let way = |proxy: &str| find("http://127.0.0.1:5/", Some(proxy), &environment).expect("a way");
     assert_eq!(way("none"), "127.0.0.1:5 directly");
@@ -120,7 +120,7 @@ fn the_configuration_goes_above_the_environment() {
 }
 
 #[test]
-fn a_password_is_not_told() {
+fn a_proxy_password_is_never_shown() {
     let way = find(
         "http://model.example/",
         None,
@@ -142,7 +142,7 @@ fn a_password_is_not_told() {
 }
 
 #[test]
-fn a_file_of_certificates_is_checked_when_it_is_named() {
+fn an_invalid_ca_file_is_reported() {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(b"no certificate").expect("written");
     for path in [file.path().to_owned(), "/nowhere/at/all.pem".into()] {
@@ -151,14 +151,14 @@ fn a_file_of_certificates_is_checked_when_it_is_named() {
             ..ProviderConfig::new(ProviderKind::Openai)
         };
         let url = "https://model.example/".parse().expect("a URL");
-        let found = Way::find("p", &config, &url, &variables(&[]));
+        let found = ResolvedRoute::resolve("p", &config, &url, &variables(&[]));
         let error = found.err().expect("no certificates").to_string();
         assert!(error.contains(&path.display().to_string()), "{error}");
     }
 }
 
 #[test]
-fn a_file_of_certificates_above_the_bound_is_not_read() {
+fn an_oversized_ca_file_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (bytes, is_too_long) in [(CA_FILE_BYTES_MAX, false), (CA_FILE_BYTES_MAX + 1, true)] {
         file.as_file().set_len(bytes).expect("it gets this long");

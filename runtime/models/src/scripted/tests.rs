@@ -4,30 +4,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::ports::model::{
-    AtOnce, Draft, Message, ModelError, ModelReply, ModelRequest, Provider as _, StopReason,
+    ImmediateScheduler, Message, ModelError, ModelProvider as _, ModelReply, ModelRequest, SimulatedReply,
+    StopReason,
 };
 use futures::FutureExt as _;
 use serde_json::{Value, json};
 
-use super::{SCRIPT_BYTES_MAX, Script, ScriptError, Scripted, read, read_bounded};
-use crate::builtin::Builtin;
+use super::{SCRIPT_BYTES_MAX, Script, ScriptError, ScriptedProvider, read, read_bounded};
+use crate::builtin::BuiltinProvider;
 use crate::catalog::Catalog;
 use crate::config::ModelsConfig;
 
-fn scripted(text: &str) -> Scripted {
+fn scripted(text: &str) -> ScriptedProvider {
     let script: Script = toml::from_str(text).expect("a script");
-    Scripted::new(script, echoing())
+    ScriptedProvider::new(script, echoing())
 }
 
 /// A program that answers with the question.
-pub(crate) fn echoing() -> Builtin {
-    let answerer = |request: &ModelRequest| Draft {
+pub(crate) fn echoing() -> BuiltinProvider {
+    let answerer = |request: &ModelRequest| SimulatedReply {
         text: request.data["question"].as_str().unwrap_or_default().to_owned(),
         tool_calls: Vec::new(),
         stop: StopReason::End,
     };
     let prices = Catalog::new(&ModelsConfig::default());
-    Builtin::new(Arc::new(answerer), Arc::new(prices))
+    BuiltinProvider::new(Arc::new(answerer), Arc::new(prices))
 }
 
 fn request(text: &str, data: Value) -> ModelRequest {
@@ -43,12 +44,12 @@ fn request(text: &str, data: Value) -> ModelRequest {
     }
 }
 
-async fn ask(scripted: &Scripted, text: &str) -> Result<ModelReply, ModelError> {
+async fn ask(scripted: &ScriptedProvider, text: &str) -> Result<ModelReply, ModelError> {
     scripted
         .complete(
             Arc::new(request(text, Value::Null)),
             Arc::new(|_| {}),
-            Arc::new(AtOnce),
+            Arc::new(ImmediateScheduler),
         )
         .await
 }
@@ -88,7 +89,7 @@ async fn rules_with_a_count_are_a_sequence() {
 }
 
 #[tokio::test]
-async fn tools_are_called_first_and_answered_then() {
+async fn a_script_calls_tools_and_then_answers() {
     let scripted = scripted(
         r#"
         [[rules]]
@@ -108,25 +109,29 @@ async fn tools_are_called_first_and_answered_then() {
         text: "y".to_owned(),
     });
     let last = scripted
-        .complete(Arc::new(after), Arc::new(|_| {}), Arc::new(AtOnce))
+        .complete(Arc::new(after), Arc::new(|_| {}), Arc::new(ImmediateScheduler))
         .await
         .expect("an answer");
     assert_eq!(last.text, "done");
 }
 
 #[tokio::test]
-async fn what_is_not_scripted_can_be_left_to_the_program() {
+async fn a_rule_can_delegate_to_the_extractive_model() {
     let scripted = scripted("rules = [{ when = { kind = \"read\" }, extract = true }]");
     let data = json!({ "kind": "read", "question": "What colour is the sky?" });
     let reply = scripted
-        .complete(Arc::new(request("", data)), Arc::new(|_| {}), Arc::new(AtOnce))
+        .complete(
+            Arc::new(request("", data)),
+            Arc::new(|_| {}),
+            Arc::new(ImmediateScheduler),
+        )
         .await
         .expect("an answer");
     assert_eq!(reply.text, "What colour is the sky?");
 }
 
 #[tokio::test(start_paused = true)]
-async fn latency_is_time_of_the_runtime_and_a_hang_never_ends() {
+async fn latency_uses_tokio_time_and_a_hang_never_ends() {
     let scripted =
         scripted("rules = [{ times = 1, latency = \"1h\", text = \"late\" }, { fault = \"hang\" }]");
     let mut late = Box::pin(ask(&scripted, "x"));
@@ -137,7 +142,7 @@ async fn latency_is_time_of_the_runtime_and_a_hang_never_ends() {
 }
 
 #[test]
-fn files_are_checked_and_their_lines_not_shown() {
+fn script_errors_do_not_quote_the_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -161,7 +166,7 @@ fn files_are_checked_and_their_lines_not_shown() {
     assert!(unknown.to_string().contains("unknown field `txt`"), "{unknown}");
     assert!(matches!(
         read(&file("shadow", "root:x")),
-        Err(ScriptError::Ending { .. })
+        Err(ScriptError::Extension { .. })
     ));
     std::fs::create_dir(folder.path().join("d.toml")).expect("made");
     assert!(matches!(
@@ -175,7 +180,7 @@ fn files_are_checked_and_their_lines_not_shown() {
 }
 
 #[test]
-fn a_script_above_the_bound_is_refused() {
+fn an_oversized_script_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let read = |bytes: u64| {
         file.as_file().set_len(bytes).expect("it gets this long");

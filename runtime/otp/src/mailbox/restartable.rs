@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{MailError, Mailbox};
+use super::{Mailbox, MailboxError};
 
 /// A shared reference to the mailbox of an actor's current incarnation, so that holders need not track restarts.
 ///
@@ -36,9 +36,9 @@ impl<M> RestartableMailbox<M> {
         *self.current() = Some(mailbox);
     }
 
-    /// Returns the most recently bound mailbox, or [`MailError::Closed`] if none was ever bound.
-    pub fn get(&self) -> Result<Mailbox<M>, MailError> {
-        self.current().clone().ok_or(MailError::Closed)
+    /// Returns the most recently bound mailbox, or [`MailboxError::Closed`] if none was ever bound.
+    pub fn get(&self) -> Result<Mailbox<M>, MailboxError> {
+        self.current().clone().ok_or(MailboxError::Closed)
     }
 
     /// Returns the number of messages queued for the current actor.

@@ -19,7 +19,7 @@ struct Teller {
 }
 
 impl Actor for Teller {
-    type Msg = Mail<TellerMessage>;
+    type Msg = Envelope<TellerMessage>;
     type State = Vec<RpcReplyPort<u32>>;
     type Arguments = ();
 
@@ -50,7 +50,7 @@ struct Rig {
     mailbox: Mailbox<TellerMessage>,
     gate: Arc<Notify>,
     seen: mpsc::Receiver<u32>,
-    actor: ActorRef<Mail<TellerMessage>>,
+    actor: ActorRef<Envelope<TellerMessage>>,
 }
 
 const BOUNDS: MailboxBounds = MailboxBounds { data: 3, control: 2 };
@@ -86,7 +86,10 @@ async fn a_full_data_lane_is_busy_and_drains() {
     for value in 0..3 {
         assert_eq!(rig.mailbox.try_send(TellerMessage::Note(value)), Ok(()));
     }
-    assert_eq!(rig.mailbox.try_send(TellerMessage::Note(9)), Err(MailError::Busy));
+    assert_eq!(
+        rig.mailbox.try_send(TellerMessage::Note(9)),
+        Err(MailboxError::Busy)
+    );
     assert_eq!(rig.mailbox.backlog(), 3);
     turns(&rig, 1).await;
     assert_eq!(rig.seen.recv().await, Some(0));
@@ -99,7 +102,7 @@ async fn a_full_data_lane_is_busy_and_drains() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_overtakes_waiting_data_and_has_its_own_bound() {
+async fn control_lane_overtakes_data_and_has_its_own_limit() {
     let mut rig = rig().await;
     for value in 0..3 {
         rig.mailbox
@@ -115,7 +118,7 @@ async fn control_overtakes_waiting_data_and_has_its_own_bound() {
         .expect("there is room");
     assert_eq!(
         rig.mailbox.send_control(TellerMessage::Note(102)),
-        Err(MailError::Busy)
+        Err(MailboxError::Busy)
     );
     turns(&rig, 5).await;
     let mut seen = Vec::new();
@@ -140,7 +143,7 @@ async fn a_call_answers_or_times_out() {
         .mailbox
         .call(|reply| TellerMessage::GetNothing { reply }, DEADLINE)
         .await;
-    assert_eq!(kept, Err(MailError::TimedOut));
+    assert_eq!(kept, Err(MailboxError::TimedOut));
     assert_eq!(rig.mailbox.backlog(), 0);
 }
 
@@ -162,18 +165,18 @@ async fn a_crash_frees_all_permits_and_closes_all_calls() {
             call.await
         },
     );
-    assert_eq!(data, Err(MailError::Closed));
-    assert_eq!(control, Err(MailError::Closed));
+    assert_eq!(data, Err(MailboxError::Closed));
+    assert_eq!(control, Err(MailboxError::Closed));
     rig.actor.wait(None).await.expect("no timeout was given");
     assert_eq!(rig.mailbox.backlog(), 0);
     assert_eq!(rig.mailbox.lanes.control.available_permits(), BOUNDS.control);
     assert_eq!(
         rig.mailbox.try_send(TellerMessage::Note(2)),
-        Err(MailError::Closed)
+        Err(MailboxError::Closed)
     );
     assert_eq!(
         rig.mailbox.send_control(TellerMessage::Note(2)),
-        Err(MailError::Closed)
+        Err(MailboxError::Closed)
     );
     assert_eq!(rig.mailbox.lanes.control.available_permits(), BOUNDS.control);
 }
@@ -195,11 +198,11 @@ async fn a_kill_in_the_middle_of_a_message_frees_its_permit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn own_mail_needs_no_permit() {
+async fn internal_messages_need_no_permit() {
     let mut rig = rig().await;
     for value in 0..10 {
         rig.actor
-            .send_message(Mail::own(TellerMessage::Note(value)))
+            .send_message(Envelope::internal(TellerMessage::Note(value)))
             .expect("the teller is alive");
     }
     assert_eq!(rig.mailbox.backlog(), 0);

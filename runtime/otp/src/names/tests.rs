@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_name_has_one_holder_until_its_lease_is_dropped() {
-    let names = Names::default();
+    let names = NameRegistry::default();
     let lease = names.register("lead", 1_u32).expect("the name is free");
     assert_eq!(
         names.register("lead", 2_u32).err(),
@@ -19,7 +19,7 @@ async fn a_name_has_one_holder_until_its_lease_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn claims_wait_and_one_wins() {
-    let names = Names::default();
+    let names = NameRegistry::default();
     let first = names.register("lead", 0_u32).expect("the name is free");
     let claim = |value: u32| {
         let names = names.clone();
@@ -38,8 +38,8 @@ async fn claims_wait_and_one_wins() {
 
 #[test]
 fn two_nodes_do_not_share_names() {
-    let one = Names::default();
-    let two = Names::default();
+    let one = NameRegistry::default();
+    let two = NameRegistry::default();
     let _held = one.register("lead", ()).expect("the name is free");
     assert!(two.register("lead", ()).is_ok());
 }

@@ -3,29 +3,34 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::machine::Machine;
-use super::state::{Ending, Goal, Origin, Phase, Rest, Sequence, State};
-use super::{Cause, CommandError, Escalation, Exit, Incarnation, Outcome, Output, Slot, SupervisorEvent};
+use super::machine::SupervisorMachine;
+use super::state::{
+    ChildState, DownReason, PendingShutdown, Sequence, SequenceGoal, StartReason, SupervisorPhase,
+};
+use super::{
+    ChildSlot, CommandError, Escalation, Exit, Incarnation, RestartCause, SupervisorAction, SupervisorEvent,
+    SupervisorOutcome,
+};
 use crate::child_spec::{AutoShutdown, ChildSpec, Restart, StopOrder, Strategy};
 
-impl<P: Clone> Machine<P> {
+impl<P: Clone> SupervisorMachine<P> {
     /// Starts a child now, or as soon as fewer siblings are starting.
-    pub(super) fn launch(&mut self, slot: Slot, origin: Origin) {
+    pub(super) fn launch(&mut self, slot: ChildSlot, origin: StartReason) {
         if self.starting < self.spec.starts_max.max(1) {
             self.start(slot, origin);
         } else {
-            self.child_mut(slot).state = State::Queued(origin);
+            self.child_mut(slot).state = ChildState::Queued(origin);
             self.queue.push_back(slot);
         }
     }
 
-    pub(super) fn start(&mut self, slot: Slot, origin: Origin) {
+    pub(super) fn start(&mut self, slot: ChildSlot, origin: StartReason) {
         let incarnation = Incarnation(self.fresh_id());
         let child = self.child_mut(slot);
-        child.state = State::Starting { incarnation, origin };
+        child.state = ChildState::Starting { incarnation, origin };
         let payload = child.payload.clone();
         self.starting += 1;
-        self.out.push(Output::Start {
+        self.out.push(SupervisorAction::Start {
             slot,
             incarnation,
             payload,
@@ -33,81 +38,81 @@ impl<P: Clone> Machine<P> {
     }
 
     /// Releases the slot of a finished start, successful or not, and starts queued children.
-    pub(super) fn end_start(&mut self) {
+    pub(super) fn finish_start(&mut self) {
         self.starting -= 1;
         while self.starting < self.spec.starts_max.max(1)
             && let Some(slot) = self.queue.pop_front()
         {
-            if let Some(State::Queued(origin)) = self.children.get(&slot).map(|child| &child.state) {
+            if let Some(ChildState::Queued(origin)) = self.children.get(&slot).map(|child| &child.state) {
                 let origin = *origin;
                 self.start(slot, origin);
             }
         }
     }
 
-    pub(super) fn on_started(&mut self, slot: Slot, incarnation: Incarnation) {
-        match self.current(slot, incarnation) {
-            Some(State::Starting { origin, .. }) => {
-                self.child_mut(slot).state = State::Running {
+    pub(super) fn on_started(&mut self, slot: ChildSlot, incarnation: Incarnation) {
+        match self.current_state(slot, incarnation) {
+            Some(ChildState::Starting { origin, .. }) => {
+                self.child_mut(slot).state = ChildState::Running {
                     incarnation,
                     since: self.cx.now,
                 };
-                self.end_start();
+                self.finish_start();
                 if let Some(caller) = origin.caller() {
                     self.reply(caller, Ok(()));
                 }
                 self.advance();
             }
             // The child started before the cancellation reached it, so stop it normally.
-            Some(State::Stopping(stopping)) => self.push_stop(slot, incarnation, stopping.stage),
+            Some(ChildState::Stopping(stopping)) => self.push_stop(slot, incarnation, stopping.stage),
             Some(_) | None => {}
         }
     }
 
-    pub(super) fn on_start_failed(&mut self, slot: Slot, incarnation: Incarnation, error: String) {
-        match self.current(slot, incarnation) {
-            Some(State::Starting { origin, .. }) => {
-                self.end_start();
-                self.judge_failed_start(slot, origin, error);
+    pub(super) fn on_start_failed(&mut self, slot: ChildSlot, incarnation: Incarnation, error: String) {
+        match self.current_state(slot, incarnation) {
+            Some(ChildState::Starting { origin, .. }) => {
+                self.finish_start();
+                self.handle_failed_start(slot, origin, error);
             }
-            Some(State::Stopping(_)) => self.finish_stop(slot, Exit::Shutdown),
+            Some(ChildState::Stopping(_)) => self.finish_stop(slot, Exit::Shutdown),
             Some(_) | None => {}
         }
     }
 
-    pub(super) fn on_exited(&mut self, slot: Slot, incarnation: Incarnation, exit: Exit) {
-        match self.current(slot, incarnation) {
-            Some(State::Running { since, .. }) => {
+    pub(super) fn on_exited(&mut self, slot: ChildSlot, incarnation: Incarnation, exit: Exit) {
+        match self.current_state(slot, incarnation) {
+            Some(ChildState::Running { since, .. }) => {
                 if self.cx.now.saturating_sub(since) >= self.spec.intensity.period {
                     self.child_mut(slot).attempts = 0;
                 }
                 self.on_running_exited(slot, exit);
             }
-            Some(State::Stopping(_)) => self.finish_stop(slot, exit),
-            Some(State::Starting { .. }) => self.on_start_failed(slot, incarnation, exit.to_string()),
-            Some(State::Down(_) | State::Queued(_) | State::Backoff { .. }) | None => {}
+            Some(ChildState::Stopping(_)) => self.finish_stop(slot, exit),
+            Some(ChildState::Starting { .. }) => self.on_start_failed(slot, incarnation, exit.to_string()),
+            Some(ChildState::Down(_) | ChildState::Queued(_) | ChildState::Backoff { .. }) | None => {}
         }
     }
 
     /// Applies the restart policy to a child that exited without being asked to stop.
-    pub(super) fn judge(&mut self, slot: Slot, exit: Exit) {
+    pub(super) fn handle_exit(&mut self, slot: ChildSlot, exit: Exit) {
         match self.child(slot).spec.restart {
-            Restart::Permanent => self.restart(slot, Cause::Exited(exit)),
-            Restart::Transient if exit.is_abnormal() => self.restart(slot, Cause::Exited(exit)),
+            Restart::Permanent => self.restart(slot, RestartCause::Exited(exit)),
+            Restart::Transient if exit.is_abnormal() => self.restart(slot, RestartCause::Exited(exit)),
             Restart::Transient | Restart::Temporary => {
-                self.tell_ended(slot, exit);
-                self.leave_down(slot, Rest::Ended);
+                self.emit_child_ended(slot, exit);
+                self.retire(slot, DownReason::Ended);
             }
         }
     }
 
     /// Restarts a child and its group, or escalates if that would exceed the restart intensity.
-    pub(super) fn restart(&mut self, slot: Slot, cause: Cause) {
+    pub(super) fn restart(&mut self, slot: ChildSlot, cause: RestartCause) {
         let ChildSpec { id, kind, .. } = self.child(slot).spec.clone();
         if !self.restarts.admit(self.cx.now, self.spec.intensity) {
             let supervisor = self.spec.name.clone();
             let intensity = self.spec.intensity;
-            return self.end(Outcome::Escalated(Escalation {
+            return self.shut_down(SupervisorOutcome::Escalated(Escalation {
                 supervisor,
                 child: id,
                 cause,
@@ -117,55 +122,56 @@ impl<P: Clone> Machine<P> {
         let child = self.child_mut(slot);
         child.attempts = child.attempts.saturating_add(1);
         let attempts = child.attempts;
-        let delay = self.draw_delay(attempts);
-        self.out.push(Output::Event(SupervisorEvent::ChildRestarting {
-            id,
-            kind,
-            cause,
-            delay,
-        }));
+        let delay = self.backoff_delay(attempts);
+        self.out
+            .push(SupervisorAction::Event(SupervisorEvent::ChildRestarting {
+                id,
+                kind,
+                cause,
+                delay,
+            }));
         match self.spec.strategy {
-            Strategy::OneForOne if delay.is_zero() => self.launch(slot, Origin::Retry),
+            Strategy::OneForOne if delay.is_zero() => self.launch(slot, StartReason::Retry),
             Strategy::OneForOne => {
-                let timer = self.arm(delay);
+                let timer = self.arm_timer(delay);
                 self.timers.insert(timer, slot);
-                self.child_mut(slot).state = State::Backoff { timer };
+                self.child_mut(slot).state = ChildState::Backoff { timer };
             }
-            Strategy::OneForAll | Strategy::RestForOne => self.regroup(slot, delay),
+            Strategy::OneForAll | Strategy::RestForOne => self.restart_group(slot, delay),
         }
     }
 
-    fn on_running_exited(&mut self, slot: Slot, exit: Exit) {
-        if matches!(self.phase, Phase::Ending(_)) {
-            self.put_down(slot, Rest::Ended);
+    fn on_running_exited(&mut self, slot: ChildSlot, exit: Exit) {
+        if matches!(self.phase, SupervisorPhase::Ending(_)) {
+            self.mark_down(slot, DownReason::Ended);
             self.advance();
         } else if self.is_to_be_stopped(slot) {
             // Its group is already restarting, so it needs no stop and the exit does not count as another failure.
             if self.child(slot).spec.restart == Restart::Temporary {
-                self.tell_ended(slot, exit);
+                self.emit_child_ended(slot, exit);
             }
-            self.put_down(slot, Rest::Waiting);
+            self.mark_down(slot, DownReason::AwaitingStart);
             self.advance();
         } else {
-            self.child_mut(slot).state = State::Down(Rest::Fallen);
-            self.fallen.push_back((slot, exit));
-            self.settle();
+            self.child_mut(slot).state = ChildState::Down(DownReason::ExitPending);
+            self.pending_exits.push_back((slot, exit));
+            self.handle_deferred();
         }
     }
 
-    fn judge_failed_start(&mut self, slot: Slot, origin: Origin, error: String) {
+    fn handle_failed_start(&mut self, slot: ChildSlot, origin: StartReason, error: String) {
         match origin {
-            Origin::Sequence => return self.on_sequence_start_failed(slot, error),
-            Origin::Retry => {
-                self.child_mut(slot).state = State::Down(Rest::Waiting);
-                self.restart(slot, Cause::StartFailed(error));
+            StartReason::Sequence => return self.on_sequence_start_failed(slot, error),
+            StartReason::Retry => {
+                self.child_mut(slot).state = ChildState::Down(DownReason::AwaitingStart);
+                self.restart(slot, RestartCause::StartFailed(error));
             }
-            Origin::Added(caller) => {
+            StartReason::Added(caller) => {
                 self.remove(slot);
                 self.reply(caller, Err(CommandError::StartFailed(error)));
             }
-            Origin::Asked(caller) => {
-                self.put_down(slot, Rest::Held);
+            StartReason::Restarted(caller) => {
+                self.mark_down(slot, DownReason::Terminated);
                 self.reply(caller, Err(CommandError::StartFailed(error)));
             }
         }
@@ -173,9 +179,9 @@ impl<P: Clone> Machine<P> {
     }
 
     /// Marks a child as down for good, which may trigger an automatic shutdown.
-    fn leave_down(&mut self, slot: Slot, rest: Rest) {
+    fn retire(&mut self, slot: ChildSlot, rest: DownReason) {
         let ChildSpec { id, significant, .. } = self.child(slot).spec.clone();
-        self.put_down(slot, rest);
+        self.mark_down(slot, rest);
         let ends = significant
             && match self.spec.auto_shutdown {
                 AutoShutdown::Never => false,
@@ -183,19 +189,22 @@ impl<P: Clone> Machine<P> {
                 AutoShutdown::AllSignificant => !self.has_active_significant(),
             };
         if ends {
-            self.end(Outcome::AutoShutdown { child: id });
+            self.shut_down(SupervisorOutcome::AutoShutdown { child: id });
         }
     }
 
     fn has_active_significant(&self) -> bool {
         self.children.values().any(|child| {
-            let down = matches!(child.state, State::Down(Rest::Ended | Rest::Held));
+            let down = matches!(
+                child.state,
+                ChildState::Down(DownReason::Ended | DownReason::Terminated)
+            );
             child.spec.significant && !down
         })
     }
 
     /// Returns a backoff with full jitter: uniformly random between zero and this attempt's limit.
-    fn draw_delay(&mut self, attempt: u32) -> Duration {
+    fn backoff_delay(&mut self, attempt: u32) -> Duration {
         let backoff = self.spec.backoff;
         let doublings = attempt.saturating_sub(1).min(31);
         let bound = backoff.first.saturating_mul(1 << doublings).min(backoff.cap);
@@ -210,85 +219,85 @@ impl<P: Clone> Machine<P> {
     }
 }
 
-impl<P: Clone> Machine<P> {
-    pub(super) fn begin_sequence(&mut self, sequence: Sequence) {
+impl<P: Clone> SupervisorMachine<P> {
+    pub(super) fn start_sequence(&mut self, sequence: Sequence) {
         self.cancel_pause();
-        self.phase = Phase::Sequence(sequence);
+        self.phase = SupervisorPhase::Sequence(sequence);
         self.advance();
     }
 
     /// Stops a child's group, waits for `delay`, and starts the group again.
-    pub(super) fn regroup(&mut self, slot: Slot, delay: Duration) {
+    pub(super) fn restart_group(&mut self, slot: ChildSlot, delay: Duration) {
         // A pending retry or paused restart covers only this child or later ones, so this sequence supersedes it.
         self.retry = None;
-        let mut sequence = Sequence::start(Goal::Regroup, VecDeque::new());
+        let mut sequence = Sequence::new(SequenceGoal::GroupRestart, VecDeque::new());
         sequence.delay = delay;
         for member in self.group_of(slot) {
             if self.is_live(member) {
                 sequence.stops.push(member);
             }
-            match (self.child(member).spec.restart, self.rest(member)) {
-                (Restart::Temporary, Some(Rest::Fallen)) => self.absorb_temporary(member),
-                (Restart::Temporary, _) | (_, Some(Rest::Held)) => {}
-                (_, Some(Rest::Ended | Rest::Waiting | Rest::Fallen)) => {
-                    self.forget_fall(member);
-                    self.child_mut(member).state = State::Down(Rest::Waiting);
+            match (self.child(member).spec.restart, self.down_reason(member)) {
+                (Restart::Temporary, Some(DownReason::ExitPending)) => self.remove_exited_temporary(member),
+                (Restart::Temporary, _) | (_, Some(DownReason::Terminated)) => {}
+                (_, Some(DownReason::Ended | DownReason::AwaitingStart | DownReason::ExitPending)) => {
+                    self.take_pending_exit(member);
+                    self.child_mut(member).state = ChildState::Down(DownReason::AwaitingStart);
                     sequence.starts.push_back(member);
                 }
                 (_, None) => sequence.starts.push_back(member),
             }
         }
-        self.begin_sequence(sequence);
+        self.start_sequence(sequence);
     }
 
     /// Continues the current phase.
     pub(super) fn advance(&mut self) {
         match self.phase {
-            Phase::Sequence(_) => self.advance_sequence(),
-            Phase::Ending(_) => self.advance_ending(),
-            Phase::Idle => self.settle(),
-            Phase::New | Phase::Ended => {}
+            SupervisorPhase::Sequence(_) => self.advance_sequence(),
+            SupervisorPhase::Ending(_) => self.advance_shutdown(),
+            SupervisorPhase::Idle => self.handle_deferred(),
+            SupervisorPhase::New | SupervisorPhase::Ended => {}
         }
     }
 
     /// Whether the current sequence has yet to stop this child.
-    pub(super) fn is_to_be_stopped(&self, slot: Slot) -> bool {
-        matches!(&self.phase, Phase::Sequence(sequence) if sequence.stops.contains(&slot))
+    pub(super) fn is_to_be_stopped(&self, slot: ChildSlot) -> bool {
+        matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.stops.contains(&slot))
     }
 
     /// Whether exits and retries must wait, because a sequence is active and not merely waiting for its delay.
-    pub(super) fn is_occupied(&self) -> bool {
-        matches!(&self.phase, Phase::Sequence(sequence) if sequence.pause.is_none())
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(&self.phase, SupervisorPhase::Sequence(sequence) if sequence.pause.is_none())
     }
 
     /// Handles a failed start within a sequence.
-    pub(super) fn on_sequence_start_failed(&mut self, slot: Slot, error: String) {
-        let Phase::Sequence(sequence) = &self.phase else {
+    pub(super) fn on_sequence_start_failed(&mut self, slot: ChildSlot, error: String) {
+        let SupervisorPhase::Sequence(sequence) = &self.phase else {
             return;
         };
         match sequence.goal {
-            Goal::Init => {
+            SequenceGoal::Init => {
                 let child = self.child(slot).spec.id.clone();
-                self.put_down(slot, Rest::Ended);
-                self.end(Outcome::InitFailed { child, error });
+                self.mark_down(slot, DownReason::Ended);
+                self.shut_down(SupervisorOutcome::InitFailed { child, error });
             }
-            Goal::Regroup | Goal::Single(_) => {
-                self.put_down(slot, Rest::Waiting);
+            SequenceGoal::GroupRestart | SequenceGoal::Single(_) => {
+                self.mark_down(slot, DownReason::AwaitingStart);
                 self.retry = Some((slot, error));
-                self.phase = Phase::Idle;
-                self.settle();
+                self.phase = SupervisorPhase::Idle;
+                self.handle_deferred();
             }
         }
     }
 
     /// Handles the work that waited for a sequence: first exits in order, then the retry, then commands.
-    pub(super) fn settle(&mut self) {
-        while !self.is_occupied() && !self.is_ending() {
-            if let Some((slot, exit)) = self.fallen.pop_front() {
-                self.judge(slot, exit);
+    pub(super) fn handle_deferred(&mut self) {
+        while !self.is_busy() && !self.is_ending() {
+            if let Some((slot, exit)) = self.pending_exits.pop_front() {
+                self.handle_exit(slot, exit);
                 continue;
             }
-            if !matches!(self.phase, Phase::Idle) {
+            if !matches!(self.phase, SupervisorPhase::Idle) {
                 return;
             }
             if let Some((slot, error)) = self.retry.take() {
@@ -303,12 +312,12 @@ impl<P: Clone> Machine<P> {
     }
 
     /// Stops all children, then exits. If this is called again, the first outcome wins.
-    pub(super) fn end(&mut self, outcome: Outcome) {
+    pub(super) fn shut_down(&mut self, outcome: SupervisorOutcome) {
         if self.is_ending() {
             return;
         }
         self.cancel_pause();
-        self.fallen.clear();
+        self.pending_exits.clear();
         self.retry = None;
         self.queue.clear();
         for deferred in std::mem::take(&mut self.deferred) {
@@ -316,20 +325,23 @@ impl<P: Clone> Machine<P> {
         }
         for slot in self.children.keys().copied().collect::<Vec<_>>() {
             match self.child(slot).state {
-                State::Backoff { timer } => self.disarm(timer),
-                State::Queued(origin) => {
+                ChildState::Backoff { timer } => self.cancel_timer(timer),
+                ChildState::Queued(origin) => {
                     if let Some(caller) = origin.caller() {
                         self.reply(caller, Err(CommandError::Stopping));
                     }
                 }
-                State::Down(Rest::Waiting | Rest::Fallen) => {}
-                State::Down(_) | State::Starting { .. } | State::Running { .. } | State::Stopping(_) => {
+                ChildState::Down(DownReason::AwaitingStart | DownReason::ExitPending) => {}
+                ChildState::Down(_)
+                | ChildState::Starting { .. }
+                | ChildState::Running { .. }
+                | ChildState::Stopping(_) => {
                     continue;
                 }
             }
-            self.put_down(slot, Rest::Ended);
+            self.mark_down(slot, DownReason::Ended);
         }
-        self.phase = Phase::Ending(Ending {
+        self.phase = SupervisorPhase::Ending(PendingShutdown {
             outcome,
             stops: self.live_slots(),
         });
@@ -340,7 +352,7 @@ impl<P: Clone> Machine<P> {
         if !self.stop_youngest() {
             return;
         }
-        let Phase::Sequence(sequence) = &mut self.phase else {
+        let SupervisorPhase::Sequence(sequence) = &mut self.phase else {
             return;
         };
         if sequence.pause.is_some() {
@@ -348,37 +360,37 @@ impl<P: Clone> Machine<P> {
         }
         let delay = std::mem::take(&mut sequence.delay);
         if !delay.is_zero() {
-            let timer = self.arm(delay);
-            if let Phase::Sequence(sequence) = &mut self.phase {
+            let timer = self.arm_timer(delay);
+            if let SupervisorPhase::Sequence(sequence) = &mut self.phase {
                 sequence.pause = Some(timer);
             }
-            self.settle();
+            self.handle_deferred();
             return;
         }
         self.start_oldest();
     }
 
     fn start_oldest(&mut self) {
-        while let Phase::Sequence(sequence) = &mut self.phase {
+        while let SupervisorPhase::Sequence(sequence) = &mut self.phase {
             let Some(&slot) = sequence.starts.front() else {
                 return self.finish_sequence();
             };
             let origin = match sequence.goal {
-                Goal::Init | Goal::Regroup => Origin::Sequence,
-                Goal::Single(origin) => origin,
+                SequenceGoal::Init | SequenceGoal::GroupRestart => StartReason::Sequence,
+                SequenceGoal::Single(origin) => origin,
             };
-            if self.rest(slot) == Some(Rest::Waiting) {
+            if self.down_reason(slot) == Some(DownReason::AwaitingStart) {
                 return self.start(slot, origin);
             }
             if self
                 .children
                 .get(&slot)
-                .is_some_and(|child| matches!(child.state, State::Starting { .. }))
+                .is_some_and(|child| matches!(child.state, ChildState::Starting { .. }))
             {
                 return;
             }
             // The child has started, or was terminated by command while it waited.
-            if let Phase::Sequence(sequence) = &mut self.phase {
+            if let SupervisorPhase::Sequence(sequence) = &mut self.phase {
                 sequence.starts.pop_front();
             }
         }
@@ -386,51 +398,51 @@ impl<P: Clone> Machine<P> {
 
     fn finish_sequence(&mut self) {
         if self.is_starting() {
-            self.out.push(Output::Ready);
+            self.out.push(SupervisorAction::Ready);
         }
-        self.phase = Phase::Idle;
-        self.settle();
+        self.phase = SupervisorPhase::Idle;
+        self.handle_deferred();
     }
 
     /// Stops the last child in the stop list that is still alive. Returns `true` if none is left.
     fn stop_youngest(&mut self) -> bool {
         loop {
-            let (Phase::Sequence(Sequence { stops, .. }) | Phase::Ending(Ending { stops, .. })) =
-                &mut self.phase
+            let (SupervisorPhase::Sequence(Sequence { stops, .. })
+            | SupervisorPhase::Ending(PendingShutdown { stops, .. })) = &mut self.phase
             else {
                 return true;
             };
             let Some(&slot) = stops.last() else { return true };
             if self.is_live(slot) {
-                self.ask_to_stop(slot);
+                self.request_stop(slot);
                 return false;
             }
-            if let Phase::Sequence(Sequence { stops, .. }) | Phase::Ending(Ending { stops, .. }) =
-                &mut self.phase
+            if let SupervisorPhase::Sequence(Sequence { stops, .. })
+            | SupervisorPhase::Ending(PendingShutdown { stops, .. }) = &mut self.phase
             {
                 stops.pop();
             }
         }
     }
 
-    fn advance_ending(&mut self) {
+    fn advance_shutdown(&mut self) {
         if self.spec.stop_order == StopOrder::Together {
             for slot in self.live_slots() {
-                self.ask_to_stop(slot);
+                self.request_stop(slot);
             }
         }
         if !self.stop_youngest() {
             return;
         }
-        if let Phase::Ending(ending) = std::mem::replace(&mut self.phase, Phase::Ended) {
-            self.out.push(Output::Stopped {
+        if let SupervisorPhase::Ending(ending) = std::mem::replace(&mut self.phase, SupervisorPhase::Ended) {
+            self.out.push(SupervisorAction::Stopped {
                 outcome: ending.outcome,
             });
         }
     }
 
-    fn retry_group(&mut self, slot: Slot, error: String) {
-        let waits = |member: &Slot| self.rest(*member) == Some(Rest::Waiting);
+    fn retry_group(&mut self, slot: ChildSlot, error: String) {
+        let waits = |member: &ChildSlot| self.down_reason(*member) == Some(DownReason::AwaitingStart);
         if let Some(first) = self.group_of(slot).into_iter().find(waits) {
             // The child itself may have been terminated meanwhile, but the later children must still be started.
             let culprit = if self.children.contains_key(&slot) {
@@ -438,27 +450,30 @@ impl<P: Clone> Machine<P> {
             } else {
                 first
             };
-            self.restart(culprit, Cause::StartFailed(error));
+            self.restart(culprit, RestartCause::StartFailed(error));
         }
     }
 
-    fn absorb_temporary(&mut self, slot: Slot) {
-        let noted = self.forget_fall(slot);
-        self.tell_ended(slot, noted.unwrap_or(Exit::Shutdown));
+    fn remove_exited_temporary(&mut self, slot: ChildSlot) {
+        let noted = self.take_pending_exit(slot);
+        self.emit_child_ended(slot, noted.unwrap_or(Exit::Shutdown));
         self.remove(slot);
     }
 
     /// Removes and returns a child's pending exit, which a later decision has superseded.
-    pub(super) fn forget_fall(&mut self, slot: Slot) -> Option<Exit> {
-        let at = self.fallen.iter().position(|(fallen, _)| *fallen == slot)?;
-        self.fallen.remove(at).map(|(_, exit)| exit)
+    pub(super) fn take_pending_exit(&mut self, slot: ChildSlot) -> Option<Exit> {
+        let at = self
+            .pending_exits
+            .iter()
+            .position(|(fallen, _)| *fallen == slot)?;
+        self.pending_exits.remove(at).map(|(_, exit)| exit)
     }
 
     fn cancel_pause(&mut self) {
-        if let Phase::Sequence(sequence) = &mut self.phase
+        if let SupervisorPhase::Sequence(sequence) = &mut self.phase
             && let Some(timer) = sequence.pause.take()
         {
-            self.disarm(timer);
+            self.cancel_timer(timer);
         }
     }
 }

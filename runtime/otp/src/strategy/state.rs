@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use super::{CallerId, ChildStatus, Incarnation, TimerId};
 use crate::child_spec::ChildSpec;
-use crate::strategy::{Command, Outcome, Slot};
+use crate::strategy::{ChildCommand, ChildSlot, SupervisorOutcome};
 
 /// A child's spec and current state.
 #[derive(Debug, Clone)]
 pub(super) struct Child<P> {
     pub(super) spec: ChildSpec,
     pub(super) payload: P,
-    pub(super) state: State,
+    pub(super) state: ChildState,
     /// The number of consecutive restarts. Reset by a run that lasts for the intensity's period.
     pub(super) attempts: u32,
 }
 
 /// The lifecycle state of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum State {
-    Down(Rest),
+pub(super) enum ChildState {
+    Down(DownReason),
     /// Waiting until fewer siblings are starting.
-    Queued(Origin),
+    Queued(StartReason),
     Starting {
         incarnation: Incarnation,
-        origin: Origin,
+        origin: StartReason,
     },
     Running {
         incarnation: Incarnation,
@@ -35,25 +35,25 @@ pub(super) enum State {
     Backoff {
         timer: TimerId,
     },
-    Stopping(Stopping),
+    Stopping(PendingStop),
 }
 
 /// The reason why a child is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum DownReason {
     /// It never started, or exited by itself. A group restart starts it.
     Ended,
     /// It was terminated by command, or a start by command failed. Only a command starts it.
-    Held,
+    Terminated,
     /// The current sequence or retry will start it.
-    Waiting,
+    AwaitingStart,
     /// It exited, and the exit is handled after the current sequence.
-    Fallen,
+    ExitPending,
 }
 
 /// The reason why a child is being started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum StartReason {
     /// Init, or a group restart.
     Sequence,
     /// A restart of only this child.
@@ -61,48 +61,48 @@ pub(super) enum Origin {
     /// An `Add` command.
     Added(CallerId),
     /// A `Restart` command.
-    Asked(CallerId),
+    Restarted(CallerId),
 }
 
-impl Origin {
+impl StartReason {
     pub(super) fn caller(self) -> Option<CallerId> {
         match self {
             Self::Sequence | Self::Retry => None,
-            Self::Added(caller) | Self::Asked(caller) => Some(caller),
+            Self::Added(caller) | Self::Restarted(caller) => Some(caller),
         }
     }
 }
 
 /// A stop in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Stopping {
+pub(super) struct PendingStop {
     pub(super) incarnation: Incarnation,
-    pub(super) stage: Stage,
+    pub(super) stage: StopStage,
     pub(super) timer: Option<TimerId>,
-    pub(super) then: Then,
+    pub(super) after: PostStopAction,
     /// The callers that are waiting for the child to exit.
     pub(super) callers: Vec<CallerId>,
 }
 
 /// The stage of a stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
-    Asked,
+pub(super) enum StopStage {
+    Requested,
     Killed,
 }
 
 /// The fate of a child once it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Then {
+pub(super) enum PostStopAction {
     /// It waits for the sequence that stopped it.
     Wait,
     /// It stays down.
-    Hold,
+    StayDown,
     /// It never finished starting, and is removed.
-    Forget,
+    Remove,
 }
 
-impl State {
+impl ChildState {
     /// Returns the current incarnation, if the child is alive.
     pub(super) fn incarnation(&self) -> Option<Incarnation> {
         match self {
@@ -114,8 +114,10 @@ impl State {
 
     pub(super) fn status(&self) -> ChildStatus {
         match self {
-            Self::Down(Rest::Ended | Rest::Held) => ChildStatus::Down,
-            Self::Down(Rest::Waiting | Rest::Fallen) | Self::Backoff { .. } => ChildStatus::Restarting,
+            Self::Down(DownReason::Ended | DownReason::Terminated) => ChildStatus::Down,
+            Self::Down(DownReason::AwaitingStart | DownReason::ExitPending) | Self::Backoff { .. } => {
+                ChildStatus::Restarting
+            }
             Self::Queued(_) | Self::Starting { .. } => ChildStatus::Starting,
             Self::Running { .. } => ChildStatus::Running,
             Self::Stopping(_) => ChildStatus::Stopping,
@@ -125,39 +127,39 @@ impl State {
 
 /// The lifecycle phase of the supervisor.
 #[derive(Debug, Clone)]
-pub(super) enum Phase {
+pub(super) enum SupervisorPhase {
     New,
     /// An ordered operation: init, a group restart, or a start by command among dependent siblings.
     Sequence(Sequence),
     Idle,
-    Ending(Ending),
+    Ending(PendingShutdown),
     Ended,
 }
 
 /// A series of stops, followed by a pause and a series of starts.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
-    pub(super) goal: Goal,
+    pub(super) goal: SequenceGoal,
     /// In start order, and processed in reverse.
-    pub(super) stops: Vec<Slot>,
+    pub(super) stops: Vec<ChildSlot>,
     pub(super) delay: Duration,
     pub(super) pause: Option<TimerId>,
-    pub(super) starts: VecDeque<Slot>,
+    pub(super) starts: VecDeque<ChildSlot>,
 }
 
 /// The purpose of a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum SequenceGoal {
     /// The first start of the static children.
     Init,
     /// The restart of a group.
-    Regroup,
+    GroupRestart,
     /// A start by command among siblings that depend on each other.
-    Single(Origin),
+    Single(StartReason),
 }
 
 impl Sequence {
-    pub(super) fn start(goal: Goal, starts: VecDeque<Slot>) -> Self {
+    pub(super) fn new(goal: SequenceGoal, starts: VecDeque<ChildSlot>) -> Self {
         Self {
             goal,
             stops: Vec::new(),
@@ -170,15 +172,15 @@ impl Sequence {
 
 /// A supervisor shutdown in progress.
 #[derive(Debug, Clone)]
-pub(super) struct Ending {
-    pub(super) outcome: Outcome,
+pub(super) struct PendingShutdown {
+    pub(super) outcome: SupervisorOutcome,
     /// In start order, and processed in reverse.
-    pub(super) stops: Vec<Slot>,
+    pub(super) stops: Vec<ChildSlot>,
 }
 
 /// A command that is waiting for a sequence to finish.
 #[derive(Debug, Clone)]
-pub(super) struct Deferred<P> {
+pub(super) struct DeferredCommand<P> {
     pub(super) caller: CallerId,
-    pub(super) command: Command<P>,
+    pub(super) command: ChildCommand<P>,
 }

@@ -5,5 +5,5 @@ mod cases;
 mod compare;
 mod model;
 mod scenario;
-mod weather;
+mod stress;
 mod world;

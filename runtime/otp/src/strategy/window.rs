@@ -7,11 +7,11 @@ use crate::child_spec::Intensity;
 
 /// The times of the restarts within the last `period`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Restarts {
+pub(super) struct RestartWindow {
     times: VecDeque<Duration>,
 }
 
-impl Restarts {
+impl RestartWindow {
     /// Records a restart and returns `true`, unless it would exceed the limit. As in OTP, the window includes both
     /// ends.
     pub(super) fn admit(&mut self, now: Duration, intensity: Intensity) -> bool {

@@ -24,7 +24,7 @@ async fn started(panics: u32) -> (TaskSupervisor, [Lives; 2]) {
             pending::<()>().await;
         }
     };
-    let tasks = Tasks::new("test", Arc::new(SystemClock::new()))
+    let tasks = TaskSupervisorBuilder::new("test", Arc::new(SystemClock::new()))
         .with("sound", Arc::clone(&lives[0]), live(0))
         .with("broken", Arc::clone(&lives[1]), live(panics));
     let supervisor = tasks.start().await.expect("they start");
@@ -37,13 +37,13 @@ fn counts(lives: &[Lives; 2]) -> [u32; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_panics_is_begun_anew_and_its_sibling_goes_on() {
+async fn panicking_task_restarts_without_its_sibling() {
     let (supervisor, lives) = started(3).await;
     assert_eq!((counts(&lives), supervisor.has_ended()), ([1, 4], false));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_supervisor_gives_up_over_a_task_that_panics_again_and_again() {
+async fn supervisor_gives_up_after_repeated_panics() {
     let (supervisor, lives) = started(u32::MAX).await;
     assert_eq!((counts(&lives), supervisor.has_ended()), ([1, 4], true));
     supervisor.ended().await;
@@ -58,8 +58,8 @@ async fn tasks_end_with_their_owner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_supervisor_ends_with_the_last_task_that_returns() {
-    let tasks = Tasks::new("test", Arc::new(SystemClock::new()))
+async fn supervisor_ends_when_its_last_task_returns() {
+    let tasks = TaskSupervisorBuilder::new("test", Arc::new(SystemClock::new()))
         .with("quick", Duration::ZERO, sleep)
         .with("slow", Duration::from_secs(10), sleep);
     let supervisor = tasks.start().await.expect("they start");

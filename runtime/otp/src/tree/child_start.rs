@@ -16,11 +16,11 @@ use crate::strategy::Incarnation;
 /// It must link the child to [`StartContext::supervisor`], as [`StartContext::spawn`] does. It runs in its own task, so
 /// it may take up to `start_within` without blocking siblings or commands. A panic counts as a failed start.
 #[derive(Clone)]
-pub struct ChildStart(Arc<dyn Fn(StartContext) -> StartFuture + Send + Sync>);
+pub struct StartFn(Arc<dyn Fn(StartContext) -> StartFuture + Send + Sync>);
 
 type StartFuture = BoxFuture<'static, Result<StartedChild, StartError>>;
 
-impl ChildStart {
+impl StartFn {
     /// Wraps an arbitrary start function.
     pub fn new<F, T>(start: F) -> Self
     where
@@ -63,7 +63,7 @@ impl ChildStart {
     }
 }
 
-impl fmt::Debug for ChildStart {
+impl fmt::Debug for StartFn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ChildStart")
     }
@@ -115,7 +115,7 @@ pub enum StartError {
     Spawn(#[from] SpawnErr),
     /// The start function failed before spawning an actor.
     #[error(transparent)]
-    Refused(Box<dyn std::error::Error + Send + Sync>),
+    Failed(Box<dyn std::error::Error + Send + Sync>),
     /// The start function panicked.
     #[error("the start function panicked: {0}")]
     Panicked(String),

@@ -8,16 +8,16 @@ use crate::strategy::{CrashKind, Escalation, Exit};
 pub(super) const SHUTDOWN: &str = "shutdown";
 
 /// ractor reports a kill as a termination with one of these reasons. Only the text distinguishes it from a normal exit.
-const KILLED: [&str; 2] = ["killed", "actor_task_cancelled"];
+const KILL_REASONS: [&str; 2] = ["killed", "actor_task_cancelled"];
 
 /// Classifies the exit of an actor that terminated without an error.
-pub(super) fn of_termination(reason: Option<&str>) -> Exit {
+pub(super) fn from_termination(reason: Option<&str>) -> Exit {
     match reason {
         // A drained actor stopped after emptying its queue, which is a normal exit.
         None | Some("normal" | "Drained") => Exit::Normal,
         Some(SHUTDOWN) => Exit::Shutdown,
         Some(reason) if reason.starts_with("shutdown:") => Exit::Shutdown,
-        Some(reason) if KILLED.contains(&reason) => Exit::Killed,
+        Some(reason) if KILL_REASONS.contains(&reason) => Exit::Killed,
         Some(reason) => Exit::Failed {
             kind: CrashKind::Logic,
             message: reason.to_owned(),
@@ -26,7 +26,7 @@ pub(super) fn of_termination(reason: Option<&str>) -> Exit {
 }
 
 /// Classifies the exit of an actor that returned an error or panicked.
-pub(super) fn of_failure(error: &ActorProcessingErr) -> Exit {
+pub(super) fn from_failure(error: &ActorProcessingErr) -> Exit {
     let message = error.to_string();
     let kind = if error.downcast_ref::<Escalation>().is_some() {
         CrashKind::Escalated

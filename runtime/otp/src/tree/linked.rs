@@ -8,8 +8,8 @@ use ractor::concurrency::JoinHandle;
 use tokio::sync::Notify;
 
 use super::{StartError, SupervisorMessage};
-use crate::mailbox::Mail;
-use crate::strategy::{Incarnation, Slot, TimerId};
+use crate::mailbox::Envelope;
+use crate::strategy::{ChildSlot, Incarnation, TimerId};
 
 /// A task that is aborted when dropped.
 #[derive(Debug)]
@@ -29,23 +29,23 @@ impl Drop for LinkedTask {
 
 /// An event reported by a linked task.
 #[derive(Debug)]
-pub(super) enum Arrival {
+pub(super) enum LinkedTaskEvent {
     Started {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
         cell: ractor::ActorCell,
     },
     StartFailed {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
         error: StartError,
     },
     StartCancelled {
-        slot: Slot,
+        slot: ChildSlot,
         incarnation: Incarnation,
     },
-    Gone {
-        slot: Slot,
+    Exited {
+        slot: ChildSlot,
         incarnation: Incarnation,
     },
     TimerFired {
@@ -59,40 +59,42 @@ pub(super) enum Arrival {
 /// `post_stop`, when ractor does not poll that queue. The length is limited by the number of linked tasks, and thus by
 /// `children_max`.
 #[derive(Debug)]
-pub(super) struct Inbox {
-    arrivals: Mutex<VecDeque<Arrival>>,
-    arrived: Notify,
-    owner: ActorRef<Mail<SupervisorMessage>>,
+pub(super) struct SupervisorInbox {
+    events: Mutex<VecDeque<LinkedTaskEvent>>,
+    notify: Notify,
+    owner: ActorRef<Envelope<SupervisorMessage>>,
 }
 
-impl Inbox {
-    pub(super) fn new(owner: ActorRef<Mail<SupervisorMessage>>) -> Self {
+impl SupervisorInbox {
+    pub(super) fn new(owner: ActorRef<Envelope<SupervisorMessage>>) -> Self {
         Self {
-            arrivals: Mutex::default(),
-            arrived: Notify::new(),
+            events: Mutex::default(),
+            notify: Notify::new(),
             owner,
         }
     }
 
-    pub(super) fn deposit(&self, arrival: Arrival) {
-        self.arrivals
+    pub(super) fn push(&self, arrival: LinkedTaskEvent) {
+        self.events
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push_back(arrival);
-        self.arrived.notify_one();
+        self.notify.notify_one();
         // A stopped supervisor needs no wake-up.
-        let _ = self.owner.send_message(Mail::own(SupervisorMessage::Woken));
+        let _ = self
+            .owner
+            .send_message(Envelope::internal(SupervisorMessage::Wakeup));
     }
 
-    pub(super) fn take(&self) -> Option<Arrival> {
-        self.arrivals
+    pub(super) fn pop(&self) -> Option<LinkedTaskEvent> {
+        self.events
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .pop_front()
     }
 
     /// Waits for an event. For use outside the actor's message loop.
-    pub(super) async fn arrived(&self) {
-        self.arrived.notified().await;
+    pub(super) async fn notified(&self) {
+        self.notify.notified().await;
     }
 }

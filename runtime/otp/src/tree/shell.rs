@@ -1,4 +1,4 @@
-//! The shell around a [`Machine`]: it performs the machine's actions in linked tasks, and feeds the results back.
+//! The shell around a [`SupervisorMachine`]: it performs the machine's actions in linked tasks, and feeds the results back.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -11,14 +11,14 @@ use ractor::{ActorCell, ActorId, ActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 
 use super::exit_class::SHUTDOWN;
-use super::linked::{Arrival, Inbox, LinkedTask};
-use super::{ChildStart, EventSink, StartContext, StartError, SupervisorArguments, SupervisorMessage};
+use super::linked::{LinkedTask, LinkedTaskEvent, SupervisorInbox};
+use super::{EventSink, StartContext, StartError, StartFn, SupervisorArguments, SupervisorMessage};
 use crate::child_spec::ChildId;
-use crate::mailbox::Mail;
+use crate::mailbox::Envelope;
 use crate::metrics;
 use crate::strategy::{
-    CallerId, Command, CommandError, Cx, Exit, Incarnation, Input, Machine, Outcome, Output, Slot,
-    SupervisorEvent, TimerId,
+    CallerId, ChildCommand, ChildSlot, CommandError, Exit, Incarnation, StepContext, SupervisorAction,
+    SupervisorEvent, SupervisorInput, SupervisorMachine, SupervisorOutcome, TimerId,
 };
 
 /// Maximum number of exits of unknown actors that are buffered while a start is in progress. One of them may be the
@@ -26,7 +26,7 @@ use crate::strategy::{
 const STRAYS_MAX: usize = 256;
 
 /// One incarnation of a child, from its start until its task has finished.
-struct Run {
+struct ChildRun {
     id: ChildId,
     /// Set once the start has completed.
     cell: Option<ActorCell>,
@@ -34,132 +34,134 @@ struct Run {
     cancel: Option<oneshot::Sender<()>>,
     /// The exit that ractor reported.
     exit: Option<Exit>,
-    end: End,
+    termination: TerminationStatus,
     _task: LinkedTask,
 }
 
 /// The termination status of a child's incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    Ahead,
+enum TerminationStatus {
+    Alive,
     /// A kill was requested. If the child still finishes starting, it is killed again.
-    Doomed,
+    KillRequested,
     /// Its task has finished, but ractor has not reported the exit. That event must be queued before the next wake-up.
-    Unexplained,
+    AwaitingReason,
 }
 
-type Life = (Slot, Incarnation);
+type RunKey = (ChildSlot, Incarnation);
 
-pub(super) struct Shell {
-    machine: Machine<ChildStart>,
+pub(super) struct SupervisorShell {
+    machine: SupervisorMachine<StartFn>,
     myself: ActorCell,
-    inbox: Arc<Inbox>,
+    inbox: Arc<SupervisorInbox>,
     clock: Arc<dyn Clock>,
     seed: u64,
     events: Option<EventSink>,
-    runs: HashMap<Life, Run>,
-    lives: HashMap<ActorId, Life>,
+    runs: HashMap<RunKey, ChildRun>,
+    runs_by_actor: HashMap<ActorId, RunKey>,
     /// Exits that were reported before their child's start event arrived through the inbox.
-    strays: HashMap<ActorId, Exit>,
+    stray_exits: HashMap<ActorId, Exit>,
     timers: HashMap<TimerId, LinkedTask>,
     callers: HashMap<CallerId, RpcReplyPort<Result<(), CommandError>>>,
     last_caller: u64,
     /// Exits during init, when ractor cannot report their reason yet.
-    early: Vec<Arrival>,
-    outcome: Option<Outcome>,
+    init_exits: Vec<LinkedTaskEvent>,
+    outcome: Option<SupervisorOutcome>,
 }
 
-impl Shell {
+impl SupervisorShell {
     pub(super) fn new(
-        machine: Machine<ChildStart>,
-        myself: ActorRef<Mail<SupervisorMessage>>,
+        machine: SupervisorMachine<StartFn>,
+        myself: ActorRef<Envelope<SupervisorMessage>>,
         arguments: &SupervisorArguments,
     ) -> Self {
         Self {
             machine,
             myself: myself.get_cell(),
-            inbox: Arc::new(Inbox::new(myself)),
+            inbox: Arc::new(SupervisorInbox::new(myself)),
             clock: Arc::clone(&arguments.clock),
             seed: arguments.seed,
             events: arguments.events.clone(),
             runs: HashMap::new(),
-            lives: HashMap::new(),
-            strays: HashMap::new(),
+            runs_by_actor: HashMap::new(),
+            stray_exits: HashMap::new(),
             timers: HashMap::new(),
             callers: HashMap::new(),
             last_caller: 0,
-            early: Vec::new(),
+            init_exits: Vec::new(),
             outcome: None,
         }
     }
 
-    pub(super) fn machine(&self) -> &Machine<ChildStart> {
+    pub(super) fn machine(&self) -> &SupervisorMachine<StartFn> {
         &self.machine
     }
 
-    pub(super) fn take_outcome(&mut self) -> Option<Outcome> {
+    pub(super) fn take_outcome(&mut self) -> Option<SupervisorOutcome> {
         self.outcome.take()
     }
 
     /// Starts the static children. Returns an outcome if init did not complete, in which case all of them have been
     /// stopped again.
-    pub(super) async fn init(&mut self) -> Option<Outcome> {
-        self.feed(Input::Begin);
+    pub(super) async fn init(&mut self) -> Option<SupervisorOutcome> {
+        self.feed(SupervisorInput::Init);
         while self.machine.is_starting() || (self.machine.is_ending() && !self.machine.is_ended()) {
-            match self.inbox.take() {
-                Some(gone @ Arrival::Gone { .. }) if self.machine.is_starting() => self.early.push(gone),
-                Some(arrival) => drop(self.on_arrival(arrival)),
-                None => self.inbox.arrived().await,
+            match self.inbox.pop() {
+                Some(gone @ LinkedTaskEvent::Exited { .. }) if self.machine.is_starting() => {
+                    self.init_exits.push(gone);
+                }
+                Some(arrival) => drop(self.on_task_event(arrival)),
+                None => self.inbox.notified().await,
             }
             if self.machine.is_ending() {
-                for gone in std::mem::take(&mut self.early) {
-                    drop(self.on_arrival(gone));
+                for gone in std::mem::take(&mut self.init_exits) {
+                    drop(self.on_task_event(gone));
                 }
             }
         }
-        for gone in std::mem::take(&mut self.early) {
-            self.inbox.deposit(gone);
+        for gone in std::mem::take(&mut self.init_exits) {
+            self.inbox.push(gone);
         }
         self.outcome.take()
     }
 
     /// Stops all children in order, however the actor itself was stopped.
     pub(super) async fn stop_all(&mut self) {
-        self.feed(Input::Stop {
+        self.feed(SupervisorInput::Stop {
             reason: "the supervisor was stopped".to_owned(),
         });
         while !self.machine.is_ended() {
-            match self.inbox.take() {
-                Some(arrival) => drop(self.on_arrival(arrival)),
-                None => self.inbox.arrived().await,
+            match self.inbox.pop() {
+                Some(arrival) => drop(self.on_task_event(arrival)),
+                None => self.inbox.notified().await,
             }
         }
     }
 
     pub(super) fn on_command(
         &mut self,
-        command: Command<ChildStart>,
+        command: ChildCommand<StartFn>,
         reply: RpcReplyPort<Result<(), CommandError>>,
     ) {
         self.last_caller += 1;
         let caller = CallerId(self.last_caller);
         self.callers.insert(caller, reply);
-        self.feed(Input::Command { caller, command });
+        self.feed(SupervisorInput::Command { caller, command });
     }
 
-    pub(super) fn on_woken(&mut self) {
+    pub(super) fn on_wakeup(&mut self) {
         let mut unexplained = Vec::new();
-        while let Some(arrival) = self.inbox.take() {
-            unexplained.extend(self.on_arrival(arrival));
+        while let Some(arrival) = self.inbox.pop() {
+            unexplained.extend(self.on_task_event(arrival));
         }
         for arrival in unexplained {
-            self.inbox.deposit(arrival);
+            self.inbox.push(arrival);
         }
     }
 
     /// Records an exit that ractor reported. Ignores actors that are not children of this supervisor.
-    pub(super) fn on_exit_told(&mut self, actor: ActorId, exit: Exit) {
-        if let Some(life) = self.lives.get(&actor) {
+    pub(super) fn on_exit_reported(&mut self, actor: ActorId, exit: Exit) {
+        if let Some(life) = self.runs_by_actor.get(&actor) {
             if let Some(run) = self.runs.get_mut(life) {
                 run.exit = Some(exit);
             }
@@ -167,88 +169,88 @@ impl Shell {
         }
         let starting = self.runs.values().any(|run| run.cell.is_none());
         if starting {
-            keep_stray(&mut self.strays, actor, exit);
+            buffer_stray_exit(&mut self.stray_exits, actor, exit);
         }
     }
 
     /// Passes a linked task's event to the machine. Returns the event if it must be queued again.
-    fn on_arrival(&mut self, arrival: Arrival) -> Option<Arrival> {
+    fn on_task_event(&mut self, arrival: LinkedTaskEvent) -> Option<LinkedTaskEvent> {
         match arrival {
-            Arrival::Started {
+            LinkedTaskEvent::Started {
                 slot,
                 incarnation,
                 cell,
             } => self.on_started((slot, incarnation), cell),
-            Arrival::StartFailed {
+            LinkedTaskEvent::StartFailed {
                 slot,
                 incarnation,
                 error,
             } => {
                 self.runs.remove(&(slot, incarnation));
-                self.feed(Input::ChildStartFailed {
+                self.feed(SupervisorInput::ChildStartFailed {
                     slot,
                     incarnation,
                     error: error.to_string(),
                 });
             }
-            Arrival::StartCancelled { slot, incarnation } => {
+            LinkedTaskEvent::StartCancelled { slot, incarnation } => {
                 self.runs.remove(&(slot, incarnation));
-                self.feed(Input::ChildExited {
+                self.feed(SupervisorInput::ChildExited {
                     slot,
                     incarnation,
                     exit: Exit::Shutdown,
                 });
             }
-            Arrival::Gone { slot, incarnation } => return self.on_gone(slot, incarnation),
-            Arrival::TimerFired { timer } => {
+            LinkedTaskEvent::Exited { slot, incarnation } => return self.on_task_finished(slot, incarnation),
+            LinkedTaskEvent::TimerFired { timer } => {
                 if self.timers.remove(&timer).is_some() {
-                    self.feed(Input::TimerFired { timer });
+                    self.feed(SupervisorInput::TimerFired { timer });
                 }
             }
         }
         None
     }
 
-    fn on_started(&mut self, (slot, incarnation): Life, cell: ActorCell) {
+    fn on_started(&mut self, (slot, incarnation): RunKey, cell: ActorCell) {
         let Some(run) = self.runs.get_mut(&(slot, incarnation)) else {
             return;
         };
-        if run.end == End::Doomed {
+        if run.termination == TerminationStatus::KillRequested {
             // A start in blocking code could not be cancelled, and the child started anyway.
             cell.kill();
         }
-        self.lives.insert(cell.get_id(), (slot, incarnation));
-        if let Some(exit) = self.strays.remove(&cell.get_id()) {
+        self.runs_by_actor.insert(cell.get_id(), (slot, incarnation));
+        if let Some(exit) = self.stray_exits.remove(&cell.get_id()) {
             run.exit = Some(exit);
         }
         run.cell = Some(cell);
         run.cancel = None;
         if self.runs.values().all(|run| run.cell.is_some()) {
-            self.strays.clear();
+            self.stray_exits.clear();
         }
-        self.feed(Input::ChildStarted { slot, incarnation });
+        self.feed(SupervisorInput::ChildStarted { slot, incarnation });
     }
 
-    fn on_gone(&mut self, slot: Slot, incarnation: Incarnation) -> Option<Arrival> {
+    fn on_task_finished(&mut self, slot: ChildSlot, incarnation: Incarnation) -> Option<LinkedTaskEvent> {
         let run = self.runs.get_mut(&(slot, incarnation))?;
-        let exit = match (run.exit.take(), run.end) {
+        let exit = match (run.exit.take(), run.termination) {
             (Some(exit), _) => exit,
             // During shutdown ractor no longer reports exits, and the reason is irrelevant.
             (None, _) if self.machine.is_ending() => Exit::Shutdown,
             // Still no report on the second try, so the child must have unlinked itself.
-            (None, End::Unexplained) => Exit::Killed,
-            (None, End::Ahead | End::Doomed) => {
-                run.end = End::Unexplained;
-                return Some(Arrival::Gone { slot, incarnation });
+            (None, TerminationStatus::AwaitingReason) => Exit::Killed,
+            (None, TerminationStatus::Alive | TerminationStatus::KillRequested) => {
+                run.termination = TerminationStatus::AwaitingReason;
+                return Some(LinkedTaskEvent::Exited { slot, incarnation });
             }
         };
         if let Some(run) = self.runs.remove(&(slot, incarnation)) {
             tracing::debug!(supervisor = %self.machine.spec().name, child = %run.id, %exit, "child exited");
             if let Some(cell) = run.cell {
-                self.lives.remove(&cell.get_id());
+                self.runs_by_actor.remove(&cell.get_id());
             }
         }
-        self.feed(Input::ChildExited {
+        self.feed(SupervisorInput::ChildExited {
             slot,
             incarnation,
             exit,
@@ -256,10 +258,10 @@ impl Shell {
         None
     }
 
-    fn feed(&mut self, input: Input<ChildStart>) {
-        let cx = Cx {
+    fn feed(&mut self, input: SupervisorInput<StartFn>) {
+        let cx = StepContext {
             now: self.clock.mono(),
-            random: self.draw(),
+            random: self.next_random(),
         };
         let mut out = Vec::new();
         self.machine.step(cx, input, &mut out);
@@ -268,50 +270,50 @@ impl Shell {
         }
     }
 
-    fn perform(&mut self, output: Output<ChildStart>) {
+    fn perform(&mut self, output: SupervisorAction<StartFn>) {
         match output {
-            Output::Start {
+            SupervisorAction::Start {
                 slot,
                 incarnation,
                 payload,
             } => self.start((slot, incarnation), payload),
-            Output::Stop { slot, incarnation } => {
+            SupervisorAction::Stop { slot, incarnation } => {
                 if let Some(run) = self.runs.get_mut(&(slot, incarnation)) {
                     run.stop();
                 }
             }
-            Output::Kill { slot, incarnation } => {
+            SupervisorAction::Kill { slot, incarnation } => {
                 if let Some(run) = self.runs.get_mut(&(slot, incarnation)) {
                     run.kill();
                 }
             }
-            Output::ArmTimer { timer, after } => {
+            SupervisorAction::ArmTimer { timer, after } => {
                 let inbox = Arc::clone(&self.inbox);
                 let wait = async move {
                     tokio::time::sleep(after).await;
-                    inbox.deposit(Arrival::TimerFired { timer });
+                    inbox.push(LinkedTaskEvent::TimerFired { timer });
                 };
                 self.timers.insert(timer, LinkedTask::spawn(wait));
             }
-            Output::CancelTimer { timer } => drop(self.timers.remove(&timer)),
-            Output::Reply { caller, answer } => {
+            SupervisorAction::CancelTimer { timer } => drop(self.timers.remove(&timer)),
+            SupervisorAction::Reply { caller, result } => {
                 if let Some(reply) = self.callers.remove(&caller) {
-                    super::answer(reply, answer);
+                    super::send_reply(reply, result);
                 }
             }
-            Output::Ready => {
+            SupervisorAction::Ready => {
                 let children = self.machine.count_children().specs;
                 tracing::info!(supervisor = %self.machine.spec().name, children, "supervisor started");
             }
-            Output::Event(event) => self.tell(event),
-            Output::Stopped { outcome } => {
+            SupervisorAction::Event(event) => self.emit(event),
+            SupervisorAction::Stopped { outcome } => {
                 self.outcome = Some(outcome.clone());
-                self.tell(SupervisorEvent::Ended { outcome });
+                self.emit(SupervisorEvent::Ended { outcome });
             }
         }
     }
 
-    fn start(&mut self, (slot, incarnation): Life, start: ChildStart) {
+    fn start(&mut self, (slot, incarnation): RunKey, start: StartFn) {
         let Some(spec) = self.machine.child_spec(slot) else {
             return;
         };
@@ -327,11 +329,11 @@ impl Shell {
             let begun = tokio::select! {
                 biased;
                 begun = run_start(start, ctx, start_within) => begun,
-                _ = cancelled => return inbox.deposit(Arrival::StartCancelled { slot, incarnation }),
+                _ = cancelled => return inbox.push(LinkedTaskEvent::StartCancelled { slot, incarnation }),
             };
             match begun {
                 Ok(started) => {
-                    inbox.deposit(Arrival::Started {
+                    inbox.push(LinkedTaskEvent::Started {
                         slot,
                         incarnation,
                         cell: started.cell,
@@ -339,9 +341,9 @@ impl Shell {
                     // ractor catches panics, so an error means that the runtime is shutting down. The child is gone
                     // either way.
                     let _ = started.task.await;
-                    inbox.deposit(Arrival::Gone { slot, incarnation });
+                    inbox.push(LinkedTaskEvent::Exited { slot, incarnation });
                 }
-                Err(error) => inbox.deposit(Arrival::StartFailed {
+                Err(error) => inbox.push(LinkedTaskEvent::StartFailed {
                     slot,
                     incarnation,
                     error,
@@ -349,18 +351,18 @@ impl Shell {
             }
         };
         let cancel = Some(cancel);
-        let run = Run {
+        let run = ChildRun {
             id,
             cell: None,
             cancel,
             exit: None,
-            end: End::Ahead,
+            termination: TerminationStatus::Alive,
             _task: LinkedTask::spawn(work),
         };
         self.runs.insert((slot, incarnation), run);
     }
 
-    fn tell(&self, event: SupervisorEvent) {
+    fn emit(&self, event: SupervisorEvent) {
         let supervisor = self.machine.spec().name.as_str();
         match &event {
             SupervisorEvent::ChildRestarting { id, cause, delay, .. } => {
@@ -373,7 +375,7 @@ impl Shell {
                 tracing::error!(supervisor, child = %id, "child cannot be killed, left as an orphan");
             }
             SupervisorEvent::Ended {
-                outcome: Outcome::Escalated(escalation),
+                outcome: SupervisorOutcome::Escalated(escalation),
             } => {
                 tracing::error!(supervisor, %escalation, "supervisor exceeded its restart limit");
             }
@@ -386,13 +388,13 @@ impl Shell {
     }
 
     /// Returns the next random value. A counter suffices, because the machine uses it as a generator's seed.
-    fn draw(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0xD134_2543_DE82_EF95);
         self.seed
     }
 }
 
-impl Run {
+impl ChildRun {
     fn stop(&mut self) {
         match &self.cell {
             Some(cell) => cell.stop(Some(SHUTDOWN.to_owned())),
@@ -401,8 +403,8 @@ impl Run {
     }
 
     fn kill(&mut self) {
-        if self.end == End::Ahead {
-            self.end = End::Doomed;
+        if self.termination == TerminationStatus::Alive {
+            self.termination = TerminationStatus::KillRequested;
         }
         match &self.cell {
             Some(cell) => cell.kill(),
@@ -419,7 +421,7 @@ impl Run {
 }
 
 async fn run_start(
-    start: ChildStart,
+    start: StartFn,
     ctx: StartContext,
     within: Duration,
 ) -> Result<super::StartedChild, StartError> {
@@ -439,7 +441,7 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 /// Buffers the exit of an unknown actor, unless the buffer is full.
-fn keep_stray(strays: &mut HashMap<ActorId, Exit>, actor: ActorId, exit: Exit) {
+fn buffer_stray_exit(strays: &mut HashMap<ActorId, Exit>, actor: ActorId, exit: Exit) {
     if strays.len() < STRAYS_MAX {
         strays.insert(actor, exit);
     }

@@ -3,9 +3,9 @@
 use anthill_contracts::ports::control::{ControlSpace, ControlStore as _};
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::ControlDb;
-use anthill_store::control::hash_of;
+use anthill_store::control::row_hash;
 
-use super::trail::PAGE_ROWS;
+use super::audit_log::PAGE_ROWS;
 use super::{LogChange, PgControl};
 use crate::columns::column;
 
@@ -72,7 +72,7 @@ impl PgControl {
             let names = column(&rows, |row| row.name.as_bytes());
             let versions = column(&rows, |row| row.version.cast_signed());
             let values = column(&rows, |row| &row.value[..]);
-            let hashes = column(&rows, |row| hash_of(space, row).to_vec());
+            let hashes = column(&rows, |row| row_hash(space, row).to_vec());
             self.db
                 .execute(sql, &[&space.as_str(), &names, &versions, &values, &hashes])
                 .await?;

@@ -49,7 +49,7 @@ fn clear(server: &Postgres) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_passes_the_suite_and_survives_faults() {
+async fn control_store_conforms_and_survives_faults() {
     let Some(server) = Postgres::start() else { return };
     let control = connect(&server.url()).await;
     conformance::control::run(|| {
@@ -73,7 +73,7 @@ async fn a_write_whose_reply_is_lost_counts_once(server: &Postgres, beside: &PgC
     let change = RowChange::new(ControlChange::Swap(Keys, row("a", 0))).expect("it fits");
     let log = LogChange {
         revision: Some(0),
-        added: vec![StoredEntry::new(&entry(1))],
+        added: vec![StoredAuditEntry::new(&entry(1))],
         ..LogChange::default()
     };
     proxy.drop_replies();
@@ -85,7 +85,7 @@ async fn a_write_whose_reply_is_lost_counts_once(server: &Postgres, beside: &PgC
         proxy.heal();
     };
     let (outcome, ()) = tokio::join!(control.write(change.as_ref(), &log), interfering);
-    assert_eq!(outcome, Ok(Outcome::Written));
+    assert_eq!(outcome, Ok(ControlWriteOutcome::Written));
     assert_eq!(control.get(Keys, "a".to_owned()).await, Ok(None));
     assert_eq!(control.trail(None, None, 9).await.expect("a read").len(), 1);
     // Neither a conflict nor an unwatched space raises the control version.
@@ -138,7 +138,7 @@ async fn an_import_replaces_an_earlier_one_but_not_a_cluster(control: &PgControl
 }
 
 #[tokio::test]
-async fn the_ids_of_settled_writes_do_not_pile_up() {
+async fn ids_of_settled_writes_are_pruned() {
     let Some(server) = Postgres::start() else { return };
     let control = connect(&server.url()).await;
     for version in 0..=SETTLED_MAX as u64 {

@@ -4,7 +4,9 @@ use std::fmt::Display;
 
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::{Assignment, CommandId, Heartbeat, NodeCard, Polled, Resources};
+use anthill_contracts::ports::cluster::{
+    Assignment, ClusterPollResult, CommandId, Heartbeat, NodeCard, Resources,
+};
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::store::StoreError;
 use tokio_postgres::Row;
@@ -57,8 +59,8 @@ pub(super) fn assignment(row: &Row) -> Result<Assignment, StoreError> {
 }
 
 /// Reads the rows of a poll, which are in ascending order of their numbers.
-pub(super) fn polled(rows: &[Row]) -> Result<Polled, StoreError> {
-    let mut polled = Polled::default();
+pub(super) fn poll_result(rows: &[Row]) -> Result<ClusterPollResult, StoreError> {
+    let mut polled = ClusterPollResult::default();
     for row in rows {
         let key: &[u8] = row.get("key");
         let numbers = row

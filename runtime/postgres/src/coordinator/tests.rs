@@ -92,7 +92,7 @@ async fn a_claim_without_a_reply_is_read_back(database: &Database) {
         .join(OTHER, NodeCard::default())
         .await
         .expect("it joins");
-    let claim = Claim {
+    let claim = JobClaimRequest {
         node_id: OTHER,
         now: Timestamp(0),
         offers: Resources::new(),

@@ -17,7 +17,7 @@ async fn is_encrypted(url: &str) -> Result<bool, StoreError> {
 }
 
 #[tokio::test]
-async fn the_server_is_verified_as_the_url_asks() {
+async fn server_verification_follows_the_url() {
     let Some(server) = Postgres::start() else { return };
     let url = server.url();
     assert_eq!(is_encrypted(&url).await, Ok(false));
@@ -66,7 +66,7 @@ async fn the_server_is_verified_as_the_url_asks() {
 }
 
 #[tokio::test]
-async fn a_patient_handle_outlasts_the_outage_that_fails_a_prompt_one() {
+async fn outage_fails_prompt_handles_but_not_patient_ones() {
     let Some(mut server) = Postgres::start() else {
         return;
     };

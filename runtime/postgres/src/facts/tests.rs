@@ -40,7 +40,7 @@ async fn read(archive: &PgFacts, cursor: u64) -> (Vec<ArchivedFact>, u64) {
 }
 
 #[tokio::test]
-async fn the_archive_keeps_the_newest_version_and_counts_an_outcome_once() {
+async fn archive_keeps_newest_version_and_counts_outcomes_once() {
     let Some(server) = Postgres::start() else { return };
     let url = DatabaseUrl::parse(&server.url()).expect("a URL");
     let archive = PgFacts::new(Database::connect(&url).await.expect("it connects"));

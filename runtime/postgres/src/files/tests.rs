@@ -151,7 +151,7 @@ async fn a_patient_fetch_waits_for_the_end_of_an_outage(bed: &Bed) {
     let url = DatabaseUrl::parse(&with_hosts(&bed.url, &[proxy.address()])).expect("a URL");
     let node = bed
         .node("after")
-        .on(Database::new(&url).expect("a handle").patient());
+        .with_database(Database::new(&url).expect("a handle").patient());
     proxy.cut();
     let mut reading = std::pin::pin!(text(&node, &key));
     assert!(

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_first_matching_line_has_the_password() {
+fn password_comes_from_the_first_matching_line() {
     let lines = "#one:*:*:*:comment\nshort:line\none:5432:db:you:yours\none:6432:*:me:pooled\r\n\
                  \\:\\:1:*:*:*:a\\:b\\\\c\nlocalhost:*:me:*:local\none:*:*:*:any\n";
     for (url, expected) in [

@@ -5,7 +5,7 @@ use anthill_kit::postgres::Postgres;
 use super::*;
 
 #[tokio::test]
-async fn a_format_is_adopted_only_when_every_live_node_reads_it() {
+async fn adopting_a_format_requires_all_live_nodes() {
     let Some(server) = Postgres::start() else { return };
     let text = server.url();
     let url = DatabaseUrl::parse(&text).expect("it parses");
@@ -52,7 +52,7 @@ async fn a_format_is_adopted_only_when_every_live_node_reads_it() {
 }
 
 #[tokio::test]
-async fn a_poll_does_not_read_the_pages_that_old_renewals_have_left() {
+async fn poll_skips_dead_pages_from_old_renewals() {
     let Some(server) = Postgres::start() else { return };
     let text = server.url();
     Database::connect(&DatabaseUrl::parse(&text).expect("it parses"))

@@ -8,21 +8,21 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::{Frame, JobEvent};
-use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
-use anthill_store::journal::{Flaw, JournalHead, WalkError};
+use anthill_contracts::ports::store::{AuditReport, HashChainViolation, StoreError};
+use anthill_store::journal::{ChainCorruption, JournalHead, WalkError};
 
 use super::{blobs, frames};
 use crate::Database;
 use crate::columns::{self, key};
 
 /// Maximum number of verified blobs that are remembered, so that shared ones are read once.
-const SOUND_MAX: usize = 1_000_000;
+const VERIFIED_MAX: usize = 1_000_000;
 
 /// Verifies one job, or all jobs if `job_id` is `None`.
 pub(super) async fn verify(db: &Database, job_id: Option<JobId>) -> Result<AuditReport, StoreError> {
     let mut audit = Audit {
         db,
-        sound: HashSet::new(),
+        verified: HashSet::new(),
         report: AuditReport::default(),
     };
     let sql = "SELECT job_id FROM anthill.journals WHERE $1 IS NULL OR job_id = $1 ORDER BY job_id";
@@ -31,42 +31,42 @@ pub(super) async fn verify(db: &Database, job_id: Option<JobId>) -> Result<Audit
         return Err(StoreError::NoJob { job_id });
     }
     for row in rows {
-        audit.job(columns::job_id(&row, 0)?).await?;
+        audit.verify_job(columns::job_id(&row, 0)?).await?;
     }
     Ok(audit.report)
 }
 
 struct Audit<'a> {
     db: &'a Database,
-    sound: HashSet<Digest>,
+    verified: HashSet<Digest>,
     report: AuditReport,
 }
 
 impl Audit<'_> {
-    async fn job(&mut self, job_id: JobId) -> Result<(), StoreError> {
-        let Some(witness) = self.witness(job_id).await? else {
+    async fn verify_job(&mut self, job_id: JobId) -> Result<(), StoreError> {
+        let Some(witness) = self.projected_head(job_id).await? else {
             return Ok(());
         };
         self.report.jobs += 1;
         let mut at = 0;
-        let Flaw { seq, detail } = match self.walk(job_id, &witness, &mut at).await {
+        let ChainCorruption { seq, detail } = match self.walk(job_id, &witness, &mut at).await {
             Ok(()) => return Ok(()),
-            Err(WalkError::Flaw(flaw)) => flaw,
+            Err(WalkError::Corrupt(flaw)) => flaw,
             Err(WalkError::Store(error @ (StoreError::Corrupt { .. } | StoreError::NoBlob { .. }))) => {
-                Flaw::new(at, &error.to_string())
+                ChainCorruption::new(at, &error.to_string())
             }
             Err(WalkError::Store(error)) => return Err(error),
         };
         // Do not report a job that was removed during the walk.
-        if self.witness(job_id).await?.is_some() {
-            self.report.flaws.push(AuditFlaw { job_id, seq, detail });
+        if self.projected_head(job_id).await?.is_some() {
+            self.report.flaws.push(HashChainViolation { job_id, seq, detail });
         }
         Ok(())
     }
 
     /// Returns the head at a job's last projected frame. Its epoch is the maximum, so that a takeover during the walk
     /// cannot exceed it.
-    async fn witness(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
+    async fn projected_head(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
         let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
         let rows = self.db.query(sql, &[&key(&job_id), &i64::MAX]).await?;
         rows.first().map(columns::head).transpose()
@@ -86,7 +86,7 @@ impl Audit<'_> {
             );
             for frame in &page {
                 *at = frame.seq;
-                self.frame(frame).await.map_err(WalkError::Store)?;
+                self.verify_frame(frame).await.map_err(WalkError::Store)?;
             }
             decoded.inspect_err(|_| *at += 1)?;
             if page.len() < frames::PAGE {
@@ -94,7 +94,7 @@ impl Audit<'_> {
             }
         }
         if *at < witness.last_seq {
-            return Err(WalkError::Flaw(Flaw::new(
+            return Err(WalkError::Corrupt(ChainCorruption::new(
                 *at + 1,
                 "the frame was acknowledged but is missing",
             )));
@@ -105,28 +105,28 @@ impl Audit<'_> {
             .map_err(WalkError::Store)
     }
 
-    async fn frame(&mut self, frame: &Frame) -> Result<(), StoreError> {
+    async fn verify_frame(&mut self, frame: &Frame) -> Result<(), StoreError> {
         self.report.frames += 1;
         self.report.events += frame.events.len() as u64;
         for last in frame.events.iter().flat_map(JobEvent::chains) {
             // A link counts as verified only together with all its predecessors.
             let mut read = Vec::new();
             let mut link = Some(*last);
-            while let Some(digest) = link.filter(|digest| !self.sound.contains(digest)) {
+            while let Some(digest) = link.filter(|digest| !self.verified.contains(digest)) {
                 link = predecessor(&blobs::read(self.db, digest).await?);
                 read.push(digest);
             }
             self.report.blobs += read.len() as u64;
-            self.sound.extend(read);
+            self.verified.extend(read);
         }
-        let digests: Vec<Digest> = frame.events.iter().flat_map(JobEvent::bodies).collect();
+        let digests: Vec<Digest> = frame.events.iter().flat_map(JobEvent::blob_digests).collect();
         for digest in digests {
-            if self.sound.len() >= SOUND_MAX {
-                self.sound.clear();
+            if self.verified.len() >= VERIFIED_MAX {
+                self.verified.clear();
             }
-            if !self.sound.contains(&digest) {
+            if !self.verified.contains(&digest) {
                 blobs::read(self.db, digest).await?;
-                self.sound.insert(digest);
+                self.verified.insert(digest);
                 self.report.blobs += 1;
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
-use anthill_store::tail::Appended;
+use anthill_store::tail::AppendedFrame;
 use tokio::sync::Notify;
 
 /// The time for which appends accumulate before they are projected, unless a reader needs them.
@@ -16,25 +16,25 @@ const LINGER: Duration = Duration::from_secs(1);
 const BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Consecutive frames, with the hash that precedes them.
-pub(super) type Fresh = (Digest, Vec<Appended>);
+pub(super) type BufferedRun = (Digest, Vec<AppendedFrame>);
 
 /// The jobs that this process has appended to since their last projection, with as many of their new frames as fit in
 /// memory.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    jobs: Mutex<Pending>,
+    jobs: Mutex<BacklogInner>,
     added: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
-    frames: BTreeMap<JobId, Vec<Fresh>>,
+struct BacklogInner {
+    frames: BTreeMap<JobId, Vec<BufferedRun>>,
     bytes: usize,
 }
 
 impl Backlog {
     /// Adds durable frames that follow the hash `prev`.
-    pub(super) fn add(&self, job_id: JobId, prev: Digest, frames: Vec<Appended>) {
+    pub(super) fn add(&self, job_id: JobId, prev: Digest, frames: Vec<AppendedFrame>) {
         let pending = &mut *self.lock();
         let runs = pending.frames.entry(job_id).or_default();
         let bytes = weight(&frames);
@@ -58,7 +58,7 @@ impl Backlog {
         self.lock().frames.keys().copied().collect()
     }
 
-    pub(super) fn take(&self, job_id: JobId) -> Vec<Fresh> {
+    pub(super) fn take(&self, job_id: JobId) -> Vec<BufferedRun> {
         let mut pending = self.lock();
         let runs = pending.frames.remove(&job_id).unwrap_or_default();
         pending.bytes -= runs.iter().map(|(_, frames)| weight(frames)).sum::<usize>();
@@ -71,11 +71,11 @@ impl Backlog {
         tokio::time::sleep(LINGER).await;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Pending> {
+    fn lock(&self) -> MutexGuard<'_, BacklogInner> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn weight(frames: &[Appended]) -> usize {
-    frames.iter().map(Appended::weight).sum()
+fn weight(frames: &[AppendedFrame]) -> usize {
+    frames.iter().map(AppendedFrame::memory_bytes).sum()
 }

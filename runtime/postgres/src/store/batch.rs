@@ -12,27 +12,27 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::journal::{FrameHeader, JournalHead, chain};
+use anthill_store::journal::{FrameHeader, JournalHead, frame_hash};
 
-use super::blobs::Packed;
+use super::blobs::PackedBlob;
 use crate::Database;
-use crate::columns::{bigint, job_ids, key, only};
+use crate::columns::{bigint, job_ids, key, single_row};
 
 /// Approximate size of a row and its index entries, without its body.
 const ROW_BYTES: usize = 100;
 
 /// An encoded frame with its blobs.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedFrame {
     pub(super) header: FrameHeader,
     pub(super) body: Vec<u8>,
     pub(super) events: Arc<[JobEvent]>,
-    pub(super) blobs: Vec<Packed>,
+    pub(super) blobs: Vec<PackedBlob>,
     /// Blobs of other jobs that must exist for this frame to be written.
     pub(super) needed: Vec<Digest>,
 }
 
-impl Prepared {
+impl PreparedFrame {
     /// Returns the bytes that the frame adds to a statement.
     pub(super) fn bytes(&self) -> usize {
         let blobs = self.blobs.iter().map(|blob| ROW_BYTES + blob.body().len());
@@ -51,14 +51,14 @@ impl Prepared {
 
 /// Consecutive frames of one job, which are written together or not at all.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct FrameRun {
     /// The head before the frames, with the epoch that the job must have.
     pub(super) before: JournalHead,
     pub(super) after: JournalHead,
-    pub(super) frames: Vec<(Prepared, Digest)>,
+    pub(super) frames: Vec<(PreparedFrame, Digest)>,
 }
 
-impl Run {
+impl FrameRun {
     pub(super) const fn new(head: JournalHead) -> Self {
         Self {
             before: head,
@@ -68,15 +68,15 @@ impl Run {
     }
 
     /// Appends a frame, and extends the hash chain.
-    pub(super) fn push(&mut self, frame: Prepared) {
-        let hash = chain(self.after.head, &frame.header, &frame.body);
+    pub(super) fn push(&mut self, frame: PreparedFrame) {
+        let hash = frame_hash(self.after.head, &frame.header, &frame.body);
         self.after.advance(&frame.header, hash);
         self.frames.push((frame, hash));
     }
 }
 
 /// A link of a blob chain, and the digest of its predecessor.
-type PackedLink<'a> = (&'a Packed, Option<Digest>);
+type PackedLink<'a> = (&'a PackedBlob, Option<Digest>);
 
 /// The parameters of `anthill.append` that describe frames.
 #[derive(Default)]
@@ -87,14 +87,14 @@ struct Columns<'a> {
     bodies: Vec<&'a [u8]>,
     /// The blob references by job and digest, each with whether the blob must already exist.
     references: BTreeMap<(&'a [u8], Digest), bool>,
-    blobs: BTreeMap<Digest, &'a Packed>,
+    blobs: BTreeMap<Digest, &'a PackedBlob>,
     /// The links of blob chains, by digest and job.
     links: BTreeMap<(Digest, &'a [u8]), PackedLink<'a>>,
     memos: (Vec<&'a [u8]>, Vec<i64>, Vec<String>),
 }
 
 impl<'a> Columns<'a> {
-    fn push(&mut self, frame: &'a Prepared, hash: &'a Digest) {
+    fn push(&mut self, frame: &'a PreparedFrame, hash: &'a Digest) {
         let FrameHeader {
             job_id,
             seq,
@@ -126,7 +126,7 @@ impl<'a> Columns<'a> {
             self.references.entry((id, digest)).or_default();
         }
         for event in &*frame.events {
-            for digest in event.bodies() {
+            for digest in event.blob_digests() {
                 self.references.entry((id, digest)).or_default();
             }
             for memo in event.memo_keys() {
@@ -142,7 +142,7 @@ impl<'a> Columns<'a> {
 pub(super) async fn append(
     db: &Database,
     author: i64,
-    runs: &BTreeMap<JobId, Run>,
+    runs: &BTreeMap<JobId, FrameRun>,
 ) -> Result<Vec<JobId>, StoreError> {
     let mut absent = Vec::new();
     let mut refused = send(db, author, runs).await?;
@@ -173,13 +173,17 @@ pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -
     Ok(!rows.is_empty())
 }
 
-async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result<Vec<JobId>, StoreError> {
+async fn send(
+    db: &Database,
+    author: i64,
+    runs: &BTreeMap<JobId, FrameRun>,
+) -> Result<Vec<JobId>, StoreError> {
     let ids: Vec<_> = runs.keys().map(key).collect();
     let mut fences = Vec::new();
     let mut afters = Vec::new();
     let mut prevs = Vec::new();
     let mut columns = Columns::default();
-    for Run { before, frames, .. } in runs.values() {
+    for FrameRun { before, frames, .. } in runs.values() {
         fences.push(bigint(before.epoch));
         afters.push(bigint(before.last_seq));
         prevs.push((before.last_seq > 0).then_some(before.head.as_bytes().as_slice()));
@@ -228,5 +232,5 @@ async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result
         &memos.0, &memos.1, &memos.2,
         &links.0, &links.1, &links.2, &links.3, &links.4,
     ]).await?;
-    job_ids(only(&rows), 0)
+    job_ids(single_row(&rows), 0)
 }

@@ -5,28 +5,28 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::{Freed, StoreError};
-use anthill_store::packing::{Packing, check_length, pack, restore};
+use anthill_contracts::ports::store::{ReclaimedStorage, StoreError};
+use anthill_store::blob_codec::{BlobEncoding, check_length, compress, decode_blob};
 
 use crate::Database;
-use crate::columns::{bigint, key, number, only};
+use crate::columns::{bigint, key, number, single_row};
 
 /// Bytes above which compression and hashing run on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 
 /// A blob that is ready to be inserted.
 #[derive(Debug, Clone)]
-pub(super) struct Packed {
+pub(super) struct PackedBlob {
     pub(super) blob: Blob,
     compressed: Option<Arc<[u8]>>,
 }
 
-impl Packed {
+impl PackedBlob {
     pub(super) async fn new(blob: Blob) -> Result<Self, StoreError> {
         let bytes = blob.bytes().len();
         check_length(bytes)?;
         compute(bytes, move || {
-            let compressed = pack(blob.bytes()).map(Arc::from);
+            let compressed = compress(blob.bytes()).map(Arc::from);
             Ok(Self { blob, compressed })
         })
         .await
@@ -45,16 +45,16 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     let bytes = usize::try_from(number(row, 0)).unwrap_or(usize::MAX);
     let body: Vec<u8> = row.get(1);
     let packing = if body.len() < bytes {
-        Packing::Zstd
+        BlobEncoding::Zstd
     } else {
-        Packing::Plain
+        BlobEncoding::Plain
     };
-    compute(bytes, move || restore(digest, body, packing, bytes)).await
+    compute(bytes, move || decode_blob(digest, body, packing, bytes)).await
 }
 
 /// Deletes the released blobs that no job references. The spending of removed jobs since `month` is retained as one sum
 /// per tenant and hour.
-pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, StoreError> {
+pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<ReclaimedStorage, StoreError> {
     let sql = "WITH gone AS (
                    DELETE FROM anthill.spending s
                    WHERE (hour < $1 OR job_id <> '') AND NOT EXISTS (SELECT FROM anthill.journals j WHERE j.job_id = s.job_id)
@@ -65,19 +65,19 @@ pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, Stor
     db.execute(sql, &[&bigint(month.0)]).await?;
     let sql = "DELETE FROM anthill.spending_totals WHERE hour < $1 AND 0 = ALL (costs)";
     db.execute(sql, &[&bigint(month.0)]).await?;
-    let mut freed = Freed::default();
+    let mut freed = ReclaimedStorage::default();
     loop {
         let rows = db.query("SELECT * FROM anthill.sweep()", &[]).await?;
-        if number(only(&rows), 0) == 0 {
+        if number(single_row(&rows), 0) == 0 {
             return Ok(freed);
         }
-        freed.bodies += number(only(&rows), 1);
-        freed.bytes += number(only(&rows), 2);
+        freed.bodies += number(single_row(&rows), 1);
+        freed.bytes += number(single_row(&rows), 2);
     }
 }
 
 /// Returns what a sweep would free after the removal of these jobs.
-pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Freed, StoreError> {
+pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<ReclaimedStorage, StoreError> {
     // Links reference their predecessors, so both sets follow the chains.
     let sql = "WITH RECURSIVE going AS (SELECT DISTINCT unnest($1) AS job_id), candidates AS (
                    SELECT digest FROM anthill.released WHERE digest IS NOT NULL
@@ -95,9 +95,9 @@ pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Freed, S
     let rows = db
         .query(sql, &[&jobs.iter().map(key).collect::<Vec<_>>()])
         .await?;
-    Ok(Freed {
-        bodies: number(only(&rows), 0),
-        bytes: number(only(&rows), 1),
+    Ok(ReclaimedStorage {
+        bodies: number(single_row(&rows), 0),
+        bytes: number(single_row(&rows), 1),
     })
 }
 

@@ -3,21 +3,21 @@
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::{Snapshot, StoreError};
+use anthill_contracts::ports::store::{JournalSnapshot, StoreError};
 use anthill_store::journal::{
-    Flaw, FrameHeader, GENESIS, JournalHead, Link, RawFrame, Verdict, WalkError, check_snapshot,
-    snapshot_hash,
+    AppendRejection, ChainCorruption, ChainCursor, FrameHeader, GENESIS, JournalHead, RawFrame, WalkError,
+    check_snapshot, snapshot_hash,
 };
 use tokio_postgres::Row;
 
 use crate::Database;
-use crate::columns::{bigint, hash, key, number, only};
+use crate::columns::{bigint, hash, key, number, single_row};
 
 /// Maximum number of frames in one query.
 pub(super) const PAGE: usize = 512;
 
 /// A head that accepts any epoch and any journal length.
-const OPEN: JournalHead = JournalHead {
+const ANY_HEAD: JournalHead = JournalHead {
     epoch: u64::MAX,
     ..JournalHead::EMPTY
 };
@@ -35,7 +35,8 @@ pub(super) async fn read(
         let rows = rows(db, job_id, from.max(1) + frames.len() as u64, wanted).await?;
         let before = frames.len();
         let next = from.max(1) + frames.len() as u64;
-        decode(job_id, next, &rows, &OPEN, &mut frames).map_err(|error| error.of(job_id))?;
+        decode(job_id, next, &rows, &ANY_HEAD, &mut frames)
+            .map_err(|error| error.into_store_error(job_id))?;
         if frames.len() - before < wanted {
             break;
         }
@@ -75,10 +76,15 @@ pub(super) fn decode(
         Some((first, rest)) if number(first, 0) == from - 1 => {
             (hash(first, 3).map_err(WalkError::Store)?, rest)
         }
-        Some(_) if from > 1 => return Err(WalkError::Flaw(Flaw::new(from - 1, "the frame is missing"))),
+        Some(_) if from > 1 => {
+            return Err(WalkError::Corrupt(ChainCorruption::new(
+                from - 1,
+                "the frame is missing",
+            )));
+        }
         _ => (GENESIS, rows),
     };
-    let mut link = Link::new(from, prev);
+    let mut link = ChainCursor::new(from, prev);
     for row in rest {
         let header = FrameHeader {
             job_id,
@@ -100,10 +106,10 @@ pub(super) fn decode(
 pub(super) async fn put_snapshot(
     db: &Database,
     job_id: JobId,
-    snapshot: &Snapshot,
+    snapshot: &JournalSnapshot,
 ) -> Result<(), StoreError> {
     check_snapshot(snapshot)?;
-    let Snapshot { seq, state } = snapshot;
+    let JournalSnapshot { seq, state } = snapshot;
     let checksum = snapshot_hash(job_id, *seq, state);
     let sql = "SELECT anthill.put_snapshot($1, $2, $3, $4)";
     let rows = db
@@ -117,19 +123,21 @@ pub(super) async fn put_snapshot(
             ],
         )
         .await?;
-    match only(&rows).get::<_, Option<i64>>(0).map(i64::cast_unsigned) {
+    match single_row(&rows).get::<_, Option<i64>>(0).map(i64::cast_unsigned) {
         None => Err(StoreError::NoJob { job_id }),
-        Some(last) if last < *seq => Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, *seq)),
+        Some(last) if last < *seq => {
+            Err(AppendRejection::OutOfOrder { last }.into_store_error(job_id, 0, *seq))
+        }
         Some(_) => Ok(()),
     }
 }
 
 /// Reads and checks the snapshot of a job.
-pub(super) async fn snapshot(db: &Database, job_id: JobId) -> Result<Option<Snapshot>, StoreError> {
+pub(super) async fn snapshot(db: &Database, job_id: JobId) -> Result<Option<JournalSnapshot>, StoreError> {
     let sql = "SELECT seq, hash, state FROM anthill.snapshots WHERE job_id = $1";
     let rows = db.query(sql, &[&key(&job_id)]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let snapshot = Snapshot {
+    let snapshot = JournalSnapshot {
         seq: number(row, 0),
         state: row.get(2),
     };

@@ -11,7 +11,7 @@ use anthill_store::journal::JournalHead;
 use tracing::error;
 
 use crate::Database;
-use crate::columns::{self, fixed, key, only};
+use crate::columns::{self, fixed, key, single_row};
 
 /// Maximum number of heads in each of the cache's two generations. An evicted head is read from the database again.
 const GENERATION_MAX: usize = 14 * 1024;
@@ -21,15 +21,15 @@ static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
 /// The latest known head of recently written journals.
 #[derive(Debug, Default)]
-pub(super) struct Heads(Mutex<[HashMap<JobId, JournalHead>; 2]>);
+pub(super) struct HeadCache(Mutex<[HashMap<JobId, JournalHead>; 2]>);
 
-impl Heads {
+impl HeadCache {
     pub(super) fn get(&self, job_id: JobId) -> Option<JournalHead> {
         self.lock().iter().find_map(|heads| heads.get(&job_id)).copied()
     }
 
     /// Caches a head, unless a later one is known.
-    pub(super) fn note(&self, job_id: JobId, head: JournalHead) {
+    pub(super) fn update(&self, job_id: JobId, head: JournalHead) {
         let [new, old] = &mut *self.lock();
         if new.len() >= GENERATION_MAX {
             *old = std::mem::take(new);
@@ -65,16 +65,16 @@ impl Heads {
         let rows = db
             .query(sql, &[&key(&job_id), &holder.as_bytes().as_slice(), &request])
             .await?;
-        let head = columns::head(only(&rows))?;
+        let head = columns::head(single_row(&rows))?;
         if head.epoch == 0 {
-            let owner = only(&rows)
+            let owner = single_row(&rows)
                 .get::<_, Option<&[u8]>>(3)
                 .ok_or(StoreError::LeaseLost)?;
             let owner = NodeId::from_bytes(fixed(owner)?);
             return Err(StoreError::Owned { job_id, owner });
         }
-        check_kept(job_id, known, head)?;
-        self.note(job_id, head);
+        check_no_frames_lost(job_id, known, head)?;
+        self.update(job_id, head);
         Ok(Lease {
             epoch: head.epoch,
             last_seq: head.last_seq,
@@ -85,8 +85,8 @@ impl Heads {
     pub(super) async fn refresh(&self, db: &Database, job_id: JobId) -> Result<JournalHead, StoreError> {
         let known = self.get(job_id);
         let head = load(db, job_id).await?;
-        check_kept(job_id, known, head)?;
-        self.note(job_id, head);
+        check_no_frames_lost(job_id, known, head)?;
+        self.update(job_id, head);
         Ok(head)
     }
 
@@ -106,7 +106,11 @@ pub(super) async fn load(db: &Database, job_id: JobId) -> Result<JournalHead, St
 
 /// Fails if a journal has lost acknowledged frames. A job that continued from the shorter journal would repeat its
 /// effects.
-fn check_kept(job_id: JobId, known: Option<JournalHead>, found: JournalHead) -> Result<(), StoreError> {
+fn check_no_frames_lost(
+    job_id: JobId,
+    known: Option<JournalHead>,
+    found: JournalHead,
+) -> Result<(), StoreError> {
     let known = known.unwrap_or(JournalHead::EMPTY);
     if found.last_seq > known.last_seq || found.head == known.head {
         return Ok(());

@@ -8,8 +8,8 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_store::journal::JournalHead;
 use anthill_store::{ExportedFrame, SqliteStore};
 
-use super::batch::{self, Prepared, Run};
-use super::blobs::Packed;
+use super::batch::{self, FrameRun, PreparedFrame};
+use super::blobs::PackedBlob;
 use super::rows::costs_array;
 use super::{PgStore, heads};
 use crate::columns::{bigint, key};
@@ -67,13 +67,13 @@ impl PgStore {
         head: JournalHead,
         frames: Vec<ExportedFrame>,
     ) -> Result<JournalHead, StoreError> {
-        let mut run = Run::new(head);
+        let mut run = FrameRun::new(head);
         for ExportedFrame { raw, events, blobs } in frames {
             let mut packed = Vec::new();
             for blob in blobs {
-                packed.push(Packed::new(blob).await?);
+                packed.push(PackedBlob::new(blob).await?);
             }
-            run.push(Prepared {
+            run.push(PreparedFrame {
                 header: raw.header,
                 body: raw.body,
                 events: events.into(),

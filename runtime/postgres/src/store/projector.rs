@@ -13,16 +13,16 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::{JobStatus, StoreError};
-use anthill_store::fold::{Delta, JobFold};
+use anthill_store::fold::{JobFold, ProjectionDelta};
 use anthill_store::metrics::PROJECTED;
 use futures::{StreamExt as _, stream};
 use metrics::counter;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error};
 
-use super::backlog::{Backlog, Fresh};
+use super::backlog::{Backlog, BufferedRun};
 use super::frames;
-use super::rows::Changes;
+use super::rows::ProjectionChanges;
 use crate::Database;
 use crate::columns::{job_id, key, number};
 
@@ -46,7 +46,7 @@ const JOB_WEIGHT: usize = 16;
 pub(super) type Failures = BTreeMap<JobId, StoreError>;
 
 /// A reader's request to project jobs now.
-pub(super) struct Request {
+pub(super) struct ProjectionRequest {
     pub(super) jobs: Vec<JobId>,
     pub(super) reply: oneshot::Sender<Result<Failures, StoreError>>,
 }
@@ -73,7 +73,7 @@ impl Projector {
         }
     }
 
-    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<ProjectionRequest>) {
         let backlog = Arc::clone(&self.backlog);
         let mut lingering = Box::pin(backlog.linger());
         let mut waiting = Vec::new();
@@ -92,7 +92,7 @@ impl Projector {
             if let Err(error) = &outcome {
                 debug!(%error, "cannot update the read models");
             }
-            for Request { jobs, reply } in take(&mut waiting) {
+            for ProjectionRequest { jobs, reply } in take(&mut waiting) {
                 let own = |failures: &Failures| {
                     jobs.iter()
                         .filter_map(|job_id| Some((*job_id, failures.get(job_id)?.clone())))
@@ -111,7 +111,7 @@ impl Projector {
         let mut refolded = BTreeSet::new();
         while !jobs.is_empty() {
             let chunk = jobs.split_off(jobs.len().saturating_sub(JOBS_MAX));
-            let outcome = self.project_some(&chunk, &mut failures).await;
+            let outcome = self.project_chunk(&chunk, &mut failures).await;
             let (unfinished, misfits) = outcome.inspect_err(|_| self.backlog.add_again(&chunk))?;
             jobs.extend(unfinished.into_iter().filter(|job_id| !misfits.contains(job_id)));
             for job_id in misfits {
@@ -130,7 +130,7 @@ impl Projector {
 
     /// Projects one chunk of jobs. Returns the jobs that have more frames than fit in a statement, and the jobs whose
     /// folds the database rejected.
-    async fn project_some(
+    async fn project_chunk(
         &mut self,
         jobs: &[JobId],
         failures: &mut Failures,
@@ -138,18 +138,18 @@ impl Projector {
         let steps = self.plan(jobs).await?;
         let db = &self.db;
         let now = self.clock.mono();
-        let advance = |mut step: Step| async move { (step.advance(db).await, step) };
+        let advance = |mut step: ProjectionStep| async move { (step.advance(db).await, step) };
         let advanced: Vec<_> = stream::iter(steps)
             .map(advance)
             .buffer_unordered(READS_MAX)
             .collect()
             .await;
-        let mut changes = Changes::default();
+        let mut changes = ProjectionChanges::default();
         let mut unfinished = Vec::new();
         let mut misfits = Vec::new();
         for (
             outcome,
-            Step {
+            ProjectionStep {
                 job_id,
                 cursor,
                 last,
@@ -183,7 +183,7 @@ impl Projector {
     }
 
     /// Reads each job's projection cursor and last frame number. Removed jobs are omitted.
-    async fn plan(&mut self, jobs: &[JobId]) -> Result<Vec<Step>, StoreError> {
+    async fn plan(&mut self, jobs: &[JobId]) -> Result<Vec<ProjectionStep>, StoreError> {
         // Take the frames before the query, so that any frame that the query does not see stays in the backlog.
         let mut fresh: HashMap<_, _> = jobs
             .iter()
@@ -202,13 +202,13 @@ impl Projector {
                 .folds
                 .remove(&job_id)
                 .filter(|(fold, _)| fold.seq() <= cursor);
-            steps.push(Step {
+            steps.push(ProjectionStep {
                 job_id,
                 cursor,
                 last: number(&row, 2),
                 fold: cached.map_or_else(|| JobFold::new(job_id), |(fold, _)| fold),
                 fresh: fresh.remove(&job_id).unwrap_or_default(),
-                delta: Delta::default(),
+                delta: ProjectionDelta::default(),
             });
         }
         Ok(steps)
@@ -236,19 +236,19 @@ impl Projector {
 }
 
 /// The projection of one job in one statement.
-struct Step {
+struct ProjectionStep {
     job_id: JobId,
     /// The last projected frame.
     cursor: u64,
     /// The last frame of the journal.
     last: u64,
     fold: JobFold,
-    fresh: Vec<Fresh>,
+    fresh: Vec<BufferedRun>,
     /// The changes after the cursor.
-    delta: Delta,
+    delta: ProjectionDelta,
 }
 
-impl Step {
+impl ProjectionStep {
     /// Folds the frames after the cursor, from memory if they are buffered and otherwise from the database.
     async fn advance(&mut self, db: &Database) -> Result<(), StoreError> {
         if self.last <= self.cursor {
@@ -260,7 +260,7 @@ impl Step {
             self.read(db, before.min(until)).await?;
             if self.fold.head() == prev {
                 for frame in frames {
-                    self.apply(frame.frame());
+                    self.apply(frame.to_frame());
                 }
             }
         }
@@ -277,7 +277,7 @@ impl Step {
             let mut page = frames::read(db, self.job_id, seq, count).await?.into_iter();
             if seq > 0 && page.next().is_none_or(|frame| frame.hash != head) {
                 self.fold = JobFold::new(self.job_id);
-                self.delta = Delta::default();
+                self.delta = ProjectionDelta::default();
             } else if page.len() == 0 {
                 // The job was removed.
                 break;
@@ -291,7 +291,7 @@ impl Step {
     fn apply(&mut self, frame: Frame) {
         self.fold.apply(frame, &mut self.delta);
         if self.fold.seq() <= self.cursor {
-            self.delta = Delta::default();
+            self.delta = ProjectionDelta::default();
         }
     }
 }

@@ -63,7 +63,7 @@ async fn appends_against_a_plain_insert() {
             join_all(leads.iter_mut().map(append)).await;
             let acknowledged = clock.mono();
             // The projection follows in the background, but is part of the cost of an append.
-            assert!(engine.projects().await);
+            assert!(engine.sync_projections().await);
             let rate = |from, to: std::time::Duration| {
                 (jobs * FRAMES) as f64 / to.saturating_sub(from).as_secs_f64()
             };

@@ -4,35 +4,35 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::store::{Costs, StoreError};
-use anthill_store::fold::{Delta, JobFold, MemoEntry};
+use anthill_store::fold::{JobFold, MemoEntry, ProjectionDelta};
 use serde::Serialize;
 
 use crate::Database;
-use crate::columns::{bigint, job_ids, key, only};
+use crate::columns::{bigint, job_ids, key, single_row};
 
 /// The parameters of `anthill.project`.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct ProjectionChanges {
     ids: Vec<JobId>,
     cursors: (Vec<i64>, Vec<i64>, Vec<Vec<u8>>),
     /// Tenant, status, reason and row.
     summaries: [Vec<Option<String>>; 4],
     row_ids: Vec<JobId>,
-    places: (Vec<&'static str>, Vec<i64>, Vec<i64>),
+    positions: (Vec<&'static str>, Vec<i64>, Vec<i64>),
     keys: Vec<Option<String>>,
     contents: Vec<String>,
     /// Approximate size of the statement.
     pub(super) bytes: usize,
 }
 
-impl Changes {
+impl ProjectionChanges {
     /// Adds a job whose rows are already current, to clear its unprojected mark.
     pub(super) fn add_current(&mut self, job_id: JobId) {
-        self.add(job_id, 0, &JobFold::new(job_id), &Delta::default());
+        self.add(job_id, 0, &JobFold::new(job_id), &ProjectionDelta::default());
     }
 
     /// Adds the changes of the frames after `from_seq`. A job must be added at most once.
-    pub(super) fn add(&mut self, job_id: JobId, from_seq: u64, fold: &JobFold, delta: &Delta) {
+    pub(super) fn add(&mut self, job_id: JobId, from_seq: u64, fold: &JobFold, delta: &ProjectionDelta) {
         self.ids.push(job_id);
         self.cursors.extend([(
             bigint(from_seq),
@@ -72,7 +72,7 @@ impl Changes {
     }
 
     /// Adds the rows that are looked up across jobs.
-    fn add_indexed(&mut self, fold: &JobFold, delta: &Delta) {
+    fn add_indexed(&mut self, fold: &JobFold, delta: &ProjectionDelta) {
         for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
             let approval_id = call.approval.as_ref().map(|approval| approval.approval_id);
             let keys = (
@@ -118,7 +118,7 @@ impl Changes {
         keys: Option<String>,
         content: String,
     ) {
-        self.places.extend([(kind, bigint(position), bigint(number))]);
+        self.positions.extend([(kind, bigint(position), bigint(number))]);
         self.bytes += content.len();
         self.keys.push(keys);
         self.contents.push(content);
@@ -136,9 +136,9 @@ impl Changes {
         #[rustfmt::skip]
         let rows = db.query(sql, &[
             &ids, &cursors.0, &cursors.1, &cursors.2, tenants, statuses, reasons, summaries,
-            &row_ids, &self.places.0, &self.places.1, &self.places.2, &self.keys, &self.contents,
+            &row_ids, &self.positions.0, &self.positions.1, &self.positions.2, &self.keys, &self.contents,
         ]).await?;
-        job_ids(only(&rows), 0)
+        job_ids(single_row(&rows), 0)
     }
 }
 

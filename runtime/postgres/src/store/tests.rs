@@ -10,7 +10,7 @@ use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::store::{JobFilter, ReadModels as _, Store};
 use anthill_kit::postgres::{Postgres, with_hosts};
 use anthill_kit::tcp_proxy::TcpProxy;
-use anthill_store::fold::{Delta, JobFold};
+use anthill_store::fold::{JobFold, ProjectionDelta};
 use anthill_store::{SqliteStore, StoreOptions};
 use futures::future::join_all;
 use futures::join;
@@ -117,13 +117,13 @@ async fn conforms(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn it_conforms() {
+async fn store_conforms() {
     let Some(server) = Postgres::start() else { return };
     conforms(&server.url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn it_conforms_behind_a_pooler_in_transaction_mode() {
+async fn store_conforms_behind_a_transaction_pooler() {
     let Some(server) = Postgres::start() else { return };
     let Some(pooler) = server.pgbouncer(&server.url()) else {
         return;
@@ -132,7 +132,7 @@ async fn it_conforms_behind_a_pooler_in_transaction_mode() {
 }
 
 #[tokio::test]
-async fn a_journal_exists_before_it_is_projected_and_after_it_is_damaged() {
+async fn unprojected_and_damaged_journals_still_exist() {
     let Some(server) = Postgres::start() else { return };
     let db = connect(&server.url()).await;
     let (engine, store) = open(&db, "one");
@@ -150,8 +150,11 @@ async fn a_journal_exists_before_it_is_projected_and_after_it_is_damaged() {
         )
         .await;
     }
-    assert_eq!(engine.without_journal(jobs.into()).await, Ok([jobs[3]].into()));
-    assert_eq!(engine.without_journal(Vec::new()).await, Ok([].into()));
+    assert_eq!(
+        engine.jobs_without_journal(jobs.into()).await,
+        Ok([jobs[3]].into())
+    );
+    assert_eq!(engine.jobs_without_journal(Vec::new()).await, Ok([].into()));
 }
 
 #[tokio::test]
@@ -255,7 +258,7 @@ async fn a_lease_respects_owners_and_departures(db: &Database) {
 async fn a_dead_nodes_frames_are_read_elsewhere(db: &Database) {
     let two = open(db, "two").0;
     let tenant = samples::spec("default").tenant;
-    two.follow(Timestamp(0)).await.expect("a read");
+    two.start_change_feed(Timestamp(0)).await.expect("a read");
     let mut job_id = JobId::new(1, 3);
     // Each read is the first to meet the frames of its own job.
     for read in 0..6 {
@@ -298,7 +301,7 @@ async fn a_dead_nodes_frames_are_read_elsewhere(db: &Database) {
         };
         assert!(is_seen, "read {read}");
     }
-    assert!(two.grown().is_empty(), "it follows only its own frames");
+    assert!(two.take_appends().is_empty(), "it follows only its own frames");
     let mut lead = Lead::take(&(Arc::new(two.clone()) as _), job_id).await;
     lead.append(started(1), Vec::new()).await;
     assert_eq!(
@@ -306,8 +309,8 @@ async fn a_dead_nodes_frames_are_read_elsewhere(db: &Database) {
         Ok(BTreeSet::from([2, 3, 4]))
     );
     let restarted = open(db, "two").0;
-    restarted.follow(Timestamp(0)).await.expect("a read");
-    assert_eq!(restarted.grown().into_keys().collect::<Vec<_>>(), [job_id]);
+    restarted.start_change_feed(Timestamp(0)).await.expect("a read");
+    assert_eq!(restarted.take_appends().into_keys().collect::<Vec<_>>(), [job_id]);
     let spent = two.spent(Timestamp(0)).await;
     two.remove(job_id, 5).await.expect("a removal");
     assert_eq!(two.spent(Timestamp(0)).await, spent, "spending outlives its job");
@@ -333,8 +336,8 @@ async fn a_stale_projection_changes_nothing(db: &Database) {
     .await;
     let before = (one.job(job_id).await, one.tasks(job_id).await);
     let mut fold = JobFold::new(job_id);
-    let mut delta = Delta::default();
-    let mut stale = rows::Changes::default();
+    let mut delta = ProjectionDelta::default();
+    let mut stale = rows::ProjectionChanges::default();
     for frame in one.frames(job_id, 1, 3).await.expect("a read") {
         fold.apply(frame, &mut delta);
     }
@@ -396,7 +399,7 @@ async fn a_sweep_keeps_the_blob_of_an_append_in_flight(db: &Database) {
 }
 
 #[tokio::test]
-async fn a_read_repeats_a_projection_that_a_crash_undid() {
+async fn read_redoes_a_projection_lost_in_a_crash() {
     let Some(server) = Postgres::start() else { return };
     let db = &connect(&server.url()).await;
     let store = open(db, "one").1;
@@ -495,7 +498,7 @@ async fn damage_is_reported_and_hides_no_other_job(db: &Database) {
 }
 
 #[tokio::test]
-async fn appends_outlast_unknown_commits_and_a_crash() {
+async fn appends_survive_unknown_commits_and_a_crash() {
     let Some(mut server) = Postgres::start() else {
         return;
     };

@@ -9,9 +9,9 @@ use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::store::{
     ArtifactRow, Costs, JobFilter, JobRow, JobStatus, Memo, OpenJobs, ReadModels, StepRow, StoreError,
     TaskRow,
@@ -20,7 +20,7 @@ use anthill_store::listing::{add_open, calls_max, jobs_max};
 use serde::de::DeserializeOwned;
 
 use super::PgStore;
-use crate::columns::{self, bigint, job_ids, key, number, only};
+use crate::columns::{self, bigint, job_ids, key, number, single_row};
 use crate::parameter::Parameter;
 
 /// Maximum number of times that a read requests the projection of the same frames before it fails.
@@ -28,7 +28,7 @@ const PROJECTIONS_MAX: usize = 5;
 
 /// The jobs whose projections must be current for a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum FreshnessScope {
     /// The job `$1`.
     Job,
     /// The jobs of the tenant `$1`, or all if it is NULL.
@@ -39,7 +39,7 @@ enum Scope {
     Orphans,
 }
 
-impl Scope {
+impl FreshnessScope {
     /// Returns the query that selects the jobs in this scope that have unprojected frames.
     const fn lagging(self) -> &'static str {
         match self {
@@ -61,7 +61,7 @@ impl PgStore {
     /// Runs a query whose only column is JSON, after the jobs in `scope` have been projected.
     async fn read<T: DeserializeOwned>(
         &self,
-        scope: Scope,
+        scope: FreshnessScope,
         sql: &str,
         parameters: &[&dyn Parameter],
     ) -> Result<Vec<T>, StoreError> {
@@ -72,12 +72,12 @@ impl PgStore {
              FROM (SELECT ARRAY({lagging}) AS jobs OFFSET 0) lagging"
         );
         let rows = self.db.query(&checked, parameters).await?;
-        if let Some(contents) = only(&rows).get::<_, Option<Vec<&str>>>(1) {
+        if let Some(contents) = single_row(&rows).get::<_, Option<Vec<&str>>>(1) {
             return contents.into_iter().map(parse).collect();
         }
-        let mut wanted: BTreeMap<JobId, i64> = job_ids(only(&rows), 0)?
+        let mut wanted: BTreeMap<JobId, i64> = job_ids(single_row(&rows), 0)?
             .into_iter()
-            .zip(only(&rows).get::<_, Vec<i64>>(2))
+            .zip(single_row(&rows).get::<_, Vec<i64>>(2))
             .collect();
         // A projection is not synced, so a crash of the database can undo it before it is read.
         let [ids, seqs] = [1, 2].map(|number| parameters.len() + number);
@@ -91,7 +91,7 @@ impl PgStore {
                 // One damaged journal must not hide the others. A journal in a newer format is valid, and must not be
                 // silently omitted.
                 let is_newer = matches!(error, StoreError::TooNew { .. });
-                if scope == Scope::Job || (scope == Scope::Tenant && is_newer) {
+                if scope == FreshnessScope::Job || (scope == FreshnessScope::Tenant && is_newer) {
                     return Err(error);
                 }
                 wanted.remove(&job_id);
@@ -102,7 +102,7 @@ impl PgStore {
                 .db
                 .query(&confirmed, &[parameters, &[&ids, &seqs]].concat())
                 .await?;
-            if let Some(contents) = only(&rows).get::<_, Option<Vec<&str>>>(0) {
+            if let Some(contents) = single_row(&rows).get::<_, Option<Vec<&str>>>(0) {
                 return contents.into_iter().map(parse).collect();
             }
         }
@@ -125,7 +125,7 @@ impl PgStore {
             );
         let rows: Vec<(TenantId, [[u64; 3]; 2])> = self
             .read(
-                Scope::Tenant,
+                FreshnessScope::Tenant,
                 &sql,
                 &[&tenant.map(TenantId::as_str), &bigint(since.0)],
             )
@@ -152,7 +152,7 @@ impl PgStore {
         let sql = "SELECT content FROM anthill.details
                    WHERE job_id = $1 AND kind = $2 AND position >= $3 AND position < $4 ORDER BY position";
         self.read(
-            Scope::Job,
+            FreshnessScope::Job,
             sql,
             &[&key(&job_id), &kind, &bigint(at.start), &bigint(at.end)],
         )
@@ -161,13 +161,13 @@ impl PgStore {
 }
 
 impl ReadModels for PgStore {
-    fn memo(&self, asker: JobId, tenant: TenantId, memo_key: Digest) -> Stored<'_, Option<Memo>> {
+    fn memo(&self, asker: JobId, tenant: TenantId, memo_key: Digest) -> StoreFuture<'_, Option<Memo>> {
         Box::pin(async move {
             let sql = "SELECT content FROM anthill.memos WHERE key = $2 AND tenant = $3
                        ORDER BY at DESC, job_id DESC, task_id DESC LIMIT 1";
             let mut found = self
                 .read(
-                    Scope::Memo,
+                    FreshnessScope::Memo,
                     sql,
                     &[&key(&asker), &memo_key.to_string(), &tenant.as_str()],
                 )
@@ -182,7 +182,7 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn jobs(&self, filter: JobFilter) -> Stored<'_, Vec<JobRow>> {
+    fn jobs(&self, filter: JobFilter) -> StoreFuture<'_, Vec<JobRow>> {
         Box::pin(async move {
             // The server plans each statement for its parameters, so the conditions on NULL cost nothing.
             let sql = "SELECT summary FROM anthill.journals
@@ -194,7 +194,7 @@ impl ReadModels for PgStore {
             let status = filter.state.map(JobStatus::as_str);
             let before = filter.before.as_ref().map(key);
             self.read(
-                Scope::Tenant,
+                FreshnessScope::Tenant,
                 sql,
                 &[
                     &tenant,
@@ -209,12 +209,12 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn job(&self, job_id: JobId) -> Stored<'_, Option<JobRow>> {
+    fn job(&self, job_id: JobId) -> StoreFuture<'_, Option<JobRow>> {
         let sql = "SELECT summary FROM anthill.journals WHERE job_id = $1 AND summary IS NOT NULL";
-        Box::pin(async move { Ok(self.read(Scope::Job, sql, &[&key(&job_id)]).await?.pop()) })
+        Box::pin(async move { Ok(self.read(FreshnessScope::Job, sql, &[&key(&job_id)]).await?.pop()) })
     }
 
-    fn plan(&self, job_id: JobId) -> Stored<'_, Plan> {
+    fn plan(&self, job_id: JobId) -> StoreFuture<'_, Plan> {
         Box::pin(async move {
             Ok(self
                 .details(job_id, "plan", 0..1)
@@ -224,15 +224,15 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<TaskRow>> {
+    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<TaskRow>> {
         Box::pin(self.details(job_id, "task", positions))
     }
 
-    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<StepRow>> {
+    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<StepRow>> {
         Box::pin(self.details(job_id, "step", positions))
     }
 
-    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<ArtifactRow>> {
+    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> StoreFuture<'_, Vec<ArtifactRow>> {
         Box::pin(async move {
             let sql = "SELECT format('[%s,[%s]]', a.content, (
                            SELECT string_agg(r.content, ',' ORDER BY r.number) FROM anthill.details r
@@ -242,7 +242,9 @@ impl ReadModels for PgStore {
                        ORDER BY a.position";
             let start = bigint(positions.start);
             let end = bigint(positions.end);
-            let rows = self.read(Scope::Job, sql, &[&key(&job_id), &start, &end]).await?;
+            let rows = self
+                .read(FreshnessScope::Job, sql, &[&key(&job_id), &start, &end])
+                .await?;
             Ok(rows
                 .into_iter()
                 .map(|(row, reviews)| ArtifactRow { reviews, ..row })
@@ -250,7 +252,7 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn calls(&self, filter: CallFilter) -> Stored<'_, Vec<CallRow>> {
+    fn calls(&self, filter: CallFilter) -> StoreFuture<'_, Vec<CallRow>> {
         Box::pin(async move {
             let prefix = filter.id_prefix.as_deref();
             if prefix.is_some_and(|prefix| prefix.contains('\0')) {
@@ -264,8 +266,8 @@ impl ReadModels for PgStore {
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
             let job = filter.job_id.as_ref().map(key);
             let (scope, subject): (_, &dyn Parameter) = match job {
-                Some(_) => (Scope::Job, &job),
-                None => (Scope::Tenant, &tenant),
+                Some(_) => (FreshnessScope::Job, &job),
+                None => (FreshnessScope::Tenant, &tenant),
             };
             let after = filter
                 .after
@@ -285,7 +287,7 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn open_calls(&self) -> Stored<'_, BTreeMap<TenantId, OpenCalls>> {
+    fn open_calls(&self) -> StoreFuture<'_, BTreeMap<TenantId, OpenCallCounts>> {
         Box::pin(async move {
             let sql =
                 "SELECT json_build_array(tenant, state, count(*), min(updated_at))::text FROM anthill.calls
@@ -293,18 +295,18 @@ impl ReadModels for PgStore {
             let states = CallState::ALL.into_iter().filter(|state| state.needs_person());
             let states: Vec<_> = states.map(CallState::as_str).collect();
             let mut open = BTreeMap::new();
-            for (tenant, state, count, since) in self.read(Scope::Orphans, sql, &[&states]).await? {
+            for (tenant, state, count, since) in self.read(FreshnessScope::Orphans, sql, &[&states]).await? {
                 add_open(open.entry(tenant).or_default(), state, count, Timestamp(since));
             }
             Ok(open)
         })
     }
 
-    fn spent(&self, since: Timestamp) -> Stored<'_, BTreeMap<TenantId, Costs>> {
+    fn spent(&self, since: Timestamp) -> StoreFuture<'_, BTreeMap<TenantId, Costs>> {
         Box::pin(self.totals(None, since))
     }
 
-    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> Stored<'_, Costs> {
+    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> StoreFuture<'_, Costs> {
         Box::pin(async move {
             Ok(self
                 .totals(Some(&tenant), since)
@@ -314,23 +316,29 @@ impl ReadModels for PgStore {
         })
     }
 
-    fn open_jobs(&self) -> Stored<'_, OpenJobs> {
+    fn open_jobs(&self) -> StoreFuture<'_, OpenJobs> {
         let sql =
             "SELECT json_build_array(json_build_array(tenant, reason), count(*))::text FROM anthill.journals
                    WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) <> 'chld' GROUP BY tenant, reason";
-        Box::pin(async move { Ok(self.read(Scope::Orphans, sql, &[]).await?.into_iter().collect()) })
+        Box::pin(async move {
+            Ok(self
+                .read(FreshnessScope::Orphans, sql, &[])
+                .await?
+                .into_iter()
+                .collect())
+        })
     }
 
-    fn total_size(&self, tenant: TenantId) -> Stored<'_, (u64, u64)> {
+    fn total_size(&self, tenant: TenantId) -> StoreFuture<'_, (u64, u64)> {
         Box::pin(async move {
             let sql = "SELECT sum(bytes)::bigint, count(*) FROM anthill.journals WHERE tenant = $1";
             let rows = self.db.query(sql, &[&tenant.as_str()]).await?;
-            let row = only(&rows);
+            let row = single_row(&rows);
             Ok((number(row, 0), number(row, 1)))
         })
     }
 
-    fn sizes(&self, tenant: TenantId) -> Stored<'_, BTreeMap<JobId, u64>> {
+    fn sizes(&self, tenant: TenantId) -> StoreFuture<'_, BTreeMap<JobId, u64>> {
         Box::pin(async move {
             let sql = "SELECT job_id, bytes FROM anthill.journals WHERE tenant = $1";
             let rows = self.db.query(sql, &[&tenant.as_str()]).await?;

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::{Durable, StoreError};
-use anthill_store::growth::Growth;
-use anthill_store::journal::{FrameHeader, JournalHead, Verdict};
+use anthill_store::blob_cache::BlobCache;
+use anthill_store::change_feed::ChangeFeed;
+use anthill_store::journal::{AppendRejection, FrameHeader, JournalHead};
 use anthill_store::metrics::{APPENDS, BATCH, BYTES, COMMIT, FRAMES, QUEUE};
-use anthill_store::recent::Recent;
-use anthill_store::tail::Appended;
+use anthill_store::tail::AppendedFrame;
 use metrics::{counter, gauge, histogram};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::backlog::Backlog;
-use super::batch::{self, Prepared, Run};
+use super::batch::{self, FrameRun, PreparedFrame};
 use super::blobs;
-use super::heads::Heads;
+use super::heads::HeadCache;
 use crate::Database;
 
 /// Maximum number and total size of the queued appends. A larger append is accepted when the queue is empty.
@@ -33,25 +33,25 @@ const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The state that the writer shares with the handles of its store.
 #[derive(Debug, Default)]
-pub(super) struct Written {
-    pub(super) heads: Heads,
-    pub(super) recent: Recent,
-    pub(super) growth: Growth,
+pub(super) struct PgWriterState {
+    pub(super) heads: HeadCache,
+    pub(super) recent: BlobCache,
+    pub(super) growth: ChangeFeed,
     pub(super) backlog: Arc<Backlog>,
 }
 
 /// An append, or, if `frame` is `None`, a request to be notified when all earlier appends are done.
-pub(super) struct Queued {
-    frame: Option<Prepared>,
-    reply: Reply,
+pub(super) struct QueuedAppend {
+    frame: Option<PreparedFrame>,
+    reply: AppendReply,
 }
 
-struct Reply {
+struct AppendReply {
     sender: oneshot::Sender<Result<(), StoreError>>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Reply {
+impl AppendReply {
     fn send(self, outcome: Result<(), StoreError>) {
         // The caller may have stopped waiting.
         drop(self.sender.send(outcome));
@@ -70,31 +70,31 @@ impl Reply {
 }
 
 /// The sending end of the writer's queue.
-pub(super) struct Queue {
-    sender: mpsc::Sender<Queued>,
-    room: Arc<Semaphore>,
+pub(super) struct AppendQueue {
+    sender: mpsc::Sender<QueuedAppend>,
+    capacity: Arc<Semaphore>,
 }
 
-impl Queue {
-    pub(super) fn new() -> (Self, mpsc::Receiver<Queued>) {
+impl AppendQueue {
+    pub(super) fn new() -> (Self, mpsc::Receiver<QueuedAppend>) {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
-        let room = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
-        (Self { sender, room }, receiver)
+        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
+        (Self { sender, capacity }, receiver)
     }
 
     /// Waits for capacity and queues a frame.
-    pub(super) async fn push(&self, frame: Option<Prepared>) -> Result<Durable, StoreError> {
-        let bytes = u32::try_from(frame.as_ref().map_or(0, Prepared::bytes)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.room)
+    pub(super) async fn push(&self, frame: Option<PreparedFrame>) -> Result<Durable, StoreError> {
+        let bytes = u32::try_from(frame.as_ref().map_or(0, PreparedFrame::bytes)).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.capacity)
             .acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
             .await;
         let (sender, outcome) = oneshot::channel();
-        let reply = Reply {
+        let reply = AppendReply {
             sender,
-            _room: room.map_err(|_| closed())?,
+            _permit: room.map_err(|_| closed())?,
         };
         self.sender
-            .send(Queued { frame, reply })
+            .send(QueuedAppend { frame, reply })
             .await
             .map_err(|_| closed())?;
         Ok(Box::pin(async move {
@@ -104,7 +104,7 @@ impl Queue {
 
     /// Rejects further frames.
     pub(super) fn close(&self) {
-        self.room.close();
+        self.capacity.close();
     }
 
     /// Returns whether the writer's task has ended.
@@ -114,28 +114,28 @@ impl Queue {
 }
 
 /// The background task that commits appends.
-pub(super) struct Writer {
+pub(super) struct PgWriter {
     /// A patient database handle.
     pub(super) db: Database,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) author: i64,
-    pub(super) written: Arc<Written>,
+    pub(super) written: Arc<PgWriterState>,
 }
 
 /// The appends of one commit.
 #[derive(Default)]
-struct Group {
-    runs: BTreeMap<JobId, Run>,
+struct CommitGroup {
+    runs: BTreeMap<JobId, FrameRun>,
     /// One reply for each frame of each run.
-    replies: BTreeMap<JobId, Vec<Reply>>,
+    replies: BTreeMap<JobId, Vec<AppendReply>>,
     bytes: usize,
 }
 
-impl Writer {
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+impl PgWriter {
+    pub(super) async fn run(self, mut queue: mpsc::Receiver<QueuedAppend>) {
         let mut taken = Vec::new();
         while queue.recv_many(&mut taken, GROUP_MAX).await > 0 {
-            let mut waiting: VecDeque<Queued> = std::mem::take(&mut taken).into();
+            let mut waiting: VecDeque<QueuedAppend> = std::mem::take(&mut taken).into();
             gauge!(QUEUE).set((queue.len() + waiting.len()) as f64);
             while !waiting.is_empty() {
                 let group = self.gather(&mut waiting).await;
@@ -148,9 +148,9 @@ impl Writer {
     }
 
     /// Builds a group from the front of the queue, until the group is full or an append must wait for its outcome.
-    async fn gather(&self, waiting: &mut VecDeque<Queued>) -> Group {
-        let mut group = Group::default();
-        while let Some(Queued { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
+    async fn gather(&self, waiting: &mut VecDeque<QueuedAppend>) -> CommitGroup {
+        let mut group = CommitGroup::default();
+        while let Some(QueuedAppend { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
             let Some(frame) = frame else {
                 reply.send(Ok(()));
                 continue;
@@ -159,7 +159,7 @@ impl Writer {
             let run = match group.runs.entry(job_id) {
                 Entry::Occupied(run) => run.into_mut(),
                 Entry::Vacant(vacant) => match self.admit(&frame.header).await {
-                    Ok(head) => vacant.insert(Run::new(head)),
+                    Ok(head) => vacant.insert(FrameRun::new(head)),
                     Err(error) => {
                         reply.fail(error);
                         continue;
@@ -185,15 +185,15 @@ impl Writer {
         }
         let head = heads.refresh(&self.db, job_id).await?;
         head.admit(epoch, seq)
-            .map_err(|verdict| verdict.refusal(job_id, epoch, seq))?;
+            .map_err(|verdict| verdict.into_store_error(job_id, epoch, seq))?;
         Ok(head)
     }
 
     async fn commit(
         &self,
-        Group {
+        CommitGroup {
             runs, mut replies, ..
-        }: Group,
+        }: CommitGroup,
     ) {
         if runs.is_empty() {
             return;
@@ -220,7 +220,7 @@ impl Writer {
             reply.send(Ok(()));
         }
         for (run, replies) in refusals {
-            let error = self.explain(&run).await;
+            let error = self.rejection_reason(&run).await;
             for reply in replies.into_iter().flatten() {
                 reply.fail(error.clone());
             }
@@ -228,8 +228,8 @@ impl Writer {
     }
 
     /// Passes durable frames to the caches, the projector and the metrics.
-    fn announce(&self, runs: Vec<(JobId, Run)>) {
-        let Written {
+    fn announce(&self, runs: Vec<(JobId, FrameRun)>) {
+        let PgWriterState {
             heads,
             recent,
             growth,
@@ -239,10 +239,10 @@ impl Writer {
         let mut frame_bytes = 0;
         let mut blob_bytes = 0;
         for (job_id, run) in runs {
-            heads.note(job_id, run.after);
+            heads.update(job_id, run.after);
             let mut appended = Vec::new();
             for (
-                Prepared {
+                PreparedFrame {
                     header,
                     body,
                     events,
@@ -255,15 +255,15 @@ impl Writer {
                 count += 1;
                 frame_bytes += body.len();
                 blob_bytes += blobs.iter().map(|packed| packed.body().len()).sum::<usize>();
-                recent.keep(blobs.into_iter().map(|packed| packed.blob).collect());
-                appended.push(Appended {
+                recent.insert(blobs.into_iter().map(|packed| packed.blob).collect());
+                appended.push(AppendedFrame {
                     header,
                     hash,
                     events,
                     bytes: body.len(),
                 });
             }
-            growth.note([job_id], &appended);
+            growth.publish([job_id], &appended);
             backlog.add(job_id, run.before.head, appended);
         }
         histogram!(BATCH).record(count as f64);
@@ -274,7 +274,7 @@ impl Writer {
     }
 
     /// Determines why the database rejected a run.
-    async fn explain(&self, run: &Run) -> StoreError {
+    async fn rejection_reason(&self, run: &FrameRun) -> StoreError {
         let (first, _) = &run.frames[0];
         let FrameHeader {
             job_id, seq, epoch, ..
@@ -284,25 +284,26 @@ impl Writer {
             Err(error) => return error,
         };
         if let Err(verdict) = head.admit(epoch, seq) {
-            return verdict.refusal(job_id, epoch, seq);
+            return verdict.into_store_error(job_id, epoch, seq);
         }
         for digest in &first.needed {
             if let Err(error) = blobs::read(&self.db, *digest).await {
                 return error;
             }
         }
-        Verdict::OutOfOrder { last: head.last_seq }.refusal(job_id, epoch, seq)
+        AppendRejection::OutOfOrder { last: head.last_seq }.into_store_error(job_id, epoch, seq)
     }
 }
 
-impl Group {
+impl CommitGroup {
     /// Returns whether the next entry can be handled before this group is committed. A frame that may be rejected on
     /// its own starts a new run, so that the frames before it are still written.
-    fn accepts(&self, next: &Queued) -> bool {
-        let Some(Prepared { header, needed, .. }) = &next.frame else {
+    fn accepts(&self, next: &QueuedAppend) -> bool {
+        let Some(PreparedFrame { header, needed, .. }) = &next.frame else {
             return self.runs.is_empty();
         };
-        let continues = |run: &Run| needed.is_empty() && run.after.admit(header.epoch, header.seq).is_ok();
+        let continues =
+            |run: &FrameRun| needed.is_empty() && run.after.admit(header.epoch, header.seq).is_ok();
         self.bytes < GROUP_BYTES_MAX && self.runs.get(&header.job_id).is_none_or(continues)
     }
 }

@@ -19,25 +19,25 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Version;
 
-use super::Check;
+use super::CertVerification;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) check: Check,
+    pub(super) check: CertVerification,
     pub(super) roots: Arc<RootCertStore>,
     /// The certificates in `sslrootcert`.
-    pub(super) own_roots: Vec<CertificateDer<'static>>,
+    pub(super) custom_roots: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
     /// Whether `libpq`'s more lenient rules apply. They do not evaluate name constraints, so no CA may have any.
-    fn is_private(&self, chain: &[CertificateDer<'_>]) -> bool {
+    fn allows_libpq_rules(&self, chain: &[CertificateDer<'_>]) -> bool {
         let is_unconstrained = |der: &CertificateDer<'_>| {
             parse(der).is_ok_and(|authority| matches!(authority.name_constraints(), Ok(None)))
         };
-        !self.own_roots.is_empty()
-            && self.own_roots.iter().all(is_unconstrained)
+        !self.custom_roots.is_empty()
+            && self.custom_roots.iter().all(is_unconstrained)
             && chain.iter().all(is_unconstrained)
     }
 
@@ -53,8 +53,8 @@ impl Verifier {
                     &own.signature_value.data,
                 )
         };
-        let mut roots = self.own_roots.iter().filter_map(|root| parse(root).ok());
-        self.own_roots.iter().any(|root| root.as_ref() == der.as_ref())
+        let mut roots = self.custom_roots.iter().filter_map(|root| parse(root).ok());
+        self.custom_roots.iter().any(|root| root.as_ref() == der.as_ref())
             || (own.version() == X509Version::V1 && roots.any(has_signed))
     }
 }
@@ -68,18 +68,18 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.check == Check::Nothing {
+        if self.check == CertVerification::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
         let own = parse(der)?;
-        let is_private = self.is_private(chain);
+        let is_private = self.allows_libpq_rules(chain);
         if is_private && self.is_directly_trusted(der, &own) {
             check_dates(&own, now)?;
         } else {
             let strict = ParsedCertificate::try_from(der)?;
             verify_server_cert_signed_by_trust_anchor(&strict, &self.roots, chain, now, self.algorithms.all)?;
         }
-        if self.check == Check::IssuerAndName && !(is_private && has_name(&own, name)) {
+        if self.check == CertVerification::IssuerAndName && !(is_private && has_name(&own, name)) {
             let strict = ParsedCertificate::try_from(der).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&strict, name)?;
         }

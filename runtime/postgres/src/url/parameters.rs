@@ -11,7 +11,7 @@ use crate::failure::causes;
 
 /// The way a connection parameter is handled.
 #[derive(Clone, Copy)]
-enum Handling {
+enum ParameterHandling {
     /// Passed to the driver.
     Driver,
     /// Interpreted by this crate.
@@ -23,66 +23,74 @@ enum Handling {
 }
 
 /// Each parameter's name, its environment variable (empty if none is read), and its handling.
-const KNOWN: &[(&str, &str, Handling)] = &[
-    ("host", "PGHOST", Handling::Driver),
-    ("hostaddr", "PGHOSTADDR", Handling::Driver),
-    ("port", "PGPORT", Handling::Driver),
-    ("dbname", "PGDATABASE", Handling::Driver),
-    ("user", "PGUSER", Handling::Driver),
-    ("password", "PGPASSWORD", Handling::Driver),
-    ("options", "PGOPTIONS", Handling::Driver),
-    ("application_name", "PGAPPNAME", Handling::Driver),
-    ("connect_timeout", "PGCONNECT_TIMEOUT", Handling::Driver),
-    ("channel_binding", "PGCHANNELBINDING", Handling::Driver),
-    ("sslnegotiation", "PGSSLNEGOTIATION", Handling::Driver),
-    ("load_balance_hosts", "PGLOADBALANCEHOSTS", Handling::Driver),
-    ("keepalives", "", Handling::Driver),
-    ("keepalives_retries", "", Handling::Driver),
-    ("passfile", "PGPASSFILE", Handling::Own),
-    ("require_auth", "PGREQUIREAUTH", Handling::Own),
-    ("sslmode", "PGSSLMODE", Handling::Own),
-    ("sslrootcert", "PGSSLROOTCERT", Handling::Own),
-    ("sslcert", "PGSSLCERT", Handling::Own),
-    ("sslkey", "PGSSLKEY", Handling::Own),
+const KNOWN: &[(&str, &str, ParameterHandling)] = &[
+    ("host", "PGHOST", ParameterHandling::Driver),
+    ("hostaddr", "PGHOSTADDR", ParameterHandling::Driver),
+    ("port", "PGPORT", ParameterHandling::Driver),
+    ("dbname", "PGDATABASE", ParameterHandling::Driver),
+    ("user", "PGUSER", ParameterHandling::Driver),
+    ("password", "PGPASSWORD", ParameterHandling::Driver),
+    ("options", "PGOPTIONS", ParameterHandling::Driver),
+    ("application_name", "PGAPPNAME", ParameterHandling::Driver),
+    ("connect_timeout", "PGCONNECT_TIMEOUT", ParameterHandling::Driver),
+    ("channel_binding", "PGCHANNELBINDING", ParameterHandling::Driver),
+    ("sslnegotiation", "PGSSLNEGOTIATION", ParameterHandling::Driver),
+    (
+        "load_balance_hosts",
+        "PGLOADBALANCEHOSTS",
+        ParameterHandling::Driver,
+    ),
+    ("keepalives", "", ParameterHandling::Driver),
+    ("keepalives_retries", "", ParameterHandling::Driver),
+    ("passfile", "PGPASSFILE", ParameterHandling::Own),
+    ("require_auth", "PGREQUIREAUTH", ParameterHandling::Own),
+    ("sslmode", "PGSSLMODE", ParameterHandling::Own),
+    ("sslrootcert", "PGSSLROOTCERT", ParameterHandling::Own),
+    ("sslcert", "PGSSLCERT", ParameterHandling::Own),
+    ("sslkey", "PGSSLKEY", ParameterHandling::Own),
     (
         "gssencmode",
         "PGGSSENCMODE",
-        Handling::Only(&["disable", "prefer"]),
+        ParameterHandling::Only(&["disable", "prefer"]),
     ),
-    ("sslcertmode", "PGSSLCERTMODE", Handling::Only(&["allow"])),
+    (
+        "sslcertmode",
+        "PGSSLCERTMODE",
+        ParameterHandling::Only(&["allow"]),
+    ),
     (
         "ssl_min_protocol_version",
         "PGSSLMINPROTOCOLVERSION",
-        Handling::Only(&["TLSv1", "TLSv1.1", "TLSv1.2"]),
+        ParameterHandling::Only(&["TLSv1", "TLSv1.1", "TLSv1.2"]),
     ),
     (
         "ssl_max_protocol_version",
         "PGSSLMAXPROTOCOLVERSION",
-        Handling::Only(&["TLSv1.3"]),
+        ParameterHandling::Only(&["TLSv1.3"]),
     ),
-    ("requiressl", "PGREQUIRESSL", Handling::Only(&["0"])),
-    ("requirepeer", "PGREQUIREPEER", Handling::Only(&[])),
-    ("service", "PGSERVICE", Handling::Only(&[])),
-    ("sslcrl", "PGSSLCRL", Handling::Only(&[])),
-    ("sslcrldir", "PGSSLCRLDIR", Handling::Only(&[])),
-    ("sslpassword", "", Handling::Only(&[])),
+    ("requiressl", "PGREQUIRESSL", ParameterHandling::Only(&["0"])),
+    ("requirepeer", "PGREQUIREPEER", ParameterHandling::Only(&[])),
+    ("service", "PGSERVICE", ParameterHandling::Only(&[])),
+    ("sslcrl", "PGSSLCRL", ParameterHandling::Only(&[])),
+    ("sslcrldir", "PGSSLCRLDIR", ParameterHandling::Only(&[])),
+    ("sslpassword", "", ParameterHandling::Only(&[])),
     // A node always needs the primary, UTF-8 and its own detection of dead servers.
-    ("target_session_attrs", "", Handling::Ignored),
-    ("client_encoding", "", Handling::Ignored),
-    ("keepalives_idle", "", Handling::Ignored),
-    ("keepalives_interval", "", Handling::Ignored),
-    ("keepalives_count", "", Handling::Ignored),
-    ("tcp_user_timeout", "", Handling::Ignored),
-    ("fallback_application_name", "", Handling::Ignored),
-    ("sslcompression", "", Handling::Ignored),
-    ("sslsni", "", Handling::Ignored),
+    ("target_session_attrs", "", ParameterHandling::Ignored),
+    ("client_encoding", "", ParameterHandling::Ignored),
+    ("keepalives_idle", "", ParameterHandling::Ignored),
+    ("keepalives_interval", "", ParameterHandling::Ignored),
+    ("keepalives_count", "", ParameterHandling::Ignored),
+    ("tcp_user_timeout", "", ParameterHandling::Ignored),
+    ("fallback_application_name", "", ParameterHandling::Ignored),
+    ("sslcompression", "", ParameterHandling::Ignored),
+    ("sslsni", "", ParameterHandling::Ignored),
     // Hosting providers add these for other drivers.
-    ("ssl", "", Handling::Only(&["true"])),
-    ("schema", "", Handling::Only(&["public", "anthill"])),
-    ("pgbouncer", "", Handling::Ignored),
-    ("supa", "", Handling::Ignored),
-    ("connection_limit", "", Handling::Ignored),
-    ("pool_timeout", "", Handling::Ignored),
+    ("ssl", "", ParameterHandling::Only(&["true"])),
+    ("schema", "", ParameterHandling::Only(&["public", "anthill"])),
+    ("pgbouncer", "", ParameterHandling::Ignored),
+    ("supa", "", ParameterHandling::Ignored),
+    ("connection_limit", "", ParameterHandling::Ignored),
+    ("pool_timeout", "", ParameterHandling::Ignored),
 ];
 
 /// Decoded connection parameters by name.
@@ -93,8 +101,8 @@ impl Parameters {
     /// variables.
     pub(super) fn new(text: &str, variables: &BTreeMap<String, String>) -> Result<Self, String> {
         let (server, query) = text.split_once('?').unwrap_or((text, ""));
-        let mut values = of_server(server);
-        values.extend(of_query(query)?);
+        let mut values = parse_server(server);
+        values.extend(parse_query(query)?);
         values.retain(|_, value| !value.is_empty());
         if values.contains_key("ssl") {
             values
@@ -107,7 +115,7 @@ impl Parameters {
                 values.insert((*name).to_owned(), value.clone());
                 source = format!("the variable {variable}");
             }
-            if let Handling::Only(accepted) = handling
+            if let ParameterHandling::Only(accepted) = handling
                 && values
                     .get(*name)
                     .is_some_and(|value| !accepted.contains(&value.as_str()))
@@ -135,7 +143,7 @@ impl Parameters {
     pub(super) fn config(&self) -> Result<Config, String> {
         let of_driver = KNOWN
             .iter()
-            .filter(|(.., handling)| matches!(handling, Handling::Driver));
+            .filter(|(.., handling)| matches!(handling, ParameterHandling::Driver));
         let pairs = of_driver.filter_map(|(name, ..)| {
             let value = self.get(name)?.replace('\\', "\\\\").replace('\'', "\\'");
             Some(format!("{name}='{value}'"))
@@ -159,7 +167,7 @@ impl Parameters {
 }
 
 /// Parses `HOST:PORT,HOST:PORT/DATABASE`.
-fn of_server(server: &str) -> BTreeMap<String, String> {
+fn parse_server(server: &str) -> BTreeMap<String, String> {
     let (hosts, database) = server.split_once('/').unwrap_or((server, ""));
     let pairs = hosts.split(',').map(|host| match host.rsplit_once(':') {
         Some((name, port)) if !host.ends_with(']') => (name.trim_matches(['[', ']']), port),
@@ -174,7 +182,7 @@ fn of_server(server: &str) -> BTreeMap<String, String> {
 }
 
 /// Parses `NAME=VALUE&NAME=VALUE`. Repeated hosts and ports form lists.
-fn of_query(query: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_query(query: &str) -> Result<BTreeMap<String, String>, String> {
     let mut values = BTreeMap::new();
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let pair = option.split_once('=');

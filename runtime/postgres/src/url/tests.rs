@@ -46,17 +46,25 @@ fn an_invalid_url_is_rejected_without_its_password() {
 }
 
 #[test]
-fn tls_options_mean_what_they_do_in_libpq() {
+fn tls_options_match_libpq() {
     for (options, mode, check) in [
-        ("", SslMode::Prefer, Check::Nothing),
-        ("sslmode=require", SslMode::Require, Check::Nothing),
+        ("", SslMode::Prefer, CertVerification::Nothing),
+        ("sslmode=require", SslMode::Require, CertVerification::Nothing),
         (
             "sslmode=require&sslrootcert=ca.pem",
             SslMode::Require,
-            Check::Issuer,
+            CertVerification::Issuer,
         ),
-        ("sslmode=verify-full", SslMode::Require, Check::IssuerAndName),
-        ("sslrootcert=system", SslMode::Require, Check::IssuerAndName),
+        (
+            "sslmode=verify-full",
+            SslMode::Require,
+            CertVerification::IssuerAndName,
+        ),
+        (
+            "sslrootcert=system",
+            SslMode::Require,
+            CertVerification::IssuerAndName,
+        ),
     ] {
         let url = parsed(&format!("postgres://one/db?{options}"));
         assert_eq!((url.config.get_ssl_mode(), url.tls.check), (mode, check));
@@ -69,7 +77,7 @@ fn parsed_with(text: &str, variables: &[(&str, &str)]) -> Result<DatabaseUrl, St
 }
 
 #[test]
-fn variables_supply_only_what_the_url_leaves_out() {
+fn url_takes_precedence_over_environment_variables() {
     let variables = [
         ("PGHOST", "far"),
         ("PGPORT", "6000"),
@@ -84,13 +92,13 @@ fn variables_supply_only_what_the_url_leaves_out() {
     assert_eq!(bare.config.get_user(), Some("you"));
     assert_eq!(bare.config.get_password(), Some(&br"it's a \ %41"[..]));
     assert_eq!(bare.config.get_application_name(), Some("anthill"));
-    assert_eq!(bare.tls.check, Check::IssuerAndName);
+    assert_eq!(bare.tls.check, CertVerification::IssuerAndName);
 
     let full = parsed_with("postgres://me:pw@[::1]:7/db?sslmode=require", &variables).expect("it parses");
     assert_eq!(full.to_string(), "postgres://::1:7/db");
     assert_eq!(full.config.get_user(), Some("me"));
     assert_eq!(full.config.get_password(), Some(&b"pw"[..]));
-    assert_eq!(full.tls.check, Check::Nothing);
+    assert_eq!(full.tls.check, CertVerification::Nothing);
 }
 
 #[test]

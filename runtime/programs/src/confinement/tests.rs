@@ -3,26 +3,26 @@
 use super::*;
 
 #[test]
-fn a_strict_program_needs_a_machine_that_holds_everything() {
-    let all = Holds::EVERYTHING;
+fn strict_program_requires_full_confinement() {
+    let all = SandboxEnforcement::EVERYTHING;
     let table = [
         (all, true),
-        (Holds { files: false, ..all }, false),
+        (SandboxEnforcement { files: false, ..all }, false),
         (
-            Holds {
+            SandboxEnforcement {
                 network: false,
                 ..all
             },
             false,
         ),
         (
-            Holds {
+            SandboxEnforcement {
                 signals: false,
                 ..all
             },
             false,
         ),
-        (Holds::NOTHING, false),
+        (SandboxEnforcement::NOTHING, false),
     ];
     for (holds, runs) in table {
         assert_eq!(holds.check(true).is_ok(), runs, "{holds:?}");

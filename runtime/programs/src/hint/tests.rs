@@ -2,18 +2,18 @@
 
 use super::*;
 
-fn advice(network: &Network, holds: Holds, errors: &str) -> Option<String> {
-    let mut advisor = Advisor::new(network.clone(), holds, None);
-    advisor.note_errors(errors.as_bytes());
-    advisor.note_errors("\n\tat a.long.Trace(Trace.java:1)".repeat(200).as_bytes());
-    advisor.of_exit(&Exit {
+fn advice(network: &Network, holds: SandboxEnforcement, errors: &str) -> Option<String> {
+    let mut advisor = FailureAdvisor::new(network.clone(), holds, None);
+    advisor.record_stderr(errors.as_bytes());
+    advisor.record_stderr("\n\tat a.long.Trace(Trace.java:1)".repeat(200).as_bytes());
+    advisor.hint_for_exit(&Exit {
         code: Some(1),
         ..Exit::default()
     })
 }
 
 #[test]
-fn a_symptom_names_its_setting() {
+fn advice_names_the_setting_for_a_symptom() {
     let listed = Network::Hosts(vec!["a.example".to_owned()]);
     let off = Network::default();
     for (network, errors, setting) in [
@@ -58,7 +58,7 @@ fn a_symptom_names_its_setting() {
         (&off, "sh: 1: Cannot fork", "`may.processes`"),
         (&off, "Author identity unknown", "git -c"),
     ] {
-        let advice = advice(network, Holds::EVERYTHING, errors).unwrap_or_default();
+        let advice = advice(network, SandboxEnforcement::EVERYTHING, errors).unwrap_or_default();
         assert!(advice.contains(setting), "{errors}: {advice}");
     }
 }
@@ -68,30 +68,42 @@ fn other_failures_get_no_advice() {
     let off = Network::default();
     let open = Network::All(true);
     for (network, holds, errors) in [
-        (&off, Holds::EVERYTHING, "ZeroDivisionError: division by zero"),
-        (&off, Holds::EVERYTHING, "cat: a.md: No such file or directory"),
         (
             &off,
-            Holds::EVERYTHING,
+            SandboxEnforcement::EVERYTHING,
+            "ZeroDivisionError: division by zero",
+        ),
+        (
+            &off,
+            SandboxEnforcement::EVERYTHING,
+            "cat: a.md: No such file or directory",
+        ),
+        (
+            &off,
+            SandboxEnforcement::EVERYTHING,
             "java.lang.OutOfMemoryError: Java heap space",
         ),
         (
             &open,
-            Holds::EVERYTHING,
+            SandboxEnforcement::EVERYTHING,
             "ConnectionRefusedError: Connection refused",
         ),
-        (&off, Holds::NOTHING, "cat: /srv/a: Permission denied"),
+        (
+            &off,
+            SandboxEnforcement::NOTHING,
+            "cat: /srv/a: Permission denied",
+        ),
     ] {
         assert_eq!(advice(network, holds, errors), None, "{errors}");
     }
 }
 
 #[test]
-fn an_exceeded_limit_names_its_setting_and_success_gets_no_advice() {
-    let mut advisor = Advisor::new(Network::default(), Holds::EVERYTHING, None);
-    advisor.note_line(b"cannot open /srv/a: Permission denied");
+fn advice_covers_exceeded_limits_but_not_success() {
+    let mut advisor = FailureAdvisor::new(Network::default(), SandboxEnforcement::EVERYTHING, None);
+    advisor.record_stdout_line(b"cannot open /srv/a: Permission denied");
     let advice = |code, excess: Option<&str>| {
-        advisor.of_exit(&Exit {
+        advisor.hint_for_exit(&Exit {
             code,
             excess: excess.map(str::to_owned),
             ..Exit::default()

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_path_is_quoted_and_the_options_of_the_user_come_last() {
+fn path_is_quoted_and_user_options_come_last() {
     let given = [(OPTIONS.to_owned(), "-Xmx1g".to_owned())];
     assert_eq!(
         options(Path::new("/a \"b"), &given),

@@ -15,7 +15,7 @@ fn measured(memberships: &str, files: &[(&str, &str)]) -> Option<[u64; 2]> {
 }
 
 #[test]
-fn version_2_is_bound_by_the_tightest_ancestor_and_its_page_cache_is_free() {
+fn cgroup_v2_uses_tightest_limit_and_ignores_page_cache() {
     let files = [
         ("pods/memory.max", "1073741824\n"),
         ("pods/one/memory.max", "83886080\n"),
@@ -31,7 +31,7 @@ fn version_2_is_bound_by_the_tightest_ancestor_and_its_page_cache_is_free() {
 }
 
 #[test]
-fn version_1_is_found_at_the_root_of_a_container_that_sees_the_path_of_its_host() {
+fn cgroup_v1_falls_back_to_the_container_root() {
     let memberships = "5:cpu,cpuacct:/other\n4:memory:/docker/1f\n0::/\n";
     let statistics = "rss 1048576\nshmem 2097152\ntotal_rss 10485760\ntotal_shmem 2097152\n";
     let limited = |limit| {

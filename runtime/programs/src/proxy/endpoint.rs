@@ -18,9 +18,9 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// Forwards a program's model requests to its agent.
 #[derive(Default)]
-pub(crate) struct Endpoint(SetOnce<ModelEndpoint>);
+pub(crate) struct ProgramModelEndpoint(SetOnce<ModelEndpoint>);
 
-impl Endpoint {
+impl ProgramModelEndpoint {
     pub(crate) fn connect(&self, models: ModelEndpoint) {
         // A program has only one agent, so later calls are ignored.
         let _ = self.0.set(models);

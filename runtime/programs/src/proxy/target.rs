@@ -24,16 +24,16 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An error response from the proxy itself.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ProxyRejection {
     pub(super) status: StatusCode,
     pub(super) message: String,
 }
 
-impl Refusal {
+impl ProxyRejection {
     pub(super) fn unreachable(url: &Url, cause: &dyn Display) -> Self {
         Self {
             status: StatusCode::BAD_GATEWAY,
-            message: format!("no response from `{}`: {cause}", entry(url)),
+            message: format!("no response from `{}`: {cause}", host_list_entry(url)),
         }
     }
 
@@ -46,12 +46,12 @@ impl Refusal {
 }
 
 /// Returns the origin of a request if the host list allows it. A tunnel counts as `https`.
-pub(super) fn allowed(
+pub(super) fn allowed_origin(
     method: &Method,
     uri: &Uri,
     hosts: &[String],
     rules: &NetworkRules,
-) -> Result<Url, Refusal> {
+) -> Result<Url, ProxyRejection> {
     let scheme = match (method == Method::CONNECT, uri.scheme_str()) {
         (true, None) => Some("https"),
         (false, Some("http")) => Some("http"),
@@ -63,7 +63,7 @@ pub(super) fn allowed(
     let url = scheme
         .zip(authority)
         .and_then(|(scheme, authority)| Url::parse(&format!("{scheme}://{authority}/")).ok());
-    let url = url.ok_or_else(|| Refusal {
+    let url = url.ok_or_else(|| ProxyRejection {
         status: StatusCode::BAD_REQUEST,
         message: "invalid proxy request: expected `CONNECT HOST:PORT` or an absolute `http` URL, without credentials"
             .to_owned(),
@@ -71,17 +71,20 @@ pub(super) fn allowed(
     if rules.refusal(&url, hosts).is_none() {
         return Ok(url);
     }
-    Err(Refusal::forbidden(match (url.scheme(), url.domain()) {
+    Err(ProxyRejection::forbidden(match (url.scheme(), url.domain()) {
         ("http", Some(name)) if !rules.lists(name) => format!(
             "plain HTTP to `{name}` is not allowed: use `https`, or add its IP address and port to `may.network` and use those"
         ),
-        _ => format!("host not allowed: add `{}` to `may.network`", entry(&url)),
+        _ => format!(
+            "host not allowed: add `{}` to `may.network`",
+            host_list_entry(&url)
+        ),
     }))
 }
 
 /// Connects to an allowed origin. A name is resolved only once, so that the addresses used are the ones that were
 /// checked.
-pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream, Refusal> {
+pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream, ProxyRejection> {
     let port = url.port_or_known_default().unwrap_or_default();
     if let Some(proxy) = rules.proxy.as_ref().filter(|_| !rules.is_direct(url)) {
         // Behind a proxy, public names often do not resolve, so a failed lookup is ignored.
@@ -89,15 +92,15 @@ pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream
             && let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host((name, port))).await
         {
             for address in found {
-                public(name, [address].into_iter(), rules)?;
+                allowed_addresses(name, [address].into_iter(), rules)?;
             }
         }
         let proxy = proxy
             .as_ref()
-            .map_err(|problem| Refusal::unreachable(url, problem))?;
-        return through(proxy, url)
+            .map_err(|problem| ProxyRejection::unreachable(url, problem))?;
+        return connect_via_proxy(proxy, url)
             .await
-            .map_err(|error| Refusal::unreachable(url, &format!("`network.proxy`: {error}")));
+            .map_err(|error| ProxyRejection::unreachable(url, &format!("`network.proxy`: {error}")));
     }
     let addresses = match url.host() {
         Some(Host::Ipv4(address)) => vec![(address, port).into()],
@@ -105,9 +108,9 @@ pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream
         _ => {
             let name = url.domain().unwrap_or_default();
             let found = lookup_host((name, port)).await;
-            public(
+            allowed_addresses(
                 name,
-                found.map_err(|error| Refusal::unreachable(url, &error))?,
+                found.map_err(|error| ProxyRejection::unreachable(url, &error))?,
                 rules,
             )?
         }
@@ -120,11 +123,14 @@ pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream
             Err(_) => "timed out".to_owned(),
         };
     }
-    Err(Refusal::unreachable(url, &cause))
+    Err(ProxyRejection::unreachable(url, &cause))
 }
 
 /// Opens a tunnel through the upstream proxy in `network.proxy`.
-async fn through(proxy: &Url, url: &Url) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
+async fn connect_via_proxy(
+    proxy: &Url,
+    url: &Url,
+) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
     let port = url.port_or_known_default().unwrap_or_default();
     let target: Uri = format!("https://{}:{port}", url.host_str().unwrap_or_default()).parse()?;
     let proxy = Matcher::builder()
@@ -140,14 +146,14 @@ async fn through(proxy: &Url, url: &Url) -> Result<TcpStream, Box<dyn std::error
 }
 
 /// Returns the addresses of `name` that are public or that the operator allows. Fails if there are none.
-pub(super) fn public(
+pub(super) fn allowed_addresses(
     name: &str,
     found: impl Iterator<Item = SocketAddr>,
     rules: &NetworkRules,
-) -> Result<Vec<SocketAddr>, Refusal> {
+) -> Result<Vec<SocketAddr>, ProxyRejection> {
     let public: Vec<SocketAddr> = found.filter(|found| rules.admits(name, found.ip())).collect();
     if public.is_empty() {
-        return Err(Refusal::forbidden(format!(
+        return Err(ProxyRejection::forbidden(format!(
             "`{name}` resolves to a loopback or private address: add the address itself to `may.network`, and use it in the URL, or list the name in `network.private`"
         )));
     }
@@ -155,7 +161,7 @@ pub(super) fn public(
 }
 
 /// Returns the host list entry that would allow this origin.
-fn entry(url: &Url) -> String {
+fn host_list_entry(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     match (url.scheme(), url.port_or_known_default().unwrap_or_default()) {
         ("https", 443) => host.to_owned(),

@@ -70,7 +70,7 @@ fn targets_are_matched_like_those_of_http_tools() {
         ("GET", "/", 400, "absolute"),
     ];
     for (method, uri, status, part) in table {
-        let allowed = target::allowed(
+        let allowed = target::allowed_origin(
             &method.parse().expect("a method"),
             &uri.parse().expect("a URI"),
             &hosts,
@@ -89,10 +89,10 @@ fn only_the_public_addresses_of_a_name_are_used() {
     let found = ["10.0.0.1:443", "93.184.216.34:443", "[::ffff:127.0.0.1]:443"];
     let found: [SocketAddr; 3] = found.map(|address| address.parse().expect("an address"));
     assert_eq!(
-        target::public("a", found.into_iter(), &NetworkRules::default()),
+        target::allowed_addresses("a", found.into_iter(), &NetworkRules::default()),
         Ok(vec![found[1]])
     );
-    let refusal = target::public("a", [found[0], found[2]].into_iter(), &NetworkRules::default())
+    let refusal = target::allowed_addresses("a", [found[0], found[2]].into_iter(), &NetworkRules::default())
         .expect_err("none is public");
     assert_eq!(refusal.status, 403);
 }
@@ -132,7 +132,7 @@ async fn each_request_of_a_connection_is_checked() {
 }
 
 #[tokio::test]
-async fn a_client_that_gives_up_frees_its_upstream_connection() {
+async fn client_disconnect_closes_the_upstream_connection() {
     let (_proxy, address, server) = proxied().await;
     let listed = server.local_addr().expect("an address");
     let client = sending(address, &format!("GET http://{listed}/ HTTP/1.1\r\n\r\n")).await;
@@ -235,7 +235,7 @@ async fn chunked_bodies_are_forwarded() {
 }
 
 #[tokio::test]
-async fn a_listed_host_is_reached_under_the_rules_of_the_operator() {
+async fn operator_network_rules_apply_to_listed_hosts() {
     let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = server.local_addr().expect("its address").port();
     let url = Url::parse(&format!("https://localhost:{port}")).expect("a URL");

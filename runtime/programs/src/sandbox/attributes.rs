@@ -26,7 +26,7 @@ use super::filter;
 
 /// The arguments with which a system call identifies its file. The new attribute values follow them.
 #[derive(Clone, Copy)]
-enum Naming {
+enum FileArgument {
     Descriptor,
     /// A path, with the flags that the call implies.
     #[cfg(target_arch = "x86_64")]
@@ -37,44 +37,64 @@ enum Naming {
 
 /// The attribute that a system call changes.
 #[derive(Clone, Copy)]
-enum Change {
+enum AttributeChange {
     Mode,
     Owner,
     /// Holds the nanoseconds per unit of the sub-second field, if the call has one.
     Times(Option<i64>),
 }
 
-const CALLS: &[(libc::c_long, Naming, Change)] = &[
-    (libc::SYS_fchmod, Naming::Descriptor, Change::Mode),
-    (libc::SYS_fchmodat, Naming::At(None), Change::Mode),
+const CALLS: &[(libc::c_long, FileArgument, AttributeChange)] = &[
+    (libc::SYS_fchmod, FileArgument::Descriptor, AttributeChange::Mode),
+    (libc::SYS_fchmodat, FileArgument::At(None), AttributeChange::Mode),
     // `fchmodat2` has this number on all architectures.
-    (452, Naming::At(Some(3)), Change::Mode),
-    (libc::SYS_fchown, Naming::Descriptor, Change::Owner),
-    (libc::SYS_fchownat, Naming::At(Some(4)), Change::Owner),
-    (libc::SYS_utimensat, Naming::At(Some(3)), Change::Times(Some(1))),
+    (452, FileArgument::At(Some(3)), AttributeChange::Mode),
+    (libc::SYS_fchown, FileArgument::Descriptor, AttributeChange::Owner),
+    (
+        libc::SYS_fchownat,
+        FileArgument::At(Some(4)),
+        AttributeChange::Owner,
+    ),
+    (
+        libc::SYS_utimensat,
+        FileArgument::At(Some(3)),
+        AttributeChange::Times(Some(1)),
+    ),
     #[cfg(target_arch = "x86_64")]
-    (libc::SYS_chmod, Naming::Path(AtFlags::empty()), Change::Mode),
+    (
+        libc::SYS_chmod,
+        FileArgument::Path(AtFlags::empty()),
+        AttributeChange::Mode,
+    ),
     #[cfg(target_arch = "x86_64")]
-    (libc::SYS_chown, Naming::Path(AtFlags::empty()), Change::Owner),
+    (
+        libc::SYS_chown,
+        FileArgument::Path(AtFlags::empty()),
+        AttributeChange::Owner,
+    ),
     #[cfg(target_arch = "x86_64")]
     (
         libc::SYS_lchown,
-        Naming::Path(AtFlags::SYMLINK_NOFOLLOW),
-        Change::Owner,
+        FileArgument::Path(AtFlags::SYMLINK_NOFOLLOW),
+        AttributeChange::Owner,
     ),
     #[cfg(target_arch = "x86_64")]
-    (libc::SYS_futimesat, Naming::At(None), Change::Times(Some(1000))),
+    (
+        libc::SYS_futimesat,
+        FileArgument::At(None),
+        AttributeChange::Times(Some(1000)),
+    ),
     #[cfg(target_arch = "x86_64")]
     (
         libc::SYS_utimes,
-        Naming::Path(AtFlags::empty()),
-        Change::Times(Some(1000)),
+        FileArgument::Path(AtFlags::empty()),
+        AttributeChange::Times(Some(1000)),
     ),
     #[cfg(target_arch = "x86_64")]
     (
         libc::SYS_utime,
-        Naming::Path(AtFlags::empty()),
-        Change::Times(None),
+        FileArgument::Path(AtFlags::empty()),
+        AttributeChange::Times(None),
     ),
 ];
 
@@ -107,7 +127,7 @@ impl AttributeBroker {
             {
                 let listener = Arc::clone(listener.get_ref());
                 let writable = Arc::clone(&writable);
-                match tokio::task::spawn_blocking(move || answer_next(&listener, &writable)).await {
+                match tokio::task::spawn_blocking(move || handle_next(&listener, &writable)).await {
                     Ok(true) => {}
                     Ok(false) => ready.clear_ready(),
                     Err(_) => return,
@@ -119,7 +139,7 @@ impl AttributeBroker {
 }
 
 /// Handles one pending call. Returns `false` if there is none.
-fn answer_next(listener: &OwnedFd, writable: &[PathBuf]) -> bool {
+fn handle_next(listener: &OwnedFd, writable: &[PathBuf]) -> bool {
     let mut polled = [PollFd::new(listener, PollFlags::IN)];
     let waiting = rustix::io::retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())));
     if waiting.is_err() || !polled[0].revents().contains(PollFlags::IN) {
@@ -144,17 +164,17 @@ fn perform(call: &SeccompNotif, writable: &[PathBuf]) -> io::Result<()> {
         .iter()
         .find(|(number, ..)| *number == libc::c_long::from(call.data.nr));
     let &(_, naming, change) = known.ok_or(Errno::PERM)?;
-    let caller = Caller(format!("/proc/{}", call.pid).into());
+    let caller = CallingThread(format!("/proc/{}", call.pid).into());
     let arguments = &call.data.args;
-    let descriptor = word(arguments[0]).cast_signed();
+    let descriptor = low_u32(arguments[0]).cast_signed();
     let (file, values) = match naming {
-        Naming::Descriptor => (caller.descriptor(descriptor)?, &arguments[1..]),
+        FileArgument::Descriptor => (caller.descriptor(descriptor)?, &arguments[1..]),
         #[cfg(target_arch = "x86_64")]
-        Naming::Path(flags) => (caller.open(libc::AT_FDCWD, arguments[0], flags)?, &arguments[1..]),
+        FileArgument::Path(flags) => (caller.open(libc::AT_FDCWD, arguments[0], flags)?, &arguments[1..]),
         // This is `futimens`.
-        Naming::At(_) if arguments[1] == 0 => (caller.descriptor(descriptor)?, &arguments[2..]),
-        Naming::At(flags) => {
-            let flags = AtFlags::from_bits_retain(flags.map_or(0, |position| word(arguments[position])));
+        FileArgument::At(_) if arguments[1] == 0 => (caller.descriptor(descriptor)?, &arguments[2..]),
+        FileArgument::At(flags) => {
+            let flags = AtFlags::from_bits_retain(flags.map_or(0, |position| low_u32(arguments[position])));
             (caller.open(descriptor, arguments[1], flags)?, &arguments[2..])
         }
     };
@@ -168,12 +188,14 @@ fn perform(call: &SeccompNotif, writable: &[PathBuf]) -> io::Result<()> {
         return Err(Errno::PERM.into());
     }
     match change {
-        Change::Mode if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode).is_symlink() => {
+        AttributeChange::Mode if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode).is_symlink() => {
             Err(Errno::NOTSUP.into())
         }
-        Change::Mode => Ok(rustix::fs::chmod(path, Mode::from_raw_mode(word(values[0])))?),
-        Change::Owner => std::os::unix::fs::chown(path, Some(word(values[0])), Some(word(values[1]))),
-        Change::Times(unit) => Ok(rustix::fs::utimensat(
+        AttributeChange::Mode => Ok(rustix::fs::chmod(path, Mode::from_raw_mode(low_u32(values[0])))?),
+        AttributeChange::Owner => {
+            std::os::unix::fs::chown(path, Some(low_u32(values[0])), Some(low_u32(values[1])))
+        }
+        AttributeChange::Times(unit) => Ok(rustix::fs::utimensat(
             CWD,
             path,
             &caller.times(values[0], unit)?,
@@ -186,14 +208,14 @@ fn perform(call: &SeccompNotif, writable: &[PathBuf]) -> io::Result<()> {
     clippy::cast_possible_truncation,
     reason = "the kernel also ignores the upper half of such an argument"
 )]
-const fn word(argument: u64) -> u32 {
+const fn low_u32(argument: u64) -> u32 {
     argument as u32
 }
 
 /// The `/proc` directory of a thread that is blocked in an intercepted call.
-struct Caller(PathBuf);
+struct CallingThread(PathBuf);
 
-impl Caller {
+impl CallingThread {
     const FLAGS: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
     fn descriptor(&self, number: i32) -> Result<OwnedFd, Errno> {

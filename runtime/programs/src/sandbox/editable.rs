@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::runtimes::{entries, is_private, is_regular, name, text};
+use super::runtimes::{entries, is_private, is_regular, name, read_text};
 
 /// The names that mark a bundle or a checkout. An environment inside one may have been shipped with it.
 const ORIGINS: [&str; 3] = ["bundle.toml", "roles", ".git"];
@@ -20,7 +20,7 @@ const STEPS_MAX: usize = 4096;
 
 /// The paths that Python needs to import editable installs.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub(super) struct EditableSources {
     /// Modules and packages.
     pub(super) read: Vec<PathBuf>,
     /// The directories that Python searches for modules.
@@ -30,10 +30,10 @@ pub(super) struct Sources {
     steps: usize,
 }
 
-impl Sources {
+impl EditableSources {
     /// Finds the sources of an environment that a bundle has chosen. If the environment is inside a bundle or a
     /// checkout, the sources must be too.
-    pub(super) fn of_named(root: &Path, home: Option<&Path>) -> Self {
+    pub(super) fn from_untrusted(root: &Path, home: Option<&Path>) -> Self {
         let is_origin = |folder: &&Path| ORIGINS.iter().any(|mark| folder.join(mark).exists());
         Self::within(
             root,
@@ -43,7 +43,7 @@ impl Sources {
     }
 
     /// Finds the sources of an environment that the operator has put on `PATH`.
-    pub(super) fn of_trusted(root: &Path, home: Option<&Path>) -> Self {
+    pub(super) fn from_trusted(root: &Path, home: Option<&Path>) -> Self {
         Self::within(root, Path::new("/"), home)
     }
 
@@ -100,7 +100,7 @@ impl Sources {
 /// Returns the paths that a file in `site-packages` adds to the module search path.
 fn targets(file: &Path) -> Vec<PathBuf> {
     if has_extension(file, "pth") {
-        let text = text(file);
+        let text = read_text(file);
         let lines = text.lines().map(str::trim_end);
         let paths = lines.filter(|line| !line.is_empty() && !line.starts_with("import "));
         return paths.map(|line| file.with_file_name(line)).collect();
@@ -109,7 +109,7 @@ fn targets(file: &Path) -> Vec<PathBuf> {
     if !has_extension(file, "py") || !name(file).trim_start_matches('_').starts_with("editable") {
         return Vec::new();
     }
-    let text = text(file);
+    let text = read_text(file);
     let quoted = text.split(['\'', '"']).filter(|piece| piece.starts_with('/'));
     quoted.map(PathBuf::from).collect()
 }

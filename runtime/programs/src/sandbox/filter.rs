@@ -14,7 +14,7 @@ use seccompy::FilterWithListenerFlags;
 use super::starter::Starter;
 
 /// The first Landlock ABI that restricts truncating files (Linux 6.2).
-pub(super) const KEEPS_WHOLE: ABI = ABI::V3;
+pub(super) const TRUNCATE_ABI: ABI = ABI::V3;
 
 /// System calls that reach beyond the program's own processes and files, and that no program needs.
 const DENIED: [libc::c_long; 49] = [
@@ -71,10 +71,10 @@ const DENIED: [libc::c_long; 49] = [
 
 /// Further denied calls that are specific to the architecture.
 #[cfg(target_arch = "x86_64")]
-const DENIED_HERE: [libc::c_long; 3] = [libc::SYS_ioperm, libc::SYS_iopl, libc::SYS_kexec_file_load];
+const DENIED_ON_ARCH: [libc::c_long; 3] = [libc::SYS_ioperm, libc::SYS_iopl, libc::SYS_kexec_file_load];
 /// `kexec_file_load`, which `libc` does not define for every C library. All newer architectures share its number.
 #[cfg(not(target_arch = "x86_64"))]
-const DENIED_HERE: [libc::c_long; 1] = [294];
+const DENIED_ON_ARCH: [libc::c_long; 1] = [294];
 
 /// System calls that fail with `ENOSYS`, so that programs use a fallback.
 ///
@@ -143,19 +143,22 @@ const NAMESPACES: [libc::c_int; 7] = [
 
 /// On x86-64, every system call has a second number with this bit set, for the x32 ABI.
 #[cfg(target_arch = "x86_64")]
-const SECOND_NUMBER: Option<i64> = Some(0x4000_0000);
+const X32_SYSCALL_BIT: Option<i64> = Some(0x4000_0000);
 #[cfg(not(target_arch = "x86_64"))]
-const SECOND_NUMBER: Option<i64> = None;
+const X32_SYSCALL_BIT: Option<i64> = None;
 
 /// The compiled seccomp filters of a program, one for each error number.
-pub(super) struct Filter(Vec<BpfProgram>);
+pub(super) struct SyscallFilter(Vec<BpfProgram>);
 
-impl Filter {
+impl SyscallFilter {
     /// Builds the filters for a program with these permits, under the given Landlock ABI.
     pub(super) fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
-        let mut denied: Rules = DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
-        denied.extend(on_others().map_err(io::Error::other)?);
-        denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
+        let mut denied: Rules = DENIED.into_iter().chain(DENIED_ON_ARCH).map(always).collect();
+        denied.extend(other_process_rules().map_err(io::Error::other)?);
+        denied.insert(
+            libc::SYS_clone,
+            any_flag_rules(&NAMESPACES).map_err(io::Error::other)?,
+        );
         let sockets = if may.network.is_off() {
             Ok(Vec::new())
         } else {
@@ -164,30 +167,33 @@ impl Filter {
         denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
         denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
         let mut unknown: Rules = UNKNOWN.into_iter().map(always).collect();
-        if (ABI::V1..KEEPS_WHOLE).contains(&landlock) {
-            denied.extend(emptying().map_err(io::Error::other)?);
+        if (ABI::V1..TRUNCATE_ABI).contains(&landlock) {
+            denied.extend(truncation_rules().map_err(io::Error::other)?);
             // Its flags are in memory, which a filter cannot inspect.
             unknown.extend([always(libc::SYS_openat2)]);
         }
         let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
         if !may.attributes {
             let mut unsupported: Rules = UNSUPPORTED.map(always).into();
-            unsupported.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
+            unsupported.insert(libc::SYS_ioctl, set_flags_rules().map_err(io::Error::other)?);
             filters.push((unsupported, libc::ENOTSUP));
         }
         Self::failing(filters)
     }
 
     /// Builds the filters for a program in a [view](super::view), which may create sockets of the given families.
-    pub(super) fn of_view(families: &[libc::c_int]) -> io::Result<Self> {
+    pub(super) fn for_view(families: &[libc::c_int]) -> io::Result<Self> {
         let reaches_out = |call: &libc::c_long| !LOCAL_TO_VIEW.contains(call);
         let mut denied: Rules = DENIED
             .into_iter()
-            .chain(DENIED_HERE)
+            .chain(DENIED_ON_ARCH)
             .filter(reaches_out)
             .map(always)
             .collect();
-        denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
+        denied.insert(
+            libc::SYS_clone,
+            any_flag_rules(&NAMESPACES).map_err(io::Error::other)?,
+        );
         denied.insert(
             libc::SYS_socket,
             other_families(families).map_err(io::Error::other)?,
@@ -250,7 +256,7 @@ pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result
         seccompy::set_filter_with_listener(flags, &notifying).ok()
     });
     if listener.is_none() {
-        Filter(vec![denying]).apply()?;
+        SyscallFilter(vec![denying]).apply()?;
     }
     Ok(listener)
 }
@@ -262,7 +268,7 @@ const fn always(call: libc::c_long) -> (i64, Vec<SeccompRule>) {
 fn compile(rules: Rules, errno: i32) -> io::Result<BpfProgram> {
     let arch = std::env::consts::ARCH.try_into().map_err(io::Error::other)?;
     let filter = SeccompFilter::new(
-        twice(rules),
+        with_x32_numbers(rules),
         SeccompAction::Allow,
         SeccompAction::Errno(errno.cast_unsigned()),
         arch,
@@ -271,8 +277,8 @@ fn compile(rules: Rules, errno: i32) -> io::Result<BpfProgram> {
 }
 
 /// Duplicates the rules for the x32 system call numbers.
-fn twice(rules: Rules) -> Rules {
-    let Some(bit) = SECOND_NUMBER else {
+fn with_x32_numbers(rules: Rules) -> Rules {
+    let Some(bit) = X32_SYSCALL_BIT else {
         return rules;
     };
     let second: Vec<_> = rules
@@ -283,7 +289,7 @@ fn twice(rules: Rules) -> Rules {
 }
 
 /// Matches calls that have any of `flags` in their first argument.
-fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
+fn any_flag_rules(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let rule = |flag: &libc::c_int| {
         let flag = u64::from(flag.cast_unsigned());
         condition(0, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]))
@@ -292,7 +298,7 @@ fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
 }
 
 /// Matches calls that change another process. They all use 0 for the calling process.
-fn on_others() -> Result<Rules, String> {
+fn other_process_rules() -> Result<Rules, String> {
     let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
     let mut rules = BTreeMap::new();
     for call in CHANGE_PROCESS {
@@ -307,7 +313,7 @@ fn on_others() -> Result<Rules, String> {
 
 /// Matches calls that truncate a file without opening it for writing. Older Landlock ABIs check only opening for
 /// writing, which covers `ftruncate`.
-fn emptying() -> Result<Rules, String> {
+fn truncation_rules() -> Result<Rules, String> {
     // Both flags together open a file for neither reading nor writing, but still truncate it.
     let neither = libc::O_WRONLY | libc::O_RDWR;
     let mask = u64::from((libc::O_TRUNC | neither).cast_unsigned());
@@ -349,7 +355,7 @@ fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
 }
 
 /// Matches the `ioctl` requests in [`SET_FLAGS`].
-fn setting_flags() -> Result<Vec<SeccompRule>, String> {
+fn set_flags_rules() -> Result<Vec<SeccompRule>, String> {
     let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| rule_of(vec![one]));
     SET_FLAGS.into_iter().map(rule).collect()
 }

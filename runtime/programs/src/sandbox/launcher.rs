@@ -31,9 +31,9 @@ use rustix::net::{
 };
 use tokio::process::{Child, ChildStdin};
 
-use super::filter::Filter;
+use super::filter::SyscallFilter;
 use super::{namespace, own_process};
-use crate::spawn::until_free;
+use crate::spawn::retry_while_busy;
 
 /// The first argument of a launcher. It is followed by the Landlock ABI, `may.attributes`, whether to create a
 /// namespace, the number of readable paths and the paths themselves, the program's path and its `argv`.
@@ -74,7 +74,7 @@ impl Launcher {
     }
 
     /// Like [`Self::new`], but for a view with the serialized `plan`.
-    pub(super) fn of_view(plan: String, has_proxy: bool) -> Option<Self> {
+    pub(super) fn for_view(plan: String, has_proxy: bool) -> Option<Self> {
         Some(Self {
             path: EXECUTABLE.get()?,
             settings: [VIEW.to_owned(), plan],
@@ -97,7 +97,7 @@ impl Launcher {
     }
 
     /// Returns the paths that the spawning thread must be allowed to read.
-    pub(super) fn needs(&self) -> impl Iterator<Item = &Path> {
+    pub(super) fn required_paths(&self) -> impl Iterator<Item = &Path> {
         let processes = (!self.readable.is_empty()).then_some(Path::new("/proc"));
         std::iter::once(self.path).chain(processes)
     }
@@ -186,14 +186,14 @@ pub(super) fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result
     let isolate = || {
         namespace::gain_privilege()?;
         let listener = namespace::enter()?;
-        Filter::new(&may, landlock.into())?.apply()?;
+        SyscallFilter::new(&may, landlock.into())?.apply()?;
         io::Result::Ok(listener)
     };
     let listener = (isolates == "true").then(isolate).transpose();
-    let listener = listener.map_err(namespace::unenforced)?;
+    let listener = listener.map_err(namespace::isolation_error)?;
     let _kept_open = (count > 0).then(|| own_process::narrow(readable)).transpose()?;
     let mut command = prepare(program, listener, channel)?;
-    until_free(|| Err(command.exec()))
+    retry_while_busy(|| Err(command.exec()))
 }
 
 /// Sends the descriptors to the parent, and returns the command for `program`, which is a path followed by `argv`.

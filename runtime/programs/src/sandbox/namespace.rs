@@ -35,7 +35,7 @@ pub(super) fn gain_privilege() -> io::Result<()> {
 
 /// Wraps `cause` in the error for a machine that cannot isolate a program. Running out of descriptors is temporary, so
 /// that error is returned unchanged.
-pub(super) fn unenforced(cause: io::Error) -> io::Error {
+pub(super) fn isolation_error(cause: io::Error) -> io::Error {
     if is_out_of_descriptors(&cause) {
         return cause;
     }

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anthill_contracts::ports::program::Permits;
-use anthill_contracts::ports::workspace::View;
+use anthill_contracts::ports::workspace::SandboxView;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::confinement::Holds;
-use crate::spawn::{Spawned, until_free};
+use crate::confinement::SandboxEnforcement;
+use crate::spawn::{SpawnedChild, retry_while_busy};
 
 /// A sandbox that enforces nothing.
 pub(crate) struct Sandbox;
 
 /// The directories and executables of one program.
-pub(crate) struct Places<'a> {
+pub(crate) struct ProgramPaths<'a> {
     /// The directory with the bundle's files.
     pub(crate) bundle: &'a Path,
     /// The program's writable temporary directory.
@@ -34,9 +34,9 @@ pub(crate) struct Spawner;
 
 impl Spawner {
     /// Spawns the program, which never has a proxy.
-    pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<Spawned> {
-        Ok(Spawned {
-            child: until_free(|| command.spawn())?,
+    pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<SpawnedChild> {
+        Ok(SpawnedChild {
+            child: retry_while_busy(|| command.spawn())?,
             listener: None,
             tasks: JoinSet::new(),
         })
@@ -48,20 +48,21 @@ impl Sandbox {
         Ok(Self)
     }
 
-    pub(crate) const fn holds(&self, _: &Permits) -> Holds {
-        holds()
+    pub(crate) const fn enforcement(&self, _: &Permits) -> SandboxEnforcement {
+        enforcement()
     }
 
     /// Always `false`: programs can signal any process that their user can.
-    pub(crate) const fn holds_signals(&self) -> bool {
+    pub(crate) const fn restricts_signals(&self) -> bool {
         false
     }
 
     /// Always fails on this system.
     pub(crate) fn in_view(
         &self,
-        _: &View,
-        _: (&Permits, &Places<'_>),
+        _: &SandboxView,
+        _: &Permits,
+        _: &ProgramPaths<'_>,
         _: &mut Command,
         _: impl Fn(&str) -> Option<PathBuf>,
     ) -> io::Result<Spawner> {
@@ -74,13 +75,13 @@ impl Sandbox {
     }
 
     /// Runs `start`, unless the program is `strict` or has a host list.
-    pub(crate) fn within<T, Then: FnOnce()>(
+    pub(crate) fn run_confined<T, Then: FnOnce()>(
         &self,
         may: &Permits,
-        _: &Places<'_>,
+        _: &ProgramPaths<'_>,
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)>,
     ) -> io::Result<T> {
-        holds().check(may.strict)?;
+        enforcement().check(may.strict)?;
         if !may.network.is_open() && !may.network.is_off() {
             check_host_lists()?;
         }
@@ -110,6 +111,6 @@ pub fn launch_if_requested(_: impl IntoIterator<Item = OsString>) -> Option<Exit
 }
 
 /// Reports that this system enforces no restrictions.
-pub const fn holds() -> Holds {
-    Holds::NOTHING
+pub const fn enforcement() -> SandboxEnforcement {
+    SandboxEnforcement::NOTHING
 }

@@ -15,7 +15,7 @@ const INTERPRETERS: [&str; 8] = ["bun", "deno", "java", "node", "perl", "pypy", 
 
 /// Paths that executables need under their installation prefix, such as `/opt/python` for `/opt/python/bin`. Homebrew
 /// stores the executables themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
-const BESIDE_PROGRAMS: [&str; 8] = [
+const PREFIX_PATHS: [&str; 8] = [
     "lib",
     "lib64",
     "libexec",
@@ -28,10 +28,10 @@ const BESIDE_PROGRAMS: [&str; 8] = [
 
 /// Paths that shims need next to their directory. Version managers such as pyenv and asdf replace executables with
 /// shims, which would run the wrong version without these files.
-const BESIDE_SHIMS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
+const SHIM_PATHS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
 
 /// Additional paths of a JDK. `conf/management` is omitted because it can contain passwords.
-const BESIDE_JAVA: [&str; 6] = [
+const JDK_PATHS: [&str; 6] = [
     "conf/security",
     "conf/logging.properties",
     "conf/net.properties",
@@ -41,7 +41,7 @@ const BESIDE_JAVA: [&str; 6] = [
 ];
 
 /// The directories in `~/.local/share` that contain programs. Others contain a user's data and keys.
-const IN_SHARED_DATA: [&str; 4] = [
+const LOCAL_SHARE_PATHS: [&str; 4] = [
     "share/mise/installs",
     "share/pipx",
     "share/uv/python",
@@ -52,32 +52,32 @@ const IN_SHARED_DATA: [&str; 4] = [
 const TEXT_BYTES_MAX: u64 = 64 * 1024;
 
 /// Returns the paths next to the directory `programs` that its executables need.
-pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
+pub(super) fn sibling_paths(programs: &Path) -> Vec<PathBuf> {
     let Some(tree) = programs.parent() else {
         return Vec::new();
     };
     let versions: &[&str] = if programs.ends_with("shims") {
-        &BESIDE_SHIMS
+        &SHIM_PATHS
     } else {
         &[]
     };
     let shared: &[&str] = if tree.ends_with(".local") {
-        &IN_SHARED_DATA
+        &LOCAL_SHARE_PATHS
     } else {
         &["share"]
     };
     // Homebrew's programs find their libraries through the links there.
     let links = tree.join("Cellar").exists().then_some(&"opt");
-    let parts = BESIDE_PROGRAMS.iter().chain(versions).chain(shared).chain(links);
+    let parts = PREFIX_PATHS.iter().chain(versions).chain(shared).chain(links);
     parts.map(|part| tree.join(part)).collect()
 }
 
 /// Returns other paths that the executables in `programs` need: symlinks that lead out of it, their Node packages, and
 /// Go's sources.
-pub(super) fn behind(programs: &Path) -> Vec<PathBuf> {
+pub(super) fn external_paths(programs: &Path) -> Vec<PathBuf> {
     let leads_out = |path: &PathBuf| {
         path.is_symlink()
-            && crate::is_program(path)
+            && crate::is_executable(path)
             && fs::canonicalize(path).is_ok_and(|real| !real.starts_with(programs))
     };
     let mut needed: Vec<PathBuf> = entries(programs).filter(leads_out).collect();
@@ -103,7 +103,7 @@ pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     if let Some(root) = &environment {
         interpreters.push(root.join("bin/python"));
         // An environment created with `--copies` has no symlink to its interpreter.
-        let settings = text(&root.join("pyvenv.cfg"));
+        let settings = read_text(&root.join("pyvenv.cfg"));
         let pairs = settings.lines().filter_map(|line| line.split_once('='));
         let base = pairs.filter(|(key, _)| key.trim() == "home").take(1);
         interpreters.extend(base.map(|(_, folder)| Path::new(folder.trim()).join("python3")));
@@ -125,11 +125,11 @@ pub(super) fn is_environment(root: &Path) -> bool {
 }
 
 /// Returns the paths under an installation prefix that its executables need.
-pub(super) fn parts(root: &Path) -> Vec<PathBuf> {
+pub(super) fn required_paths(root: &Path) -> Vec<PathBuf> {
     let programs = root.join("bin");
-    let mut parts = beside(&programs);
+    let mut parts = sibling_paths(&programs);
     if programs.join("java").exists() {
-        parts.extend(BESIDE_JAVA.map(|part| root.join(part)));
+        parts.extend(JDK_PATHS.map(|part| root.join(part)));
     }
     parts.push(programs);
     let resolved = parts.iter().filter_map(|part| fs::canonicalize(part).ok());
@@ -150,12 +150,12 @@ pub(super) fn settings(etc: &Path) -> Vec<PathBuf> {
     // `management` holds JMX passwords.
     inside
         .filter(|path| name(path) != "management")
-        .flat_map(public)
+        .flat_map(world_readable)
         .collect()
 }
 
 /// Returns `path` if all of it is world-readable, and otherwise its world-readable parts.
-fn public(path: PathBuf) -> Vec<PathBuf> {
+fn world_readable(path: PathBuf) -> Vec<PathBuf> {
     let Ok(metadata) = fs::symlink_metadata(&path) else {
         return Vec::new();
     };
@@ -163,7 +163,7 @@ fn public(path: PathBuf) -> Vec<PathBuf> {
         return Vec::new();
     }
     let inside: Vec<PathBuf> = entries(&path).collect();
-    let parts: Vec<PathBuf> = inside.iter().cloned().flat_map(public).collect();
+    let parts: Vec<PathBuf> = inside.iter().cloned().flat_map(world_readable).collect();
     // Prefer a rule for the directory, which also covers files that an upgrade replaces.
     if parts == inside { vec![path] } else { parts }
 }
@@ -188,7 +188,7 @@ fn root_of(programs: &Path) -> Option<PathBuf> {
 
 fn is_interpreter(file: &Path) -> bool {
     let letters = name(file).split(|letter: char| letter.is_ascii_digit()).next();
-    letters.is_some_and(|letters| INTERPRETERS.contains(&letters)) && crate::is_program(file)
+    letters.is_some_and(|letters| INTERPRETERS.contains(&letters)) && crate::is_executable(file)
 }
 
 /// Returns whether a path is a regular file, and not a link to one.
@@ -197,7 +197,7 @@ pub(super) fn is_regular(path: &Path) -> bool {
 }
 
 /// Returns the start of a regular file, or an empty string.
-pub(super) fn text(path: &Path) -> String {
+pub(super) fn read_text(path: &Path) -> String {
     let mut bytes = Vec::new();
     if is_regular(path) {
         let _ = File::open(path).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes));

@@ -19,14 +19,14 @@ type Work = Box<dyn FnOnce() + Send>;
 
 /// Spawns threads that inherit a seccomp filter. Its own thread exits when this is dropped.
 pub(super) struct Starter {
-    works: SyncSender<Work>,
+    queue: SyncSender<Work>,
     is_filtered: bool,
 }
 
 impl Starter {
     /// Starts the thread and loads `filters` in order.
     pub(super) fn new(filters: Vec<BpfProgram>) -> io::Result<Self> {
-        let (works, coming) = sync_channel::<Work>(QUEUE);
+        let (queue, coming) = sync_channel::<Work>(QUEUE);
         let (ready, readiness) = sync_channel(1);
         let starter = thread::Builder::new().name("starter".to_owned());
         starter.spawn(move || {
@@ -38,7 +38,7 @@ impl Starter {
             }
         })?;
         let is_filtered = readiness.recv().map_err(io::Error::other)?;
-        Ok(Self { works, is_filtered })
+        Ok(Self { queue, is_filtered })
     }
 
     pub(super) const fn is_filtered(&self) -> bool {
@@ -48,7 +48,7 @@ impl Starter {
     /// Runs `work` on a new thread, or drops it if no thread can be started.
     pub(super) fn run(&self, work: Work) {
         // If the starter thread is gone, the work is dropped too.
-        let _ = self.works.send(work);
+        let _ = self.queue.send(work);
     }
 }
 

@@ -7,7 +7,7 @@ use anthill_kit::counterparts::missing;
 use super::*;
 
 #[test]
-fn what_lies_below_another_place_needs_no_rule() {
+fn nested_paths_need_no_rule() {
     let folder = tempfile::tempdir().expect("a folder");
     let root = fs::canonicalize(folder.path()).expect("it is there");
     for path in ["a/b/c", "a-b", "d"] {
@@ -20,13 +20,13 @@ fn what_lies_below_another_place_needs_no_rule() {
 }
 
 #[test]
-fn what_holds_follows_from_the_kernel() {
+fn enforced_restrictions_depend_on_the_kernel() {
     let check = |landlock, is_filtered, expected: [bool; 3]| {
-        let Holds {
+        let SandboxEnforcement {
             files,
             network,
             signals,
-        } = held_by(landlock, is_filtered);
+        } = enforced_by(landlock, is_filtered);
         assert_eq!([files, network, signals], expected, "{landlock:?} {is_filtered}");
     };
     check(ABI::Unsupported, false, [false; 3]);
@@ -34,15 +34,15 @@ fn what_holds_follows_from_the_kernel() {
     check(ABI::V2, false, [false; 3]);
     check(ABI::V2, true, [true, true, false]);
     check(ABI::V3, false, [true, false, false]);
-    check(WANTED, true, [true; 3]);
+    check(TARGET_ABI, true, [true; 3]);
 }
 
 /// Before Linux 6.2 every program could empty every file of its user, because Landlock looks at nothing but how a file is
 /// opened. Here the filter stands alone, so what it lets pass is done.
 #[test]
-fn where_landlock_lets_files_be_emptied_the_filter_does_not() {
+fn filter_blocks_truncation_on_old_landlock() {
     let path = OsString::from("/usr/local/bin:/usr/bin:/bin");
-    let python = crate::found("python3", Some(&path)).filter(|_| holds().network);
+    let python = crate::find_in_path("python3", Some(&path)).filter(|_| enforcement().network);
     let Some(python) = python else {
         missing("`python3` and seccomp");
         return;
@@ -54,7 +54,7 @@ fn where_landlock_lets_files_be_emptied_the_filter_does_not() {
         let mut command = Command::new(&python);
         let script = format!("import os, sys\nfile = sys.argv[1]\n{call}");
         command.args(["-c", &script]).arg(&file).stderr(Stdio::null());
-        let starter = Filter::new(&Permits::default(), landlock).and_then(Filter::starter);
+        let starter = SyscallFilter::new(&Permits::default(), landlock).and_then(SyscallFilter::starter);
         let starter = starter.expect("a thread");
         let (answer, answered) = sync_channel(1);
         starter.run(Box::new(move || drop(answer.send(command.status()))));
@@ -68,7 +68,7 @@ fn where_landlock_lets_files_be_emptied_the_filter_does_not() {
         "os.open(file, os.O_WRONLY | os.O_RDWR | os.O_TRUNC)",
     ] {
         assert!(!is_emptied(ABI::V2, call), "{call}");
-        assert!(is_emptied(KEEPS_WHOLE, call), "Landlock sees to it: {call}");
+        assert!(is_emptied(TRUNCATE_ABI, call), "Landlock sees to it: {call}");
     }
     for call in ["open(file, 'w')", "os.ftruncate(os.open(file, os.O_WRONLY), 0)"] {
         assert!(is_emptied(ABI::V2, call), "it may write there: {call}");

@@ -12,12 +12,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anthill_contracts::ports::program::Permits;
-use anthill_contracts::ports::workspace::View;
+use anthill_contracts::ports::workspace::SandboxView;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use super::launcher::{Launcher, unsupported};
-use super::{Places, Sandbox, Spawner, has_host_list, inherited, outermost, runtimes};
+use super::{ProgramPaths, Sandbox, Spawner, has_host_list, inherited, outermost, runtimes};
 use crate::PRIVATE;
 
 pub(super) mod init;
@@ -55,8 +55,8 @@ const STORES: [(&str, &str, &str, &[&str]); 5] = [
 
 /// The description of a view that is passed to the launcher.
 #[derive(Serialize, Deserialize)]
-struct Plan {
-    view: View,
+struct ViewPlan {
+    view: SandboxView,
     may: Permits,
     /// Keyed by the path in the view, so that parents are mounted before their children.
     mounts: BTreeMap<PathBuf, Mount>,
@@ -80,13 +80,13 @@ impl Sandbox {
     /// looks up this process's environment.
     pub(crate) fn in_view(
         &self,
-        view: &View,
+        view: &SandboxView,
         may: &Permits,
-        places: &Places<'_>,
+        places: &ProgramPaths<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> io::Result<Spawner> {
-        self.holds(may).check(may.strict)?;
+        self.enforcement(may).check(may.strict)?;
         let (mut named, executables) = self.readable(view, may, places, command, variable);
         let mut read = outermost(named.iter().cloned());
         read.retain(|path| !path.starts_with(&view.path) && !path.starts_with(&self.hidden));
@@ -128,11 +128,11 @@ impl Sandbox {
             mounts.insert(current_dir.clone(), Mount::ReadOnly);
             named.push(places.bundle.to_owned());
         }
-        let mut links = self.ground_links.clone();
+        let mut links = self.base_links.clone();
         for path in named
             .iter()
             .chain(&executables)
-            .filter(|path| !self.ground_names.contains(path))
+            .filter(|path| !self.base_names.contains(path))
         {
             add_links(path, &mut links);
         }
@@ -141,7 +141,7 @@ impl Sandbox {
             command.env(name, value);
         }
 
-        Plan {
+        ViewPlan {
             view: view.clone(),
             may: may.clone(),
             mounts,
@@ -155,13 +155,13 @@ impl Sandbox {
     /// interpreters.
     fn readable(
         &self,
-        view: &View,
+        view: &SandboxView,
         may: &Permits,
-        places: &Places<'_>,
+        places: &ProgramPaths<'_>,
         command: &mut Command,
         variable: impl Fn(&str) -> Option<PathBuf>,
     ) -> (Vec<PathBuf>, Vec<PathBuf>) {
-        let mut named = self.ground_names.clone();
+        let mut named = self.base_names.clone();
         named.extend(DEVICES.map(PathBuf::from));
         named.extend(may.read.iter().cloned());
         let mut executables = places.executables.to_vec();
@@ -175,14 +175,14 @@ impl Sandbox {
                 .iter()
                 .filter(|(folder, _)| !folder.starts_with(&view.path))
             {
-                named.extend_from_slice(needs.get_or_init(|| runtimes::behind(folder)));
+                named.extend_from_slice(needs.get_or_init(|| runtimes::external_paths(folder)));
             }
             named.extend(self.stores(&view.path, command, &variable));
         }
         named.extend(
             self.grants(
                 may,
-                &Places {
+                &ProgramPaths {
                     executables: &executables,
                     ..*places
                 },
@@ -215,10 +215,10 @@ impl Sandbox {
     }
 }
 
-impl Plan {
+impl ViewPlan {
     fn spawner(&self) -> io::Result<Spawner> {
         let plan = serde_json::to_string(self).map_err(unsupported)?;
-        let launcher = Launcher::of_view(plan, has_host_list(&self.may));
+        let launcher = Launcher::for_view(plan, has_host_list(&self.may));
         let launcher = launcher.ok_or_else(|| unsupported("this application cannot act as a launcher"))?;
         Ok(Spawner {
             launcher: Some(launcher),
@@ -252,13 +252,13 @@ pub fn check_views() -> io::Result<()> {
     [&files, &state, &path, &mask, &hidden]
         .into_iter()
         .try_for_each(fs::create_dir)?;
-    let places = Places {
+    let places = ProgramPaths {
         bundle: &hidden,
         scratch: &hidden,
         workspace: None,
         executables: &[],
     };
-    let view = View {
+    let view = SandboxView {
         files,
         state,
         path,

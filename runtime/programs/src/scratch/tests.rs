@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn each_program_has_a_folder_of_its_own_and_the_last_takes_all_away() {
+fn scratch_folders_are_private_and_removed_on_drop() {
     let root = tempfile::tempdir().expect("a folder");
-    let scratches = Arc::new(Scratches::new(root.path().to_owned()));
+    let scratches = Arc::new(ScratchPool::new(root.path().to_owned()));
     let make = || scratches.make().expect("a folder");
     let first = make();
     let second = make();
-    let place = |scratch: &Scratch| scratch.path().to_owned();
+    let place = |scratch: &ProgramScratchDir| scratch.path().to_owned();
     let path = place(&first);
     let other = place(&second);
     // While the one is removed, the folder above it is locked.
@@ -66,6 +66,6 @@ fn only_the_folders_of_dead_processes_are_cleared() {
     for folder in &folders {
         fs::create_dir(folder).expect("a folder");
     }
-    Scratches::new(root.path().to_owned()).clear();
+    ScratchPool::new(root.path().to_owned()).remove_stale();
     assert_eq!(folders.map(|folder| folder.exists()), [true, true, false]);
 }

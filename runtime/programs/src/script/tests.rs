@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn parse(head: &str) -> Script {
+fn parse(head: &str) -> ScriptInfo {
     let find = |name: &str| if name == "tool" { "/bin/cat" } else { name }.into();
-    Script::parse(head.as_bytes(), find)
+    ScriptInfo::parse(head.as_bytes(), find)
 }
 
 #[test]
@@ -15,17 +15,17 @@ fn the_interpreter_is_found() {
         "#!/usr/bin/env tool\n\r\n",
         "#!/usr/bin/env -S A=1 tool -u\n",
     ] {
-        let expected = Script {
+        let expected = ScriptInfo {
             interpreter: Some("/bin/cat".into()),
-            flaw: None,
+            problem: None,
         };
         assert_eq!(parse(head), expected, "{head:?}");
     }
-    assert_eq!(parse("\u{7f}ELF\r\n"), Script::default());
+    assert_eq!(parse("\u{7f}ELF\r\n"), ScriptInfo::default());
 }
 
 #[test]
-fn a_defect_is_named() {
+fn invalid_shebang_is_explained() {
     for (head, expected) in [
         ("#!/bin/cat\r\n", "CR LF"),
         ("#!/bin/sh -e\r\n", "CR LF"),
@@ -34,7 +34,7 @@ fn a_defect_is_named() {
         ("#!/no/such/lua\n", "interpreter `/no/such/lua`"),
         ("#!/usr/bin/env lua\u{1b}\n", "interpreter `lua\\u{1b}`"),
     ] {
-        let flaw = parse(head).flaw.unwrap_or_default();
+        let flaw = parse(head).problem.unwrap_or_default();
         assert!(flaw.contains(expected), "{head:?}: {flaw}");
     }
 }

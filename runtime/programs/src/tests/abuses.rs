@@ -294,7 +294,7 @@ fn program(argv: &[&str]) -> Program {
 
 /// Finds a program on the search path that these tests give to programs, and reports it if it is missing.
 fn installed(name: &str) -> Option<PathBuf> {
-    let program = found(name, Some(&OsString::from("/usr/local/bin:/usr/bin:/bin")));
+    let program = find_in_path(name, Some(&OsString::from("/usr/local/bin:/usr/bin:/bin")));
     if program.is_none() {
         missing(&format!("`{name}`"));
     }
@@ -312,15 +312,15 @@ async fn run(program: &Program) -> (String, Exit) {
     let mut said = String::new();
     loop {
         match exchange(&mut started, "", true).await {
-            Heard::Line(line) => said.push_str(&String::from_utf8_lossy(&line)),
-            Heard::Ended(exit) => return (said, exit),
-            Heard::TooMuch(bytes) => panic!("more than {bytes} bytes"),
+            ProcessEvent::Line(line) => said.push_str(&String::from_utf8_lossy(&line)),
+            ProcessEvent::Ended(exit) => return (said, exit),
+            ProcessEvent::TooMuch(bytes) => panic!("more than {bytes} bytes"),
         }
     }
 }
 
 fn holds_all() -> bool {
-    let held = holds();
+    let held = enforcement();
     let holds_all = held.files && held.network && held.signals;
     if !holds_all {
         // Such a machine says so in `anthill doctor`, and refuses programs that demand it.
@@ -356,13 +356,13 @@ async fn try_all(in_shell: &[(&str, &str)], in_python: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn no_program_gets_out() {
+async fn no_program_escapes_the_sandbox() {
     try_all(&IN_SHELL, &IN_PYTHON).await;
 }
 
 /// Landlock does not look at these calls, so any program could lock the data directory, or open a key to other users.
 #[tokio::test]
-async fn no_program_changes_attributes_unless_it_may() {
+async fn changing_file_attributes_requires_permission() {
     if !holds_all() {
         return;
     }
@@ -393,7 +393,7 @@ async fn no_program_changes_attributes_unless_it_may() {
 }
 
 #[tokio::test]
-async fn what_takes_too_much_is_ended_and_named() {
+async fn exceeded_limit_kills_the_program_and_is_reported() {
     let table = [
         (
             "f() { [ $1 = 0 ] && sleep 20 || { f $(($1 - 1)) & f $(($1 - 1)) & wait; }; }; f 7",
@@ -457,7 +457,7 @@ async fn what_takes_too_much_is_ended_and_named() {
 /// Such a process looks like one that has ended, and shows no environment.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn an_orphan_whose_first_thread_has_ended_counts() {
+async fn orphan_without_main_thread_counts_toward_limits() {
     if python().is_none() {
         return;
     }
@@ -486,7 +486,7 @@ async fn a_program_changes_the_attributes_of_its_own_files() {
 }
 
 #[tokio::test]
-async fn processor_time_ends_with_its_limit() {
+async fn cpu_time_limit_is_enforced() {
     let script = "while :; do n=0; while [ $n -lt 9999 ]; do n=$((n + 1)); done; times; done";
     let (said, exit) = run(&program(&["sh", "-c", script])).await;
     assert!(exit.excess.is_some(), "{exit:?}");
@@ -505,7 +505,7 @@ async fn processor_time_ends_with_its_limit() {
 /// ended before anything could look at it.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn what_a_program_leaves_behind_ends_all_the_same() {
+async fn leftover_processes_are_killed() {
     let other = std::process::Command::new("sleep").arg("60").spawn();
     let mut other = other.expect("it can be started");
     let mut table = vec![
@@ -530,7 +530,7 @@ async fn what_a_program_leaves_behind_ends_all_the_same() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn files_are_open_up_to_the_bound() {
+async fn open_files_are_limited() {
     // The limit is set a moment after the start, and before anything is told.
     let mut started = start(&program(&["sh", "-c", "read -r go; ulimit -n"]));
     let most = OPEN_FILES_MAX.to_string();
@@ -547,7 +547,7 @@ async fn files_are_open_up_to_the_bound() {
 
 /// Where the shims of a version manager could not read which version is meant, they ran the system's own program.
 #[tokio::test]
-async fn a_program_runs_in_the_version_that_its_user_has_chosen() {
+async fn program_uses_the_users_selected_runtime_version() {
     if !holds_all() {
         return;
     }
@@ -570,7 +570,7 @@ async fn a_program_runs_in_the_version_that_its_user_has_chosen() {
     let shims = tools.path().join("shims").display().to_string();
     let path = format!("{shims}:/nowhere/.asdf/shims:/usr/bin:/bin");
     let folder = tempfile::tempdir().expect("a folder");
-    let host = Host::new(
+    let host = ProgramHost::new(
         folder.path().to_owned(),
         [("PATH".to_owned(), path.into())].into(),
     );
@@ -583,7 +583,7 @@ async fn a_program_runs_in_the_version_that_its_user_has_chosen() {
 
 /// In `/opt`, which is open to all programs, the jobs and keys of all tenants were open as well.
 #[tokio::test]
-async fn a_data_directory_is_closed_where_all_around_it_is_open() {
+async fn data_directory_is_unreadable_inside_a_readable_parent() {
     if !holds_all() {
         return;
     }
@@ -594,7 +594,7 @@ async fn a_data_directory_is_closed_where_all_around_it_is_open() {
     fs::write(tools.path().join("anthill/open"), "open").expect("a file");
     let path = format!("{}:/usr/bin:/bin", tools.path().display());
     let environment = [("PATH".to_owned(), path.into())].into();
-    let host = Host::new(data.join("programs"), environment).hiding(data);
+    let host = ProgramHost::new(data.join("programs"), environment).hiding(data);
     let script = format!("cd {}/anthill && cat data/key; cat open", tools.path().display());
     // It stays closed to a program that may read what lies above it, or names a file in it.
     for read in [None, Some("anthill"), Some("anthill/data/key")] {
@@ -616,11 +616,14 @@ async fn a_data_directory_is_closed_where_all_around_it_is_open() {
         folder: tempfile::tempdir().expect("a folder"),
     };
     assert_eq!(exchange(&mut started, "", true).await, line("open"));
-    assert!(matches!(exchange(&mut started, "", true).await, Heard::Ended(_)));
+    assert!(matches!(
+        exchange(&mut started, "", true).await,
+        ProcessEvent::Ended(_)
+    ));
 }
 
 #[tokio::test]
-async fn a_program_works_in_its_own_folder_and_leaves_nothing() {
+async fn scratch_folder_is_writable_and_removed_afterwards() {
     let script =
         "cd $TMPDIR && mkdir a && echo text > a/b && mv a/b c && cat c && pwd && [ $HOME = $TMPDIR ]";
     let started = start(&program(&["sh", "-c", script]));
@@ -631,7 +634,7 @@ async fn a_program_works_in_its_own_folder_and_leaves_nothing() {
         let second = exchange(&mut started, "", true).await;
         let end = exchange(&mut started, "", true).await;
         assert_eq!(first, line("text"));
-        let Heard::Line(folder) = second else {
+        let ProcessEvent::Line(folder) = second else {
             panic!("it says where it is")
         };
         drop(started.process);
@@ -654,7 +657,7 @@ async fn a_program_works_in_its_own_folder_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn what_a_program_was_allowed_it_can_do() {
+async fn granted_permissions_take_effect() {
     let outside = Outside::new();
     let secret = outside.folder.path().join("secret");
     let reading = Program {
@@ -682,7 +685,7 @@ async fn what_a_program_was_allowed_it_can_do() {
 }
 
 #[tokio::test]
-async fn a_secret_reaches_the_program_and_no_one_behind_it() {
+async fn secret_reaches_the_program_but_not_its_output() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("key");
     fs::write(&file, "from-a-file\n").expect("a file");
@@ -711,7 +714,7 @@ async fn a_secret_reaches_the_program_and_no_one_behind_it() {
 
 /// A bundle names the file: a device would never end, and neither would a pipe.
 #[test]
-fn a_file_that_is_no_secret_is_not_read() {
+fn empty_oversized_or_special_secret_files_are_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let most = usize::try_from(SECRET_BYTES_MAX).expect("it fits into memory");
     for (name, bytes) in [("most", most), ("more", most + 1), ("none", 0)] {

@@ -32,7 +32,7 @@ type Boxed<'a> = Box<dyn Val + 'a>;
 pub(crate) struct Variables<'a>([Boxed<'a>; VARIABLES.len()]);
 
 impl<'a> Variables<'a> {
-    pub(crate) fn of(facts: &CallFacts<'a>) -> Self {
+    pub(crate) fn from_facts(facts: &CallFacts<'a>) -> Self {
         let text = |text: &'a str| Box::new(CelString::from(text)) as Boxed<'a>;
         let flag = |flag| Box::new(CelBool::from(flag)) as Boxed<'a>;
         let spent: [Boxed<'a>; SPENT.len()] = [

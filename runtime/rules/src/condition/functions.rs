@@ -166,7 +166,8 @@ impl StaticVal for Pattern {}
 pub(super) fn environment() -> Arc<Env> {
     static ENVIRONMENT: LazyLock<Arc<Env>> = LazyLock::new(|| {
         let mut env = Env::stdlib();
-        let own: [(&str, usize, Function); 3] = [(USE, 1, used), (LOOP, 2, looped), (MATCHES, 2, matches)];
+        let own: [(&str, usize, Function); 3] =
+            [(USE, 1, meter_use), (LOOP, 2, meter_loop), (MATCHES, 2, matches)];
         let comparisons = COMPARISONS.map(|(_, name, body)| (name, 2, body));
         for (name, arity, body) in own.into_iter().chain(comparisons) {
             let types = (0..arity).map(|_| DYN_TYPE).collect();
@@ -203,35 +204,35 @@ fn charge(steps: usize) -> Result<(), ExecutionError> {
 }
 
 /// Charges for reading or copying a value. It stops as soon as the fuel runs out.
-pub(super) fn weigh(value: &dyn Val) -> Result<(), ExecutionError> {
+pub(super) fn charge_for_value(value: &dyn Val) -> Result<(), ExecutionError> {
     let text = value.downcast_ref::<CelString>().map(|text| text.inner().len());
     let bytes = text.or_else(|| value.downcast_ref::<CelBytes>().map(|bytes| bytes.inner().len()));
     charge(1 + bytes.unwrap_or(0) / BYTES_PER_STEP)?;
     if let Some(list) = value.downcast_ref::<CelList>() {
         for item in list.inner() {
-            weigh(&**item)?;
+            charge_for_value(&**item)?;
         }
     } else if let Some(map) = value.downcast_ref::<CelMap>() {
         for (key, item) in map.inner() {
-            weigh(key.inner())?;
-            weigh(&**item)?;
+            charge_for_value(key.inner())?;
+            charge_for_value(&**item)?;
         }
     }
     Ok(())
 }
 
-fn used<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
-    weigh(&*args[0])?;
+fn meter_use<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+    charge_for_value(&*args[0])?;
     Ok(args.swap_remove(0))
 }
 
-fn looped<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+fn meter_loop<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
     let number = |number: &CelInt| usize::try_from(*number.inner()).unwrap_or(usize::MAX);
     let is_range = args[0].as_iterable().is_some();
     let items = args[0].as_sizer().filter(|_| is_range);
     let items = items.map_or(0, |range| number(&range.size()));
     charge(items.saturating_mul(args[1].downcast_ref().map_or(usize::MAX, number)))?;
-    used(args)
+    meter_use(args)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of every overload")]
@@ -264,7 +265,7 @@ fn equal(left: &dyn Val, right: &dyn Val) -> Result<bool, ExecutionError> {
     if !are_comparable(left, right) {
         return Err(mismatch(left, right));
     }
-    weigh(right)?;
+    charge_for_value(right)?;
     Ok(left.equals(right))
 }
 
@@ -274,7 +275,7 @@ fn order<'b, 'v>(args: &[CowVal<'b, 'v>], accepts: fn(Ordering) -> bool) -> Outc
     let ordered = left.as_comparer().filter(|_| family(left) == family(right));
     let ordered = ordered.ok_or_else(|| mismatch(left, right))?;
     for side in [left, right] {
-        weigh(side)?;
+        charge_for_value(side)?;
         // As strings, "100" is less than "50".
         let text = side.downcast_ref::<CelString>();
         if text.is_some_and(|text| text.inner().trim().parse::<f64>().is_ok()) {
@@ -303,7 +304,7 @@ fn member(item: &dyn Val, collection: &dyn Val) -> Result<bool, ExecutionError> 
         let found = collection.get_type().name();
         return Err(failure(format!("`in` expects a list or a map, found {found}")));
     };
-    weigh(item)?;
+    charge_for_value(item)?;
     if keys.contains(item)? {
         return Ok(true);
     }

@@ -10,7 +10,7 @@ use cel::common::types::{CelBool, CelString};
 use cel::common::value::{CowVal, Val};
 
 use super::facts::Variables;
-use super::functions::{COMPARISONS, USE, weigh};
+use super::functions::{COMPARISONS, USE, charge_for_value};
 
 /// Returns whether a rewritten expression is true, or `None` if it needs the interpreter.
 pub(super) fn holds<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Option<bool> {
@@ -49,7 +49,9 @@ fn value<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Option<&'a dyn
         Expr::Literal(literal) => literal.to_val(),
         Expr::Ident(name) => return variables.get(name),
         Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
-            (USE, [inner]) => return value(inner, variables).filter(|found| weigh(*found).is_ok()),
+            (USE, [inner]) => {
+                return value(inner, variables).filter(|found| charge_for_value(*found).is_ok());
+            }
             (operators::INDEX, [whole, key]) => value(whole, variables)?
                 .as_indexer()?
                 .get(value(key, variables)?)

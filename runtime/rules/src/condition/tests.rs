@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::case::Case;
 
-fn compile(source: &str) -> Result<Condition, String> {
-    Condition::compile(source, &mut 4)
+fn compile(source: &str) -> Result<CelCondition, String> {
+    CelCondition::compile(source, &mut 4)
 }
 
 fn evaluate(source: &str, args: Json) -> Result<bool, String> {
@@ -21,7 +21,7 @@ fn evaluate(source: &str, args: Json) -> Result<bool, String> {
     )
     .expect("a valid case");
     case.args = args;
-    compile(source)?.holds(&Variables::of(&case.facts()), &mut Fuel::full())
+    compile(source)?.holds(&Variables::from_facts(&case.facts()), &mut Fuel::full())
 }
 
 #[track_caller]
@@ -167,7 +167,7 @@ fn nesting_cannot_overflow_the_stack() {
 }
 
 #[test]
-fn evaluation_stops_when_its_steps_are_used_up() {
+fn evaluation_stops_at_the_step_limit() {
     let args = json!({ "list": vec![1; 2000], "text": "a".repeat(300_000) });
     let doubling = format!("[args.text]{}.size() > 0", ".map(s, s + s + s + s)".repeat(6));
     for source in [
@@ -189,22 +189,25 @@ fn evaluation_stops_when_its_steps_are_used_up() {
 
 #[test]
 fn a_panic_of_the_interpreter_is_an_error() {
-    let condition = Condition {
+    let condition = CelCondition {
         expression: IdedExpr::default(),
         patterns: Vec::new(),
     };
-    let result = condition.holds(&Variables::of(&Case::default().facts()), &mut Fuel::full());
+    let result = condition.holds(
+        &Variables::from_facts(&Case::default().facts()),
+        &mut Fuel::full(),
+    );
     assert_eq!(result, Err("the CEL interpreter panicked".to_owned()));
 }
 
 #[test]
-fn the_shortcut_answers_plain_conditions_as_the_interpreter_does() {
+fn fast_path_agrees_with_the_interpreter() {
     let case = Case {
         args: json!({ "n": 2, "x": 2.5, "s": "abc", "t": "80", "b": true, "z": null, "l": [2, "abc"], "m": { "n": 1 } }),
         ..Case::default()
     };
     let facts = case.facts();
-    let variables = Variables::of(&facts);
+    let variables = Variables::from_facts(&facts);
     let operands = "args.n args.x args.s args.t args.b args.z args.l args.l[0] args.l[7] args.m args.m.n args.gone draft spent.usd 2 'ab' null";
     let pairs = operands
         .split(' ')

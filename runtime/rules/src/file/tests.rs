@@ -4,7 +4,7 @@ use super::*;
 
 fn flaws(text: &str, author: Author) -> Vec<String> {
     let flaws = PolicyFile::parse(text, author).err().unwrap_or_default();
-    flaws.iter().map(Flaw::to_string).collect()
+    flaws.iter().map(PolicyFileError::to_string).collect()
 }
 
 #[track_caller]
@@ -121,7 +121,7 @@ fn a_rule_covers_a_tool_by_every_name_that_grants_it() {
 }
 
 #[test]
-fn a_class_that_other_engines_read_as_ascii_gets_a_warning() {
+fn ambiguous_unicode_regex_class_gets_a_warning() {
     for (pattern, warnings) in [(r"^\d+$", 1), (r"(?u)^\d+$", 0), (r"[0-9]\\d", 0)] {
         let text =
             format!("[[rules]]\nname = 'a'\ndecision = 'allow'\nwhen = 'args.id.matches(r\"{pattern}\")'");

@@ -1,7 +1,7 @@
 //! Policy decisions through the ports: how rules and defaults combine, and the effect of replacing the policy.
 
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::job::call::Decision::{self, Allow, Ask, Deny};
+use anthill_contracts::job::call::PolicyDecision::{self, Allow, Ask, Deny};
 use anthill_contracts::ports::tool::EffectClass::{self, IdempotentWrite, Irreversible, Read};
 use serde_json::json;
 
@@ -33,16 +33,16 @@ fn refund(rules: &dyn Rules, effect: EffectClass) -> PolicyRuling {
 }
 
 fn decide(operator: &str, of_bundle: &str, effect: EffectClass) -> PolicyRuling {
-    let policy = LivePolicy::new(Settings {
+    let policy = LivePolicy::new(PolicySettings {
         file: PolicyFile::parse(operator, Author::Operator).expect("valid rules"),
-        ..Settings::default()
+        ..PolicySettings::default()
     });
     refund(&*policy.rules(&bundle(of_bundle)).expect("valid rules"), effect)
 }
 
 #[test]
-fn the_strictest_matching_rule_wins_and_defaults_cover_unmatched_writes() {
-    let check = |operator: &str, of_bundle: &str, effect, decision: Decision, rule: Option<&str>| {
+fn strictest_rule_wins_and_defaults_cover_unmatched_writes() {
+    let check = |operator: &str, of_bundle: &str, effect, decision: PolicyDecision, rule: Option<&str>| {
         let ruling = decide(operator, of_bundle, effect);
         let found = (ruling.decision, ruling.rule.as_deref());
         assert_eq!(found, (decision, rule), "{operator}\n{of_bundle}");
@@ -77,7 +77,7 @@ fn the_strictest_matching_rule_wins_and_defaults_cover_unmatched_writes() {
 }
 
 #[test]
-fn a_rule_that_fails_denies_whatever_its_decision() {
+fn rule_that_cannot_be_evaluated_denies() {
     let operator = rule("any", "allow", "") + &rule("small", "allow", "when = 'args.total < 5'");
     let ruling = decide(&operator, &rule("check", "ask", ""), Read);
     assert_eq!((ruling.decision, ruling.rule.as_deref()), (Deny, Some("small")));
@@ -88,7 +88,7 @@ fn a_rule_that_fails_denies_whatever_its_decision() {
 }
 
 #[test]
-fn asking_rules_combine_to_their_strictest_terms() {
+fn ask_rules_combine_to_their_strictest_terms() {
     let operator = rule(
         "a",
         "ask",
@@ -117,7 +117,7 @@ fn asking_rules_combine_to_their_strictest_terms() {
 }
 
 #[test]
-fn a_bundle_cannot_extend_the_expiry_of_the_operators_default() {
+fn bundle_cannot_extend_the_default_expiry() {
     let longer = rule("b", "ask", "expires = '30d'");
     assert_eq!(decide("", &longer, Irreversible).expires, Millis(7 * DAY));
     assert_eq!(
@@ -128,7 +128,7 @@ fn a_bundle_cannot_extend_the_expiry_of_the_operators_default() {
 }
 
 #[test]
-fn the_digest_covers_the_deciding_rules_and_nothing_else() {
+fn digest_covers_only_the_deciding_rules() {
     let digest = |text: &str| decide(text, "", Irreversible).digest;
     let first = rule("a", "ask", "");
     let second = rule("b", "ask", "");
@@ -154,15 +154,15 @@ fn the_digest_covers_the_deciding_rules_and_nothing_else() {
 }
 
 #[test]
-fn rules_that_were_handed_out_follow_a_replacement() {
-    let policy = LivePolicy::new(Settings::default());
+fn existing_rule_handles_see_a_replaced_policy() {
+    let policy = LivePolicy::new(PolicySettings::default());
     let rules = policy
         .rules(&bundle(&rule("b", "ask", "tools = ['mail']")))
         .expect("valid rules");
     let acme: TenantId = "acme".parse().expect("a tenant");
     assert!(rules.may_apply("mail") && !rules.may_apply("refund"));
     assert!(!rules.is_draft(&acme) && !policy.allows_self_approval());
-    policy.replace(Settings {
+    policy.replace(PolicySettings {
         file: PolicyFile::parse(&rule("stop", "deny", ""), Author::Operator).expect("valid rules"),
         self_approval: true,
         draft: false,
@@ -177,7 +177,7 @@ fn rules_that_were_handed_out_follow_a_replacement() {
 
 #[test]
 fn compiled_bundle_rules_are_shared_and_the_cache_is_bounded() {
-    let policy = LivePolicy::new(Settings::default());
+    let policy = LivePolicy::new(PolicySettings::default());
     let compile = |index: usize| policy.compile(&format!("# {index}")).expect("a comment is valid");
     assert!(Arc::ptr_eq(&compile(0), &compile(0)));
     for index in 0..2 * CACHED_MAX {

@@ -22,8 +22,8 @@ fn levels(rule: &DegradeRule, phases: &[Phase]) -> Vec<u8> {
     let mut found = Vec::new();
     for (seconds, waits, fail) in phases {
         let end = now + Duration::from_secs(*seconds);
-        let mut level = Level::Usual;
-        let calls = Calls {
+        let mut level = DegradationLevel::Usual;
+        let calls = TenantCallCounts {
             ended: 10,
             failed: *fail,
         };
@@ -37,7 +37,7 @@ fn levels(rule: &DegradeRule, phases: &[Phase]) -> Vec<u8> {
 }
 
 #[test]
-fn a_level_follows_what_lasts() {
+fn level_changes_only_under_sustained_conditions() {
     let check = |phases: &[Phase], expected: &[u8]| {
         assert_eq!(levels(&RULE, phases), expected, "{phases:?}");
     };
@@ -59,28 +59,38 @@ fn a_level_follows_what_lasts() {
 }
 
 #[test]
-fn a_rule_without_limits_takes_its_level_back() {
+fn rule_without_limits_resets_the_level() {
     let mut regulator = Regulator::default();
     let at_once = DegradeRule {
         lasting: Duration::ZERO,
         ..RULE
     };
-    let figures = (Duration::from_secs(30), Calls::default());
-    assert_eq!(regulator.regulate(&at_once, figures, ROUND), Level::FewerAgents);
+    let figures = (Duration::from_secs(30), TenantCallCounts::default());
+    assert_eq!(
+        regulator.regulate(&at_once, figures, ROUND),
+        DegradationLevel::FewerAgents
+    );
     let off = DegradeRule::default();
-    assert_eq!(regulator.regulate(&off, figures, ROUND), Level::Usual);
+    assert_eq!(regulator.regulate(&off, figures, ROUND), DegradationLevel::Usual);
 }
 
 #[test]
-fn few_calls_say_nothing() {
-    for (ended, expected) in [(CALLS_MIN - 1, Level::Usual), (CALLS_MIN, Level::FewerAgents)] {
+fn too_few_calls_do_not_raise_the_level() {
+    for (ended, expected) in [
+        (CALLS_MIN - 1, DegradationLevel::Usual),
+        (CALLS_MIN, DegradationLevel::FewerAgents),
+    ] {
         let mut regulator = Regulator::default();
         let at_once = DegradeRule {
             lasting: Duration::ZERO,
             ..RULE
         };
-        let failing = Calls { ended, failed: ended };
-        regulator.regulate(&at_once, (Duration::ZERO, Calls::default()), Duration::ZERO);
+        let failing = TenantCallCounts { ended, failed: ended };
+        regulator.regulate(
+            &at_once,
+            (Duration::ZERO, TenantCallCounts::default()),
+            Duration::ZERO,
+        );
         let level = regulator.regulate(&at_once, (Duration::ZERO, failing), ROUND);
         assert_eq!(level, expected, "{ended}");
     }
@@ -92,10 +102,10 @@ fn tenant(index: usize) -> TenantId {
 
 /// One tenant that flooded a daemon had the work of all others go on with less.
 #[test]
-fn a_tenant_changes_no_level_but_its_own() {
+fn tenant_levels_are_independent() {
     let mut regulators = Regulators::default();
     let mut now = Duration::ZERO;
-    let failing = |failed| Calls { ended: 10, failed };
+    let failing = |failed| TenantCallCounts { ended: 10, failed };
     let flood = BTreeMap::from([
         (tenant(0), (Duration::from_mins(9), failing(0))),
         (tenant(1), (Duration::ZERO, failing(10))),
@@ -106,24 +116,24 @@ fn a_tenant_changes_no_level_but_its_own() {
         changed.extend(regulators.regulate(&RULE, &flood, now));
         now += ROUND;
     }
-    let fewer = [0, 1].map(|index| (tenant(index), Level::FewerAgents));
+    let fewer = [0, 1].map(|index| (tenant(index), DegradationLevel::FewerAgents));
     assert_eq!(changed, fewer);
     // Both go back when nothing more is heard of them, and then nothing is kept of any tenant.
-    let mut levels: BTreeMap<TenantId, Level> = BTreeMap::new();
+    let mut levels: BTreeMap<TenantId, DegradationLevel> = BTreeMap::new();
     for _ in 0..100 {
         levels.extend(regulators.regulate(&RULE, &BTreeMap::new(), now));
         now += ROUND;
     }
-    let usual = [0, 1].map(|index| (tenant(index), Level::Usual));
+    let usual = [0, 1].map(|index| (tenant(index), DegradationLevel::Usual));
     assert_eq!(levels, BTreeMap::from(usual));
     assert!(regulators.0.is_empty());
 }
 
 #[test]
-fn levels_are_found_for_a_bounded_number_of_tenants() {
-    let waiting = (RULE.lasting, Calls::default());
+fn number_of_regulated_tenants_is_bounded() {
+    let waiting = (RULE.lasting, TenantCallCounts::default());
     let tenants = (0..=Regulators::TENANTS_MAX).map(tenant);
-    let figures: BTreeMap<TenantId, Figures> = tenants.map(|tenant| (tenant, waiting)).collect();
+    let figures: BTreeMap<TenantId, LoadSample> = tenants.map(|tenant| (tenant, waiting)).collect();
     let at_once = DegradeRule {
         lasting: Duration::ZERO,
         ..RULE

@@ -8,9 +8,9 @@ use super::*;
 const RANDOM: [u128; 2] = [u128::MAX / 3, u128::MAX / 7];
 
 #[test]
-fn a_key_has_the_form_that_scanners_know() {
+fn key_format_is_recognizable_by_secret_scanners() {
     for (is_admin, kind) in [(false, "user"), (true, "admin")] {
-        let (text, parts) = KeyText::make(is_admin, RANDOM);
+        let (text, parts) = KeyText::generate(is_admin, RANDOM);
         let words: Vec<&str> = text.split('_').collect();
         assert_eq!(words[..2], ["anthill", kind]);
         assert_eq!(words[2], parts.id);
@@ -18,15 +18,15 @@ fn a_key_has_the_form_that_scanners_know() {
             words[2..].iter().map(|word| word.len()).collect::<Vec<_>>(),
             [8, 27, 6]
         );
-        assert_eq!(KeyText::read(&text), Ok(parts));
+        assert_eq!(KeyText::parse(&text), Ok(parts));
     }
 }
 
 /// Keys that were given away hold after an update, too.
 #[test]
-fn texts_and_hashes_are_what_they_always_were() {
+fn key_texts_and_hashes_are_stable() {
     let check = |is_admin, random, expected: &str, hash: &str| {
-        let (text, parts) = KeyText::make(is_admin, random);
+        let (text, parts) = KeyText::generate(is_admin, random);
         assert_eq!(text, expected);
         assert_eq!(parts.hash.to_hex().as_str(), hash);
     };
@@ -45,11 +45,11 @@ fn texts_and_hashes_are_what_they_always_were() {
 }
 
 #[test]
-fn what_only_looks_like_a_key_is_refused() {
+fn malformed_keys_are_rejected() {
     let with_sum = |body: &str| format!("{body}_{}", checksum(body));
     let id = "a".repeat(8);
     let secret = "b".repeat(27);
-    assert!(KeyText::read(&with_sum(&format!("anthill_user_{id}_{secret}"))).is_ok());
+    assert!(KeyText::parse(&with_sum(&format!("anthill_user_{id}_{secret}"))).is_ok());
     for body in [
         String::new(),
         "anthill".to_owned(),
@@ -62,31 +62,31 @@ fn what_only_looks_like_a_key_is_refused() {
         format!("anthill_user_../../..x_{secret}"),
         format!("anthill_user_a/b/c/d/_{secret}"),
     ] {
-        assert_eq!(KeyText::read(&with_sum(&body)), Err(KeyTextError), "{body}");
+        assert_eq!(KeyText::parse(&with_sum(&body)), Err(KeyTextError), "{body}");
     }
-    assert_eq!(KeyText::read(""), Err(KeyTextError));
+    assert_eq!(KeyText::parse(""), Err(KeyTextError));
 }
 
 proptest! {
     #[test]
     fn every_single_wrong_letter_is_found(random: [u128; 2], is_admin: bool, at: Index, wrong: char) {
-        let (text, _) = KeyText::make(is_admin, random);
+        let (text, _) = KeyText::generate(is_admin, random);
         let mut letters: Vec<char> = text.chars().collect();
         let letter = at.get_mut(&mut letters);
         prop_assume!(*letter != wrong);
         *letter = wrong;
         let mistyped: String = letters.into_iter().collect();
-        prop_assert_eq!(KeyText::read(&mistyped), Err(KeyTextError));
+        prop_assert_eq!(KeyText::parse(&mistyped), Err(KeyTextError));
     }
 
     #[test]
     fn swapped_neighbours_are_found(random: [u128; 2], at: Index) {
-        let (text, _) = KeyText::make(false, random);
+        let (text, _) = KeyText::generate(false, random);
         let mut letters: Vec<char> = text.chars().collect();
         let at = at.index(letters.len() - 1);
         prop_assume!(letters[at] != letters[at + 1]);
         letters.swap(at, at + 1);
         let mistyped: String = letters.into_iter().collect();
-        prop_assert_eq!(KeyText::read(&mistyped), Err(KeyTextError));
+        prop_assert_eq!(KeyText::parse(&mistyped), Err(KeyTextError));
     }
 }

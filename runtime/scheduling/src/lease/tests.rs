@@ -15,7 +15,7 @@ const fn ms(count: u64) -> Duration {
 /// A node with a lease of 10 s, beside a peer with a lease of 3 s.
 struct Rig {
     lease: NodeLease,
-    polled: Polled,
+    polled: ClusterPollResult,
     now: Duration,
 }
 
@@ -31,9 +31,9 @@ impl Rig {
         };
         Self {
             lease: NodeLease::new(OWN, ms(10_000)),
-            polled: Polled {
+            polled: ClusterPollResult {
                 nodes: vec![heartbeat(OWN), heartbeat(PEER)],
-                ..Polled::default()
+                ..ClusterPollResult::default()
             },
             now: Duration::ZERO,
         }
@@ -47,7 +47,7 @@ impl Rig {
         };
         let sent = self.now;
         self.now += ms(took_ms);
-        let expired = self.lease.on_contact(Contact {
+        let expired = self.lease.on_poll(CompletedPoll {
             poll: self.lease.poll(sent, 0),
             sent,
             received: self.now,
@@ -64,7 +64,7 @@ impl Rig {
 }
 
 #[test]
-fn trust_counts_from_the_sending_of_a_renewal() {
+fn validity_starts_when_the_renewal_is_sent() {
     let mut rig = Rig::new();
     assert_eq!(rig.lease.trusted_until(), Duration::ZERO);
     rig.poll(1_500);
@@ -77,7 +77,7 @@ fn trust_counts_from_the_sending_of_a_renewal() {
 }
 
 #[test]
-fn news_and_failures_are_followed_by_a_renewal() {
+fn state_changes_and_failures_trigger_a_renewal() {
     let mut rig = Rig::new();
     rig.poll(1);
     assert_eq!(rig.lease.poll(ms(1), 0).renewal, None);
@@ -105,7 +105,7 @@ fn a_renewal_is_trusted_once_its_control_version_is_applied() {
 }
 
 #[test]
-fn a_node_that_is_missing_never_trusts_again() {
+fn missing_node_loses_its_lease_permanently() {
     let mut rig = Rig::new();
     rig.poll(1);
     let own = rig.polled.nodes.remove(0);
@@ -117,7 +117,7 @@ fn a_node_that_is_missing_never_trusts_again() {
 }
 
 #[test]
-fn a_peer_gets_its_own_period_after_a_renewal_a_failure_or_a_gap() {
+fn renewal_failure_or_gap_resets_peer_expiry() {
     let interruptions: [fn(&mut Rig); 3] = [
         |rig| rig.polled.nodes[1].renewals += 1,
         |rig| rig.lease.on_failure(),
@@ -134,14 +134,14 @@ fn a_peer_gets_its_own_period_after_a_renewal_a_failure_or_a_gap() {
 }
 
 #[test]
-fn slow_polls_delay_an_expiry_and_do_not_prevent_it() {
+fn slow_polls_only_delay_expiry() {
     assert_eq!(Rig::new().polls_until_expiry(1_400), Some(5));
     assert_eq!(Rig::new().polls_until_expiry(5_000), Some(6));
 }
 
 #[test]
 fn an_older_snapshot_confirms_no_version() {
-    let mut polled = Polled::default();
+    let mut polled = ClusterPollResult::default();
     assert!(!is_applied_everywhere(&polled, 2));
     polled = Rig::new().polled;
     polled.versions.insert(ControlSpace::Keys, 2);

@@ -25,24 +25,24 @@ fn tokens(tokens_in: u64, tokens_out: u64) -> Amount {
     }
 }
 
-fn limits(tokens_in: u64, tokens_out: u64) -> Limits {
-    Limits {
+fn limits(tokens_in: u64, tokens_out: u64) -> BudgetLimits {
+    BudgetLimits {
         tokens_in: Some(tokens_in),
         tokens_out: Some(tokens_out),
-        ..Limits::default()
+        ..BudgetLimits::default()
     }
 }
 
-fn refused(owner: LimitOwner, dimension: Dimension) -> Refusal {
-    Refusal { dimension, owner }
+fn refused(owner: LimitOwner, dimension: Dimension) -> BudgetExceeded {
+    BudgetExceeded { dimension, owner }
 }
 
 #[test]
-fn a_step_reserves_its_worst_case_and_pays_its_actual() {
-    let mut ledger = Ledger::new(limits(100, 50));
+fn step_reserves_worst_case_and_pays_actual_cost() {
+    let mut ledger = BudgetLedger::new(limits(100, 50));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(80, 50)),
-        Ok(Reserved::Fresh)
+        Ok(ReserveOutcome::Created)
     );
     assert_eq!(
         ledger.reserve(task(1), step(1, 0), tokens(10, 1)),
@@ -59,8 +59,8 @@ fn a_step_reserves_its_worst_case_and_pays_its_actual() {
 }
 
 #[test]
-fn a_task_cannot_have_more_than_its_share() {
-    let mut ledger = Ledger::new(limits(100, 100));
+fn task_cannot_exceed_its_share() {
+    let mut ledger = BudgetLedger::new(limits(100, 100));
     ledger.open_task(task(0), limits(20, 20));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(21, 0)),
@@ -68,7 +68,7 @@ fn a_task_cannot_have_more_than_its_share() {
     );
     assert_eq!(
         ledger.reserve(task(1), step(1, 0), tokens(90, 0)),
-        Ok(Reserved::Fresh)
+        Ok(ReserveOutcome::Created)
     );
     assert_eq!(
         ledger.outstanding().collect::<Vec<_>>(),
@@ -76,31 +76,31 @@ fn a_task_cannot_have_more_than_its_share() {
     );
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(5, 0)),
-        Ok(Reserved::Fresh)
+        Ok(ReserveOutcome::Created)
     );
     let left = |index| ledger.task_left(task(index), Dimension::TokensIn);
     assert_eq!((left(0), left(1)), (Some(15), None), "the other one has no share");
 }
 
 #[test]
-fn coming_back_to_a_step_takes_nothing_more() {
-    let mut ledger = Ledger::new(limits(100, 100));
+fn reserving_a_step_again_is_idempotent() {
+    let mut ledger = BudgetLedger::new(limits(100, 100));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(60, 10)),
-        Ok(Reserved::Fresh)
+        Ok(ReserveOutcome::Created)
     );
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(60, 10)),
-        Ok(Reserved::Again)
+        Ok(ReserveOutcome::Unchanged)
     );
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(5, 5)),
-        Ok(Reserved::Again)
+        Ok(ReserveOutcome::Unchanged)
     );
     assert_eq!(ledger.reserved(), tokens(60, 10));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(100, 0)),
-        Ok(Reserved::Raised(tokens(100, 10)))
+        Ok(ReserveOutcome::Raised(tokens(100, 10)))
     );
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(101, 0)),
@@ -118,19 +118,22 @@ fn coming_back_to_a_step_takes_nothing_more() {
 }
 
 #[test]
-fn a_step_whose_end_is_not_known_is_paid_for_and_asks_again() {
-    let mut ledger = Ledger::new(limits(100, 100));
+fn lost_step_is_charged_and_must_reserve_again() {
+    let mut ledger = BudgetLedger::new(limits(100, 100));
     let worst = Amount {
         steps: 1,
         ..tokens(60, 10)
     };
-    assert_eq!(ledger.reserve(task(0), step(0, 0), worst), Ok(Reserved::Fresh));
-    ledger.ask(step(0, 0));
-    assert!(ledger.is_asked(step(0, 0)));
-    ledger.lose(step(0, 0), worst.of_models());
-    assert!(!ledger.is_asked(step(0, 0)), "its next time is another one");
+    assert_eq!(
+        ledger.reserve(task(0), step(0, 0), worst),
+        Ok(ReserveOutcome::Created)
+    );
+    ledger.mark_sent(step(0, 0));
+    assert!(ledger.is_sent(step(0, 0)));
+    ledger.charge_lost_call(step(0, 0), worst.model_usage());
+    assert!(!ledger.is_sent(step(0, 0)), "its next time is another one");
     assert_eq!(ledger.committed(), tokens(60, 10));
-    assert!(ledger.holds(step(0, 0)) && !ledger.covers(step(0, 0), worst));
+    assert!(ledger.has_reservation(step(0, 0)) && !ledger.covers(step(0, 0), worst));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), worst),
         Err(refused(LimitOwner::Job, Dimension::TokensIn))
@@ -140,8 +143,8 @@ fn a_step_whose_end_is_not_known_is_paid_for_and_asks_again() {
 
 #[test]
 #[should_panic(expected = "a step belongs to one task")]
-fn a_step_of_another_task_is_a_defect() {
-    let mut ledger = Ledger::new(Limits::default());
+fn reserving_another_tasks_step_panics() {
+    let mut ledger = BudgetLedger::new(BudgetLimits::default());
     ledger
         .reserve(task(0), step(0, 0), tokens(1, 1))
         .expect("nothing limits it");
@@ -149,8 +152,8 @@ fn a_step_of_another_task_is_a_defect() {
 }
 
 #[test]
-fn an_actual_above_its_reservation_is_recorded_and_ends_the_spending() {
-    let mut ledger = Ledger::new(limits(100, 100));
+fn overrun_is_recorded_and_blocks_its_dimension() {
+    let mut ledger = BudgetLedger::new(limits(100, 100));
     ledger
         .reserve(task(0), step(0, 0), tokens(100, 10))
         .expect("there is room");
@@ -166,16 +169,16 @@ fn an_actual_above_its_reservation_is_recorded_and_ends_the_spending() {
     // What needs nothing of the exhausted dimension goes on: a tool call after the last token.
     assert_eq!(
         ledger.reserve(task(0), step(0, 1), tokens(0, 1)),
-        Ok(Reserved::Fresh)
+        Ok(ReserveOutcome::Created)
     );
 }
 
 #[test]
-fn agents_and_earlier_wall_time_are_charged_without_a_reservation() {
-    let mut ledger = Ledger::new(Limits {
+fn agents_and_wall_time_need_no_reservation() {
+    let mut ledger = BudgetLedger::new(BudgetLimits {
         agents: Some(2),
         wall: Some(anthill_contracts::job::budget::Millis(1_000)),
-        ..Limits::default()
+        ..BudgetLimits::default()
     });
     let agent = Amount {
         agents: 1,
@@ -197,13 +200,13 @@ fn agents_and_earlier_wall_time_are_charged_without_a_reservation() {
 }
 
 #[test]
-fn a_top_up_only_raises() {
-    let mut ledger = Ledger::new(limits(100, 100));
-    ledger.set_limits(Limits {
+fn top_up_only_raises_limits() {
+    let mut ledger = BudgetLedger::new(limits(100, 100));
+    ledger.raise_limits(BudgetLimits {
         tokens_in: Some(150),
         tokens_out: Some(50),
         usd: Some(Usd(1)),
-        ..Limits::default()
+        ..BudgetLimits::default()
     });
     assert_eq!(ledger.left(Dimension::TokensIn), Some(150));
     assert_eq!(ledger.left(Dimension::TokensOut), Some(100));
@@ -211,15 +214,15 @@ fn a_top_up_only_raises() {
 }
 
 #[test]
-fn a_journal_is_believed_whatever_the_limits_are_today() {
-    let mut ledger = Ledger::new(limits(10, 10));
+fn journaled_reservations_are_adopted_regardless_of_limits() {
+    let mut ledger = BudgetLedger::new(limits(10, 10));
     ledger.adopt(task(0), step(0, 0), tokens(25, 1));
     ledger.adopt(task(0), step(0, 0), tokens(20, 2));
     assert_eq!(ledger.reserved(), tokens(25, 2));
     assert_eq!(ledger.check(), Ok(()));
     assert_eq!(
         ledger.reserve(task(0), step(0, 0), tokens(25, 2)),
-        Ok(Reserved::Again)
+        Ok(ReserveOutcome::Unchanged)
     );
     ledger.settle(step(0, 0), tokens(4, 1));
     assert_eq!(ledger.left(Dimension::TokensIn), Some(6));
@@ -228,10 +231,13 @@ fn a_journal_is_believed_whatever_the_limits_are_today() {
 }
 
 #[test]
-fn the_largest_numbers_neither_overflow_nor_leak() {
-    let mut ledger = Ledger::new(Limits::default());
+fn maximum_amounts_neither_overflow_nor_leak() {
+    let mut ledger = BudgetLedger::new(BudgetLimits::default());
     let huge = tokens(u64::MAX, 0);
-    assert_eq!(ledger.reserve(task(0), step(0, 0), huge), Ok(Reserved::Fresh));
+    assert_eq!(
+        ledger.reserve(task(0), step(0, 0), huge),
+        Ok(ReserveOutcome::Created)
+    );
     assert_eq!(
         ledger.reserve(task(1), step(1, 0), tokens(1, 0)),
         Err(refused(LimitOwner::Job, Dimension::TokensIn))
@@ -246,9 +252,9 @@ fn the_largest_numbers_neither_overflow_nor_leak() {
 
 /// The check must see what it is there for, so each kind of damage is done to a sound ledger.
 #[test]
-fn damage_is_found() {
-    let check = |damage: fn(&mut Ledger), expected| {
-        let mut ledger = Ledger::new(limits(100, 100));
+fn check_detects_corruption() {
+    let check = |damage: fn(&mut BudgetLedger), expected| {
+        let mut ledger = BudgetLedger::new(limits(100, 100));
         ledger.open_task(task(0), limits(50, 50));
         ledger
             .reserve(task(0), step(0, 0), tokens(10, 10))
@@ -262,20 +268,28 @@ fn damage_is_found() {
         |ledger| {
             let _removed = ledger.held.remove(&step(0, 0));
         },
-        Broken::TaskReserved(task(0)),
+        LedgerInvariantError::TaskReserved(task(0)),
     );
-    check(|ledger| ledger.job.reserve(tokens(1, 0)), Broken::JobReserved);
-    check(|ledger| ledger.job.commit(tokens(1, 0)), Broken::JobCommitted);
+    check(
+        |ledger| ledger.job.reserve(tokens(1, 0)),
+        LedgerInvariantError::JobReserved,
+    );
+    check(
+        |ledger| ledger.job.commit(tokens(1, 0)),
+        LedgerInvariantError::JobCommitted,
+    );
     check(
         |ledger| ledger.job = ledger.job.with_sums(tokens(101, 0), tokens(10, 10)),
-        Broken::JobAboveLimit(Dimension::TokensIn),
+        LedgerInvariantError::JobAboveLimit(Dimension::TokensIn),
     );
     check(
         |ledger| {
-            let damaged = ledger.task(task(0)).with_sums(tokens(0, 51), tokens(10, 10));
+            let damaged = ledger
+                .task_account(task(0))
+                .with_sums(tokens(0, 51), tokens(10, 10));
             ledger.tasks.insert(task(0), damaged);
         },
-        Broken::TaskAboveLimit(task(0), Dimension::TokensOut),
+        LedgerInvariantError::TaskAboveLimit(task(0), Dimension::TokensOut),
     );
 }
 

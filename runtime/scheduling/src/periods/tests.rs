@@ -15,10 +15,10 @@ fn usd(micro: u64) -> Amount {
     }
 }
 
-fn limits(micro: u64) -> Limits {
-    Limits {
+fn limits(micro: u64) -> BudgetLimits {
+    BudgetLimits {
         usd: Some(Usd(micro)),
-        ..Limits::default()
+        ..BudgetLimits::default()
     }
 }
 
@@ -32,31 +32,31 @@ fn budget() -> PeriodLimits {
 }
 
 #[test]
-fn the_dimension_counts_of_which_least_is_left() {
-    let check = |limits: Limits, [usd_micro, tokens_in]: [u64; 2], expected: &str| {
+fn share_spent_uses_the_most_depleted_dimension() {
+    let check = |limits: BudgetLimits, [usd_micro, tokens_in]: [u64; 2], expected: &str| {
         let spent = Amount {
             tokens_in,
             ..usd(usd_micro)
         };
-        assert_eq!(format!("{:.2}", share_spent(&limits, &spent)), expected);
+        assert_eq!(format!("{:.2}", fraction_spent(&limits, &spent)), expected);
     };
-    let both = Limits {
+    let both = BudgetLimits {
         tokens_in: Some(100),
         ..limits(10)
     };
     check(both, [0, 0], "0.00");
     check(both, [3, 90], "0.90");
     check(both, [12, 90], "1.20");
-    check(Limits::default(), [12, 90], "0.00");
+    check(BudgetLimits::default(), [12, 90], "0.00");
 }
 
 #[test]
-fn a_call_fits_or_it_is_said_how_long_it_does_not() {
+fn shortage_reports_its_cause_and_end_time() {
     let now = Timestamp(30 * HOUR + 5 * MINUTE);
     let next_hour = Timestamp(31 * HOUR);
     let next_day = Timestamp(48 * HOUR);
-    let check = |[spent, reserved, worst]: [u64; 3], expected: Option<(Cause, Timestamp)>| {
-        let mut spending = Spending::default();
+    let check = |[spent, reserved, worst]: [u64; 3], expected: Option<(ShortageCause, Timestamp)>| {
+        let mut spending = PeriodSpending::default();
         spending.settle(Amount::ZERO, usd(spent), now);
         spending.reserve(usd(reserved));
         let found = spending.shortage(&budget(), now, usd(worst));
@@ -68,11 +68,11 @@ fn a_call_fits_or_it_is_said_how_long_it_does_not() {
     };
     check([0, 0, 10], None);
     check([4, 3, 3], None);
-    check([4, 3, 4], Some((Cause::Reserved, next_hour)));
-    check([8, 0, 3], Some((Cause::Spent, next_hour)));
-    check([14, 0, 2], Some((Cause::Spent, next_day)));
-    check([0, 0, 11], Some((Cause::Limit, next_hour)));
-    check([0, 0, 16], Some((Cause::Limit, next_day)));
+    check([4, 3, 4], Some((ShortageCause::Reserved, next_hour)));
+    check([8, 0, 3], Some((ShortageCause::Spent, next_hour)));
+    check([14, 0, 2], Some((ShortageCause::Spent, next_day)));
+    check([0, 0, 11], Some((ShortageCause::Limit, next_hour)));
+    check([0, 0, 16], Some((ShortageCause::Limit, next_day)));
     // Where a budget was lowered, a model that costs nothing goes on all the same.
     check([20, 0, 0], None);
 }
@@ -102,7 +102,7 @@ proptest! {
 
     #[test]
     fn no_period_ends_above_its_limit(acts in prop::collection::vec(act(), 1..200)) {
-        let (mut spending, mut now) = (Spending::default(), Timestamp(0));
+        let (mut spending, mut now) = (PeriodSpending::default(), Timestamp(0));
         let (mut calls, mut ended) = (Vec::new(), Vec::new());
         for act in acts {
             match act {

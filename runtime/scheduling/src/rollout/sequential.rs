@@ -12,13 +12,13 @@ const STAKES: [f64; 4] = [1.0, 2.0, 4.0, 8.0];
 const RISK_MAX: f64 = 0.75;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct Test {
+pub(super) struct SequentialTest {
     log_wealth: [f64; STAKES.len()],
     jobs: u64,
     harm: f64,
 }
 
-impl Test {
+impl SequentialTest {
     /// Adds a job with a harm from 0 to 1. `share` was its probability of running on the candidate.
     pub(super) fn observe(&mut self, harm: f64, is_candidate: bool, share: f64) {
         let mean = (self.harm + 0.1) / (self.jobs + 1) as f64;

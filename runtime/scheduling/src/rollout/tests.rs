@@ -5,8 +5,8 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
 
-fn course(seed: u64, request: &RolloutRequest) -> Course {
-    Course::new(Rollout {
+fn course(seed: u64, request: &RolloutRequest) -> RolloutMachine {
+    RolloutMachine::new(Rollout {
         rollout_id: Digest::of(&seed.to_le_bytes()),
         bundle: "b".to_owned(),
         tenant: None,
@@ -20,14 +20,14 @@ fn course(seed: u64, request: &RolloutRequest) -> Course {
         stage_jobs_needed: request.jobs,
         cost_tolerance_percent: request.cost_tolerance_percent,
         shadow_usd: Usd(1),
-        of_stable: Tally::default(),
-        of_candidate: Tally::default(),
+        of_stable: RolloutTally::default(),
+        of_candidate: RolloutTally::default(),
         evidence: Vec::new(),
         by: String::new(),
         started_at: Timestamp(0),
         wait: request.wait,
         awaited_jobs: 0,
-        of_earlier: Tally::default(),
+        of_earlier: RolloutTally::default(),
     })
 }
 
@@ -79,7 +79,7 @@ fn canary(
         let usd_micro =
             random.u64(version.cost / 2..version.cost * 3 / 2) * if random.u8(..20) == 0 { 10 } else { 1 };
         let mut happens = |rate: f64| u64::from(random.f64() < rate);
-        let job = Tally {
+        let job = RolloutTally {
             jobs: 1,
             failures: happens(if outage.contains(&number) {
                 0.5
@@ -89,7 +89,7 @@ fn canary(
             denials: happens(version.denials),
             rejections: happens(version.rejections),
             usd_micro,
-            ..Tally::default()
+            ..RolloutTally::default()
         };
         course.observe(job_id, trial, job);
     }
@@ -119,7 +119,7 @@ fn within_150(what: &str, seeds: u64, candidate: Version) -> Vec<Rollout> {
 }
 
 #[test]
-fn a_fall_from_90_to_70_percent_is_rolled_back_within_150_jobs() {
+fn success_rate_drop_rolls_back_within_150_jobs() {
     assert!(
         within_150(
             "failures",
@@ -135,7 +135,7 @@ fn a_fall_from_90_to_70_percent_is_rolled_back_within_150_jobs() {
 }
 
 #[test]
-fn an_equal_version_is_rarely_rolled_back_even_during_an_outage() {
+fn equal_version_rarely_rolls_back_even_in_outage() {
     for (seeds, outage) in [(1000, 0..0), (200, 500..900)] {
         let is_over = |rollout: &Rollout| rollout.of_stable.jobs + rollout.of_candidate.jobs >= 2000;
         assert!(
@@ -152,18 +152,18 @@ fn an_equal_version_is_rarely_rolled_back_even_during_an_outage() {
 }
 
 #[test]
-fn each_other_trigger_names_itself() {
+fn rollback_reason_names_its_trigger() {
     for (trigger, candidate) in [
-        (Trigger::Cost, Version { cost: 2500, ..STABLE }),
+        (RollbackTrigger::Cost, Version { cost: 2500, ..STABLE }),
         (
-            Trigger::Denials,
+            RollbackTrigger::Denials,
             Version {
                 denials: 0.25,
                 ..STABLE
             },
         ),
         (
-            Trigger::Rejections,
+            RollbackTrigger::Rejections,
             Version {
                 rejections: 0.2,
                 ..STABLE
@@ -183,7 +183,7 @@ fn each_other_trigger_names_itself() {
 }
 
 #[test]
-fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
+fn stages_after_shadow_auto_advance_and_jobs_count_once() {
     let first: TenantId = "first".parse().expect("a name");
     let other = TenantId::default();
     let request = RolloutRequest {
@@ -193,30 +193,30 @@ fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
         ..RolloutRequest::default()
     };
     let mut course = course(1, &request);
-    let job = Tally {
+    let job = RolloutTally {
         jobs: 1,
-        ..Tally::default()
+        ..RolloutTally::default()
     };
     let id = |number| JobId::new(number, 0);
-    assert!(course.shadows(id(0)));
+    assert!(course.should_shadow(id(0)));
     assert_eq!(course.assign(id(0), &first), (false, None));
     course.advance();
-    assert!(!course.shadows(id(0)) && !course.assign(id(0), &other).0);
+    assert!(!course.should_shadow(id(0)) && !course.assign(id(0), &other).0);
     let trial = course.assign(id(1), &first).1.expect("a trial");
     course.observe(id(1), trial, job);
     course.observe(id(1), trial, job);
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (1, 1));
     course.observe(id(2), trial, job);
-    course.close(&[(Timestamp(2), id(2)), (Timestamp(4), id(4))], 1, Timestamp(9));
+    course.close_stage(&[(Timestamp(2), id(2)), (Timestamp(4), id(4))], 1, Timestamp(9));
     assert_eq!(
         course.awaited_until,
         Timestamp(5),
         "a later job was not listed yet"
     );
-    course.conclude();
+    course.advance_if_ready();
     assert_eq!((course.rollout.stage, course.rollout.awaited_jobs), (1, 1));
     course.observe(id(4), trial, job);
-    course.conclude();
+    course.advance_if_ready();
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (2, 0));
     assert_eq!(course.assign(id(3), &first), (true, Some(trial)));
     let drawn = (0..10_000)
@@ -242,10 +242,10 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
         (50, 20, 4, (RolloutState::Active, 1)),
     ] {
         let mut course = course(1, &request);
-        course.rollout.of_earlier = Tally {
+        course.rollout.of_earlier = RolloutTally {
             jobs,
             failures,
-            ..Tally::default()
+            ..RolloutTally::default()
         };
         for number in 0..150 {
             let job_id = JobId::new(number, 0);
@@ -254,16 +254,16 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
                 course.observe(
                     job_id,
                     trial,
-                    Tally {
+                    RolloutTally {
                         jobs: 1,
                         failures,
-                        ..Tally::default()
+                        ..RolloutTally::default()
                     },
                 );
             }
         }
-        course.close(&[], 0, Timestamp(0));
-        course.conclude();
+        course.close_stage(&[], 0, Timestamp(0));
+        course.advance_if_ready();
         assert_eq!(
             (course.rollout.state, course.rollout.stage),
             expected,
@@ -273,7 +273,7 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
 }
 
 #[test]
-fn late_jobs_do_not_roll_back_a_candidate_that_is_being_promoted() {
+fn late_jobs_cannot_roll_back_a_promotion() {
     let mut course = course(
         1,
         &RolloutRequest {
@@ -291,10 +291,10 @@ fn late_jobs_do_not_roll_back_a_candidate_that_is_being_promoted() {
         course.observe(
             id,
             trial,
-            Tally {
+            RolloutTally {
                 jobs: 1,
                 failures: u64::from(trial.is_candidate),
-                ..Tally::default()
+                ..RolloutTally::default()
             },
         );
     }
@@ -302,7 +302,7 @@ fn late_jobs_do_not_roll_back_a_candidate_that_is_being_promoted() {
 }
 
 #[test]
-fn invalid_requests_are_refused() {
+fn invalid_requests_are_rejected() {
     let usual = RolloutRequest::default;
     for request in [
         RolloutRequest {
@@ -344,14 +344,17 @@ fn a_candidate_with_lower_scores_stays_in_its_stage() {
             course.observe_scored(
                 job_id,
                 trial,
-                Tally {
+                RolloutTally {
                     jobs: 1,
-                    ..Tally::default()
+                    ..RolloutTally::default()
                 },
                 Some(if trial.is_candidate { score } else { 900 }),
             );
         }
-        assert_eq!(course.is_full(), advances);
-        assert_eq!(course.rollout.standing().contains("70%, against 90%"), !advances);
+        assert_eq!(course.can_advance(), advances);
+        assert_eq!(
+            course.rollout.status_message().contains("70%, against 90%"),
+            !advances
+        );
     }
 }

@@ -8,14 +8,16 @@ use anthill_contracts::id::ScopePath;
 use anthill_contracts::knowledge::benefit::{
     Benefit, GROUP_RUNS_MIN, GroupComparison, GroupScore, KindBenefit, PeriodBenefit,
 };
-use anthill_contracts::knowledge::signal::{Arm, EvidenceClass, Origin, Outcome, Receipt, SignalBody};
+use anthill_contracts::knowledge::signal::{
+    Arm, EvidenceClass, FactOrigin, Receipt, ScoredOutcome, SignalBody,
+};
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::KnowledgeBase;
-use super::holdings::Holdings;
-use crate::beliefs::comparison::{self, Sample, Stratum};
-use crate::facts::fact::{Fact, Other, ScopeId, TALLY_KIND};
-use crate::facts::tally::{GroupSums, RunSums, ScoredRun, Tally};
+use super::fact_store::FactStore;
+use crate::beliefs::comparison::{self, GroupSample, Stratum};
+use crate::facts::fact::{ExtensionFact, Fact, ScopeId, TALLY_KIND};
+use crate::facts::tally::{GroupSums, RunSums, RunTally, ScoredRun};
 
 /// Maximum number of periods in a report.
 const PERIODS_MAX: u64 = 12;
@@ -38,7 +40,7 @@ struct TallyRow {
 impl KnowledgeBase {
     /// Reports the benefit from the tallies of all tenants in this base, excluding nodes that `tenant` distrusts.
     pub fn benefit(&self, tenant: u128, now: u64) -> Benefit {
-        let mut by_kind: Vec<_> = rows_by_kind(&self.held, tenant, now).into_iter().collect();
+        let mut by_kind: Vec<_> = rows_by_kind(&self.store, tenant, now).into_iter().collect();
         by_kind.sort_by_cached_key(|(_, rows)| Reverse(sum(rows).runs()));
         let all: Vec<TallyRow> = by_kind.iter().flat_map(|(_, rows)| rows).copied().collect();
         let kinds = by_kind
@@ -56,7 +58,7 @@ impl KnowledgeBase {
         let total = compare(&all);
         Benefit {
             total,
-            advice: advice(&total, self.held.params.control_share),
+            advice: advice(&total, self.store.params.control_share),
             periods: periods(&all),
             kinds: kinds.collect(),
         }
@@ -64,7 +66,7 @@ impl KnowledgeBase {
 }
 
 /// Returns an outcome's contribution to a tally, or `None` for an agent's own report.
-pub(super) fn scored(receipt: &Receipt, outcome: &Outcome, counted: u64) -> Option<ScoredRun> {
+pub(super) fn scored_run(receipt: &Receipt, outcome: &ScoredOutcome, counted: u64) -> Option<ScoredRun> {
     let lessons = receipt
         .exposures
         .iter()
@@ -80,7 +82,7 @@ pub(super) fn scored(receipt: &Receipt, outcome: &Outcome, counted: u64) -> Opti
         Arm::Control => sums.control = run,
     }
     (outcome.class != EvidenceClass::SelfReport).then(|| ScoredRun {
-        tenant: Origin::tenant_number(&receipt.tenant),
+        tenant: FactOrigin::tenant_number(&receipt.tenant),
         scope: ScopeId::of(&receipt.scope),
         started: receipt.at.0.min(counted),
         counted,
@@ -89,34 +91,39 @@ pub(super) fn scored(receipt: &Receipt, outcome: &Outcome, counted: u64) -> Opti
 }
 
 /// Adds a run to this node's tally.
-pub(super) fn add(held: &mut Holdings, run: &ScoredRun) -> Option<Fact> {
-    let mut tally = own_tally(held, run).unwrap_or_else(|| Tally::new(run.counted));
+pub(super) fn add_run(held: &mut FactStore, run: &ScoredRun) -> Option<Fact> {
+    let mut tally = local_tally(held, run).unwrap_or_else(|| RunTally::new(run.counted));
     tally.add(run.started, run.sums, run.counted);
     let (writer, replica) = held.writer_for(run.tenant);
-    writer.other(replica, tally.to_fact(run.scope), run.counted)
+    writer.write_extension(replica, tally.to_fact(run.scope), run.counted)
 }
 
 /// Subtracts the tally of replayed runs from this node's own.
-pub(super) fn subtract(held: &mut Holdings, tenant: u128, replayed: &Other, now: u64) -> Option<Fact> {
+pub(super) fn subtract(
+    held: &mut FactStore,
+    tenant: u128,
+    replayed: &ExtensionFact,
+    now: u64,
+) -> Option<Fact> {
     let (writer, replica) = held.writer_for(tenant);
-    let mut tally = Tally::read(replica.other(replayed.id(), writer.origin)?)?;
-    tally.subtract(&Tally::read(replayed)?);
-    writer.other(replica, tally.to_fact(Tally::scope_of(replayed)?), now)
+    let mut tally = RunTally::read(replica.extension(replayed.id(), writer.origin)?)?;
+    tally.subtract(&RunTally::read(replayed)?);
+    writer.write_extension(replica, tally.to_fact(RunTally::scope_of(replayed)?), now)
 }
 
-fn own_tally(held: &Holdings, run: &ScoredRun) -> Option<Tally> {
-    let id = Tally::new(0).to_fact(run.scope).id();
-    Tally::read(held.replica.other(id, held.origin(run.tenant))?)
+fn local_tally(held: &FactStore, run: &ScoredRun) -> Option<RunTally> {
+    let id = RunTally::new(0).to_fact(run.scope).id();
+    RunTally::read(held.replica.extension(id, held.origin(run.tenant))?)
 }
 
-fn rows_by_kind(held: &Holdings, tenant: u128, now: u64) -> BTreeMap<&ScopePath, Vec<TallyRow>> {
+fn rows_by_kind(held: &FactStore, tenant: u128, now: u64) -> BTreeMap<&ScopePath, Vec<TallyRow>> {
     let view = LazyCell::new(|| held.view(tenant, now));
     let mut by_kind: BTreeMap<_, Vec<TallyRow>> = BTreeMap::new();
-    for (origin, fact) in held.replica.others(TALLY_KIND) {
+    for (origin, fact) in held.replica.extensions(TALLY_KIND) {
         if !held.replica.is_revoked(origin)
             && (origin.node == held.node || view.is_trusted(origin))
-            && let Some(kind) = Tally::scope_of(fact).and_then(|scope| held.replica.scope(scope))
-            && let Some(mut tally) = Tally::read(fact)
+            && let Some(kind) = RunTally::scope_of(fact).and_then(|scope| held.replica.scope(scope))
+            && let Some(mut tally) = RunTally::read(fact)
         {
             tally.expire(now);
             for (start, sums) in tally.periods {
@@ -196,7 +203,7 @@ fn compare(rows: &[TallyRow]) -> GroupComparison {
 }
 
 fn stratum(sums: RunSums) -> Stratum {
-    let sample = |group: GroupSums| Sample {
+    let sample = |group: GroupSums| GroupSample {
         runs: group.runs as f64,
         score: group.score_milli as f64 / 1000.0,
     };

@@ -6,7 +6,7 @@
 //! signals are withheld to measure their effect, and the control group is shown nothing.
 //!
 //! The strategies that a bundle lists are alternatives, not optional advice: each run outside the control group uses
-//! the one with the largest sample (see [`way`]). So a strategy needs no positive gain, is not judged by its results on
+//! the one with the largest sample (see [`strategy`]). So a strategy needs no positive gain, is not judged by its results on
 //! other kinds of tasks, gets no exploration slot and is never withheld. On recorded outcomes of real models, treating
 //! strategies as advice lost twice as many successes as choosing by the kind of task alone.
 
@@ -17,21 +17,21 @@ use std::sync::Arc;
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RecallRequest;
-use anthill_contracts::knowledge::report::{Considered, Verdict};
+use anthill_contracts::knowledge::report::{ConsideredSignal, SelectionDecision};
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, EXAMPLE_PREFIX, Exposure, GUARD_SCHEMA, Origin, Polarity, SelectionReason, Signal,
+    Arm, BundleClass, EXAMPLE_PREFIX, Exposure, FactOrigin, GUARD_SCHEMA, Polarity, SelectionReason, Signal,
     SignalBody, SignalState,
 };
 
-use super::holdings::Holdings;
+use super::fact_store::FactStore;
 use super::recurrence;
-use super::route::{Routed, Router, lot, micro};
+use super::route::{ModelRouter, RoutedModel, micro, sampling_seed};
 use super::trials::Trials;
-use crate::beliefs::lifecycle::{self, Reason};
+use crate::beliefs::lifecycle::{self, StateReason};
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::choice::draw::{self, Lot, Reach, chance};
+use crate::choice::draw::{self, PosteriorReshaping, SamplingSeed, hash_uniform};
 use crate::choice::retrieval::{self, Vector};
-use crate::choice::{hygiene, way};
+use crate::choice::{sanitize, strategy};
 use crate::facts::fact::ScopeId;
 use crate::facts::fixed;
 use lessons::LessonSelector;
@@ -48,58 +48,58 @@ const TRIES_PER_NODE: f64 = 2.0;
 const AUTHOR_TRUST_MIN: i64 = fixed::ONE / 2;
 
 /// A signal is explored only if its mean gain plus this many standard deviations is positive.
-const BENEFIT_OF_DOUBT: f64 = 1.28;
+const EXPLORATION_Z: f64 = 1.28;
 
 /// The signals and the model chosen for a run.
-pub(super) struct Decided {
+pub(super) struct RecallDecision {
     pub(super) bundle: BundleClass,
     pub(super) exposures: Vec<Exposure>,
-    pub(super) choice: Choice,
-    pub(super) routed: Option<Routed>,
+    pub(super) choice: SignalChoice,
+    pub(super) routed: Option<RoutedModel>,
 }
 
-/// The candidates of a recall and the selection among them. `considered` and `signals` are parallel, and `taken`
+/// The candidates of a recall and the selection among them. `considered` and `signals` are parallel, and `selected`
 /// indexes them in the order shown.
-pub(super) struct Choice {
+pub(super) struct SignalChoice {
     pub(super) arm: Arm,
-    pub(super) considered: Vec<Considered>,
-    pub(super) taken: Vec<usize>,
+    pub(super) considered: Vec<ConsideredSignal>,
+    pub(super) selected: Vec<usize>,
     pub(super) signals: Vec<Arc<Signal>>,
     /// The selected candidates that got an exploration slot.
     novel: BTreeSet<usize>,
     /// The selected strategies. They are moved to the front of the selection once it is complete.
-    ways: Vec<usize>,
+    strategies: Vec<usize>,
     /// The selected lessons.
-    lessons: Vec<Selection>,
+    lessons: Vec<SelectedSignal>,
 }
 
 /// A selected candidate, with the values that the receipt records for it.
 #[derive(Clone, Copy)]
-struct Selection {
-    place: usize,
+struct SelectedSignal {
+    index: usize,
     reason: SelectionReason,
     propensity: f64,
     credit: Option<f64>,
 }
 
 /// The remaining capacity of a prompt.
-struct Room {
+struct PromptCapacity {
     tokens: u32,
     slots: u32,
 }
 
-impl Room {
+impl PromptCapacity {
     fn fits(&self, tokens: u16) -> bool {
         self.slots > 0 && u32::from(tokens) <= self.tokens
     }
 
-    fn take(&mut self, tokens: u16) {
+    fn consume(&mut self, tokens: u16) {
         self.tokens = self.tokens.saturating_sub(tokens.into());
         self.slots = self.slots.saturating_sub(1);
     }
 }
 
-impl Choice {
+impl SignalChoice {
     /// Whether two candidates are mutually exclusive.
     fn excludes(&self, one: usize, other: usize) -> bool {
         let schema = exclusive_schema(&self.signals[one]);
@@ -107,35 +107,35 @@ impl Choice {
     }
 
     /// Selects the strategy with the largest sample for each schema that the run's bundle lists.
-    fn follow(&mut self, ask: &RecallRequest) {
+    fn select_strategies(&mut self, ask: &RecallRequest) {
         let mut best: BTreeMap<&str, usize> = BTreeMap::new();
         for (place, signal) in self.signals.iter().enumerate() {
             let verdict = &mut self.considered[place].verdict;
-            let may = matches!(verdict, Verdict::NoRoom | Verdict::BelowZero);
+            let may = matches!(verdict, SelectionDecision::NoRoom | SelectionDecision::BelowZero);
             let schema = exclusive_schema(signal).filter(|_| may && ask.lists(signal) == Some(true));
             let Some(schema) = schema else { continue };
-            *verdict = Verdict::OtherAction;
+            *verdict = SelectionDecision::OtherAction;
             let held = best.entry(schema).or_insert(place);
             if self.considered[place].draw > self.considered[*held].draw {
                 *held = place;
             }
         }
-        self.ways = best.into_values().collect();
-        for place in &self.ways {
-            self.considered[*place].verdict = Verdict::Drawn;
+        self.strategies = best.into_values().collect();
+        for place in &self.strategies {
+            self.considered[*place].verdict = SelectionDecision::Drawn;
         }
     }
 }
 
 /// Makes the read-only selection for one tenant's run.
-pub(super) struct Chooser<'a> {
-    pub(super) held: &'a Holdings,
+pub(super) struct SignalChooser<'a> {
+    pub(super) store: &'a FactStore,
     /// The tenant's beliefs, or `None` if they have not been computed yet.
     pub(super) view: Option<&'a BeliefCache>,
     pub(super) trials: &'a Trials,
 }
 
-impl Chooser<'_> {
+impl SignalChooser<'_> {
     /// Chooses the signals and the model for a run. The tenant's view must have been computed.
     pub(super) fn decide(
         &self,
@@ -143,12 +143,15 @@ impl Chooser<'_> {
         vector: Option<&Vector>,
         now: u64,
         banned: &BTreeSet<SignalId>,
-    ) -> Decided {
-        let routed = self.routed(asked, now, banned);
-        let ask = routed.as_ref().map_or(asked, |routed| &routed.ask);
+    ) -> RecallDecision {
+        let routed = self.route_model(asked, now, banned);
+        let ask = routed.as_ref().map_or(asked, |routed| &routed.request);
         let choice = self.choose(ask, vector, now, banned);
-        let exposures = choice.taken.iter().map(|place| self.expose(ask, &choice, *place));
-        Decided {
+        let exposures = choice
+            .selected
+            .iter()
+            .map(|place| self.exposure(ask, &choice, *place));
+        RecallDecision {
             bundle: ask.bundle,
             exposures: exposures.collect(),
             choice,
@@ -158,8 +161,8 @@ impl Chooser<'_> {
 
     /// Assigns the run to the control or the treated group.
     fn arm(&self, ask: &RecallRequest) -> Arm {
-        let cells = self.held.replica.scope_cells(ScopeId::of(&ask.scope));
-        let tenant = Origin::tenant_number(&ask.tenant);
+        let cells = self.store.replica.scope_cells(ScopeId::of(&ask.scope));
+        let tenant = FactOrigin::tenant_number(&ask.tenant);
         let own = cells.filter(|(origin, _)| is_row(ask) && origin.tenant == tenant);
         let control_runs: u64 = own.map(|(_, cell)| u64::from(cell.control_n)).sum();
         let round = control_runs.to_le_bytes();
@@ -168,7 +171,7 @@ impl Chooser<'_> {
         } else {
             &round
         };
-        if chance(&[lot(ask).as_bytes(), purpose]) < self.held.params.control_share {
+        if hash_uniform(&[sampling_seed(ask).as_bytes(), purpose]) < self.store.params.control_share {
             Arm::Control
         } else {
             Arm::Treated
@@ -176,10 +179,10 @@ impl Chooser<'_> {
     }
 
     /// Routes the run to a model. Returns `None` for the control group, which uses the default model as the baseline.
-    fn routed(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<Routed> {
+    fn route_model(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<RoutedModel> {
         let view = self.view?;
         let is_treated = self.arm(ask) == Arm::Treated;
-        Router::new(self.held, view, now)
+        ModelRouter::new(self.store, view, now)
             .route(ask, banned)
             .filter(|_| is_treated)
     }
@@ -191,26 +194,26 @@ impl Chooser<'_> {
         vector: Option<&Vector>,
         now: u64,
         banned: &BTreeSet<SignalId>,
-    ) -> Choice {
+    ) -> SignalChoice {
         let mut signals = Vec::new();
         let mut considered = Vec::new();
-        let tenant = Origin::tenant_number(&ask.tenant);
-        let unseen = BeliefCache::blank(self.held.origin(tenant));
+        let tenant = FactOrigin::tenant_number(&ask.tenant);
+        let unseen = BeliefCache::blank(self.store.origin(tenant));
         let view = self.view.unwrap_or(&unseen);
         let reader = ReadContext {
             view,
             bundle: ask.bundle,
             now,
-            params: &self.held.params,
+            params: &self.store.params,
         };
-        let reading = reader.of(&self.held.replica);
-        let reach = LazyCell::new(|| Reach::of(&reading, self.held.known_scope(&ask.scope)));
+        let reading = reader.reader(&self.store.replica);
+        let reach = LazyCell::new(|| PosteriorReshaping::of(&reading, self.store.known_scope(&ask.scope)));
         let tenants = BTreeSet::from([tenant]);
         let query = self.query(ask, vector, &tenants);
         let mut matches = Vec::new();
         for (id, relevance) in self.candidates(ask, query, view) {
             // No run can follow a strategy that the bundle no longer lists.
-            let signal = self.held.replica.signal(id);
+            let signal = self.store.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
                 continue;
             };
@@ -222,54 +225,56 @@ impl Chooser<'_> {
             if banned.contains(&id)
                 && let Some(known) = considered.last_mut()
             {
-                known.verdict = Verdict::Quarantined;
+                known.verdict = SelectionDecision::Quarantined;
             }
             signals.push(Arc::clone(signal));
         }
-        let mut choice = Choice {
+        let mut choice = SignalChoice {
             arm: self.arm(ask),
             considered,
-            taken: Vec::new(),
+            selected: Vec::new(),
             signals,
             novel: BTreeSet::new(),
-            ways: Vec::new(),
+            strategies: Vec::new(),
             lessons: Vec::new(),
         };
-        if !ask.ways.is_empty() && self.room(ask, &choice).slots > 0 {
-            self.draw_ways(ask, &mut choice, &reader);
-            choice.follow(ask);
+        if !ask.ways.is_empty() && self.remaining_capacity(ask, &choice).slots > 0 {
+            self.sample_strategies(ask, &mut choice, &reader);
+            choice.select_strategies(ask);
         }
-        self.fill(ask, &mut choice);
+        self.select_best(ask, &mut choice);
         self.try_novel(ask, &mut choice, view);
-        self.withhold(lot(ask), &mut choice);
+        self.withhold(sampling_seed(ask), &mut choice);
         if ask.reads_text {
-            let mut room = self.room(ask, &choice);
-            for place in &choice.taken {
-                room.take(choice.considered[*place].tokens);
+            let mut capacity = self.remaining_capacity(ask, &choice);
+            for place in &choice.selected {
+                capacity.consume(choice.considered[*place].tokens);
             }
             let selector = LessonSelector {
-                held: self.held,
-                reading,
+                store: self.store,
+                reader: reading,
                 query: &query,
-                lot: lot(ask),
+                seed: sampling_seed(ask),
                 banned,
                 choice: &mut choice,
-                room,
-                writers: BTreeMap::new(),
-                few: Vec::new(),
+                capacity,
+                discredited_writers: BTreeMap::new(),
+                small_kind_lessons: Vec::new(),
                 notes: Vec::new(),
                 objections_left: None,
                 is_row: is_row(ask),
             };
             selector.select(&matches, ask.receipt_id.is_external());
             choice
-                .taken
-                .extend(choice.lessons.iter().map(|lesson| lesson.place));
+                .selected
+                .extend(choice.lessons.iter().map(|lesson| lesson.index));
         }
-        choice.taken.splice(0..0, std::mem::take(&mut choice.ways));
+        choice
+            .selected
+            .splice(0..0, std::mem::take(&mut choice.strategies));
         if choice.arm == Arm::Control {
-            for place in std::mem::take(&mut choice.taken) {
-                choice.considered[place].verdict = Verdict::Control;
+            for place in std::mem::take(&mut choice.selected) {
+                choice.considered[place].verdict = SelectionDecision::Control;
             }
         }
         choice
@@ -281,15 +286,15 @@ impl Chooser<'_> {
     fn candidates(
         &self,
         ask: &RecallRequest,
-        query: retrieval::Query<'_>,
+        query: retrieval::SearchQuery<'_>,
         view: &BeliefCache,
     ) -> Vec<(SignalId, f64)> {
-        let tenant = Origin::tenant_number(&ask.tenant);
-        let mut found = self.held.candidates(&query, tenant);
+        let tenant = FactOrigin::tenant_number(&ask.tenant);
+        let mut found = self.store.candidates(&query, tenant);
         if let Some(text) = ask.shared_text() {
             let known: BTreeSet<SignalId> = found.iter().map(|(id, _)| *id).collect();
-            let general = self.held.candidates(
-                &retrieval::Query {
+            let general = self.store.candidates(
+                &retrieval::SearchQuery {
                     text,
                     vector: None,
                     ..query
@@ -297,7 +302,7 @@ impl Chooser<'_> {
                 tenant,
             );
             let has_notes = LazyCell::new(|| {
-                let notes = recurrence::standing(self.held, view, &query);
+                let notes = recurrence::standing_notes(self.store, view, &query);
                 notes.iter().any(|note| lessons::is_objection(note))
             });
             let is_specific =
@@ -305,7 +310,7 @@ impl Chooser<'_> {
             let is_general = |id: &SignalId| {
                 !known.contains(id)
                     && self
-                        .held
+                        .store
                         .replica
                         .signal(*id)
                         .is_some_and(|signal| !is_specific(signal))
@@ -325,13 +330,13 @@ impl Chooser<'_> {
         ask: &'a RecallRequest,
         vector: Option<&'a Vector>,
         tenants: &'a BTreeSet<u128>,
-    ) -> retrieval::Query<'a> {
-        retrieval::Query {
+    ) -> retrieval::SearchQuery<'a> {
+        retrieval::SearchQuery {
             scope: &ask.scope,
             text: ask.own_text(),
             vector,
             state: &ask.state,
-            audience: self.held.audience(tenants),
+            audience: self.store.audience(tenants),
             schemas: &ask.schemas,
             reads_text: ask.reads_text,
         }
@@ -339,12 +344,13 @@ impl Chooser<'_> {
 
     /// Resamples the listed strategies from their success rates. Subtracts the scope's baseline, so that the samples
     /// are gains like all others.
-    fn draw_ways(&self, ask: &RecallRequest, choice: &mut Choice, reader: &ReadContext<'_>) {
-        let reading = reader.of(&self.held.replica);
-        let usual = Router::new(self.held, reader.view, reader.now).yield_of(&ask.scope);
+    fn sample_strategies(&self, ask: &RecallRequest, choice: &mut SignalChoice, reader: &ReadContext<'_>) {
+        let reading = reader.reader(&self.store.replica);
+        let usual = ModelRouter::new(self.store, reader.view, reader.now).baseline(&ask.scope);
         for (signal, known) in choice.signals.iter().zip(&mut choice.considered) {
             if ask.lists(signal) == Some(true) {
-                known.draw = way::success(&reading, lot(ask), signal.id, &ask.scope) - usual;
+                known.draw =
+                    strategy::sample_success(&reading, sampling_seed(ask), signal.id, &ask.scope) - usual;
             }
         }
     }
@@ -355,24 +361,24 @@ impl Chooser<'_> {
         ask: &RecallRequest,
         signal: &Signal,
         reader: &ReadContext<'_>,
-        reach: Reach,
-    ) -> Considered {
-        let posterior = self.held.posterior(reader, signal.id, &ask.scope);
+        reach: PosteriorReshaping,
+    ) -> ConsideredSignal {
+        let posterior = self.store.posterior(reader, signal.id, &ask.scope);
         let status = lifecycle::state(
-            &self.held.replica,
+            &self.store.replica,
             reader.view,
             signal.id,
             reader.now,
-            &self.held.params,
+            &self.store.params,
         );
         // A strategy that is worse across all kinds of tasks may still be the best for this kind.
-        let is_worse = matches!(status.reasons.first(), Some(Reason::Worsens(_)));
+        let is_worse = matches!(status.reasons.first(), Some(StateReason::Worsens(_)));
         let state = match status.state {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
             state => state,
         };
-        let draw = draw::normal(lot(ask), signal.id, &reach.reshaped(posterior));
-        let mut considered = Considered {
+        let draw = draw::normal(sampling_seed(ask), signal.id, &reach.reshaped(posterior));
+        let mut considered = ConsideredSignal {
             signal: signal.id,
             relevance: 1.0,
             state,
@@ -380,26 +386,33 @@ impl Chooser<'_> {
             sd: posterior.sd,
             runs: posterior.runs,
             shipped: self
-                .held
+                .store
                 .shipped(signal.id, &ask.scope)
                 .map_or(0, |shipped| shipped.runs),
             draw,
             tokens: signal.tokens,
-            verdict: Verdict::NoRoom,
+            verdict: SelectionDecision::NoRoom,
         };
-        considered.verdict = self.obstacle(ask, signal, &considered).unwrap_or(if draw > 0.0 {
-            Verdict::NoRoom
-        } else {
-            Verdict::BelowZero
-        });
+        considered.verdict = self
+            .exclusion_verdict(ask, signal, &considered)
+            .unwrap_or(if draw > 0.0 {
+                SelectionDecision::NoRoom
+            } else {
+                SelectionDecision::BelowZero
+            });
         considered
     }
 
     /// Returns the verdict that rules a candidate out, if any.
-    fn obstacle(&self, ask: &RecallRequest, signal: &Signal, known: &Considered) -> Option<Verdict> {
+    fn exclusion_verdict(
+        &self,
+        ask: &RecallRequest,
+        signal: &Signal,
+        known: &ConsideredSignal,
+    ) -> Option<SelectionDecision> {
         match known.state {
-            SignalState::Quarantined => return Some(Verdict::Quarantined),
-            SignalState::Retired => return Some(Verdict::Retired),
+            SignalState::Quarantined => return Some(SelectionDecision::Quarantined),
+            SignalState::Retired => return Some(SelectionDecision::Retired),
             SignalState::Probation | SignalState::Active => {}
         }
         // People have reviewed the built-in signals and the strategies that a bundle lists. Learned and contributed
@@ -408,72 +421,78 @@ impl Chooser<'_> {
         let is_new = known.state == SignalState::Probation
             && known.runs < NOVEL_RUNS
             && !is_listed
-            && !self.held.builtin.contains(&signal.id);
-        let own = self.held.origin(Origin::tenant_number(&ask.tenant));
-        (is_new && !lifecycle::has_seat(&self.held.replica, signal, own, self.waiting(signal.id, ask)))
-            .then_some(Verdict::TriedElsewhere)
+            && !self.store.builtin.contains(&signal.id);
+        let own = self.store.origin(FactOrigin::tenant_number(&ask.tenant));
+        (is_new
+            && !lifecycle::may_start_trial(
+                &self.store.replica,
+                signal,
+                own,
+                self.concurrent_trials(signal.id, ask),
+            ))
+        .then_some(SelectionDecision::TriedElsewhere)
     }
 
     /// Returns the assumed number of other runs that are trying a new signal: 0 or 1. A recall from a snapshot must not
     /// depend on which runs are in flight, so it samples instead, letting about [`TRIES_PER_NODE`] of the plan node's
     /// tasks try the signal.
-    fn waiting(&self, signal: SignalId, ask: &RecallRequest) -> usize {
+    fn concurrent_trials(&self, signal: SignalId, ask: &RecallRequest) -> usize {
         if ask.cut.is_none() {
-            return usize::from(self.trials.is_taken(signal, ask.receipt_id));
+            return usize::from(self.trials.is_tried_elsewhere(signal, ask.receipt_id));
         }
         let share = TRIES_PER_NODE / f64::from(ask.peers.max(1));
-        usize::from(chance(&[lot(ask).as_bytes(), b"seat", signal.as_bytes()]) >= share)
+        usize::from(hash_uniform(&[sampling_seed(ask).as_bytes(), b"seat", signal.as_bytes()]) >= share)
     }
 
     /// Selects the candidates with the best samples while they fit, at most one per exclusive schema.
-    fn fill(&self, ask: &RecallRequest, choice: &mut Choice) {
+    fn select_best(&self, ask: &RecallRequest, choice: &mut SignalChoice) {
         let mut open: Vec<usize> = (0..choice.considered.len())
-            .filter(|place| choice.considered[*place].verdict == Verdict::NoRoom)
+            .filter(|place| choice.considered[*place].verdict == SelectionDecision::NoRoom)
             .collect();
         open.sort_by(|left, right| by_score(&choice.considered[*left], &choice.considered[*right]));
-        let mut room = self.room(ask, choice);
+        let mut room = self.remaining_capacity(ask, choice);
         for place in open {
-            let is_excluded = choice.taken.iter().any(|other| choice.excludes(*other, place));
+            let is_excluded = choice.selected.iter().any(|other| choice.excludes(*other, place));
             let known = &mut choice.considered[place];
             if is_excluded {
-                known.verdict = Verdict::OtherAction;
+                known.verdict = SelectionDecision::OtherAction;
             } else if room.fits(known.tokens) {
-                room.take(known.tokens);
-                known.verdict = Verdict::Drawn;
-                choice.taken.push(place);
+                room.consume(known.tokens);
+                known.verdict = SelectionDecision::Drawn;
+                choice.selected.push(place);
             }
         }
     }
 
     /// Returns the prompt capacity that is left after the run's strategies.
-    fn room(&self, ask: &RecallRequest, choice: &Choice) -> Room {
-        let mut room = Room {
-            tokens: ask.tokens_max.min(self.held.params.tokens_max),
-            slots: ask.slots_max.min(self.held.params.slots_max),
+    fn remaining_capacity(&self, ask: &RecallRequest, choice: &SignalChoice) -> PromptCapacity {
+        let mut room = PromptCapacity {
+            tokens: ask.tokens_max.min(self.store.params.tokens_max),
+            slots: ask.slots_max.min(self.store.params.slots_max),
         };
         // The option of an external agent is not part of its prompt.
-        for place in choice.ways.iter().filter(|_| !ask.receipt_id.is_external()) {
-            room.take(choice.considered[*place].tokens);
+        for place in choice.strategies.iter().filter(|_| !ask.receipt_id.is_external()) {
+            room.consume(choice.considered[*place].tokens);
         }
         room
     }
 
     /// Gives some slots to the eligible signals with the fewest runs.
-    fn try_novel(&self, ask: &RecallRequest, choice: &mut Choice, view: &BeliefCache) {
-        let room = self.room(ask, choice);
+    fn try_novel(&self, ask: &RecallRequest, choice: &mut SignalChoice, view: &BeliefCache) {
+        let room = self.remaining_capacity(ask, choice);
         if room.slots == 0 || choice.considered.is_empty() {
             return;
         }
-        let lot = lot(ask);
+        let lot = sampling_seed(ask);
         // A run with no selected signal still has one slot for exploration.
-        for slot in 0..choice.taken.len().max(1) {
+        for slot in 0..choice.selected.len().max(1) {
             let parts: [&[u8]; 3] = [lot.as_bytes(), b"slot", &(slot as u64).to_le_bytes()];
-            if chance(&parts) >= self.held.params.probation_share {
+            if hash_uniform(&parts) >= self.store.params.probation_share {
                 continue;
             }
-            let others: Vec<usize> = (0..choice.taken.len())
+            let others: Vec<usize> = (0..choice.selected.len())
                 .filter(|other| *other != slot)
-                .map(|other| choice.taken[other])
+                .map(|other| choice.selected[other])
                 .collect();
             let used: u32 = others
                 .iter()
@@ -483,12 +502,12 @@ impl Chooser<'_> {
                 let known = &choice.considered[*place];
                 let may = matches!(
                     known.verdict,
-                    Verdict::NoRoom | Verdict::BelowZero | Verdict::OtherAction
+                    SelectionDecision::NoRoom | SelectionDecision::BelowZero | SelectionDecision::OtherAction
                 );
                 let is_way = ask.lists(&choice.signals[*place]).is_some();
                 may && !is_way
                     && used + u32::from(known.tokens) <= room.tokens
-                    && known.mean + BENEFIT_OF_DOUBT * known.sd > 0.0
+                    && known.mean + EXPLORATION_Z * known.sd > 0.0
                     && view.weight(choice.signals[*place].author) >= AUTHOR_TRUST_MIN
                     && !others.iter().any(|other| choice.excludes(*other, *place))
             };
@@ -496,23 +515,23 @@ impl Chooser<'_> {
                 .filter(fits)
                 .min_by(|left, right| Self::by_runs(ask, choice, *left, *right));
             let Some(novel) = least else { continue };
-            choice.considered[novel].verdict = Verdict::Probation;
+            choice.considered[novel].verdict = SelectionDecision::Probation;
             choice.novel.insert(novel);
-            match choice.taken.get_mut(slot) {
+            match choice.selected.get_mut(slot) {
                 Some(taken) => {
                     let displaced = std::mem::replace(taken, novel);
-                    choice.considered[displaced].verdict = Verdict::NoRoom;
+                    choice.considered[displaced].verdict = SelectionDecision::NoRoom;
                 }
-                None => choice.taken.push(novel),
+                None => choice.selected.push(novel),
             }
         }
     }
 
     /// Orders by ascending run count. Ties are broken by the run's seed, so that runs do not all try the same signal.
-    fn by_runs(ask: &RecallRequest, choice: &Choice, left: usize, right: usize) -> Ordering {
+    fn by_runs(ask: &RecallRequest, choice: &SignalChoice, left: usize, right: usize) -> Ordering {
         let lot = |place: usize| {
             let signal = choice.signals[place].id;
-            chance(&[lot(ask).as_bytes(), b"lot", signal.as_bytes()])
+            hash_uniform(&[sampling_seed(ask).as_bytes(), b"lot", signal.as_bytes()])
         };
         let left_known = &choice.considered[left];
         let right_known = &choice.considered[right];
@@ -523,28 +542,28 @@ impl Chooser<'_> {
     }
 
     /// Withholds a random share of the selected signals, to measure their effect.
-    fn withhold(&self, lot: Lot, choice: &mut Choice) {
-        for place in &choice.taken {
+    fn withhold(&self, lot: SamplingSeed, choice: &mut SignalChoice) {
+        for place in &choice.selected {
             let known = &mut choice.considered[*place];
             let parts: [&[u8]; 3] = [lot.as_bytes(), b"audit", known.signal.as_bytes()];
-            if chance(&parts) < self.held.params.audit_share {
-                known.verdict = Verdict::Withheld;
+            if hash_uniform(&parts) < self.store.params.audit_share {
+                known.verdict = SelectionDecision::Withheld;
             }
         }
     }
 
-    fn expose(&self, ask: &RecallRequest, choice: &Choice, place: usize) -> Exposure {
-        let known = &choice.considered[place];
-        let signal = &choice.signals[place];
+    fn exposure(&self, ask: &RecallRequest, choice: &SignalChoice, index: usize) -> Exposure {
+        let known = &choice.considered[index];
+        let signal = &choice.signals[index];
         let withheld = match ask.lists(signal) {
             Some(_) => 0.0,
-            None => self.held.params.audit_share,
+            None => self.store.params.audit_share,
         };
-        let action = Selection {
-            place,
+        let action = SelectedSignal {
+            index,
             propensity: 1.0 - withheld,
             credit: None,
-            reason: if choice.novel.contains(&place) {
+            reason: if choice.novel.contains(&index) {
                 SelectionReason::Probation
             } else {
                 SelectionReason::Drawn
@@ -553,13 +572,13 @@ impl Chooser<'_> {
         let selection = choice
             .lessons
             .iter()
-            .find(|lesson| lesson.place == place)
+            .find(|lesson| lesson.index == index)
             .unwrap_or(&action);
         Exposure {
             signal: signal.id,
             propensity_milli: milli(selection.propensity),
             credit_milli: selection.credit.map(milli),
-            kept: known.verdict != Verdict::Withheld,
+            kept: known.verdict != SelectionDecision::Withheld,
             chosen: selection.reason,
             tokens: signal.tokens,
             polarity: signal.polarity,
@@ -577,7 +596,7 @@ fn is_row(ask: &RecallRequest) -> bool {
 
 /// Returns whether a lesson gives the answer to specific tasks, and so does not apply to dissimilar ones.
 fn is_answer(signal: &Signal) -> bool {
-    signal.body.text().and_then(hygiene::answer_of).is_some() || is_example(signal)
+    signal.body.text().and_then(sanitize::answer_of).is_some() || is_example(signal)
 }
 
 fn is_example(signal: &Signal) -> bool {
@@ -599,7 +618,7 @@ fn exclusive_schema(signal: &Signal) -> Option<&str> {
 }
 
 /// Orders by descending sample, then by ascending ID.
-fn by_score(left: &Considered, right: &Considered) -> Ordering {
+fn by_score(left: &ConsideredSignal, right: &ConsideredSignal) -> Ordering {
     right
         .draw
         .total_cmp(&left.draw)

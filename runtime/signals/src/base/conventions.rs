@@ -9,58 +9,62 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::SignalState;
 
 use super::KnowledgeBase;
-use super::holdings::Holdings;
-use crate::beliefs::contrast::{Contrast, Role};
+use super::fact_store::FactStore;
+use crate::beliefs::contrast::{Contrast, LessonRole};
 use crate::beliefs::lifecycle;
 use crate::beliefs::view::BeliefCache;
 use crate::facts::dedup;
-use crate::facts::fact::{Fact, ScopeId, Sums};
+use crate::facts::fact::{EvidenceSums, Fact, ScopeId};
 use crate::facts::replica::notes;
 
 /// Maximum number of lessons on one origin's shortlist for a scope.
 pub(super) const SHORTLIST_MAX: usize = 8;
 
 /// A lesson leaves the shortlist if its probability of helping is below this.
-const PROMISING_FROM: f64 = 0.15;
+const HELP_PROBABILITY_MIN: f64 = 0.15;
 
 /// Adds a lesson to the shortlist if it ranks high enough, and drops lessons that have failed. Returns the new
 /// shortlist fact, if one was written.
-pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId, now: u64) -> Option<Fact> {
+pub(super) fn nominate(held: &mut FactStore, view: &BeliefCache, lesson: SignalId, now: u64) -> Option<Fact> {
     let scope = ScopeId::of(&held.replica.signal(lesson)?.scope);
-    let stored = held.replica.other(notes::shortlist(scope, &[]).id(), view.own());
+    let stored = held
+        .replica
+        .extension(notes::shortlist(scope, &[]).id(), view.origin());
     let listed: Vec<SignalId> = stored
         .into_iter()
         .flat_map(|list| notes::ids(&list.content))
         .collect();
-    let reading = held.reading(view, now);
+    let reading = held.reader(view, now);
     let all = listed
         .iter()
         .copied()
         .chain((!listed.contains(&lesson)).then_some(lesson));
-    let all = all.filter(|id| held.is_in_use(*id, view.own().tenant));
+    let all = all.filter(|id| held.is_in_use(*id, view.origin().tenant));
     let promise = |id| {
         let contrast = Contrast::as_convention(&reading, id);
         if contrast.harms(&held.params) {
             return 0.0;
         }
-        contrast.gain(&held.params).above(contrast.worthwhile_gain())
+        contrast
+            .gain(&held.params)
+            .probability_above(contrast.worthwhile_gain())
     };
     let mut ranked: Vec<_> = all.map(|id| (promise(id), id)).collect();
-    ranked.retain(|(helps, _)| *helps >= PROMISING_FROM);
+    ranked.retain(|(helps, _)| *helps >= HELP_PROBABILITY_MIN);
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0).then((b.1 == lesson).cmp(&(a.1 == lesson))));
     let mut best: Vec<SignalId> = ranked.into_iter().take(SHORTLIST_MAX).map(|(_, id)| id).collect();
     best.sort_unstable();
     if best == listed && !stored.is_some_and(|list| held.needs_renewal(list.at, now)) {
         return None;
     }
-    held.note(view.own().tenant, notes::shortlist(scope, &best), now)
+    held.write_note(view.origin().tenant, notes::shortlist(scope, &best), now)
 }
 
 impl KnowledgeBase {
     /// Migrates the evidence of lessons that were active in knowledge format 3, which showed them to every task of
     /// their kind, to evidence as conventions. Runs once per tenant. Returns the facts to store.
     pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
-        let held = &mut self.held;
+        let held = &mut self.store;
         let marker = notes::shortlist(ScopeId::UNMATCHED, &[]);
         let mut used = BTreeMap::<u128, BTreeSet<SignalId>>::new();
         for key in held.replica.signal_keys() {
@@ -70,7 +74,10 @@ impl KnowledgeBase {
                     .is_some_and(|signal| dedup::has_legacy_id(signal))
             };
             for (origin, _) in held.replica.cells(key) {
-                if origin.node == held.node && held.replica.other(marker.id(), origin).is_none() && is_old() {
+                if origin.node == held.node
+                    && held.replica.extension(marker.id(), origin).is_none()
+                    && is_old()
+                {
                     used.entry(origin.tenant).or_default().insert(key.signal);
                 }
             }
@@ -80,15 +87,15 @@ impl KnowledgeBase {
             let view = held.view(tenant, now);
             for lesson in lessons {
                 let status = lifecycle::state(&held.replica, &view, lesson, now, &held.params);
-                let key = Role::Convention.key(lesson);
+                let key = LessonRole::Convention.key(lesson);
                 if status.state != SignalState::Active || held.replica.cells(&key).next().is_some() {
                     continue;
                 }
-                let group = |y: f64| Sums::NONE.with_weight(status.posterior.runs.min(64.0), y, 0.0);
+                let group = |y: f64| EvidenceSums::NONE.with_weight(status.posterior.runs.min(64.0), y, 0.0);
                 let (writer, replica) = held.writer_for(tenant);
-                facts.push(writer.cell(replica, key, now, |cell| {
+                facts.push(writer.update_cell(replica, key, now, |cell| {
                     cell.slow = group(1.0);
-                    Sums {
+                    EvidenceSums {
                         n: cell.held_n,
                         y: cell.held_y,
                         ..
@@ -96,7 +103,7 @@ impl KnowledgeBase {
                 }));
                 facts.extend(nominate(held, &view, lesson, now));
             }
-            facts.extend(held.note(tenant, marker.clone(), now));
+            facts.extend(held.write_note(tenant, marker.clone(), now));
         }
         facts
     }

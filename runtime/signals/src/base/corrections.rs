@@ -6,9 +6,9 @@ use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{EDIT_SOURCE, SignalState};
 
 use super::learn::Learner;
-use super::{Contributed, Contribution, KnowledgeBase, Refusal, conventions, recurrence};
+use super::{Contribution, ContributionResult, KnowledgeBase, SignalRejection, conventions, recurrence};
 use crate::beliefs::{lifecycle, pins};
-use crate::facts::fact::{Fact, Other, Target, Why};
+use crate::facts::fact::{ExtensionFact, Fact, TombstoneReason, TombstoneTarget};
 use crate::facts::replica::notes::{self, TASK, TASK_BYTES_MAX};
 
 /// Maximum number of tasks linked to one lesson on one node. A further task replaces the oldest.
@@ -19,11 +19,11 @@ const EDITS_MAX: usize = 256;
 
 impl Learner<'_> {
     pub(super) fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Option<Fact> {
-        if !notes::is_unchecked(&self.held.replica, lesson, tenant) {
+        if !notes::is_unchecked(&self.store.replica, lesson, tenant) {
             return None;
         }
-        self.held
-            .note(tenant, notes::about(notes::UNCHECKED, lesson, Vec::new()), now)
+        self.store
+            .write_note(tenant, notes::about(notes::UNCHECKED, lesson, Vec::new()), now)
     }
 
     pub(super) fn link_task(
@@ -34,19 +34,19 @@ impl Learner<'_> {
         task: &str,
         now: u64,
     ) -> Vec<Fact> {
-        let task = clipped(task);
-        let replica = &self.held.replica;
+        let task = truncate_task(task);
+        let replica = &self.store.replica;
         let is_lesson = replica
             .signal(lesson)
             .is_some_and(|signal| signal.body.text().is_some());
         let own = replica
-            .others_about(lesson, TASK)
-            .filter(|(origin, _)| *origin == self.held.origin(tenant));
-        let own: Vec<&Other> = own.map(|(_, note)| note).collect();
+            .extensions_about(lesson, TASK)
+            .filter(|(origin, _)| *origin == self.store.origin(tenant));
+        let own: Vec<&ExtensionFact> = own.map(|(_, note)| note).collect();
         if !is_lesson
             || task.is_empty()
-            || replica.is_dead(lesson)
-            || own.iter().any(|note| is_about(note, task))
+            || replica.is_signal_revoked(lesson)
+            || own.iter().any(|note| links_task(note, task))
         {
             return Vec::new();
         }
@@ -58,15 +58,15 @@ impl Learner<'_> {
             Some(note) => note.key.clone(),
             None => [lesson.as_bytes(), &hash.as_bytes()[..8]].concat(),
         };
-        let note = Other {
+        let note = ExtensionFact {
             key,
             ..notes::about(TASK, lesson, [job.as_bytes(), task.as_bytes()].concat())
         };
-        self.held.hide_from_snapshots(&note, self.held.origin(tenant));
-        let mut facts = Vec::from_iter(self.held.note(tenant, note, now));
-        self.held.reindex(lesson);
+        self.store.hide_from_snapshots(&note, self.store.origin(tenant));
+        let mut facts = Vec::from_iter(self.store.write_note(tenant, note, now));
+        self.store.reindex(lesson);
         if let Some(view) = self.views.get(tenant).filter(|_| is_repeated) {
-            facts.extend(conventions::nominate(self.held, view, lesson, now));
+            facts.extend(conventions::nominate(self.store, view, lesson, now));
         }
         facts
     }
@@ -88,24 +88,24 @@ impl KnowledgeBase {
 
     /// Removes a link that this node created with [`Self::link_task`].
     pub fn unlink_task(&mut self, lesson: SignalId, tenant: u128, task: &str, now: u64) -> Vec<Fact> {
-        let own = self.held.origin(tenant);
+        let own = self.store.origin(tenant);
         let link = self
-            .held
+            .store
             .replica
-            .others_about(lesson, TASK)
-            .find(|(origin, note)| *origin == own && is_about(note, clipped(task)));
-        let withdrawn = link.map(|(_, note)| Other {
+            .extensions_about(lesson, TASK)
+            .find(|(origin, note)| *origin == own && links_task(note, truncate_task(task)));
+        let withdrawn = link.map(|(_, note)| ExtensionFact {
             content: Vec::new(),
             ..note.clone()
         });
-        let fact = withdrawn.and_then(|note| self.held.note(tenant, note, now));
-        self.held.reindex(lesson);
+        let fact = withdrawn.and_then(|note| self.store.write_note(tenant, note, now));
+        self.store.reindex(lesson);
         Vec::from_iter(fact)
     }
 
     /// Returns the number of a tenant's tasks that taught a lesson.
     pub fn task_count(&self, lesson: SignalId, tenant: u128) -> usize {
-        notes::of(&self.held.replica, TASK, lesson, tenant)
+        notes::for_lesson(&self.store.replica, TASK, lesson, tenant)
             .filter_map(notes::task)
             .count()
     }
@@ -118,68 +118,71 @@ impl KnowledgeBase {
         tenant: u128,
         now: u64,
     ) -> Vec<Fact> {
-        let links = notes::of(&self.held.replica, TASK, from, tenant).filter(|note| !note.content.is_empty());
-        let copies: Vec<Other> = links
+        let links = notes::for_lesson(&self.store.replica, TASK, from, tenant)
+            .filter(|note| !note.content.is_empty());
+        let copies: Vec<ExtensionFact> = links
             .take(TASKS_MAX)
-            .map(|note| Other {
+            .map(|note| ExtensionFact {
                 about: Some(to),
                 ..note.clone()
             })
             .collect();
         let mut facts = Vec::new();
         for note in copies {
-            self.held.hide_from_snapshots(&note, self.held.origin(tenant));
-            facts.extend(self.held.note(tenant, note, now));
+            self.store.hide_from_snapshots(&note, self.store.origin(tenant));
+            facts.extend(self.store.write_note(tenant, note, now));
         }
-        self.held.reindex(to);
+        self.store.reindex(to);
         facts
     }
 
     /// Withdraws this node's inherited task links whose source lesson or original link was erased.
     pub(super) fn erase_inherited_tasks(&mut self, now: u64) -> Vec<Fact> {
-        let replica = &self.held.replica;
+        let replica = &self.store.replica;
         let is_erased = |id| {
             replica
-                .tomb(Target::Signal(id))
-                .is_some_and(|tomb| tomb.why == Why::Erasure)
+                .tombstone(TombstoneTarget::Signal(id))
+                .is_some_and(|tomb| tomb.why == TombstoneReason::Erasure)
         };
-        if !replica.tombs().any(|tomb| tomb.why == Why::Erasure)
-            && replica.others(notes::ERASURE).next().is_none()
+        if !replica
+            .tombstones()
+            .any(|tomb| tomb.why == TombstoneReason::Erasure)
+            && replica.extensions(notes::ERASURE).next().is_none()
         {
             return Vec::new();
         }
         // The key of a withdrawn link may have been reused for another task.
-        let has_lost_original = |copy: &Other| {
+        let has_lost_original = |copy: &ExtensionFact| {
             let first = notes::ids(&copy.key).next();
             first != copy.about && {
-                let original = Other {
+                let original = ExtensionFact {
                     about: first,
-                    ..notes::named(TASK, copy.key.clone(), Vec::new())
+                    ..notes::keyed(TASK, copy.key.clone(), Vec::new())
                 };
                 replica
-                    .others_named(original.id())
+                    .extensions_by_id(original.id())
                     .any(|(_, original)| original.content != copy.content)
             }
         };
         let due = replica
-            .others(TASK)
-            .filter(|(origin, note)| origin.node == self.held.node && !note.content.is_empty())
+            .extensions(TASK)
+            .filter(|(origin, note)| origin.node == self.store.node && !note.content.is_empty())
             .filter(|(_, note)| notes::ids(&note.key).any(is_erased) || has_lost_original(note));
         let due = due.map(|(origin, note)| (origin, note.clone())).collect();
-        self.erase_own_tasks(due, now)
+        self.erase_local_tasks(due, now)
     }
 
     /// Limits the reach of a lesson that an agent proposed without a checker, until a run succeeds with it.
     pub fn mark_unchecked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
         Vec::from_iter(
-            self.held
-                .note(tenant, notes::about(notes::UNCHECKED, lesson, vec![1]), now),
+            self.store
+                .write_note(tenant, notes::about(notes::UNCHECKED, lesson, vec![1]), now),
         )
     }
 
     /// Returns whether a lesson is marked by [`Self::mark_unchecked`].
     pub fn is_unchecked(&self, lesson: SignalId, tenant: u128) -> bool {
-        notes::is_unchecked(&self.held.replica, lesson, tenant)
+        notes::is_unchecked(&self.store.replica, lesson, tenant)
     }
 
     /// Undoes [`Self::mark_unchecked`].
@@ -189,8 +192,8 @@ impl KnowledgeBase {
 
     /// Returns whether a lesson is quarantined for a tenant.
     pub fn is_quarantined(&mut self, lesson: SignalId, tenant: u128, now: u64) -> bool {
-        self.views.refresh(&self.held, tenant, now);
-        let held = &self.held;
+        self.views.refresh(&self.store, tenant, now);
+        let held = &self.store;
         self.views.get(tenant).is_some_and(|view| {
             lifecycle::state(&held.replica, view, lesson, now, &held.params).state == SignalState::Quarantined
         })
@@ -198,22 +201,27 @@ impl KnowledgeBase {
 
     /// Rejects a correction in `scope` unless it would reach the same tasks as the lesson `old` that it retires. Also
     /// rejects it if `old` is pinned.
-    pub fn check_correction(&self, old: SignalId, scope: &ScopePath, tenant: u128) -> Result<(), Refusal> {
-        match self.held.replica.signal(old) {
-            Some(lesson) if lesson.scope != *scope => Err(Refusal::because(format!(
+    pub fn check_correction(
+        &self,
+        old: SignalId,
+        scope: &ScopePath,
+        tenant: u128,
+    ) -> Result<(), SignalRejection> {
+        match self.store.replica.signal(old) {
+            Some(lesson) if lesson.scope != *scope => Err(SignalRejection::new(format!(
                 "`{old}` holds for all of `{}`; supersede it with a receipt of that kind, or omit `supersedes`",
                 lesson.scope
             ))),
-            Some(lesson) if !lesson.trigger.require.is_empty() => Err(Refusal::because(format!(
+            Some(lesson) if !lesson.trigger.require.is_empty() => Err(SignalRejection::new(format!(
                 "`{old}` requires tags; revoke it, and add its correction with `knowledge contribute --require`"
             ))),
             _ => self.check_unpinned(old, tenant),
         }
     }
 
-    fn check_unpinned(&self, old: SignalId, tenant: u128) -> Result<(), Refusal> {
-        if pins::is_pinned(&self.held.replica, tenant, old) {
-            return Err(Refusal::because(format!(
+    fn check_unpinned(&self, old: SignalId, tenant: u128) -> Result<(), SignalRejection> {
+        if pins::is_pinned(&self.store.replica, tenant, old) {
+            return Err(SignalRejection::new(format!(
                 "`{old}` is pinned; unpin it before superseding it"
             )));
         }
@@ -221,20 +229,24 @@ impl KnowledgeBase {
     }
 
     /// Adds a lesson from a text file. An edit supersedes its parent, or the parent's latest successor.
-    pub(super) fn import_lesson(&mut self, lesson: &Contribution, now: u64) -> Result<Contributed, Refusal> {
+    pub(super) fn import_lesson(
+        &mut self,
+        lesson: &Contribution,
+        now: u64,
+    ) -> Result<ContributionResult, SignalRejection> {
         let Contribution {
             scope,
             proposal,
             tenant,
             ..
         } = lesson;
-        let id = self.held.id_of(scope, proposal.polarity, &proposal.body);
+        let id = self.store.id_of(scope, proposal.polarity, &proposal.body);
         if self.was_erased(id, *tenant) {
-            return Ok(Contributed {
+            return Ok(ContributionResult {
                 signal: id,
                 is_new: false,
                 is_revoked: true,
-                near: Vec::new(),
+                near_duplicates: Vec::new(),
                 facts: Vec::new(),
             });
         }
@@ -243,13 +255,13 @@ impl KnowledgeBase {
             .first()
             .filter(|_| proposal.source == EDIT_SOURCE);
         let versions = std::iter::successors(parent.copied(), |old| {
-            notes::successor(&self.held.replica, *old, *tenant)
+            notes::successor(&self.store.replica, *old, *tenant)
         });
         let versions: Vec<SignalId> = versions.take(EDITS_MAX).collect();
         // A file that is older than the latest edit does not undo it.
         let current = versions
             .last()
-            .filter(|old| !versions.contains(&id) && self.held.is_in_use(**old, *tenant));
+            .filter(|old| !versions.contains(&id) && self.store.is_in_use(**old, *tenant));
         if let Some(old) = current {
             self.check_unpinned(*old, *tenant)?;
         }
@@ -271,19 +283,19 @@ impl KnowledgeBase {
         new: SignalId,
         tenant: u128,
         now: u64,
-    ) -> Result<Vec<Fact>, Refusal> {
-        let replica = &self.held.replica;
+    ) -> Result<Vec<Fact>, SignalRejection> {
+        let replica = &self.store.replica;
         let is_lesson = |id: &SignalId| {
-            self.held.has(tenant, *id)
+            self.store.has_signal(tenant, *id)
                 && replica
                     .signal(*id)
                     .is_some_and(|signal| signal.body.text().is_some())
         };
         if let Some(id) = [old, new].into_iter().find(|id| !is_lesson(id)) {
-            return Err(Refusal::because(format!("no such lesson `{id}`")));
+            return Err(SignalRejection::new(format!("no such lesson `{id}`")));
         }
-        if old == new || replica.is_dead(new) {
-            return Err(Refusal::because(format!(
+        if old == new || replica.is_signal_revoked(new) {
+            return Err(SignalRejection::new(format!(
                 "`{old}` cannot be superseded by its own text or a revoked one; use another text"
             )));
         }
@@ -291,15 +303,15 @@ impl KnowledgeBase {
         let mut facts = self.inherit_tasks(old, new, tenant, now);
         // The new lesson may be one that was superseded earlier.
         for (lesson, successor) in [(old, &new.as_bytes()[..]), (new, &[])] {
-            let earlier = notes::succession(&self.held.replica, lesson, tenant);
+            let earlier = notes::succession(&self.store.replica, lesson, tenant);
             if lesson == old || earlier.is_some() {
                 let at = earlier.map_or(now, |(at, _)| now.max(at + 1));
                 let note = notes::about(notes::SUCCESSOR, lesson, [&at.to_be_bytes(), successor].concat());
-                facts.extend(self.held.note(tenant, note, at));
+                facts.extend(self.store.write_note(tenant, note, at));
             }
         }
         if let Some(view) = self.views.get(tenant) {
-            facts.extend(conventions::nominate(&mut self.held, view, new, now));
+            facts.extend(conventions::nominate(&mut self.store, view, new, now));
         }
         Ok(facts)
     }
@@ -307,11 +319,11 @@ impl KnowledgeBase {
     /// Rewrites this node's aging notes about stored lessons, and marks recently shown old lessons as in use, so that
     /// neither expire.
     pub(super) fn renew_notes(&mut self, now: u64) -> Vec<Fact> {
-        let held = &self.held;
-        let is_recent = |note: &Other| !held.needs_renewal(note.at, now);
-        let mut shown: BTreeSet<_> = std::mem::take(&mut self.aging);
+        let held = &self.store;
+        let is_recent = |note: &ExtensionFact| !held.needs_renewal(note.at, now);
+        let mut shown: BTreeSet<_> = std::mem::take(&mut self.pending_renewals);
         shown.retain(|(tenant, lesson)| {
-            !notes::of(&held.replica, notes::IN_USE, *lesson, *tenant).any(is_recent)
+            !notes::for_lesson(&held.replica, notes::IN_USE, *lesson, *tenant).any(is_recent)
         });
         let mut due: Vec<_> = shown
             .into_iter()
@@ -321,7 +333,7 @@ impl KnowledgeBase {
             self.renewed_at = now;
             let all = [TASK, notes::SUCCESSOR, notes::UNCHECKED, notes::RECURRENCE]
                 .into_iter()
-                .flat_map(|kind| held.replica.others(kind));
+                .flat_map(|kind| held.replica.extensions(kind));
             let aging = all.filter(|(origin, note)| origin.node == held.node && !is_recent(note));
             let exists = |lesson| held.replica.signal(lesson).is_some();
             let needed = aging.filter(|(_, note)| match note.about {
@@ -331,15 +343,15 @@ impl KnowledgeBase {
             due.extend(needed.map(|(origin, note)| (origin.tenant, note.clone())));
         }
         due.into_iter()
-            .filter_map(|(tenant, note)| self.held.note(tenant, note, now))
+            .filter_map(|(tenant, note)| self.store.write_note(tenant, note, now))
             .collect()
     }
 }
 
-fn clipped(task: &str) -> &str {
+fn truncate_task(task: &str) -> &str {
     task[..task.floor_char_boundary(TASK_BYTES_MAX)].trim()
 }
 
-fn is_about(note: &Other, task: &str) -> bool {
+fn links_task(note: &ExtensionFact, task: &str) -> bool {
     notes::task(note).is_some_and(|(_, known)| known == task)
 }

@@ -11,7 +11,7 @@ use anthill_contracts::knowledge::signal::Arm;
 use anthill_contracts::knowledge::usage::{KindCost, WorkCost};
 
 use super::KnowledgeBase;
-use crate::facts::fact::{Fact, Other, ScopeId};
+use crate::facts::fact::{ExtensionFact, Fact, ScopeId};
 use crate::facts::replica::{Replica, notes};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -22,8 +22,8 @@ type GroupCosts = [WorkCost; 2];
 
 /// The counts that have not been flushed to facts yet, by tenant.
 #[derive(Default)]
-pub(super) struct Counters {
-    pub(super) showings: BTreeMap<(u128, SignalId), u64>,
+pub(super) struct PendingCounters {
+    pub(super) impressions: BTreeMap<(u128, SignalId), u64>,
     costs: BTreeMap<(u128, ScopeId), GroupCosts>,
 }
 
@@ -36,36 +36,36 @@ impl KnowledgeBase {
 
     /// Adds the pending counts to this node's notes, and returns the facts to store.
     pub fn flush_counters(&mut self, now: u64) -> Vec<Fact> {
-        let Counters { showings, costs } = std::mem::take(&mut self.counters);
-        let held = &mut self.held;
+        let PendingCounters { impressions, costs } = std::mem::take(&mut self.counters);
+        let held = &mut self.store;
         let mut facts = Vec::new();
-        for ((tenant, lesson), count) in showings {
-            let mut note = notes::about(notes::SHOWINGS, lesson, Vec::new());
-            let earlier = held.replica.other(note.id(), held.origin(tenant));
+        for ((tenant, lesson), count) in impressions {
+            let mut note = notes::about(notes::IMPRESSIONS, lesson, Vec::new());
+            let earlier = held.replica.extension(note.id(), held.origin(tenant));
             note.content = count
                 .saturating_add(earlier.map_or(0, read_count))
                 .to_be_bytes()
                 .to_vec();
             if held.replica.signal(lesson).is_some() {
-                facts.extend(held.note(tenant, note, now));
+                facts.extend(held.write_note(tenant, note, now));
             }
         }
         for ((tenant, scope), added) in costs {
-            let mut note = notes::named(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
-            let earlier = held.replica.other(note.id(), held.origin(tenant));
+            let mut note = notes::keyed(notes::COSTS, scope.0.to_be_bytes().to_vec(), Vec::new());
+            let earlier = held.replica.extension(note.id(), held.origin(tenant));
             let mut days = earlier.map(|note| read_days(note, now)).unwrap_or_default();
-            add(days.entry(now / DAY_MS).or_default(), added);
+            add_costs(days.entry(now / DAY_MS).or_default(), added);
             note.content = rmp_serde::to_vec(&days).unwrap_or_default();
-            facts.extend(held.note(tenant, note, now));
+            facts.extend(held.write_note(tenant, note, now));
         }
         facts
     }
 
     /// Returns the cost of each kind over all tenants in this base, the most costly first.
     pub fn costs(&self, now: u64) -> Vec<KindCost> {
-        let replica = &self.held.replica;
+        let replica = &self.store.replica;
         let mut by_kind = BTreeMap::<&ScopePath, GroupCosts>::new();
-        for (origin, note) in replica.others(notes::COSTS) {
+        for (origin, note) in replica.extensions(notes::COSTS) {
             let scope = note
                 .key
                 .first_chunk()
@@ -73,7 +73,7 @@ impl KnowledgeBase {
             let kind = scope.and_then(|scope| replica.scope(scope));
             if let Some(kind) = kind.filter(|_| !replica.is_revoked(origin)) {
                 for costs in read_days(note, now).into_values() {
-                    add(by_kind.entry(kind).or_default(), costs);
+                    add_costs(by_kind.entry(kind).or_default(), costs);
                 }
             }
         }
@@ -87,25 +87,25 @@ impl KnowledgeBase {
 }
 
 /// Returns the number of runs that were shown a lesson, on all nodes that count them.
-pub(super) fn showings(replica: &Replica, lesson: SignalId) -> u64 {
-    let notes = replica.others_about(lesson, notes::SHOWINGS);
+pub(super) fn impression_count(replica: &Replica, lesson: SignalId) -> u64 {
+    let notes = replica.extensions_about(lesson, notes::IMPRESSIONS);
     notes
         .map(|(_, note)| read_count(note))
         .fold(0, u64::saturating_add)
 }
 
-fn read_count(note: &Other) -> u64 {
+fn read_count(note: &ExtensionFact) -> u64 {
     note.content
         .first_chunk()
         .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn read_days(note: &Other, now: u64) -> BTreeMap<u64, GroupCosts> {
+fn read_days(note: &ExtensionFact, now: u64) -> BTreeMap<u64, GroupCosts> {
     let mut days: BTreeMap<u64, GroupCosts> = rmp_serde::from_slice(&note.content).unwrap_or_default();
     days.split_off(&(now / DAY_MS + 1).saturating_sub(COST_DAYS))
 }
 
-fn add(sums: &mut GroupCosts, costs: GroupCosts) {
+fn add_costs(sums: &mut GroupCosts, costs: GroupCosts) {
     for (sum, cost) in sums.iter_mut().zip(costs) {
         sum.add(cost);
     }

@@ -7,12 +7,12 @@ use anthill_contracts::knowledge::signal::{
     EXAMPLE_PREFIX, Polarity, Proposal, Signal, SignalBody, SignalState, TOOL_SOURCE,
 };
 
-use super::{Contributed, Contribution, KnowledgeBase, Refusal};
+use super::{Contribution, ContributionResult, KnowledgeBase, SignalRejection};
 use crate::beliefs::lifecycle;
-use crate::beliefs::pins::{self, Decision};
-use crate::choice::hygiene;
+use crate::beliefs::pins::{self, PinDecision};
+use crate::choice::sanitize;
 use crate::facts::codec::PARENTS_MAX;
-use crate::facts::dedup::near::says_the_same;
+use crate::facts::dedup::near::is_near_duplicate;
 use crate::facts::fact::{Alias, Fact};
 use crate::facts::lineage;
 
@@ -21,7 +21,7 @@ const SOURCE: &str = "consolidation";
 
 /// A group of near-duplicate lessons that can be consolidated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mergeable {
+pub struct DuplicateGroup {
     pub scope: ScopePath,
     pub polarity: Polarity,
     /// The lessons and their texts, sorted by ID.
@@ -36,41 +36,41 @@ impl KnowledgeBase {
         signal: SignalId,
         is_pinned: bool,
         now: u64,
-    ) -> Result<Vec<Fact>, Refusal> {
-        let replica = &self.held.replica;
+    ) -> Result<Vec<Fact>, SignalRejection> {
+        let replica = &self.store.replica;
         if replica
             .signal(signal)
             .and_then(|signal| signal.body.text())
             .is_none()
         {
-            return Err(Refusal::because(
+            return Err(SignalRejection::new(
                 "only a lesson can be pinned, not a strategy or a guard",
             ));
         }
-        if is_pinned && replica.is_dead(signal) {
-            return Err(Refusal::because("a revoked lesson cannot be pinned"));
+        if is_pinned && replica.is_signal_revoked(signal) {
+            return Err(SignalRejection::new("a revoked lesson cannot be pinned"));
         }
         let earlier = pins::latest(replica, tenant, signal);
         let at = earlier.map_or(now, |(decision, _)| now.max(decision.at + 1));
-        let (writer, replica) = self.held.writer_for(tenant);
-        Ok(Vec::from_iter(writer.other(
+        let (writer, replica) = self.store.writer_for(tenant);
+        Ok(Vec::from_iter(writer.write_extension(
             replica,
-            Decision { at, is_pinned }.about(signal),
+            PinDecision { at, is_pinned }.into_fact(signal),
             at,
         )))
     }
 
     /// Rewrites a tenant's pins that are older than one half-life, so that they do not expire.
     pub(super) fn renew_pins(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
-        let age_max = self.held.params.slow_half_life_ms;
+        let age_max = self.store.params.slow_half_life_ms;
         let mut facts = Vec::new();
-        for signal in pins::all(&self.held.replica, tenant) {
-            if let Some((decision, written)) = pins::latest(&self.held.replica, tenant, signal)
+        for signal in pins::pinned_signals(&self.store.replica, tenant) {
+            if let Some((decision, written)) = pins::latest(&self.store.replica, tenant, signal)
                 && age_max > 0
                 && now.saturating_sub(written) > age_max
             {
-                let (writer, replica) = self.held.writer_for(tenant);
-                facts.extend(writer.other(replica, decision.about(signal), now));
+                let (writer, replica) = self.store.writer_for(tenant);
+                facts.extend(writer.write_extension(replica, decision.into_fact(signal), now));
             }
         }
         facts
@@ -78,15 +78,15 @@ impl KnowledgeBase {
 
     /// Returns groups of a tenant's own lessons that are near duplicates. A lesson is consolidated at most once, and a
     /// consolidated lesson is never consolidated again.
-    pub fn mergeable(&self, tenant: u128, now: u64) -> Vec<Mergeable> {
-        let replica = &self.held.replica;
-        let view = self.held.view(tenant, now);
+    pub fn duplicate_groups(&self, tenant: u128, now: u64) -> Vec<DuplicateGroup> {
+        let replica = &self.store.replica;
+        let view = self.store.view(tenant, now);
         let mut done: BTreeSet<SignalId> = replica
             .signals()
             .flat_map(|signal| signal.parents.clone())
             .collect();
         let is_open = |signal: &Signal| {
-            let state = || lifecycle::state(replica, &view, signal.id, now, &self.held.params).state;
+            let state = || lifecycle::state(replica, &view, signal.id, now, &self.store.params).state;
             signal.author.tenant == tenant
                 && ![SOURCE, TOOL_SOURCE].contains(&signal.source.as_str())
                 && !signal
@@ -105,7 +105,7 @@ impl KnowledgeBase {
             let aliases = lineage::aliases(replica, first.id).into_iter();
             let alike = aliases.filter_map(|id| replica.signal(id)).filter(|other| {
                 (&other.trigger, other.share) == (&first.trigger, first.share)
-                    && says_the_same(first, other)
+                    && is_near_duplicate(first, other)
                     && !done.contains(&other.id)
                     && is_open(other)
             });
@@ -116,7 +116,7 @@ impl KnowledgeBase {
             if lessons.len() > 1 {
                 lessons.sort();
                 done.extend(lessons.iter().map(|(id, _)| *id));
-                groups.push(Mergeable {
+                groups.push(DuplicateGroup {
                     scope: first.scope.clone(),
                     polarity: first.polarity,
                     lessons,
@@ -128,19 +128,19 @@ impl KnowledgeBase {
 
     /// Adds a lesson that restates its `parents` more briefly. It inherits no evidence. No run is shown both it and a
     /// parent, so it displaces them only if it scores better.
-    pub fn merge(
+    pub fn consolidate(
         &mut self,
         tenant: u128,
         parents: &[SignalId],
         text: &str,
         now: u64,
-    ) -> Result<Contributed, Refusal> {
-        let replica = &self.held.replica;
-        let text = hygiene::lesson(text)?;
-        let alive = parents.iter().filter(|id| !replica.is_dead(**id));
+    ) -> Result<ContributionResult, SignalRejection> {
+        let replica = &self.store.replica;
+        let text = sanitize::clean_lesson(text)?;
+        let alive = parents.iter().filter(|id| !replica.is_signal_revoked(**id));
         let alive: Vec<&Signal> = alive.filter_map(|id| Some(&**replica.signal(*id)?)).collect();
         let Some(first) = alive.first().filter(|_| alive.len() == parents.len()) else {
-            return Err(Refusal::because("one of the original lessons was revoked"));
+            return Err(SignalRejection::new("one of the original lessons was revoked"));
         };
         if text.len()
             >= alive
@@ -149,7 +149,7 @@ impl KnowledgeBase {
                 .map(str::len)
                 .sum()
         {
-            return Err(Refusal::because("the rewritten lesson is not shorter"));
+            return Err(SignalRejection::new("the rewritten lesson is not shorter"));
         }
         let contribution = Contribution {
             scope: first.scope.clone(),
@@ -166,13 +166,13 @@ impl KnowledgeBase {
             bundle: first.bundle,
         };
         let mut merged = self.contribute(&contribution, now)?;
-        let (writer, replica) = self.held.writer_for(tenant);
+        let (writer, replica) = self.store.writer_for(tenant);
         for parent in parents.iter().filter(|_| merged.is_new) {
             let alias = Alias {
                 stands: merged.signal.min(*parent),
                 follows: merged.signal.max(*parent),
             };
-            merged.facts.extend(writer.alias(replica, alias));
+            merged.facts.extend(writer.write_alias(replica, alias));
         }
         for parent in parents.iter().filter(|_| merged.is_new) {
             merged

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, SignalId, TenantId};
 use anthill_contracts::knowledge::signal::{
-    ACCEPTED_SOURCE, CHECK_SOURCE, Origin, REPAIR_SOURCE, Receipt, Signal, TOOL_SOURCE, Visibility,
+    ACCEPTED_SOURCE, CHECK_SOURCE, FactOrigin, REPAIR_SOURCE, Receipt, Signal, TOOL_SOURCE, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{KnowledgeBase, Revocation};
-use crate::choice::hygiene::answer_of;
-use crate::facts::fact::{Fact, Other, Target, Why};
+use crate::choice::sanitize::answer_of;
+use crate::facts::fact::{ExtensionFact, Fact, TombstoneReason, TombstoneTarget};
 use crate::facts::lineage;
 use crate::facts::replica::notes::{self, ERASURE, EVICTION, TASK};
 
@@ -24,7 +24,7 @@ const ERASED: u8 = 2;
 
 /// Selects the work whose lessons are erased. All given conditions must hold.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Teachers {
+pub struct ErasureFilter {
     /// Only the work of this tenant.
     pub tenant: Option<TenantId>,
     /// Only these jobs.
@@ -38,9 +38,9 @@ pub struct Teachers {
 pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
 
 /// Per-origin markers that change whenever a node erases tasks.
-pub type TaskErasures = BTreeSet<(Origin, Vec<u8>)>;
+pub type TaskErasures = BTreeSet<(FactOrigin, Vec<u8>)>;
 
-impl Teachers {
+impl ErasureFilter {
     /// Whether a receipt belongs to the selected work.
     pub fn covers(&self, receipt: &Receipt) -> bool {
         self.tenant
@@ -50,17 +50,17 @@ impl Teachers {
                 .jobs
                 .as_ref()
                 .is_none_or(|jobs| jobs.contains(&receipt.job_id))
-            && self.reaches(receipt.at.0)
+            && self.covers_time(receipt.at.0)
     }
 
-    fn reaches(&self, time: u64) -> bool {
+    fn covers_time(&self, time: u64) -> bool {
         self.until.is_none_or(|until| time <= until)
     }
 
-    fn matcher(&self) -> impl Fn(Origin, Option<JobId>) -> bool {
-        let tenant = self.tenant.as_ref().map(Origin::tenant_number);
+    fn matcher(&self) -> impl Fn(FactOrigin, Option<JobId>) -> bool {
+        let tenant = self.tenant.as_ref().map(FactOrigin::tenant_number);
         move |origin, job| {
-            origin != Origin::BUILTIN
+            origin != FactOrigin::BUILTIN
                 && tenant.is_none_or(|tenant| tenant == origin.tenant)
                 && self
                     .jobs
@@ -72,7 +72,7 @@ impl Teachers {
 
 impl KnowledgeBase {
     fn claims(&self) -> impl Iterator<Item = &Signal> {
-        let replica = &self.held.replica;
+        let replica = &self.store.replica;
         replica
             .signals()
             .flat_map(|signal| replica.claims(signal.id))
@@ -80,7 +80,7 @@ impl KnowledgeBase {
     }
 
     /// Returns the job IDs of the external agents' recalls that have taught a lesson. Such IDs have no timestamp.
-    pub fn external_teachers(&self, tenant: Option<u128>) -> BTreeSet<JobId> {
+    pub fn external_source_jobs(&self, tenant: Option<u128>) -> BTreeSet<JobId> {
         let claims = self
             .claims()
             .filter(|claim| tenant.is_none_or(|tenant| tenant == claim.author.tenant));
@@ -91,23 +91,23 @@ impl KnowledgeBase {
     }
 
     /// Returns the jobs from which a lesson or a task is stored.
-    pub fn teachers(&self) -> BTreeSet<JobId> {
+    pub fn source_jobs(&self) -> BTreeSet<JobId> {
         let tasks = self
-            .held
+            .store
             .replica
-            .others(TASK)
+            .extensions(TASK)
             .filter_map(|(_, note)| notes::task(note));
         let born = self.claims().filter_map(|claim| claim.born_in);
         tasks.map(|(job, _)| job).chain(born).collect()
     }
 
     /// Returns the selected work's claims on signals that no other work of the same tenant has taught.
-    fn claims_of(&self, teachers: &Teachers) -> Vec<&Signal> {
+    fn exclusive_claims(&self, teachers: &ErasureFilter) -> Vec<&Signal> {
         let is_teacher = teachers.matcher();
-        let replica = &self.held.replica;
+        let replica = &self.store.replica;
         let tasks_of = |claim: &Signal| {
             // Tasks inherited from a superseded lesson did not teach this one.
-            let links = notes::of(replica, TASK, claim.id, claim.author.tenant);
+            let links = notes::for_lesson(replica, TASK, claim.id, claim.author.tenant);
             let tasks = links
                 .filter(|note| note.key.starts_with(claim.id.as_bytes()))
                 .filter_map(notes::task);
@@ -122,7 +122,7 @@ impl KnowledgeBase {
         };
         let own = self
             .claims()
-            .filter(|claim| is_own(claim) && teachers.reaches(claim.created.0));
+            .filter(|claim| is_own(claim) && teachers.covers_time(claim.created.0));
         own.filter(|claim| {
             let mut claims = replica
                 .claims(claim.id)
@@ -133,18 +133,22 @@ impl KnowledgeBase {
     }
 
     /// Returns the signals that only the selected work has taught, and their descendants.
-    pub fn taught_by(&self, teachers: &Teachers) -> BTreeSet<SignalId> {
-        let own: Vec<_> = self.claims_of(teachers).iter().map(|claim| claim.id).collect();
-        lineage::descendants(&self.held.replica, &own)
+    pub fn taught_by(&self, teachers: &ErasureFilter) -> BTreeSet<SignalId> {
+        let own: Vec<_> = self
+            .exclusive_claims(teachers)
+            .iter()
+            .map(|claim| claim.id)
+            .collect();
+        lineage::descendants(&self.store.replica, &own)
     }
 
     /// Erases the signals that only the selected work has taught, and this node's copies of its tasks. Returns the
     /// facts to store.
-    pub fn erase(&mut self, teachers: &Teachers, now: u64) -> Vec<Fact> {
-        let replica = &self.held.replica;
+    pub fn erase(&mut self, teachers: &ErasureFilter, now: u64) -> Vec<Fact> {
+        let replica = &self.store.replica;
         let mut buried: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
         let mut evicted = buried.clone();
-        for claim in self.claims_of(teachers) {
+        for claim in self.exclusive_claims(teachers) {
             let tenant = claim.author.tenant;
             let is_unique = claim.born_in.is_some()
                 && ![ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*claim.source)
@@ -166,37 +170,46 @@ impl KnowledgeBase {
         let mut facts = self.evict_erased(evicted, now);
         for (tenant, signals) in buried {
             facts.extend(
-                self.revoke(&Revocation::Signals(signals), Why::Erasure, tenant, now)
-                    .facts,
+                self.revoke(
+                    &Revocation::Signals(signals),
+                    TombstoneReason::Erasure,
+                    tenant,
+                    now,
+                )
+                .facts,
             );
         }
-        facts.extend(self.erase_own_tasks(self.tasks_of(teachers), now));
+        facts.extend(self.erase_local_tasks(self.matching_tasks(teachers), now));
         facts
     }
 
     /// Withdraws the task links in `tasks` that this node wrote.
-    pub(super) fn erase_own_tasks(&mut self, mut tasks: Vec<(Origin, Other)>, now: u64) -> Vec<Fact> {
-        tasks.retain(|(origin, _)| origin.node == self.held.node);
+    pub(super) fn erase_local_tasks(
+        &mut self,
+        mut tasks: Vec<(FactOrigin, ExtensionFact)>,
+        now: u64,
+    ) -> Vec<Fact> {
+        tasks.retain(|(origin, _)| origin.node == self.store.node);
         let tenants: BTreeSet<u128> = tasks.iter().map(|(origin, _)| origin.tenant).collect();
         let lessons: BTreeSet<SignalId> = tasks.iter().filter_map(|(_, note)| note.about).collect();
         let mut facts = Vec::new();
         for (origin, mut note) in tasks {
             note.content.clear();
-            facts.extend(self.held.note(origin.tenant, note, now));
+            facts.extend(self.store.write_note(origin.tenant, note, now));
         }
         for lesson in lessons {
-            self.held.reindex(lesson);
+            self.store.reindex(lesson);
         }
         for tenant in tenants {
-            let mark = notes::named(ERASURE, Vec::new(), now.to_be_bytes().to_vec());
-            facts.extend(self.held.note(tenant, mark, now));
+            let mark = notes::keyed(ERASURE, Vec::new(), now.to_be_bytes().to_vec());
+            facts.extend(self.store.write_note(tenant, mark, now));
         }
         facts
     }
 
     /// Returns the marker of each origin's latest erasure of tasks.
     pub fn task_erasures(&self) -> TaskErasures {
-        let marks = self.held.replica.others(ERASURE);
+        let marks = self.store.replica.extensions(ERASURE);
         marks
             .map(|(origin, note)| (origin, note.content.clone()))
             .collect()
@@ -204,19 +217,19 @@ impl KnowledgeBase {
 
     /// Evicts the lessons that still link to a task of the selected work. Call this after every live node has withdrawn
     /// its own links.
-    pub fn erase_orphaned_tasks(&mut self, teachers: &Teachers, now: u64) -> Vec<Fact> {
-        let tasks = self.tasks_of(teachers).into_iter();
+    pub fn erase_orphaned_tasks(&mut self, teachers: &ErasureFilter, now: u64) -> Vec<Fact> {
+        let tasks = self.matching_tasks(teachers).into_iter();
         let lessons = tasks.filter_map(|(origin, note)| Some((origin.tenant, note.about?)));
         self.evict_erased(lessons.collect(), now)
     }
 
-    fn tasks_of(&self, teachers: &Teachers) -> Vec<(Origin, Other)> {
+    fn matching_tasks(&self, teachers: &ErasureFilter) -> Vec<(FactOrigin, ExtensionFact)> {
         let is_teacher = teachers.matcher();
         let tasks = self
-            .held
+            .store
             .replica
-            .others(TASK)
-            .filter(|(_, note)| teachers.reaches(note.at));
+            .extensions(TASK)
+            .filter(|(_, note)| teachers.covers_time(note.at));
         tasks
             .filter(|(origin, note)| notes::task(note).is_some_and(|(job, _)| is_teacher(*origin, Some(job))))
             .map(|(origin, note)| (origin, note.clone()))
@@ -227,15 +240,15 @@ impl KnowledgeBase {
         let mut facts = Vec::new();
         for (tenant, id) in lessons {
             // An eviction covers what was written up to its time, and other nodes' clocks may be ahead.
-            let replica = &self.held.replica;
+            let replica = &self.store.replica;
             let created = replica.claims(id).map(|claim| claim.created.0);
-            let linked = notes::of(replica, TASK, id, tenant).map(|note| note.at);
+            let linked = notes::for_lesson(replica, TASK, id, tenant).map(|note| note.at);
             let at = created.chain(linked).fold(now, u64::max);
             facts.extend(
-                self.held
-                    .note(tenant, notes::about(EVICTION, id, vec![ERASED]), at),
+                self.store
+                    .write_note(tenant, notes::about(EVICTION, id, vec![ERASED]), at),
             );
-            self.held.reindex(id);
+            self.store.reindex(id);
             self.views.clear();
         }
         facts
@@ -243,18 +256,18 @@ impl KnowledgeBase {
 
     /// Returns whether an erasure has evicted a lesson, and no work has taught it since.
     pub(super) fn was_erased(&self, lesson: SignalId, tenant: u128) -> bool {
-        notes::of(&self.held.replica, EVICTION, lesson, tenant).any(|note| note.content == [ERASED])
-            && !self.held.has(tenant, lesson)
+        notes::for_lesson(&self.store.replica, EVICTION, lesson, tenant).any(|note| note.content == [ERASED])
+            && !self.store.has_signal(tenant, lesson)
     }
 
     /// Returns the signals whose text must be removed from receipts.
-    pub fn erased(&self) -> ErasedSignals {
-        let replica = &self.held.replica;
-        let buried = replica.tombs().filter_map(|tomb| match tomb.target {
-            Target::Signal(id) if tomb.why == Why::Erasure => Some((id, None)),
+    pub fn erased_signals(&self) -> ErasedSignals {
+        let replica = &self.store.replica;
+        let buried = replica.tombstones().filter_map(|tomb| match tomb.target {
+            TombstoneTarget::Signal(id) if tomb.why == TombstoneReason::Erasure => Some((id, None)),
             _ => None,
         });
-        let evicted = replica.others(EVICTION).filter_map(|(origin, note)| {
+        let evicted = replica.extensions(EVICTION).filter_map(|(origin, note)| {
             let id = note.about.filter(|_| note.content == [ERASED])?;
             let is_back = replica
                 .claims(id)

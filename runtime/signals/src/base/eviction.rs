@@ -3,7 +3,7 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Signal;
 
-use super::holdings::Holdings;
+use super::fact_store::FactStore;
 use crate::beliefs::pins;
 use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::fixed;
@@ -12,11 +12,11 @@ use crate::facts::replica::notes;
 /// One in this many lessons is evicted in a batch, because ranking them scans the whole scope tree.
 const BATCH_DIVISOR: usize = 500;
 
-impl Holdings {
+impl FactStore {
     /// Frees capacity for one more lesson of a tenant in a scope tree. Lessons that a person added or pinned are
     /// retained, even beyond the limit.
-    pub(super) fn make_room(&mut self, tenant: u128, tree: ScopeId, now: u64) -> Vec<Fact> {
-        if let Some(room @ 1..) = self.room.get_mut(&(tenant, tree)) {
+    pub(super) fn reserve_lesson_slot(&mut self, tenant: u128, tree: ScopeId, now: u64) -> Vec<Fact> {
+        if let Some(room @ 1..) = self.free_lesson_slots.get_mut(&(tenant, tree)) {
             *room -= 1;
             return Vec::new();
         }
@@ -27,10 +27,10 @@ impl Holdings {
                 .find(|claim| claim.author.tenant == tenant)
         });
         let lessons: Vec<_> = own
-            .filter(|signal| signal.body.text().is_some() && !replica.is_dead(signal.id))
+            .filter(|signal| signal.body.text().is_some() && !replica.is_signal_revoked(signal.id))
             .collect();
         let Some(excess) = lessons.len().checked_sub(self.params.lessons_max) else {
-            self.room
+            self.free_lesson_slots
                 .insert((tenant, tree), self.params.lessons_max - lessons.len() - 1);
             return Vec::new();
         };
@@ -42,7 +42,7 @@ impl Holdings {
             .collect();
         ranked.sort_unstable();
         let spare = self.params.lessons_max / BATCH_DIVISOR;
-        self.room.insert((tenant, tree), spare);
+        self.free_lesson_slots.insert((tenant, tree), spare);
         ranked
             .into_iter()
             .take(excess + spare + 1)
@@ -57,7 +57,7 @@ impl Holdings {
             .claims(id)
             .map(|claim| claim.created.0)
             .fold(now, u64::max);
-        let fact = self.note(tenant, notes::about(notes::EVICTION, id, vec![1]), at);
+        let fact = self.write_note(tenant, notes::about(notes::EVICTION, id, vec![1]), at);
         self.reindex(id);
         fact
     }

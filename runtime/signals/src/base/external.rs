@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
-use anthill_contracts::knowledge::external::{Lesson, RecallQuery, Recalled, ReceiptToken};
+use anthill_contracts::knowledge::external::{Lesson, RecallQuery, RecallResponse, ReceiptToken};
 use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, EvidenceClass, ExternalRun, Origin, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal,
-    Receipt, SignalBody, TaskExcerpt, Trigger, Visibility,
+    Arm, BundleClass, EvidenceClass, ExternalRun, FactOrigin, PROPOSALS_PER_RUN_MAX, Polarity, Proposal,
+    Receipt, ScoredOutcome, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 
-use super::holdings::{Holdings, Opening};
-use super::{Contributed, Contribution, KnowledgeBase, Refusal, learn, retraction};
-use crate::beliefs::reporters::Report;
+use super::fact_store::{FactStore, KnowledgeInit};
+use super::{Contribution, ContributionResult, KnowledgeBase, SignalRejection, learn, retraction};
+use crate::beliefs::reporters::ReportedOutcome;
 use crate::beliefs::{credit, lifecycle};
-use crate::choice::hygiene;
 use crate::choice::retrieval::TAGS_END;
 use crate::choice::retrieval::Vector;
+use crate::choice::sanitize;
 use crate::facts::dedup::{canonical_args, signal_id};
 use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::fixed;
 
 /// The schema of the actions that represent a caller's options.
-const OPTION: &str = "option";
+const OPTION_SCHEMA: &str = "option";
 
 /// Maximum number of options per tenant and scope tree. A further option evicts the least used one.
 const OPTIONS_MAX: usize = 256;
@@ -35,7 +35,7 @@ const OPTIONS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRecall {
     /// The equivalent request of a job's task.
-    pub ask: RecallRequest,
+    pub request: RecallRequest,
     /// The options that the caller wants to choose between.
     pub options: Vec<String>,
     /// The caller's ID.
@@ -52,11 +52,11 @@ impl ExternalRecall {
         let names = [tenant.as_str(), caller, scope.as_str()].map(str::as_bytes);
         let receipt_id = ReceiptId::external(&[names[0], names[1], names[2], episode]);
         let job_id = JobId::external(receipt_id);
-        let listed: Vec<String> = query.options.iter().map(|option| arguments(option)).collect();
-        let ways = BTreeMap::from_iter((!listed.is_empty()).then(|| (OPTION.to_owned(), listed)));
+        let listed: Vec<String> = query.options.iter().map(|option| option_args(option)).collect();
+        let ways = BTreeMap::from_iter((!listed.is_empty()).then(|| (OPTION_SCHEMA.to_owned(), listed)));
         let separator = if query.tags.is_empty() { " " } else { TAGS_END };
         Self {
-            ask: RecallRequest {
+            request: RecallRequest {
                 receipt_id,
                 job_id,
                 task_id: TaskId::derive(job_id, "external", None),
@@ -99,19 +99,22 @@ impl KnowledgeBase {
         recall: &ExternalRecall,
         facts: &mut Vec<Fact>,
         now: u64,
-    ) -> Result<(), Refusal> {
-        let ask = &recall.ask;
-        let tenant = Origin::tenant_number(&recall.ask.tenant);
-        for body in recall.options.iter().map(|option| action(option)) {
-            if !self.held.has(tenant, signal_id(&ask.scope, Polarity::Do, &body)) {
-                let replica = &self.held.replica;
+    ) -> Result<(), SignalRejection> {
+        let ask = &recall.request;
+        let tenant = FactOrigin::tenant_number(&recall.request.tenant);
+        for body in recall.options.iter().map(|option| option_action(option)) {
+            if !self
+                .store
+                .has_signal(tenant, signal_id(&ask.scope, Polarity::Do, &body))
+            {
+                let replica = &self.store.replica;
                 let known = replica.actions().filter(|signal| {
-                    matches!(&signal.body, SignalBody::Action { schema, .. } if schema == OPTION)
+                    matches!(&signal.body, SignalBody::Action { schema, .. } if schema == OPTION_SCHEMA)
                         && ScopeId::tree_of(&signal.scope) == ScopeId::tree_of(&ask.scope)
                         && replica
                             .claims(signal.id)
                             .any(|claim| claim.author.tenant == tenant)
-                        && !replica.is_dead(signal.id)
+                        && !replica.is_signal_revoked(signal.id)
                 });
                 let known: Vec<_> = known.collect();
                 let unlisted = known
@@ -121,7 +124,7 @@ impl KnowledgeBase {
                     .map(|signal| (replica.run_count(signal.id), signal.created, signal.id))
                     .min();
                 if let Some((.., id)) = least.filter(|_| known.len() >= OPTIONS_MAX) {
-                    facts.extend(self.held.evict(id, tenant, now));
+                    facts.extend(self.store.evict(id, tenant, now));
                 }
                 let origin = LessonOrigin {
                     tenant: &ask.tenant,
@@ -141,16 +144,21 @@ impl KnowledgeBase {
     /// Selects lessons and one of the options. The options must have been added with [`Self::add_options`].
     pub fn recall_external(&mut self, recall: ExternalRecall, vector: Option<&Vector>, now: u64) -> Receipt {
         let ExternalRecall {
-            ask,
+            request,
             options,
             caller,
             task,
         } = recall;
-        let mut receipt = self.recall_with(&ask, vector, now);
-        let is_chosen = |option: &&String| receipt.exposures.iter().any(|shown| shown.body == action(option));
+        let mut receipt = self.recall_with(&request, vector, now);
+        let is_chosen = |option: &&String| {
+            receipt
+                .exposures
+                .iter()
+                .any(|shown| shown.body == option_action(option))
+        };
         let is_alive = |option: &&String| {
-            let id = signal_id(&ask.scope, Polarity::Do, &action(option));
-            !self.held.replica.is_dead(id)
+            let id = signal_id(&request.scope, Polarity::Do, &option_action(option));
+            !self.store.replica.is_signal_revoked(id)
         };
         let option = options
             .iter()
@@ -165,14 +173,14 @@ impl KnowledgeBase {
     }
 
     /// Returns a receipt's lessons with their current evidence, omitting any that have since been revoked.
-    pub fn recalled(&mut self, receipt: &Receipt, now: u64) -> Recalled {
-        let tenant = Origin::tenant_number(&receipt.tenant);
-        self.views.refresh(&self.held, tenant, now);
-        let replica = &self.held.replica;
-        let params = &self.held.params;
+    pub fn recall_response(&mut self, receipt: &Receipt, now: u64) -> RecallResponse {
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
+        self.views.refresh(&self.store, tenant, now);
+        let replica = &self.store.replica;
+        let params = &self.store.params;
         let mut shown = receipt.exposures.clone();
         shown.retain(|one| {
-            one.kept && matches!(one.body, SignalBody::Text { .. }) && !replica.is_dead(one.signal)
+            one.kept && matches!(one.body, SignalBody::Text { .. }) && !replica.is_signal_revoked(one.signal)
         });
         let lessons = shown.iter().filter_map(|one| {
             let (SignalBody::Text { text }, Some(view)) = (&one.body, self.views.get(tenant)) else {
@@ -191,12 +199,12 @@ impl KnowledgeBase {
                 runs: rounded(posterior.runs),
             })
         });
-        Recalled {
+        RecallResponse {
             receipt: ReceiptToken {
-                node: self.held.node,
+                node: self.store.node,
                 id: receipt.receipt_id,
             },
-            text: hygiene::render(&shown),
+            text: sanitize::render(&shown),
             lessons: lessons.collect(),
             option: receipt.external.as_ref().and_then(|run| run.option.clone()),
         }
@@ -204,16 +212,16 @@ impl KnowledgeBase {
 
     /// Screens a checker's report. Returns whether it may count as evidence, and the facts that retract earlier
     /// reports, by receipt.
-    pub fn screen(
+    pub fn screen_report(
         &mut self,
         receipt: &Receipt,
         reporter: &str,
-        outcome: &Outcome,
+        outcome: &ScoredOutcome,
     ) -> (bool, Vec<(ReceiptId, Vec<Fact>)>) {
-        let replica = &self.held.replica;
-        let params = &self.held.params;
+        let replica = &self.store.replica;
+        let params = &self.store.params;
         let now = outcome.at.0;
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         if receipt.arm == Arm::Control {
             // A control run teaches nothing, and a caller cannot choose to be in the control group.
             return (
@@ -223,21 +231,21 @@ impl KnowledgeBase {
         }
         let view = self.views.get(tenant);
         let weight = |origin| view.map_or(fixed::ONE, |view| view.weight(origin));
-        let report = Report {
+        let report = ReportedOutcome {
             receipt_id: receipt.receipt_id,
             scope: receipt.scope.clone(),
             y: f64::from(outcome.score_milli) / 1000.0,
             class: outcome.class,
             baseline: credit::baseline(
                 replica,
-                self.held.known_scope(&receipt.scope),
+                self.store.known_scope(&receipt.scope),
                 now,
                 params,
                 weight,
             ),
-            shown: learn::shown(&self.held, receipt),
+            signals: learn::credit_exposures(&self.store, receipt),
             at: now,
-            scored: super::benefit::scored(receipt, outcome, now),
+            scored: super::benefit::scored_run(receipt, outcome, now),
         };
         let (is_admitted, retracted) = self.reporters.admit(tenant, reporter, report);
         let facts = retracted
@@ -247,33 +255,33 @@ impl KnowledgeBase {
     }
 
     /// Subtracts a counted report, after decay, from this node's evidence.
-    fn retract(&mut self, tenant: u128, report: &Report, now: u64) -> Vec<Fact> {
-        let mut credited = Holdings::open(Opening {
-            node: self.held.node,
-            params: self.held.params.clone(),
-            ..Opening::default()
+    fn retract(&mut self, tenant: u128, report: &ReportedOutcome, now: u64) -> Vec<Fact> {
+        let mut credited = FactStore::open(KnowledgeInit {
+            node: self.store.node,
+            params: self.store.params.clone(),
+            ..KnowledgeInit::default()
         });
-        credited.name_scopes(tenant, &report.scope);
-        let run = credit::Run {
+        credited.write_scope_paths(tenant, &report.scope);
+        let run = credit::CreditedRun {
             scope: ScopeId::of(&report.scope),
             bundle: BundleClass::default(),
             y: report.y,
             class: report.class,
             arm: Arm::Treated,
-            shown: &report.shown,
+            signals: &report.signals,
             harm: false,
             now: report.at,
         };
         let (writer, replica) = credited.writer_for(tenant);
-        let mut facts = credit::settle_against(replica, writer, &run, report.baseline);
+        let mut facts = credit::credit_against(replica, writer, &run, report.baseline);
         facts.extend(
             report
                 .scored
-                .and_then(|run| super::benefit::add(&mut credited, &run)),
+                .and_then(|run| super::benefit::add_run(&mut credited, &run)),
         );
         facts
             .into_iter()
-            .filter_map(|fact| retraction::subtract(&mut self.held, fact, now))
+            .filter_map(|fact| retraction::subtract(&mut self.store, fact, now))
             .collect()
     }
 
@@ -285,7 +293,7 @@ impl KnowledgeBase {
         text: &str,
         source: &str,
         now: u64,
-    ) -> Result<(Contributed, String), Refusal> {
+    ) -> Result<(ContributionResult, String), SignalRejection> {
         self.propose_derived(origin, polarity, text, source, None, now)
     }
 
@@ -298,14 +306,18 @@ impl KnowledgeBase {
         source: &str,
         parent: Option<SignalId>,
         now: u64,
-    ) -> Result<(Contributed, String), Refusal> {
+    ) -> Result<(ContributionResult, String), SignalRejection> {
         let LessonOrigin { scope, run, .. } = origin;
-        let text = hygiene::lesson(text)?;
+        let text = sanitize::clean_lesson(text)?;
         let body = SignalBody::Text { text: text.clone() };
-        let id = self.held.id_of(scope, polarity, &body);
-        let earlier = self.held.replica.born_in(run).filter(|earlier| *earlier != id);
+        let id = self.store.id_of(scope, polarity, &body);
+        let earlier = self
+            .store
+            .replica
+            .proposed_by(run)
+            .filter(|earlier| *earlier != id);
         if earlier.count() >= PROPOSALS_PER_RUN_MAX {
-            return Err(Refusal::because(format!(
+            return Err(SignalRejection::new(format!(
                 "a task can propose at most {PROPOSALS_PER_RUN_MAX} lessons"
             )));
         }
@@ -334,21 +346,21 @@ fn contribution(
             parents: Vec::new(),
             source: source.to_owned(),
         },
-        tenant: Origin::tenant_number(tenant),
+        tenant: FactOrigin::tenant_number(tenant),
         share: Visibility::Tenant,
         born_in: Some(run),
         bundle: BundleClass::default(),
     }
 }
 
-fn arguments(option: &str) -> String {
+fn option_args(option: &str) -> String {
     canonical_args(&serde_json::Value::from(option).to_string())
 }
 
-fn action(option: &str) -> SignalBody {
+fn option_action(option: &str) -> SignalBody {
     SignalBody::Action {
-        schema: OPTION.to_owned(),
-        args: arguments(option),
+        schema: OPTION_SCHEMA.to_owned(),
+        args: option_args(option),
     }
 }
 

@@ -6,20 +6,20 @@
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
-    ACCEPTED_SOURCE, BundleClass, CHECK_SOURCE, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin,
-    Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, Receipt, SIGNAL_TEXT_BYTES_MAX,
-    SelectionReason, Signal, SignalBody, TOOL_SOURCE, Trigger, Visibility,
+    ACCEPTED_SOURCE, BundleClass, CHECK_SOURCE, EvidenceClass, FactOrigin, GUARD_SCHEMA, Guard,
+    OUTAGE_SCHEMA, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, REPAIR_SOURCE, Receipt, SIGNAL_TEXT_BYTES_MAX,
+    ScoredOutcome, SelectionReason, Signal, SignalBody, TOOL_SOURCE, Trigger, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
-use super::holdings::{Holdings, tokens};
-use super::views::Views;
-use super::{Counts, conventions, recurrence};
-use crate::beliefs::contrast::{Role, is_widespread};
+use super::fact_store::{FactStore, estimate_tokens};
+use super::views::ViewCache;
+use super::{KnowledgeCounters, conventions, recurrence};
+use crate::beliefs::contrast::{LessonRole, is_widespread};
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::beliefs::{credit, votes, writers};
 use crate::choice::outage::Outage;
-use crate::choice::{guard, hygiene};
+use crate::choice::{guard, sanitize};
 use crate::facts::codec::PARENTS_MAX;
 use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId};
@@ -29,17 +29,17 @@ use crate::facts::replica::ACTIONS_PER_TREE_MAX;
 const ADVICE_SCORE_MIN: u16 = 500;
 
 /// The failure rate at which a kind starts to store its accepted answers as examples.
-const OFTEN_REJECTED_FROM: f64 = 0.2;
+const EXAMPLE_FAILURE_RATE_MIN: f64 = 0.2;
 
 /// The result of learning from a run's outcome.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Concluded {
+pub struct LearningResult {
     /// The facts to persist and replicate.
     pub facts: Vec<Fact>,
     /// The new or existing signals that the run's proposals became.
     pub signals: Vec<SignalId>,
     /// The reasons why other proposals were rejected.
-    pub refused: Vec<Refusal>,
+    pub rejected: Vec<SignalRejection>,
     /// The baseline against which the run was credited.
     pub baseline: f64,
 }
@@ -47,22 +47,22 @@ pub struct Concluded {
 /// The reason why a signal or an operation on one was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{detail}")]
-pub struct Refusal {
+pub struct SignalRejection {
     /// The violated rule, and how to satisfy it.
     pub detail: String,
 }
 
-impl Refusal {
-    pub(super) fn because(detail: impl Into<String>) -> Self {
+impl SignalRejection {
+    pub(super) fn new(detail: impl Into<String>) -> Self {
         Self {
             detail: detail.into(),
         }
     }
 }
 
-impl From<hygiene::Rejection> for Refusal {
-    fn from(rejection: hygiene::Rejection) -> Self {
-        Self::because(rejection.to_string())
+impl From<sanitize::InvalidSignal> for SignalRejection {
+    fn from(rejection: sanitize::InvalidSignal) -> Self {
+        Self::new(rejection.to_string())
     }
 }
 
@@ -84,82 +84,82 @@ pub struct Contribution {
 
 /// The result of adding a signal.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Contributed {
+pub struct ContributionResult {
     pub signal: SignalId,
     /// Whether the tenant did not have the signal before.
     pub is_new: bool,
     /// Whether the signal is revoked or superseded, in which case no run is shown it.
     pub is_revoked: bool,
     /// The signal's known near duplicates, whose evidence is pooled with its own from now on.
-    pub near: Vec<SignalId>,
+    pub near_duplicates: Vec<SignalId>,
     /// The facts to persist and replicate.
     pub facts: Vec<Fact>,
 }
 
 /// Applies outcomes and contributions to a node's fact store.
 pub(super) struct Learner<'a> {
-    pub(super) held: &'a mut Holdings,
-    pub(super) views: &'a mut Views,
-    pub(super) counts: &'a mut Counts,
+    pub(super) store: &'a mut FactStore,
+    pub(super) views: &'a mut ViewCache,
+    pub(super) counts: &'a mut KnowledgeCounters,
 }
 
 impl Learner<'_> {
     /// Learns from the outcome of a run. The caller must report each receipt only once.
-    pub(super) fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
+    pub(super) fn record_outcome(&mut self, conclusion: &RunReport, now: u64) -> LearningResult {
         let receipt = &conclusion.receipt;
-        let mut concluded = Concluded::default();
-        let Some(outcome) = credit::surest(&conclusion.outcomes) else {
+        let mut concluded = LearningResult::default();
+        let Some(outcome) = credit::most_reliable(&conclusion.outcomes) else {
             return concluded;
         };
-        let tenant = Origin::tenant_number(&receipt.tenant);
-        let shown = shown(self.held, receipt);
-        let run = run(receipt, &outcome, &shown, now);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
+        let shown = credit_exposures(self.store, receipt);
+        let run = credit_input(receipt, &outcome, &shown, now);
         self.counts.concluded += 1;
         concluded
             .facts
-            .extend(self.held.name_scopes(tenant, &receipt.scope));
-        concluded.baseline = self.settle(tenant, &receipt.scope, &run, &mut concluded.facts);
-        let scored = super::benefit::scored(receipt, &outcome, now);
+            .extend(self.store.write_scope_paths(tenant, &receipt.scope));
+        concluded.baseline = self.credit_run(tenant, &receipt.scope, &run, &mut concluded.facts);
+        let scored = super::benefit::scored_run(receipt, &outcome, now);
         concluded
             .facts
-            .extend(scored.and_then(|run| super::benefit::add(self.held, &run)));
+            .extend(scored.and_then(|run| super::benefit::add_run(self.store, &run)));
         // An agent's own report affects neither evidence nor measurements.
         if let Some(spent) = conclusion
             .spent
             .filter(|_| outcome.class != EvidenceClass::SelfReport)
         {
-            let measured = super::route::measure(self.held, conclusion, spent, now);
+            let measured = super::route::record_usage(self.store, conclusion, spent, now);
             concluded.facts.extend(measured);
         }
-        let first = shown.iter().find(|one| one.kept && one.lesson.is_some());
+        let first = shown.iter().find(|one| one.is_shown && one.lesson.is_some());
         if let Some((first, task)) = first.zip(receipt.task_text())
             && outcome.class != EvidenceClass::SelfReport
             && outcome.score_milli >= ADVICE_SCORE_MIN
         {
             concluded
                 .facts
-                .extend(self.held.train_search(first.signal, tenant, task, now));
+                .extend(self.store.train_search(first.signal, tenant, task, now));
         }
-        self.adopt(conclusion, &outcome, &mut concluded, now);
+        self.add_proposals(conclusion, &outcome, &mut concluded, now);
         concluded
     }
 
     /// Credits a run and returns its baseline. First discounts the affected cells to the regime that this node sees,
     /// and afterwards votes for a new regime if one of the run's signals has drifted.
-    fn settle(
+    fn credit_run(
         &mut self,
         tenant: u128,
         scope: &ScopePath,
-        run: &credit::Run<'_>,
+        run: &credit::CreditedRun<'_>,
         facts: &mut Vec<Fact>,
     ) -> f64 {
-        let params = self.held.params.clone();
-        self.views.refresh(self.held, tenant, run.now);
-        let blank = (run.now, BeliefCache::blank(self.held.origin(tenant)));
+        let params = self.store.params.clone();
+        self.views.refresh(self.store, tenant, run.now);
+        let blank = (run.now, BeliefCache::blank(self.store.origin(tenant)));
         let (expiry, mut view) = self.views.take(tenant).unwrap_or(blank);
         let scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
         for scope in &scopes {
-            view.refresh(&self.held.replica, *scope, run.now, &params);
+            view.refresh(&self.store.replica, *scope, run.now, &params);
         }
         let reader = ReadContext {
             view: &view,
@@ -168,17 +168,19 @@ impl Learner<'_> {
             params: &params,
         };
         let used = || {
-            run.shown
+            run.signals
                 .iter()
-                .filter(|shown| shown.kept && !shown.own && shown.lesson.is_none())
+                .filter(|shown| shown.is_shown && !shown.is_self_proposed && shown.lesson.is_none())
                 .map(|shown| shown.signal)
         };
-        let (writer, replica) = self.held.writer_for(tenant);
+        let (writer, replica) = self.store.writer_for(tenant);
         for scope in &scopes {
-            facts.extend(used().filter_map(|signal| votes::fold(replica, writer, &reader, *scope, signal)));
+            facts.extend(
+                used().filter_map(|signal| votes::discount_cell(replica, writer, &reader, *scope, signal)),
+            );
         }
         let baseline = credit::baseline(replica, run.scope, run.now, &params, |origin| view.weight(origin));
-        facts.extend(credit::settle_against(replica, writer, run, baseline));
+        facts.extend(credit::credit_against(replica, writer, run, baseline));
         let votes: Vec<Fact> = scopes
             .iter()
             .filter_map(|scope| votes::vote(replica, writer, &reader, *scope, used()))
@@ -188,29 +190,32 @@ impl Learner<'_> {
         if run.class != EvidenceClass::SelfReport {
             self.review_lessons(&view, run, facts);
         }
-        self.views.put(tenant, expiry, view);
+        self.views.insert(tenant, expiry, view);
         baseline
     }
 
     /// Credits the writer of the run's first lesson. After a good outcome, also marks lessons as checked and nominates
     /// possible conventions.
-    fn review_lessons(&mut self, view: &BeliefCache, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
-        let tenant = view.own().tenant;
-        let kind = self.held.reading(view, run.now).outcomes(run.scope);
+    fn review_lessons(&mut self, view: &BeliefCache, run: &credit::CreditedRun<'_>, facts: &mut Vec<Fact>) {
+        let tenant = view.origin().tenant;
+        let kind = self.store.reader(view, run.now).outcomes(run.scope);
         let usual = kind.mean().unwrap_or(0.0);
-        let shown = run.shown.iter().filter(|shown| shown.kept && !shown.own);
+        let shown = run
+            .signals
+            .iter()
+            .filter(|shown| shown.is_shown && !shown.is_self_proposed);
         let lessons = shown.filter_map(|shown| Some((shown.signal, shown.lesson?)));
         if let Some((id, first)) = lessons.clone().find(|(_, lesson)| lesson.credit > 0.0) {
             for key in self
-                .held
+                .store
                 .replica
                 .signal(id)
                 .map(|lesson| writers::keys(lesson))
                 .into_iter()
                 .flatten()
             {
-                let (writer, replica) = self.held.writer_for(tenant);
-                facts.push(writer.cell(replica, key, run.now, |cell| {
+                let (writer, replica) = self.store.writer_for(tenant);
+                facts.push(writer.update_cell(replica, key, run.now, |cell| {
                     cell.slow = cell.slow.with_weight(first.credit, run.y, 0.0);
                 }));
             }
@@ -219,15 +224,15 @@ impl Learner<'_> {
             if lesson.credit > 0.5 {
                 facts.extend(self.mark_checked(id, tenant, run.now));
             }
-            if lesson.role == Role::Convention || is_widespread(&self.held.reading(view, run.now), id) {
-                facts.extend(conventions::nominate(self.held, view, id, run.now));
+            if lesson.role == LessonRole::Convention || is_widespread(&self.store.reader(view, run.now), id) {
+                facts.extend(conventions::nominate(self.store, view, id, run.now));
             }
         }
     }
 
     /// Seconds the votes of other nodes that this node's evidence confirms.
-    pub(super) fn second(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
-        let params = self.held.params.clone();
+    pub(super) fn second_votes(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
+        let params = self.store.params.clone();
         let Some((expiry, view)) = self.views.take(tenant) else {
             return Vec::new();
         };
@@ -239,19 +244,25 @@ impl Learner<'_> {
             now,
             params: &params,
         };
-        let (writer, replica) = self.held.writer_for(tenant);
-        let facts = votes::second(replica, writer, &reader);
+        let (writer, replica) = self.store.writer_for(tenant);
+        let facts = votes::second_votes(replica, writer, &reader);
         self.counts.votes += facts.len() as u64;
-        self.views.put(tenant, expiry, view);
+        self.views.insert(tenant, expiry, view);
         facts
     }
 
     /// Adds the signals that a run proposes.
-    fn adopt(&mut self, conclusion: &RunReport, outcome: &Outcome, concluded: &mut Concluded, now: u64) {
+    fn add_proposals(
+        &mut self,
+        conclusion: &RunReport,
+        outcome: &ScoredOutcome,
+        concluded: &mut LearningResult,
+        now: u64,
+    ) {
         let receipt = &conclusion.receipt;
         let scores = conclusion.outcomes.iter().map(|outcome| outcome.score_milli);
         let best_score = scores.max().unwrap_or_default();
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         for proposal in conclusion.proposals.iter().take(PROPOSALS_PER_RUN_MAX) {
             if proposal.source == ACCEPTED_SOURCE && !self.is_often_rejected(tenant, &receipt.scope, now) {
                 continue;
@@ -265,7 +276,7 @@ impl Learner<'_> {
                 *text = if [ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE]
                     .contains(&proposal.source.as_str())
                 {
-                    hygiene::excerpt(text, SIGNAL_TEXT_BYTES_MAX)
+                    sanitize::excerpt(text, SIGNAL_TEXT_BYTES_MAX)
                 } else {
                     crate::facts::redact::redact(text)
                 };
@@ -274,7 +285,7 @@ impl Learner<'_> {
             // stored.
             let is_about_tool = proposal.source == TOOL_SOURCE;
             let root = receipt.scope.lineage().last().filter(|_| is_about_tool);
-            let taken = may_propose(&proposal, outcome, best_score).and_then(|()| {
+            let taken = check_may_propose(&proposal, outcome, best_score).and_then(|()| {
                 let contribution = Contribution {
                     scope: root.unwrap_or_else(|| receipt.scope.clone()),
                     proposal,
@@ -293,7 +304,7 @@ impl Learner<'_> {
                     let id = contributed.signal;
                     let mut task = String::new();
                     if !is_about_tool {
-                        self.held
+                        self.store
                             .linkable_task(receipt, id, conclusion.share)
                             .clone_into(&mut task);
                     }
@@ -302,13 +313,13 @@ impl Learner<'_> {
                     if is_about_tool || !link.is_empty() {
                         concluded
                             .facts
-                            .extend(recurrence::count(self.held, id, tenant, &task, now));
+                            .extend(recurrence::count_mistake(self.store, id, tenant, &task, now));
                     }
                     concluded.facts.extend(link);
                 }
                 Err(refusal) => {
                     self.counts.refused += 1;
-                    concluded.refused.push(refusal);
+                    concluded.rejected.push(refusal);
                 }
             }
         }
@@ -316,8 +327,8 @@ impl Learner<'_> {
 
     fn is_often_rejected(&self, tenant: u128, scope: &ScopePath, now: u64) -> bool {
         self.views.get(tenant).is_some_and(|view| {
-            let runs = self.held.reading(view, now).outcomes(ScopeId::of(scope));
-            (runs.n - runs.y) / (runs.n + 2.0) >= OFTEN_REJECTED_FROM
+            let runs = self.store.reader(view, now).outcomes(ScopeId::of(scope));
+            (runs.n - runs.y) / (runs.n + 2.0) >= EXAMPLE_FAILURE_RATE_MIN
         })
     }
 
@@ -327,25 +338,25 @@ impl Learner<'_> {
         &mut self,
         contribution: &Contribution,
         now: u64,
-    ) -> Result<Contributed, Refusal> {
+    ) -> Result<ContributionResult, SignalRejection> {
         if contribution.proposal.body.is_outage() {
-            return Err(Refusal::because(format!(
+            return Err(SignalRejection::new(format!(
                 "invalid schema `{OUTAGE_SCHEMA}`: reserved for tool outages that the runtime reports; use another schema"
             )));
         }
-        self.take(contribution, now)
+        self.add_signal(contribution, now)
     }
 
     /// Records that a tool does not respond on this node.
-    pub(super) fn note_outage(
+    pub(super) fn record_outage(
         &mut self,
         outage: &Outage,
         tenant: u128,
         now: u64,
-    ) -> Result<Contributed, Refusal> {
-        let scope = outage.scope().map_err(Refusal::because)?;
-        if self.held.replica.is_tree_full(tenant, &scope, now) {
-            return Err(Refusal::because("too many outages are already recorded"));
+    ) -> Result<ContributionResult, SignalRejection> {
+        let scope = outage.scope().map_err(SignalRejection::new)?;
+        if self.store.replica.is_tree_full(tenant, &scope, now) {
+            return Err(SignalRejection::new("too many outages are already recorded"));
         }
         let contribution = Contribution {
             scope,
@@ -361,42 +372,51 @@ impl Learner<'_> {
             born_in: None,
             bundle: BundleClass::default(),
         };
-        self.take(&contribution, now)
+        self.add_signal(&contribution, now)
     }
 
-    fn take(&mut self, contribution: &Contribution, now: u64) -> Result<Contributed, Refusal> {
-        let signal = self.signal_of(contribution, now)?;
+    fn add_signal(
+        &mut self,
+        contribution: &Contribution,
+        now: u64,
+    ) -> Result<ContributionResult, SignalRejection> {
+        let signal = self.build_signal(contribution, now)?;
         let id = signal.id;
         let tenant = contribution.tenant;
-        let is_new = !self.held.has(tenant, id);
+        let is_new = !self.store.has_signal(tenant, id);
         // The limit applies only to learned actions, so they cannot crowd out contributions from people and bundles.
         let is_lesson = signal.body.text().is_some();
         let is_found = contribution.born_in.is_some() && is_new && !is_lesson;
-        if is_found && self.held.replica.is_tree_full(tenant, &signal.scope, now) {
-            return Err(Refusal::because(format!(
+        if is_found && self.store.replica.is_tree_full(tenant, &signal.scope, now) {
+            return Err(SignalRejection::new(format!(
                 "too many actions for tasks like `{}`: at most {ACTIONS_PER_TREE_MAX} are allowed; revoke \
                  signals that are not useful",
                 signal.scope
             )));
         }
-        if is_new && is_lesson && self.held.replica.is_nearly_full(self.held.origin(tenant)) {
-            return Err(Refusal::because(
+        if is_new && is_lesson && self.store.replica.is_nearly_full(self.store.origin(tenant)) {
+            return Err(SignalRejection::new(
                 "this node stores too many facts for the tenant; erase lessons with `anthill knowledge revoke --erase`",
             ));
         }
-        let mut facts = self.held.name_scopes(tenant, &contribution.scope);
+        let mut facts = self.store.write_scope_paths(tenant, &contribution.scope);
         if is_new && is_lesson {
-            facts.extend(self.held.make_room(tenant, ScopeId::tree_of(&signal.scope), now));
+            facts.extend(
+                self.store
+                    .reserve_lesson_slot(tenant, ScopeId::tree_of(&signal.scope), now),
+            );
         }
-        let (writer, replica) = self.held.writer_for(tenant);
+        let (writer, replica) = self.store.writer_for(tenant);
         facts.extend(is_new.then(|| writer.claim(replica, signal)));
-        let mut near = self.held.admit(id).unwrap_or_default();
-        near.retain(|alias| self.held.has(tenant, alias.stands) && self.held.has(tenant, alias.follows));
-        let (writer, replica) = self.held.writer_for(tenant);
+        let mut near = self.store.admit(id).unwrap_or_default();
+        near.retain(|alias| {
+            self.store.has_signal(tenant, alias.stands) && self.store.has_signal(tenant, alias.follows)
+        });
+        let (writer, replica) = self.store.writer_for(tenant);
         for alias in near.iter().filter(|_| is_new) {
-            facts.extend(writer.alias(replica, *alias));
+            facts.extend(writer.write_alias(replica, *alias));
         }
-        let near = near
+        let near_duplicates = near
             .into_iter()
             .map(|alias| {
                 if alias.stands == id {
@@ -406,22 +426,22 @@ impl Learner<'_> {
                 }
             })
             .collect();
-        Ok(Contributed {
+        Ok(ContributionResult {
             signal: id,
             is_new,
-            is_revoked: !self.held.is_in_use(id, tenant),
-            near,
+            is_revoked: !self.store.is_in_use(id, tenant),
+            near_duplicates,
             facts,
         })
     }
 
     /// Validates a contribution and builds its signal.
-    fn signal_of(&self, contribution: &Contribution, now: u64) -> Result<Signal, Refusal> {
+    fn build_signal(&self, contribution: &Contribution, now: u64) -> Result<Signal, SignalRejection> {
         let Contribution { scope, proposal, .. } = contribution;
-        let body = canonical(&proposal.body, proposal.polarity)?;
-        let id = self.held.id_of(scope, proposal.polarity, &body);
+        let body = canonicalize(&proposal.body, proposal.polarity)?;
+        let id = self.store.id_of(scope, proposal.polarity, &body);
         let now = self
-            .held
+            .store
             .replica
             .evicted_at(id, contribution.tenant)
             .map_or(now, |at| now.max(at + 1));
@@ -429,11 +449,11 @@ impl Learner<'_> {
             id,
             scope: scope.clone(),
             polarity: proposal.polarity,
-            tokens: tokens(&body),
+            tokens: estimate_tokens(&body),
             body,
             trigger: proposal.trigger.clone(),
             parents: proposal.parents.iter().copied().take(PARENTS_MAX).collect(),
-            author: self.held.origin(contribution.tenant),
+            author: self.store.origin(contribution.tenant),
             born_in: contribution.born_in,
             created: anthill_contracts::ports::clock::Timestamp(now),
             bundle: contribution.bundle,
@@ -441,9 +461,9 @@ impl Learner<'_> {
             source: proposal.source.clone(),
         };
         let leaves = matches!(signal.share, Visibility::Group(_) | Visibility::Public);
-        let clean = hygiene::check(&signal).and_then(|()| {
+        let clean = sanitize::check(&signal).and_then(|()| {
             if leaves {
-                hygiene::check_leaving(&signal)
+                sanitize::check_shareable(&signal)
             } else {
                 Ok(())
             }
@@ -454,7 +474,7 @@ impl Learner<'_> {
 }
 
 /// Whether a run proposed a signal itself. The other rows of a table do count as evidence for a row's lesson.
-fn is_own(signal: &Signal, run: &Receipt) -> bool {
+fn is_proposed_by(signal: &Signal, run: &Receipt) -> bool {
     signal.born_in == Some(run.job_id)
         && (signal.body.text().is_none()
             || run.external.is_some()
@@ -462,20 +482,20 @@ fn is_own(signal: &Signal, run: &Receipt) -> bool {
 }
 
 /// Converts a receipt's exposures for credit assignment.
-pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
-    let shown = receipt.exposures.iter().map(|exposure| credit::Shown {
+pub(super) fn credit_exposures(held: &FactStore, receipt: &Receipt) -> Vec<credit::CreditedSignal> {
+    let shown = receipt.exposures.iter().map(|exposure| credit::CreditedSignal {
         signal: exposure.signal,
         mean: f64::from(exposure.mean_micro) / 1e6,
-        kept: exposure.kept,
-        own: held
+        is_shown: exposure.kept,
+        is_self_proposed: held
             .replica
             .signal(exposure.signal)
-            .is_some_and(|signal| is_own(signal, receipt)),
+            .is_some_and(|signal| is_proposed_by(signal, receipt)),
         lesson: exposure.body.text().map(|_| credit::LessonUse {
             role: if exposure.chosen == SelectionReason::Convention {
-                Role::Convention
+                LessonRole::Convention
             } else {
-                Role::Match
+                LessonRole::Match
             },
             credit: exposure.credit_milli.map_or_else(
                 || f64::from(!exposure.is_standing()),
@@ -488,28 +508,32 @@ pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
 }
 
 /// Converts a run for credit assignment.
-pub(super) fn run<'a>(
+pub(super) fn credit_input<'a>(
     receipt: &Receipt,
-    outcome: &Outcome,
-    shown: &'a [credit::Shown],
+    outcome: &ScoredOutcome,
+    signals: &'a [credit::CreditedSignal],
     now: u64,
-) -> credit::Run<'a> {
-    credit::Run {
+) -> credit::CreditedRun<'a> {
+    credit::CreditedRun {
         scope: ScopeId::of(&receipt.scope),
         bundle: receipt.bundle,
         y: f64::from(outcome.score_milli.min(1000)) / 1000.0,
         class: outcome.class,
         arm: receipt.arm,
-        shown,
+        signals,
         harm: outcome.harm,
         now,
     }
 }
 
 /// Checks that a run with this outcome may make a proposal. `best_score` is that of its last revision.
-fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Result<(), Refusal> {
+fn check_may_propose(
+    proposal: &Proposal,
+    outcome: &ScoredOutcome,
+    best_score: u16,
+) -> Result<(), SignalRejection> {
     if outcome.class == EvidenceClass::SelfReport && proposal.source != TOOL_SOURCE {
-        return Err(Refusal::because(
+        return Err(SignalRejection::new(
             "only the agent can report the outcome of its run",
         ));
     }
@@ -517,7 +541,7 @@ fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Resul
         && ![CHECK_SOURCE, TOOL_SOURCE].contains(&proposal.source.as_str())
         && best_score < ADVICE_SCORE_MIN
     {
-        return Err(Refusal::because(
+        return Err(SignalRejection::new(
             "a failed run can contribute only warnings, not advice",
         ));
     }
@@ -525,23 +549,23 @@ fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Resul
 }
 
 /// Validates a body, and returns it with its arguments in canonical form.
-fn canonical(body: &SignalBody, polarity: Polarity) -> Result<SignalBody, Refusal> {
+fn canonicalize(body: &SignalBody, polarity: Polarity) -> Result<SignalBody, SignalRejection> {
     let SignalBody::Action { schema, args } = body else {
         return Ok(body.clone());
     };
     if serde_json::from_str::<serde::de::IgnoredAny>(args).is_err() {
-        return Err(Refusal::because(format!(
+        return Err(SignalRejection::new(format!(
             "invalid arguments for `{schema}`: expected JSON"
         )));
     }
     let canonical = dedup::canonical_args(args);
     if schema == GUARD_SCHEMA {
         if polarity != Polarity::Avoid {
-            return Err(Refusal::because("a guard must have the polarity `avoid`"));
+            return Err(SignalRejection::new("a guard must have the polarity `avoid`"));
         }
         let read = serde_json::from_str::<Guard>(&canonical).map_err(|error| error.to_string());
         read.and_then(|read| guard::check(&read))
-            .map_err(|error| Refusal::because(format!("invalid guard: {error}")))?;
+            .map_err(|error| SignalRejection::new(format!("invalid guard: {error}")))?;
     }
     Ok(SignalBody::Action {
         schema: schema.clone(),

@@ -1,17 +1,17 @@
 //! Selection, credit and correction of lessons, as seen by an external agent.
 
 use anthill_contracts::id::{JobId, ReceiptId, TenantId};
-use anthill_contracts::knowledge::external::{Proposed, RecallQuery};
+use anthill_contracts::knowledge::external::{AcceptedLesson, RecallQuery};
 use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
-    CHECK_SOURCE, EXAMPLE_PREFIX, EvidenceClass, OBJECTION_PREFIX, Outcome, Polarity, Proposal,
+    CHECK_SOURCE, EXAMPLE_PREFIX, EvidenceClass, OBJECTION_PREFIX, Polarity, Proposal, ScoredOutcome,
     SelectionReason, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::external::tests::{NOW, base, conclude, conclude_with, outcome, tenant};
 use super::*;
-use crate::choice::draw::chance;
+use crate::choice::draw::hash_uniform;
 use crate::facts::{codec, dedup};
 
 mod templates;
@@ -55,7 +55,7 @@ impl Agent {
         (agent, lessons)
     }
 
-    fn contribute(&mut self, text: &str, change: impl FnOnce(&mut Contribution)) -> Contributed {
+    fn contribute(&mut self, text: &str, change: impl FnOnce(&mut Contribution)) -> ContributionResult {
         self.now += 1;
         let mut contribution = Contribution {
             scope: "work".parse().expect("a scope"),
@@ -68,7 +68,7 @@ impl Agent {
                 parents: Vec::new(),
                 source: "key".to_owned(),
             },
-            tenant: Origin::tenant_number(&self.tenant),
+            tenant: FactOrigin::tenant_number(&self.tenant),
             share: Visibility::Tenant,
             born_in: Some(JobId::new(1, 1)),
             bundle: BundleClass::default(),
@@ -111,13 +111,13 @@ impl Agent {
     /// Runs a task that succeeds with the probability that `success` gives its lessons.
     fn run(&mut self, task: &str, success: impl Fn(&[SignalId]) -> f64) -> bool {
         let receipt = self.recall(task);
-        let succeeded = chance(&[&self.runs.to_le_bytes()]) < success(&shown(&receipt));
+        let succeeded = hash_uniform(&[&self.runs.to_le_bytes()]) < success(&shown(&receipt));
         conclude(&mut self.base, receipt, succeeded);
         succeeded
     }
 
     fn call_harmful(&mut self, receipt: Receipt) {
-        let harmful = Outcome {
+        let harmful = ScoredOutcome {
             class: EvidenceClass::Human,
             harm: true,
             ..outcome(&receipt, false)
@@ -134,7 +134,7 @@ impl Agent {
 
     fn row(&self, lesson: SignalId) -> SignalRow {
         self.base
-            .show(lesson, tenant(), self.now)
+            .signal_history(lesson, tenant(), self.now)
             .expect("it is stored")
             .row
     }
@@ -142,7 +142,7 @@ impl Agent {
     fn pull(&mut self, from: &Self) {
         self.now = from.now;
         let facts = from.base.facts();
-        assert_eq!(self.base.import(facts, self.now).refused, 0);
+        assert_eq!(self.base.import(facts, self.now).rejected, 0);
     }
 }
 
@@ -156,7 +156,7 @@ fn shown(receipt: &Receipt) -> Vec<SignalId> {
 }
 
 #[test]
-fn a_match_is_shown_without_any_outcome_for_years_and_an_unrelated_task_gets_almost_nothing() {
+fn matching_lesson_is_shown_for_years_without_outcomes() {
     let (mut agent, lessons) = Agent::experienced(1);
     assert!((0..100).map(|_| shown(&agent.recall(TASK)).len()).sum::<usize>() < 10);
     agent.link(lessons[0], TASK);
@@ -168,19 +168,19 @@ fn a_match_is_shown_without_any_outcome_for_years_and_an_unrelated_task_gets_alm
 }
 
 #[test]
-fn a_lesson_is_not_blamed_for_tasks_that_it_did_not_concern() {
+fn lesson_is_not_blamed_for_unrelated_tasks() {
     let mut agent = Agent::new(1);
     let lesson = agent.teach("Trace a parcel in the warehouse.");
     for number in 0..200 {
         agent.run(&topic(number), |shown| f64::from(shown.is_empty()));
     }
-    agent.base.tick(agent.now + VIEW_MS);
+    agent.base.tick(agent.now + VIEW_TTL_MS);
     assert!(agent.reach(TASK, lesson) > 90 && agent.reach(&topic(0), lesson) < 5);
     assert_eq!(agent.base.replica().signal_count(), 1, "no lesson is negated");
 }
 
 #[test]
-fn harm_quarantines_a_lesson_that_concerned_the_tasks_and_otherwise_ends_its_trial() {
+fn harm_quarantines_only_matching_or_pinned_lessons() {
     for (task, is_pinned, is_quarantined) in [
         (TASK, false, true),
         ("I paid twice.", true, true),
@@ -218,7 +218,7 @@ fn harm_ends_a_trial_in_a_running_job() {
     let snapshot = agent.base.snapshot(agent.now);
     let mut incidents = 0;
     for _ in 0..30 {
-        let ask = agent.request(TASK).ask;
+        let ask = agent.request(TASK).request;
         let receipt = agent.base.recall_at(&snapshot, &ask, None, agent.now);
         if shown(&receipt) == [lesson] {
             incidents += 1;
@@ -229,7 +229,7 @@ fn harm_ends_a_trial_in_a_running_job() {
 }
 
 #[test]
-fn a_lesson_that_requires_tags_is_not_superseded_for_all_tasks() {
+fn tagged_lesson_cannot_be_superseded_for_all_tasks() {
     let mut agent = Agent::new(1);
     let plain = agent.teach(RULE);
     let tagged = agent.contribute("Ask customs first.", |contribution| {
@@ -258,7 +258,7 @@ fn only_the_used_lessons_are_credited() {
 }
 
 #[test]
-fn a_misleading_match_is_quarantined_and_the_right_one_beside_it_is_not() {
+fn only_the_misleading_match_is_quarantined() {
     for node in 1..=10 {
         let mut agent = Agent::new(node);
         let [wrong, right] = [
@@ -275,7 +275,7 @@ fn a_misleading_match_is_quarantined_and_the_right_one_beside_it_is_not() {
 }
 
 #[test]
-fn a_convention_is_discovered_among_specific_lessons_and_reaches_another_node() {
+fn convention_is_discovered_and_replicated() {
     for node in 1..=10 {
         let (mut agent, lessons) = Agent::experienced(node);
         let convention = agent.teach(RULE);
@@ -312,7 +312,7 @@ fn a_changed_convention_replaces_the_old_one() {
 }
 
 #[test]
-fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
+fn source_task_is_tenant_private_and_erased_with_its_lesson() {
     let (mut agent, _) = Agent::experienced(1);
     let lesson = agent
         .contribute(RULE, |public| public.share = Visibility::Public)
@@ -334,17 +334,20 @@ fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
     let has_task = |facts: Vec<Fact>| {
         facts
             .iter()
-            .any(|fact| String::from_utf8_lossy(&codec::row(fact).1).contains("parcel"))
+            .any(|fact| String::from_utf8_lossy(&codec::encode_row(fact).1).contains("parcel"))
     };
-    assert!(has_task(agent.base.facts()) && !has_task(agent.base.shared(tenant() + 1)));
+    assert!(has_task(agent.base.facts()) && !has_task(agent.base.facts_shared_with(tenant() + 1)));
     let heir = agent.teach("Ask the carrier first.");
     agent
         .base
         .supersede(lesson, heir, tenant(), agent.now)
         .expect("both are lessons");
-    agent
-        .base
-        .revoke(&Revocation::Signal(lesson), Why::Erasure, tenant(), agent.now);
+    agent.base.revoke(
+        &Revocation::Signal(lesson),
+        TombstoneReason::Erasure,
+        tenant(),
+        agent.now,
+    );
     other.pull(&agent);
     assert!(!has_task(agent.base.facts()) && !has_task(other.base.facts()));
 }
@@ -353,7 +356,7 @@ fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
 fn a_running_job_sees_neither_later_tasks_nor_later_conventions() {
     let (mut agent, lessons) = Agent::experienced(1);
     let snapshot = agent.base.snapshot(agent.now);
-    let requests: Vec<_> = (0..200).map(|_| agent.request(TASK).ask).collect();
+    let requests: Vec<_> = (0..200).map(|_| agent.request(TASK).request).collect();
     let receipts = |agent: &mut Agent| {
         requests
             .iter()
@@ -382,14 +385,17 @@ fn a_correction_supersedes_a_lesson_until_it_is_reversed_or_revoked() {
             .expect("both are lessons");
         assert!(agent.reach(TASK, to) > 90 && agent.reach(TASK, from) == 0);
     }
-    agent
-        .base
-        .revoke(&Revocation::Signal(new), Why::Quarantine, tenant(), agent.now);
+    agent.base.revoke(
+        &Revocation::Signal(new),
+        TombstoneReason::Quarantine,
+        tenant(),
+        agent.now,
+    );
     assert!(agent.reach(TASK, old) > 90);
 }
 
 #[test]
-fn a_node_that_was_away_erases_the_task_that_its_correction_has_inherited() {
+fn reconnected_node_erases_tasks_inherited_by_a_correction() {
     let mut one = Agent::new(1);
     let mut two = Agent::new(2);
     let old = one.teach(RULE);
@@ -402,7 +408,7 @@ fn a_node_that_was_away_erases_the_task_that_its_correction_has_inherited() {
         .supersede(old, new, tenant(), two.now)
         .expect("both are lessons");
     assert_eq!(two.base.task_count(new, tenant()), 2);
-    let teachers = Teachers {
+    let teachers = ErasureFilter {
         tenant: None,
         jobs: Some([erased].into()),
         until: None,
@@ -450,9 +456,9 @@ fn a_writer_whose_lessons_fail_loses_its_reach() {
 }
 
 #[test]
-fn a_full_kind_evicts_its_least_useful_learned_lesson_on_all_nodes() {
+fn least_useful_learned_lesson_is_evicted_on_all_nodes() {
     let mut agent = Agent::new(1);
-    agent.base.held.params.lessons_max = 5;
+    agent.base.store.params.lessons_max = 5;
     let by_person = agent.contribute(RULE, |manual| manual.born_in = None).signal;
     let [pinned, good, unused, bad] = [0, 1, 2, 3].map(|number| agent.teach(&topic(number)));
     agent
@@ -483,7 +489,7 @@ fn a_full_kind_evicts_its_least_useful_learned_lesson_on_all_nodes() {
 }
 
 #[test]
-fn a_text_of_format_3_keeps_its_id_and_its_revocation_but_not_its_variants() {
+fn format_3_id_and_revocation_cover_only_the_exact_text() {
     let mut facts = Agent::new(1).contribute("Run git branch -d.", |_| {}).facts;
     let Some(Fact::Signal { signal, .. }) = facts.last_mut() else {
         panic!("no signal")
@@ -493,7 +499,7 @@ fn a_text_of_format_3_keeps_its_id_and_its_revocation_but_not_its_variants() {
     let mut agent = Agent::new(2);
     agent.base.import(facts, NOW);
     assert_eq!(agent.teach("Run git branch -d."), stored);
-    for why in [Why::Quarantine, Why::Erasure] {
+    for why in [TombstoneReason::Quarantine, TombstoneReason::Erasure] {
         agent.base.revoke(&Revocation::Signal(stored), why, tenant(), NOW);
         assert_eq!(
             ["Run git branch -d.", "Run git branch -D."]
@@ -544,14 +550,14 @@ fn more_conventions_than_slots_are_learned_together() {
 }
 
 #[test]
-fn a_convention_with_a_small_graded_gain_stays_when_its_kind_grows() {
+fn small_gain_convention_survives_added_lessons() {
     for node in 1..=10 {
         let mut agent = Agent::new(node);
         let convention = agent.teach(RULE);
         for _ in 0..200 {
             let receipt = agent.recall(TASK);
             let score = if shown(&receipt).is_empty() { 800 } else { 900 };
-            agent.base.conclude(
+            agent.base.record_outcome(
                 &tests::conclusion(&receipt, score, EvidenceClass::Test),
                 agent.now,
             );
@@ -568,7 +574,7 @@ fn a_convention_with_a_small_graded_gain_stays_when_its_kind_grows() {
 }
 
 #[test]
-fn a_right_answer_is_no_convention_and_a_private_task_stays_off_a_shared_lesson() {
+fn shared_answer_is_not_found_through_a_private_task() {
     let mut agent = Agent::new(1);
     let text = format!("{ANSWER_PREFIX}logistics");
     let lesson = agent.teach(&text);
@@ -586,16 +592,16 @@ fn a_right_answer_is_no_convention_and_a_private_task_stays_off_a_shared_lesson(
 }
 
 #[test]
-fn shared_instructions_find_their_own_lessons_but_do_not_make_tasks_alike() {
+fn shared_instructions_match_lessons_but_not_tasks() {
     let mut agent = Agent::new(1);
-    agent.base.held.params.control_share = 0.0;
+    agent.base.store.params.control_share = 0.0;
     let general = agent.teach("Choose exactly one queue.");
     let recall = |agent: &mut Agent, input: &str| {
         let mut ask = agent
             .request(&format!(
                 "{input}{INPUT_END}Choose the right queue: billing or logistics."
             ))
-            .ask;
+            .request;
         ask.receipt_id = ReceiptId::derive(ask.task_id, "worker");
         agent.base.recall(&ask, agent.now)
     };
@@ -624,12 +630,12 @@ fn shared_instructions_find_their_own_lessons_but_do_not_make_tasks_alike() {
             .iter()
             .any(|one| one.signal == rare && one.chosen == SelectionReason::Drawn);
         assert_eq!(is_match, is_expected, "{exposures:?}");
-        recurrence::count(&mut agent.base.held, frequent, tenant(), TASK, agent.now);
+        recurrence::count_mistake(&mut agent.base.store, frequent, tenant(), TASK, agent.now);
     }
 }
 
 #[test]
-fn a_right_answer_behind_an_example_shares_the_outcome() {
+fn answer_ranked_after_an_example_shares_the_credit() {
     let mut agent = Agent::new(1);
     let example = agent.teach(&format!("{EXAMPLE_PREFIX}Task: “{TASK}” Accepted: “billing”"));
     agent.link(example, TASK);
@@ -645,7 +651,7 @@ fn a_right_answer_behind_an_example_shares_the_outcome() {
 
 impl Agent {
     /// Gives the right answer to a task as a person would, and returns its lesson.
-    fn correct(&mut self, task: &str, share: Visibility) -> Result<Proposed, Refusal> {
+    fn correct(&mut self, task: &str, share: Visibility) -> Result<AcceptedLesson, SignalRejection> {
         self.now += 10;
         let receipt = Receipt {
             task: Some(task.to_owned()),
@@ -658,7 +664,7 @@ impl Agent {
 }
 
 #[test]
-fn a_correction_lifts_the_quarantine_of_its_answer_on_every_node() {
+fn correction_lifts_its_answers_quarantine_on_every_node() {
     let mut agent = Agent::new(1);
     let mut peer = Agent::new(2);
     let lesson = agent.correct(TASK, Visibility::Tenant).expect("an answer").id;
@@ -732,7 +738,7 @@ fn rules_that_mislead_only_some_runs_are_soon_withheld() {
 }
 
 #[test]
-fn successes_teach_the_search_which_words_of_a_task_matter() {
+fn successes_train_keyword_weights() {
     let mut agent = Agent::new(1);
     let [area, people] = ["how large is pennsylvania", "how many live in ohio"].map(|task| {
         let column = task.len();
@@ -744,7 +750,7 @@ fn successes_teach_the_search_which_words_of_a_task_matter() {
     });
     // The relevance of the lesson whose task differs only in the name, relative to the one that shares only the name.
     let advantage = |agent: &mut Agent| {
-        let ask = agent.request("how large is ohio").ask;
+        let ask = agent.request("how large is ohio").request;
         let choice = agent
             .base
             .chooser(tenant())
@@ -764,7 +770,7 @@ fn successes_teach_the_search_which_words_of_a_task_matter() {
         for task in ["how large is", "how many live in"] {
             let text = format!("{task} {}", &topic(number)[..7]);
             let mut request = agent.request(&text);
-            let digest = request.ask.seed;
+            let digest = request.request.seed;
             request.task = Some(TaskExcerpt { text, digest });
             let receipt = agent.base.recall_external(request, None, NOW);
             conclude(&mut agent.base, receipt, true);

@@ -13,10 +13,10 @@ use anthill_contracts::knowledge::signal::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::holdings::Holdings;
+use super::fact_store::FactStore;
 use crate::beliefs::view::BeliefCache;
-use crate::choice::retrieval::Query;
-use crate::facts::fact::{Fact, Other, ScopeId};
+use crate::choice::retrieval::SearchQuery;
+use crate::facts::fact::{ExtensionFact, Fact, ScopeId};
 use crate::facts::replica::notes;
 
 /// Maximum number of mistakes that one origin tracks per scope or tool. A further mistake replaces the rarest.
@@ -24,7 +24,7 @@ const MISTAKES_MAX: usize = 32;
 
 /// Minimum number of tasks for an objection to become a standing note. A tool error needs only one, since it comes with
 /// a repair.
-const RECURRING_FROM: u32 = 2;
+const RECURRING_TASKS_MIN: u32 = 2;
 
 /// One entry of a note of the kind [`notes::RECURRENCE`].
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -45,10 +45,10 @@ pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
         None => text.strip_prefix(OBJECTION_PREFIX)?,
     };
     let task = task.to_lowercase();
-    let of_task: BTreeSet<&str> = task.split(is_gap).collect();
+    let of_task: BTreeSet<&str> = task.split(is_separator).collect();
     let mut hasher = blake3::Hasher::new();
     for (position, part) in mistake.split(['\'', '"', '`']).enumerate() {
-        for word in part.split(is_gap).filter(|word| !word.is_empty()) {
+        for word in part.split(is_separator).filter(|word| !word.is_empty()) {
             let may_be_value = position % 2 == 1 || word.starts_with(char::is_uppercase);
             let is_value = may_be_value && of_task.contains(&*word.to_lowercase());
             if !is_value && !word.contains(char::is_numeric) {
@@ -60,14 +60,20 @@ pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
 }
 
 /// Counts one more task that has taught a lesson, if the lesson describes a mistake.
-pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str, now: u64) -> Option<Fact> {
+pub(super) fn count_mistake(
+    held: &mut FactStore,
+    id: SignalId,
+    tenant: u128,
+    task: &str,
+    now: u64,
+) -> Option<Fact> {
     let lesson = held.replica.signal(id).filter(|_| held.is_in_use(id, tenant))?;
     // An agent's own lesson may imitate the runtime's wording.
     let is_of_runtime = [CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE].contains(&&*lesson.source);
     let pattern = pattern(lesson, task).filter(|_| is_of_runtime)?;
     let mut note = empty_note(&lesson.scope, lesson.trigger.require.first_key_value());
-    let stored = held.replica.other(note.id(), held.origin(tenant));
-    let mut mistakes = stored.map(read).unwrap_or_default();
+    let stored = held.replica.extension(note.id(), held.origin(tenant));
+    let mut mistakes = stored.map(read_mistakes).unwrap_or_default();
     mistakes.retain(|mistake| held.is_in_use(mistake.lesson, tenant));
     if let Some(known) = mistakes.iter_mut().find(|known| known.pattern == pattern) {
         known.tasks = known.tasks.saturating_add(1);
@@ -90,17 +96,17 @@ pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str,
         mistakes.truncate(MISTAKES_MAX);
     }
     note.content = rmp_serde::to_vec(&mistakes).ok()?;
-    held.note(tenant, note, now)
+    held.write_note(tenant, note, now)
 }
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
 ///
 /// They are followed by variants of the recurring objections that one task has repaired. A note prevents its variants
 /// from recurring, yet a model generalizes much better from several instances of a mistake than from one.
-pub(super) fn standing<'a>(
-    held: &'a Holdings,
+pub(super) fn standing_notes<'a>(
+    held: &'a FactStore,
     view: &BeliefCache,
-    query: &Query<'_>,
+    query: &SearchQuery<'_>,
 ) -> Vec<&'a Arc<Signal>> {
     let root = query.scope.lineage().last();
     let tools = query.state.iter().filter(|(name, _)| name.starts_with("tool:"));
@@ -108,12 +114,12 @@ pub(super) fn standing<'a>(
     let of_scopes = query.scope.lineage().map(|scope| empty_note(&scope, None));
     let counted = of_scopes
         .chain(of_tools)
-        .flat_map(|note| held.replica.others_named(note.id()))
-        .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
+        .flat_map(|note| held.replica.extensions_by_id(note.id()))
+        .filter(|(origin, _)| origin.tenant == view.origin().tenant && view.is_trusted(*origin));
     let mut merged = BTreeMap::<u32, (u32, &Arc<Signal>)>::new();
-    for mistake in counted.flat_map(|(_, note)| read(note)) {
+    for mistake in counted.flat_map(|(_, note)| read_mistakes(note)) {
         let usable = held.usable_lesson(mistake.lesson, query);
-        let Some(lesson) = usable.filter(|lesson| held.is_in_use(lesson.id, view.own().tenant)) else {
+        let Some(lesson) = usable.filter(|lesson| held.is_in_use(lesson.id, view.origin().tenant)) else {
             continue;
         };
         let (tasks, first) = merged.entry(mistake.pattern).or_insert((0, lesson));
@@ -125,7 +131,7 @@ pub(super) fn standing<'a>(
     let is_of_tool = |lesson: &Signal| !lesson.trigger.require.is_empty();
     let (mut frequent, mut rare): (Vec<_>, Vec<_>) = merged
         .into_values()
-        .partition(|(tasks, lesson)| *tasks >= RECURRING_FROM || is_of_tool(lesson));
+        .partition(|(tasks, lesson)| *tasks >= RECURRING_TASKS_MIN || is_of_tool(lesson));
     frequent.sort_by_key(|(tasks, lesson)| (Reverse(*tasks), Reverse(lesson.created)));
     let objections = frequent.iter().flat_map(|(_, lesson)| objection_words(lesson));
     let recurring: BTreeSet<&str> = objections.collect();
@@ -140,8 +146,8 @@ pub(super) fn standing<'a>(
 }
 
 /// Returns the lessons in a recurrence note.
-pub(super) fn lessons_in(note: &Other) -> impl Iterator<Item = SignalId> + use<> {
-    read(note).into_iter().map(|mistake| mistake.lesson)
+pub(super) fn lessons_in(note: &ExtensionFact) -> impl Iterator<Item = SignalId> + use<> {
+    read_mistakes(note).into_iter().map(|mistake| mistake.lesson)
 }
 
 /// Returns whether at least half of an objection's words occur in the recurring objections.
@@ -159,22 +165,22 @@ fn objection_words(lesson: &Signal) -> impl Iterator<Item = &str> {
         .and_then(|text| text.strip_prefix(OBJECTION_PREFIX));
     objection
         .unwrap_or_default()
-        .split(is_gap)
+        .split(is_separator)
         .filter(|word| !word.is_empty())
 }
 
-fn is_gap(c: char) -> bool {
+fn is_separator(c: char) -> bool {
     !c.is_alphanumeric() && c != '_'
 }
 
-fn empty_note(scope: &ScopePath, tool: Option<(&String, &String)>) -> Other {
+fn empty_note(scope: &ScopePath, tool: Option<(&String, &String)>) -> ExtensionFact {
     let tool = tool.map(|(name, version)| SignalId::of_parts(&[name.as_bytes(), version.as_bytes()]));
     let mut key = ScopeId::of(scope).0.to_be_bytes().to_vec();
     key.extend(tool.iter().flat_map(SignalId::as_bytes));
-    notes::named(notes::RECURRENCE, key, Vec::new())
+    notes::keyed(notes::RECURRENCE, key, Vec::new())
 }
 
-fn read(note: &Other) -> Vec<Mistake> {
+fn read_mistakes(note: &ExtensionFact) -> Vec<Mistake> {
     let mut mistakes: Vec<Mistake> = rmp_serde::from_slice(&note.content).unwrap_or_default();
     mistakes.truncate(MISTAKES_MAX);
     mistakes

@@ -9,28 +9,29 @@ use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, Tenan
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest};
 use anthill_contracts::knowledge::report::{
-    Counts, ExposureRow, Interval, Life, ModelRow, Relative, SignalRow, Stats, TenantView,
+    ExposureRow, Interval, KnowledgeBaseStats, KnowledgeCounters, ModelRow, RelatedSignal, SignalHistory,
+    SignalRow, TenantView,
 };
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, Origin, Signal, SignalBody, SignalState,
+    BundleClass, EvidenceClass, FactOrigin, Signal, SignalBody, SignalState,
 };
 use anthill_contracts::ports::model::MODEL_CHOICE_SCHEMA;
 
 use super::counters;
-use super::holdings::Holdings;
-use super::route::Router;
-use crate::beliefs::comparison::{self, Sample, Stratum};
-use crate::beliefs::contrast::{Contrast, Role};
+use super::fact_store::FactStore;
+use super::route::ModelRouter;
+use crate::beliefs::comparison::{self, GroupSample, Stratum};
+use crate::beliefs::contrast::{Contrast, LessonRole};
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
 use crate::choice::retrieval::Vector;
-use crate::facts::fact::{Cell, CellKey, ScopeId};
-use crate::facts::replica::{Entry, notes};
+use crate::facts::fact::{CellKey, EvidenceCell, ScopeId};
+use crate::facts::replica::{EntryKey, notes};
 use crate::facts::{fixed, lineage};
 
 /// A hypothetical task, for which a query explains the selection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Query {
+pub struct ExplainQuery {
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
@@ -54,53 +55,53 @@ pub struct Query {
 
 /// Decayed evidence, summed over origins in floating point.
 #[derive(Debug, Clone, Copy, Default)]
-struct Seen {
+struct EvidenceTotals {
     n: f64,
     y: f64,
     adv: f64,
-    held_n: f64,
-    held_y: f64,
+    withheld_n: f64,
+    withheld_y: f64,
     total: u64,
     harm: u32,
 }
 
-impl Seen {
+impl EvidenceTotals {
     /// Returns the gain over `runs` other runs with a total of `score`, or `None` if either side has no runs.
-    fn against(&self, runs: f64, score: f64) -> Option<Interval> {
-        let treated = Sample {
+    fn gain_over(&self, runs: f64, score: f64) -> Option<Interval> {
+        let treated = GroupSample {
             runs: self.n,
             score: self.y,
         };
-        let control = Sample { runs, score };
+        let control = GroupSample { runs, score };
         comparison::difference(&[Stratum { treated, control }]).filter(|_| self.n.min(runs) >= 0.5)
     }
 
-    fn add(&mut self, cell: &Cell) {
+    fn add(&mut self, cell: &EvidenceCell) {
         self.n += fixed::to_f64(i64::from(cell.slow.n));
         self.y += fixed::to_f64(i64::from(cell.slow.y));
         self.adv += fixed::to_f64(cell.slow.adv);
-        self.held_n += fixed::to_f64(i64::from(cell.held_n));
-        self.held_y += fixed::to_f64(i64::from(cell.held_y));
+        self.withheld_n += fixed::to_f64(i64::from(cell.held_n));
+        self.withheld_y += fixed::to_f64(i64::from(cell.held_y));
         self.total += u64::from(cell.total);
         self.harm += u32::from(cell.harm);
     }
 }
 
 /// Builds reports from one tenant's view at one time.
-pub(super) struct Reports<'a> {
-    held: &'a Holdings,
-    counts: Counts,
+pub(super) struct ReportBuilder<'a> {
+    store: &'a FactStore,
+    counts: KnowledgeCounters,
     view: BeliefCache,
     now: u64,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> ReportBuilder<'a> {
     /// Computes a fresh view for `tenant`.
-    pub(super) fn new(held: &'a Holdings, counts: Counts, tenant: u128, now: u64) -> Self {
+    pub(super) fn new(store: &'a FactStore, counts: KnowledgeCounters, tenant: u128, now: u64) -> Self {
         Self {
-            held,
+            store,
             counts,
-            view: held.view(tenant, now),
+            view: store.view(tenant, now),
             now,
         }
     }
@@ -108,7 +109,7 @@ impl<'a> Reports<'a> {
     /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
     pub(super) fn list(&self) -> Vec<SignalRow> {
         let mut rows: Vec<SignalRow> = self
-            .held
+            .store
             .replica
             .signals()
             .map(|signal| self.signal_row(signal))
@@ -123,19 +124,23 @@ impl<'a> Reports<'a> {
     }
 
     /// Returns the history of a signal, or `None` if it is unknown.
-    pub(super) fn show(&self, id: SignalId) -> Option<Life> {
-        let signal = self.held.replica.signal(id)?;
+    pub(super) fn signal_history(&self, id: SignalId) -> Option<SignalHistory> {
+        let signal = self.store.replica.signal(id)?;
 
-        let standing = lifecycle::state(&self.held.replica, &self.view, id, self.now, &self.held.params);
-        let relative = |signal: SignalId| Relative {
+        let standing = lifecycle::state(&self.store.replica, &self.view, id, self.now, &self.store.params);
+        let relative = |signal: SignalId| RelatedSignal {
             signal,
-            body: self.held.replica.signal(signal).map(|signal| signal.body.clone()),
+            body: self
+                .store
+                .replica
+                .signal(signal)
+                .map(|signal| signal.body.clone()),
         };
-        let keys = self.held.replica.keys_of(id);
-        Some(Life {
+        let keys = self.store.replica.keys_of(id);
+        Some(SignalHistory {
             row: self.signal_row(signal),
             reasons: standing.reasons.iter().map(ToString::to_string).collect(),
-            measured: audit::uplift(&self.held.replica, id, self.now, &self.held.params, |origin| {
+            measured: audit::uplift(&self.store.replica, id, self.now, &self.store.params, |origin| {
                 self.view.weight(origin)
             })
             .map(interval),
@@ -144,63 +149,63 @@ impl<'a> Reports<'a> {
             created: signal.created,
             parents: signal.parents.iter().copied().map(relative).collect(),
             children: self
-                .held
+                .store
                 .replica
                 .signals()
                 .filter(|other| other.parents.contains(&id))
                 .map(|other| relative(other.id))
                 .collect(),
-            aliases: lineage::aliases(&self.held.replica, id),
+            aliases: lineage::aliases(&self.store.replica, id),
             exposures: keys.iter().map(|key| self.exposure_row(key)).collect(),
-            tokens: Router::new(self.held, &self.view, self.now).tokens_of(signal),
+            tokens: ModelRouter::new(self.store, &self.view, self.now).expected_tokens(signal),
         })
     }
 
     /// Returns statistics of the knowledge base. A signal's state is taken from `known`, or else computed for this
     /// tenant.
-    pub(super) fn stats(&self, known: &BTreeMap<SignalId, SignalState>) -> Stats {
+    pub(super) fn stats(&self, known: &BTreeMap<SignalId, SignalState>) -> KnowledgeBaseStats {
         // Reads only the keys, because a node computes these statistics every few seconds and would otherwise copy
         // every fact.
-        let entries = self.held.replica.entries().into_iter();
-        let mut writers: Vec<Origin> = entries.map(Entry::origin).collect();
-        writers.retain(|origin| *origin != Origin::BUILTIN);
-        let mut stats = Stats {
+        let entries = self.store.replica.entries().into_iter();
+        let mut writers: Vec<FactOrigin> = entries.map(EntryKey::origin).collect();
+        writers.retain(|origin| *origin != FactOrigin::BUILTIN);
+        let mut stats = KnowledgeBaseStats {
             counts: self.counts,
             facts: writers.len() as u64,
-            newer: self.held.replica.other_count() as u64,
-            ..Stats::default()
+            newer: self.store.replica.unknown_fact_count() as u64,
+            ..KnowledgeBaseStats::default()
         };
         for state in SignalState::ALL {
             stats.signals.insert(state.as_str().to_owned(), 0);
         }
-        for signal in self.held.replica.signals() {
+        for signal in self.store.replica.signals() {
             let seen = known.get(&signal.id).copied();
             let seen = seen.unwrap_or_else(|| self.state_of(signal));
             *stats.signals.entry(seen.as_str().to_owned()).or_default() += 1;
         }
         let mut credited = BTreeMap::<SignalId, u64>::new();
         for key in self
-            .held
+            .store
             .replica
             .signal_keys()
-            .filter(|key| self.is_top(key.scope))
+            .filter(|key| self.is_top_level(key.scope))
         {
-            *credited.entry(key.signal).or_default() += self.seen(key).total;
+            *credited.entry(key.signal).or_default() += self.totals(key).total;
         }
-        let notes = self.held.replica.others(notes::SHOWINGS);
+        let notes = self.store.replica.extensions(notes::IMPRESSIONS);
         for lesson in notes.filter_map(|(_, note)| note.about) {
             let count = credited.entry(lesson).or_default();
-            *count = counters::showings(&self.held.replica, lesson).max(*count);
+            *count = counters::impression_count(&self.store.replica, lesson).max(*count);
         }
         stats.exposures = credited.into_values().fold(0, u64::saturating_add);
-        let gain = audit::gain(&self.held.replica, self.now, &self.held.params, |origin| {
+        let gain = audit::gain(&self.store.replica, self.now, &self.store.params, |origin| {
             self.view.weight(origin)
         });
         stats.gain = gain.reported;
         stats.lift = gain.lift();
         stats.against_control = gain.reported;
         stats.against_withheld = gain.by_withheld.map(interval);
-        stats.novelty = audit::novelty(&self.held.replica, self.now, &self.held.params);
+        stats.novelty = audit::novelty(&self.store.replica, self.now, &self.store.params);
         stats.lag_ms = self.lag_ms();
         self.count_arms(&mut stats);
         stats.tenants = self.tenants(writers);
@@ -209,13 +214,13 @@ impl<'a> Reports<'a> {
 
     /// Counts the treated and control runs of all top-level scopes, and the regime changes. A scope's sums include its
     /// descendants.
-    fn count_arms(&self, stats: &mut Stats) {
-        for scope in self.held.replica.scope_ids() {
-            for (_, cell) in self.held.replica.scope_cells(scope) {
-                let cell = cell.clone().brought_to(self.now, &self.held.params);
+    fn count_arms(&self, stats: &mut KnowledgeBaseStats) {
+        for scope in self.store.replica.scopes_with_evidence() {
+            for (_, cell) in self.store.replica.scope_cells(scope) {
+                let cell = cell.clone().decayed_to(self.now, &self.store.params);
                 let votes = cell.votes.iter().map(|(_, regime)| u64::from(*regime));
                 stats.regime_bumps += votes.sum::<u64>();
-                if self.is_top(scope) {
+                if self.is_top_level(scope) {
                     stats.treated += fixed::to_f64(i64::from(cell.slow.n));
                     stats.control += fixed::to_f64(i64::from(cell.control_n));
                 }
@@ -225,26 +230,26 @@ impl<'a> Reports<'a> {
 
     fn lag_ms(&self) -> Option<u64> {
         let cells = self
-            .held
+            .store
             .replica
             .keys()
-            .flat_map(|key| self.held.replica.cells(key));
-        let foreign = cells.filter(|(origin, _)| origin.node != self.held.node);
+            .flat_map(|key| self.store.replica.cells(key));
+        let foreign = cells.filter(|(origin, _)| origin.node != self.store.node);
         let newest = foreign.map(|(_, cell)| cell.at).max()?;
         Some(self.now.saturating_sub(newest))
     }
 
-    fn is_top(&self, scope: ScopeId) -> bool {
-        self.held
+    fn is_top_level(&self, scope: ScopeId) -> bool {
+        self.store
             .replica
             .scope(scope)
             .is_none_or(|path| path.level() == 1)
     }
 
     /// Returns a summary of each tenant that has an origin in `writers`.
-    fn tenants(&self, writers: Vec<Origin>) -> Vec<TenantView> {
+    fn tenants(&self, writers: Vec<FactOrigin>) -> Vec<TenantView> {
         let mut tenants: BTreeMap<u128, TenantView> = BTreeMap::new();
-        for Origin { tenant, .. } in writers.into_iter().collect::<BTreeSet<_>>() {
+        for FactOrigin { tenant, .. } in writers.into_iter().collect::<BTreeSet<_>>() {
             let view = tenants.entry(tenant).or_insert(TenantView {
                 tenant,
                 origins: 0,
@@ -252,7 +257,7 @@ impl<'a> Reports<'a> {
             });
             view.origins += 1;
         }
-        for signal in self.held.replica.signals() {
+        for signal in self.store.replica.signals() {
             if let Some(view) = tenants.get_mut(&signal.author.tenant) {
                 view.signals += 1;
             }
@@ -262,45 +267,45 @@ impl<'a> Reports<'a> {
 
     /// Returns the estimates for the models that a run may use.
     pub(super) fn models(&self, ask: &RecallRequest) -> Vec<ModelRow> {
-        Router::new(self.held, &self.view, self.now).models(ask)
+        ModelRouter::new(self.store, &self.view, self.now).models(ask)
     }
 
     /// Returns the rows of these signals, in the same order.
     pub(super) fn rows(&self, signals: impl Iterator<Item = SignalId>) -> Vec<SignalRow> {
-        let known = signals.filter_map(|signal| self.held.replica.signal(signal));
+        let known = signals.filter_map(|signal| self.store.replica.signal(signal));
         known.map(|signal| self.signal_row(signal)).collect()
     }
 
     fn state_of(&self, signal: &Signal) -> SignalState {
-        let replica = &self.held.replica;
-        let params = &self.held.params;
+        let replica = &self.store.replica;
+        let params = &self.store.params;
         lifecycle::state(replica, &self.view, signal.id, self.now, params).state
     }
 
     fn signal_row(&self, signal: &Signal) -> SignalRow {
         let home = ScopeId::of(&signal.scope);
-        let mut seen = Seen::default();
+        let mut seen = EvidenceTotals::default();
         let mut origins = BTreeSet::new();
         // Runs in descendant scopes are also counted in the signal's own scope.
         for key in self
-            .held
+            .store
             .replica
             .keys_of(signal.id)
             .iter()
             .filter(|key| [home, ScopeId::UNMATCHED].contains(&key.scope))
         {
-            let one = self.seen(key);
+            let one = self.totals(key);
             seen.n += one.n;
             seen.adv += one.adv;
             seen.total += one.total;
-            origins.extend(self.held.replica.cells(key).map(|(origin, _)| origin));
+            origins.extend(self.store.replica.cells(key).map(|(origin, _)| origin));
         }
         let status = lifecycle::state(
-            &self.held.replica,
+            &self.store.replica,
             &self.view,
             signal.id,
             self.now,
-            &self.held.params,
+            &self.store.params,
         );
         let (runs, gain) = match signal.body {
             SignalBody::Text { .. } => (
@@ -319,32 +324,37 @@ impl<'a> Reports<'a> {
             gain,
             origins: origins.len(),
             // Earlier releases counted only the exposures that were evidence.
-            exposures: seen.total.max(counters::showings(&self.held.replica, signal.id)),
+            exposures: seen
+                .total
+                .max(counters::impression_count(&self.store.replica, signal.id)),
             share: signal.share,
             source: signal.source.clone(),
-            shipped: self.held.shipped_of(signal.id).to_vec(),
-            pinned: pins::is_pinned(&self.held.replica, self.view.own().tenant, signal.id),
+            shipped: self.store.all_shipped(signal.id).to_vec(),
+            pinned: pins::is_pinned(&self.store.replica, self.view.origin().tenant, signal.id),
         }
     }
 
     fn exposure_row(&self, key: &CellKey) -> ExposureRow {
-        let seen = self.seen(key);
+        let seen = self.totals(key);
         let mut control_n = 0.0;
         let mut control_y = 0.0;
-        for (_, cell) in self.held.replica.scope_cells(key.scope) {
-            let cell = cell.clone().brought_to(self.now, &self.held.params);
+        for (_, cell) in self.store.replica.scope_cells(key.scope) {
+            let cell = cell.clone().decayed_to(self.now, &self.store.params);
             control_n += fixed::to_f64(i64::from(cell.control_n));
             control_y += fixed::to_f64(i64::from(cell.control_y));
         }
-        let path = self.held.replica.scope(key.scope);
+        let path = self.store.replica.scope(key.scope);
         let compared = |role| {
-            let gain = Contrast::of(&self.held.reading(&self.view, self.now), key.signal, role)
-                .gain(&self.held.params);
+            let gain = Contrast::of(&self.store.reader(&self.view, self.now), key.signal, role)
+                .gain(&self.store.params);
             Interval::of(gain.mean, gain.sd)
         };
         let (scope, gain) = match key.scope {
-            ScopeId::MATCHED => ("(test on matching tasks)".to_owned(), compared(Role::Match)),
-            ScopeId::UNMATCHED => ("(test on other tasks)".to_owned(), compared(Role::Convention)),
+            ScopeId::MATCHED => ("(test on matching tasks)".to_owned(), compared(LessonRole::Match)),
+            ScopeId::UNMATCHED => (
+                "(test on other tasks)".to_owned(),
+                compared(LessonRole::Convention),
+            ),
             scope => (
                 path.map_or_else(|| scope.to_string(), ToString::to_string),
                 self.gain(&seen),
@@ -353,36 +363,37 @@ impl<'a> Reports<'a> {
         ExposureRow {
             scope,
             bundle: key.bundle,
-            origins: self.held.replica.cells(key).map(|(origin, _)| origin).collect(),
+            origins: self.store.replica.cells(key).map(|(origin, _)| origin).collect(),
             exposures: seen.total,
             runs: seen.n,
             outcome: if seen.n > 0.0 { seen.y / seen.n } else { 0.0 },
             gain,
-            withheld: seen.held_n,
-            against_withheld: seen.against(seen.held_n, seen.held_y),
+            withheld: seen.withheld_n,
+            against_withheld: seen.gain_over(seen.withheld_n, seen.withheld_y),
             control: control_n,
-            against_control: seen.against(control_n, control_y),
+            against_control: seen.gain_over(control_n, control_y),
             harm: seen.harm,
         }
     }
 
-    fn seen(&self, key: &CellKey) -> Seen {
-        let mut seen = Seen::default();
-        for (_, cell) in self.held.replica.cells(key) {
-            seen.add(&cell.brought_to(self.now, &self.held.params));
+    fn totals(&self, key: &CellKey) -> EvidenceTotals {
+        let mut seen = EvidenceTotals::default();
+        for (_, cell) in self.store.replica.cells(key) {
+            seen.add(&cell.decayed_to(self.now, &self.store.params));
         }
         seen
     }
 
     /// Returns the posterior gain for these sums under the prior, without weighting origins by trust.
-    fn gain(&self, seen: &Seen) -> Interval {
-        let variance = 1.0 / (1.0 / self.held.params.prior_sd.powi(2) + seen.n / self.held.params.noise_var);
-        Interval::of(variance * seen.adv / self.held.params.noise_var, variance.sqrt())
+    fn gain(&self, seen: &EvidenceTotals) -> Interval {
+        let variance =
+            1.0 / (1.0 / self.store.params.prior_sd.powi(2) + seen.n / self.store.params.noise_var);
+        Interval::of(variance * seen.adv / self.store.params.noise_var, variance.sqrt())
     }
 }
 
 /// Converts a query into the recall request of a run.
-pub(super) fn ask_of(held: &Holdings, query: &Query) -> RecallRequest {
+pub(super) fn recall_request(held: &FactStore, query: &ExplainQuery) -> RecallRequest {
     let no_job = JobId::from_bytes([0; 16]);
     let task_id = TaskId::derive(no_job, "query", u32::try_from(query.run).ok());
     let schemas: BTreeSet<String> = held
@@ -416,7 +427,7 @@ pub(super) fn ask_of(held: &Holdings, query: &Query) -> RecallRequest {
     }
 }
 
-fn interval(estimate: audit::Estimate) -> Interval {
+fn interval(estimate: audit::EffectEstimate) -> Interval {
     let (low, high) = estimate.interval();
     Interval {
         mean: estimate.value,

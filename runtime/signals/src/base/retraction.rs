@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::job::choice::option_of;
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::signal::{EvidenceClass, Origin};
+use anthill_contracts::knowledge::signal::{EvidenceClass, FactOrigin};
 
-use super::holdings::{Holdings, Opening};
-use super::{KnowledgeBase, choices, learn, route};
+use super::fact_store::{FactStore, KnowledgeInit};
+use super::{KnowledgeBase, learn, route, track_records};
 use crate::beliefs::{credit, writers};
-use crate::facts::fact::{Fact, Why};
+use crate::facts::fact::{Fact, TombstoneReason};
 use crate::facts::lineage::Revocation;
 
 /// The evidence and lessons to retract. They are collected outside the knowledge base, because there may be millions of
 /// runs.
 pub struct Retraction {
-    evidence: Holdings,
+    evidence: FactStore,
     jobs: BTreeSet<JobId>,
     /// The lessons that the runs proposed or their bundle shipped, with their tenants.
     lessons: BTreeMap<SignalId, u128>,
@@ -35,27 +35,27 @@ impl Retraction {
         let held = &mut self.evidence;
         let receipt = &report.receipt;
         let at = report.at.0;
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         if let Some(option) = option_of(receipt) {
-            choices::measure(held, option, report, at);
-        } else if let Some(outcome) = credit::surest(&report.outcomes) {
-            held.name_scopes(tenant, &receipt.scope);
-            if let Some(run) = super::benefit::scored(receipt, &outcome, at) {
-                super::benefit::add(held, &run);
+            track_records::record_outcome(held, option, report, at);
+        } else if let Some(outcome) = credit::most_reliable(&report.outcomes) {
+            held.write_scope_paths(tenant, &receipt.scope);
+            if let Some(run) = super::benefit::scored_run(receipt, &outcome, at) {
+                super::benefit::add_run(held, &run);
             }
-            let shown = learn::shown(held, receipt);
+            let shown = learn::credit_exposures(held, receipt);
             let (writer, replica) = held.writer_for(tenant);
-            credit::settle_against(
+            credit::credit_against(
                 replica,
                 writer,
-                &learn::run(receipt, &outcome, &shown, at),
+                &learn::credit_input(receipt, &outcome, &shown, at),
                 baseline,
             );
             if let Some(spent) = report
                 .spent
                 .filter(|_| outcome.class != EvidenceClass::SelfReport)
             {
-                route::measure(held, report, spent, at);
+                route::record_usage(held, report, spent, at);
             }
         }
         if !lessons.is_empty() {
@@ -74,13 +74,13 @@ impl Retraction {
 impl KnowledgeBase {
     /// Returns an empty retraction.
     pub fn retraction(&self) -> Retraction {
-        let opening = Opening {
-            node: self.held.node,
-            params: self.held.params.clone(),
-            ..Opening::default()
+        let opening = KnowledgeInit {
+            node: self.store.node,
+            params: self.store.params.clone(),
+            ..KnowledgeInit::default()
         };
         Retraction {
-            evidence: Holdings::open(opening),
+            evidence: FactStore::open(opening),
             jobs: BTreeSet::new(),
             lessons: BTreeMap::new(),
             spared: BTreeSet::new(),
@@ -92,31 +92,31 @@ impl KnowledgeBase {
         let mut retraction = self.retraction();
         retraction.add(report, baseline, &[]);
         let receipt = &report.receipt;
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         self.reporters.forget(tenant, &receipt.scope, receipt.receipt_id);
-        if let Some(outcome) =
-            credit::surest(&report.outcomes).filter(|outcome| outcome.class != EvidenceClass::SelfReport)
+        if let Some(outcome) = credit::most_reliable(&report.outcomes)
+            .filter(|outcome| outcome.class != EvidenceClass::SelfReport)
         {
-            let shown = learn::shown(&self.held, receipt);
-            let run = learn::run(receipt, &outcome, &shown, report.at.0);
+            let shown = learn::credit_exposures(&self.store, receipt);
+            let run = learn::credit_input(receipt, &outcome, &shown, report.at.0);
             let mut lessons = shown
                 .iter()
-                .filter(|shown| shown.kept && !shown.own)
+                .filter(|shown| shown.is_shown && !shown.is_self_proposed)
                 .filter_map(|shown| Some((shown.signal, shown.lesson?.credit)));
             // The writer of the first lesson was credited too, and only the live store has that lesson.
             if let Some((id, credit)) = lessons.find(|(_, credit)| *credit > 0.0)
-                && let Some(lesson) = self.held.replica.signal(id)
+                && let Some(lesson) = self.store.replica.signal(id)
             {
                 let (writer, replica) = retraction.evidence.writer_for(tenant);
                 for key in writers::keys(lesson) {
-                    writer.cell(replica, key, run.now, |cell| {
+                    writer.update_cell(replica, key, run.now, |cell| {
                         cell.slow = cell.slow.with_weight(credit, run.y, 0.0);
                     });
                 }
             }
         }
         let sums = retraction.evidence.facts().into_iter();
-        sums.filter_map(|sum| subtract(&mut self.held, sum, now))
+        sums.filter_map(|sum| subtract(&mut self.store, sum, now))
             .collect()
     }
 
@@ -125,11 +125,11 @@ impl KnowledgeBase {
     pub fn unlearn(&mut self, retraction: &Retraction, shipped: &[(SignalId, u128)], now: u64) -> Vec<Fact> {
         let mut facts = Vec::new();
         for fact in retraction.evidence.facts() {
-            facts.extend(subtract(&mut self.held, fact, now));
+            facts.extend(subtract(&mut self.store, fact, now));
         }
         let is_theirs = |(lesson, tenant): &(SignalId, u128)| {
-            let own = self.held.origin(*tenant);
-            let mut claims = self.held.replica.claims(*lesson);
+            let own = self.store.origin(*tenant);
+            let mut claims = self.store.replica.claims(*lesson);
             claims.any(|claim| {
                 claim.author == own
                     && claim
@@ -146,7 +146,7 @@ impl KnowledgeBase {
         for (lesson, tenant) in proposed.chain(shipped.iter().copied()) {
             // A tombstone would revoke the lesson for every tenant.
             let is_shared = self
-                .held
+                .store
                 .replica
                 .claims(lesson)
                 .any(|claim| claim.author.tenant != tenant);
@@ -156,8 +156,13 @@ impl KnowledgeBase {
         }
         for (tenant, lessons) in by_tenant {
             facts.extend(
-                self.held
-                    .revoke(&Revocation::Signals(lessons), Why::Quarantine, tenant, now)
+                self.store
+                    .revoke(
+                        &Revocation::Signals(lessons),
+                        TombstoneReason::Quarantine,
+                        tenant,
+                        now,
+                    )
                     .facts,
             );
         }
@@ -167,7 +172,7 @@ impl KnowledgeBase {
 }
 
 /// Subtracts the sums in `fact` from this node's corresponding entry, if that still exists.
-pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
+pub(super) fn subtract(held: &mut FactStore, fact: Fact, now: u64) -> Option<Fact> {
     let (writer, replica) = held.writer_for(fact.origin().tenant);
     let less = |(runs, sum): (u32, u32), (fewer, part): (u32, u32)| {
         let left = runs.saturating_sub(fewer);
@@ -176,8 +181,8 @@ pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact
     match fact {
         Fact::Cell { origin, key, cell } => {
             replica.cell(&key, origin)?;
-            let part = cell.brought_to(now, replica.params());
-            Some(writer.cell(replica, key, now, |cell| {
+            let part = cell.decayed_to(now, replica.params());
+            Some(writer.update_cell(replica, key, now, |cell| {
                 (cell.slow, cell.fast) = (cell.slow.without(part.slow), cell.fast.without(part.fast));
                 (cell.held_n, cell.held_y) = less((cell.held_n, cell.held_y), (part.held_n, part.held_y));
                 (cell.total, cell.harm) = (
@@ -188,8 +193,8 @@ pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact
         }
         Fact::ScopeCell { origin, scope, cell } => {
             replica.scope_cell(scope, origin)?;
-            let part = cell.brought_to(now, replica.params());
-            Some(writer.scope_cell(replica, scope, now, |cell| {
+            let part = cell.decayed_to(now, replica.params());
+            Some(writer.update_scope_cell(replica, scope, now, |cell| {
                 (cell.slow, cell.fast) = (cell.slow.without(part.slow), cell.fast.without(part.fast));
                 (cell.control_n, cell.control_y) =
                     less((cell.control_n, cell.control_y), (part.control_n, part.control_y));

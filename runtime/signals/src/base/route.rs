@@ -12,147 +12,147 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
-use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport, Spent};
+use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport, RunTokenUsage};
 use anthill_contracts::knowledge::report::{Interval, ModelRow};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, ConsideredModel, EvidenceClass, Exposure, Origin, Polarity, SelectionReason, Signal,
+    BundleClass, ConsideredModel, EvidenceClass, Exposure, FactOrigin, Polarity, SelectionReason, Signal,
     Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Price;
 
-use super::holdings::Holdings;
+use super::fact_store::FactStore;
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::beliefs::{credit, lifecycle};
-use crate::choice::draw::Lot;
-use crate::choice::route::{self, Candidate, Decision, Losses, Measured, TaskKind};
+use crate::choice::draw::SamplingSeed;
+use crate::choice::route::{self, ModelCandidate, ModelLosses, RoutingContext, RoutingDecision, RunUsage};
 use crate::facts::dedup;
-use crate::facts::fact::{Fact, ScopeId, Target};
+use crate::facts::fact::{Fact, ScopeId, TombstoneTarget};
 
 /// The source of model choices, as shown in reports.
 const SOURCE: &str = "routing";
 
 /// Number of simulated tasks from which each model's share is estimated.
-const DRAWS: u32 = 400;
+const SIMULATED_TASKS: u32 = 400;
 
 /// The model chosen for a run, with its exposure and the recall request adjusted to it.
-pub(super) struct Routed {
+pub(super) struct RoutedModel {
     pub(super) exposure: Exposure,
     pub(super) model: ModelName,
-    pub(super) weighed: Vec<ConsideredModel>,
-    pub(super) ask: RecallRequest,
+    pub(super) considered: Vec<ConsideredModel>,
+    pub(super) request: RecallRequest,
 }
 
 /// Returns the ID and the scope of the signal that chooses `model` for the tasks of `scope`.
-fn choice(model: &ModelName, scope: &ScopePath) -> (SignalId, ScopePath) {
+fn choice_signal(model: &ModelName, scope: &ScopePath) -> (SignalId, ScopePath) {
     let top = scope.lineage().last().unwrap_or_else(|| scope.clone());
-    let id = dedup::signal_id(&top, Polarity::Do, &route::body(model));
+    let id = dedup::signal_id(&top, Polarity::Do, &route::choice_body(model));
     (id, top)
 }
 
 /// Returns the IDs of the signals that represent the models of a request.
-pub(super) fn choices(ask: &RecallRequest) -> impl Iterator<Item = SignalId> {
+pub(super) fn choice_signals(ask: &RecallRequest) -> impl Iterator<Item = SignalId> {
     ask.models
         .iter()
-        .map(|option| choice(&option.model, &ask.scope).0)
+        .map(|option| choice_signal(&option.model, &ask.scope).0)
 }
 
 /// Chooses models from one tenant's view of the evidence.
-pub(super) struct Router<'a> {
-    held: &'a Holdings,
+pub(super) struct ModelRouter<'a> {
+    store: &'a FactStore,
     view: &'a BeliefCache,
     now: u64,
 }
 
-impl<'a> Router<'a> {
-    pub(super) const fn new(held: &'a Holdings, view: &'a BeliefCache, now: u64) -> Self {
-        Self { held, view, now }
+impl<'a> ModelRouter<'a> {
+    pub(super) const fn new(store: &'a FactStore, view: &'a BeliefCache, now: u64) -> Self {
+        Self { store, view, now }
     }
 
     /// Chooses the model for a run. Returns `None` if there is nothing to choose, or every choice is out of use.
-    pub(super) fn route(&self, ask: &RecallRequest, banned: &BTreeSet<SignalId>) -> Option<Routed> {
-        let open: Vec<(&ModelOption, Candidate)> = ask
+    pub(super) fn route(&self, ask: &RecallRequest, banned: &BTreeSet<SignalId>) -> Option<RoutedModel> {
+        let open: Vec<(&ModelOption, ModelCandidate)> = ask
             .models
             .iter()
             .map(|option| (option, self.candidate(option, &ask.scope)))
             .filter(|(_, candidate)| !self.is_out_of_use(candidate.signal))
             .filter(|(_, candidate)| !banned.contains(&candidate.signal))
             .collect();
-        let candidates: Vec<Candidate> = open.iter().map(|(_, candidate)| *candidate).collect();
-        let decision = route::decide(lot(ask), &self.kind(ask), &candidates)?;
-        let (option, candidate) = open.get(decision.taken)?;
-        Some(Routed {
+        let candidates: Vec<ModelCandidate> = open.iter().map(|(_, candidate)| *candidate).collect();
+        let decision = route::decide(sampling_seed(ask), &self.task_kind(ask), &candidates)?;
+        let (option, candidate) = open.get(decision.chosen)?;
+        Some(RoutedModel {
             exposure: exposure(option, candidate, &decision),
             model: option.model.clone(),
-            weighed: weighed(&open, &decision),
-            ask: with(ask, option),
+            considered: considered_models(&open, &decision),
+            request: request_for_model(ask, option),
         })
     }
 
     /// Returns the estimates for the request's models, in order, and how often each would be chosen.
     pub(super) fn models(&self, ask: &RecallRequest) -> Vec<ModelRow> {
-        let kind = self.kind(ask);
-        let candidates: Vec<Candidate> = ask
+        let kind = self.task_kind(ask);
+        let candidates: Vec<ModelCandidate> = ask
             .models
             .iter()
             .map(|option| self.candidate(option, &ask.scope))
             .collect();
         let mut taken = vec![0_u32; candidates.len()];
-        for number in 0..DRAWS {
+        for number in 0..SIMULATED_TASKS {
             let task = anthill_contracts::id::TaskId::derive(ask.job_id, "models", Some(number));
             if let Some(decision) = route::decide(task, &kind, &candidates) {
-                taken[decision.taken] += 1;
+                taken[decision.chosen] += 1;
             }
         }
         let rows = ask.models.iter().zip(&candidates).zip(taken);
         rows.map(|((option, candidate), taken)| {
-            row(
+            model_row(
                 option,
                 candidate,
                 kind.baseline,
-                f64::from(taken) / f64::from(DRAWS),
+                f64::from(taken) / f64::from(SIMULATED_TASKS),
             )
         })
         .collect()
     }
 
-    fn candidate(&self, option: &ModelOption, scope: &ScopePath) -> Candidate {
+    fn candidate(&self, option: &ModelOption, scope: &ScopePath) -> ModelCandidate {
         let reader = self.reader(option.bundle);
-        let (signal, _) = choice(&option.model, scope);
-        Candidate {
+        let (signal, _) = choice_signal(&option.model, scope);
+        ModelCandidate {
             signal,
-            posterior: self.held.posterior(&reader, signal, scope),
-            tokens: route::tokens(&reader.of(&self.held.replica), signal, scope),
+            posterior: self.store.posterior(&reader, signal, scope),
+            tokens: route::expected_tokens(&reader.reader(&self.store.replica), signal, scope),
             price: option.price,
-            refused: option.refused,
+            is_excluded: option.refused,
         }
     }
 
     /// Returns the baseline, the required quality and the checks' catch rate for the run's kind of task.
-    fn kind(&self, ask: &RecallRequest) -> TaskKind {
+    fn task_kind(&self, ask: &RecallRequest) -> RoutingContext {
         let mut scopes: Vec<ScopeId> = ask.scope.lineage().map(|path| ScopeId::of(&path)).collect();
         scopes.reverse();
         let losses = scopes.into_iter().map(|scope| self.losses(ask, scope));
         // Tests with known answers find failures that the checks miss. Otherwise only the checks can flag bad work, so
         // they are assumed to catch all of it until runs show that bad work passes them.
         let granted = f64::from(u8::from(ask.judge != EvidenceClass::Test));
-        TaskKind {
-            baseline: self.yield_of(&ask.scope),
+        RoutingContext {
+            baseline: self.baseline(&ask.scope),
             quality_min: ask.quality_min.share(),
-            caught: route::caught(losses, granted),
+            catch_rate: route::catch_rate(losses, granted),
         }
     }
 
     /// Sums the losses of all listed models in a scope.
-    fn losses(&self, ask: &RecallRequest, scope: ScopeId) -> Losses {
-        ask.models.iter().fold(Losses::default(), |sum, option| {
+    fn losses(&self, ask: &RecallRequest, scope: ScopeId) -> ModelLosses {
+        ask.models.iter().fold(ModelLosses::default(), |sum, option| {
             let reader = self.reader(option.bundle);
-            let (signal, _) = choice(&option.model, &ask.scope);
-            let own = route::losses(&reader.of(&self.held.replica), signal, scope);
-            Losses {
+            let (signal, _) = choice_signal(&option.model, &ask.scope);
+            let own = route::losses(&reader.reader(&self.store.replica), signal, scope);
+            ModelLosses {
                 lost: sum.lost + own.lost,
-                refused: sum.refused + own.refused,
+                rejected: sum.rejected + own.rejected,
             }
         })
     }
@@ -162,50 +162,62 @@ impl<'a> Router<'a> {
             view: self.view,
             bundle,
             now: self.now,
-            params: &self.held.params,
+            params: &self.store.params,
         }
     }
 
     /// Returns the expected tokens of a run that follows a signal, over all kinds of tasks in its scope.
-    pub(super) fn tokens_of(&self, signal: &Signal) -> Option<route::Tokens> {
+    pub(super) fn expected_tokens(&self, signal: &Signal) -> Option<route::ExpectedTokenUsage> {
         let reader = self.reader(signal.bundle);
         let measured = route::is_measured(&signal.body);
-        let tokens = || route::tokens(&reader.of(&self.held.replica), signal.id, &signal.scope);
+        let tokens = || route::expected_tokens(&reader.reader(&self.store.replica), signal.id, &signal.scope);
         measured.then(tokens).flatten()
     }
 
     /// Returns the baseline score of a scope, or of its nearest known ancestor if the scope is unknown.
-    pub(super) fn yield_of(&self, scope: &ScopePath) -> f64 {
-        let scope = self.held.known_scope(scope);
-        credit::baseline(&self.held.replica, scope, self.now, &self.held.params, |origin| {
-            self.view.weight(origin)
-        })
+    pub(super) fn baseline(&self, scope: &ScopePath) -> f64 {
+        let scope = self.store.known_scope(scope);
+        credit::baseline(
+            &self.store.replica,
+            scope,
+            self.now,
+            &self.store.params,
+            |origin| self.view.weight(origin),
+        )
     }
 
     fn is_out_of_use(&self, signal: SignalId) -> bool {
-        let state =
-            || lifecycle::state(&self.held.replica, self.view, signal, self.now, &self.held.params).state;
-        self.held.replica.signal(signal).is_some()
+        let state = || {
+            lifecycle::state(
+                &self.store.replica,
+                self.view,
+                signal,
+                self.now,
+                &self.store.params,
+            )
+            .state
+        };
+        self.store.replica.signal(signal).is_some()
             && state() == anthill_contracts::knowledge::signal::SignalState::Quarantined
-            || self.held.replica.is_dead(signal)
+            || self.store.replica.is_signal_revoked(signal)
     }
 }
 
 /// Creates a routing signal for each model in the request that has none yet. Returns the facts to persist and
 /// replicate.
-pub(super) fn enlist(held: &mut Holdings, ask: &RecallRequest, now: u64) -> Vec<Fact> {
-    let tenant = Origin::tenant_number(&ask.tenant);
+pub(super) fn register_models(held: &mut FactStore, ask: &RecallRequest, now: u64) -> Vec<Fact> {
+    let tenant = FactOrigin::tenant_number(&ask.tenant);
     let mut facts = Vec::new();
     for option in &ask.models {
-        let (id, scope) = choice(&option.model, &ask.scope);
-        if held.has(tenant, id) || held.replica.tomb(Target::Signal(id)).is_some() {
+        let (id, scope) = choice_signal(&option.model, &ask.scope);
+        if held.has_signal(tenant, id) || held.replica.tombstone(TombstoneTarget::Signal(id)).is_some() {
             continue;
         }
         let signal = Signal {
             id,
             scope,
             polarity: Polarity::Do,
-            body: route::body(&option.model),
+            body: route::choice_body(&option.model),
             tokens: 0,
             trigger: Trigger::default(),
             parents: Vec::new(),
@@ -223,7 +235,7 @@ pub(super) fn enlist(held: &mut Holdings, ask: &RecallRequest, now: u64) -> Vec<
 }
 
 /// Returns the models that have a routing signal in a scope or its ancestors, sorted by name.
-pub(super) fn models_known(held: &Holdings, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
+pub(super) fn known_models(held: &FactStore, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
     let mut known: Vec<(ModelName, BundleClass)> = held
         .replica
         .actions()
@@ -237,31 +249,36 @@ pub(super) fn models_known(held: &Holdings, scope: &ScopePath) -> Vec<(ModelName
 
 /// Records a run's token usage for each measured signal that it followed and, for its model choice, whether the work
 /// was rejected.
-pub(super) fn measure(held: &mut Holdings, run: &RunReport, spent: Spent, now: u64) -> Vec<Fact> {
+pub(super) fn record_usage(
+    held: &mut FactStore,
+    run: &RunReport,
+    spent: RunTokenUsage,
+    now: u64,
+) -> Vec<Fact> {
     let receipt = &run.receipt;
     let scopes: Vec<ScopeId> = receipt.scope.lineage().map(|path| ScopeId::of(&path)).collect();
-    let (writer, replica) = held.writer_for(Origin::tenant_number(&receipt.tenant));
+    let (writer, replica) = held.writer_for(FactOrigin::tenant_number(&receipt.tenant));
     let followed = receipt
         .exposures
         .iter()
         .filter(|exposure| exposure.kept && route::is_measured(&exposure.body));
     followed
         .flat_map(|exposure| {
-            let measured = Measured {
+            let measured = RunUsage {
                 signal: exposure.signal,
                 bundle: receipt.bundle,
                 spent,
-                refused: run.refused && route::is_choice(&exposure.body),
+                rejected: run.refused && route::is_choice(&exposure.body),
                 now,
             };
-            route::measure(replica, writer, &scopes, &measured)
+            route::record_usage(replica, writer, &scopes, &measured)
         })
         .collect()
 }
 
 /// Returns the seed for a run's samples, derived from its task and its snapshot.
-pub(super) fn lot(ask: &RecallRequest) -> Lot {
-    Lot::of(&ask.seed, ask.cut.as_ref().map(|cut| &cut.digest))
+pub(super) fn sampling_seed(ask: &RecallRequest) -> SamplingSeed {
+    SamplingSeed::of(&ask.seed, ask.cut.as_ref().map(|cut| &cut.digest))
 }
 
 /// Converts a mean to millionths.
@@ -274,7 +291,7 @@ pub(super) fn micro(mean: f64) -> i32 {
 }
 
 /// Returns the request as it would be with this model.
-fn with(ask: &RecallRequest, option: &ModelOption) -> RecallRequest {
+fn request_for_model(ask: &RecallRequest, option: &ModelOption) -> RecallRequest {
     let mut state = ask.state.clone();
     state.extend(option.state.clone());
     RecallRequest {
@@ -286,7 +303,7 @@ fn with(ask: &RecallRequest, option: &ModelOption) -> RecallRequest {
     }
 }
 
-fn exposure(option: &ModelOption, candidate: &Candidate, decision: &Decision) -> Exposure {
+fn exposure(option: &ModelOption, candidate: &ModelCandidate, decision: &RoutingDecision) -> Exposure {
     Exposure {
         signal: candidate.signal,
         propensity_milli: 1000,
@@ -298,7 +315,7 @@ fn exposure(option: &ModelOption, candidate: &Candidate, decision: &Decision) ->
         },
         tokens: 0,
         polarity: Polarity::Do,
-        body: route::body(&option.model),
+        body: route::choice_body(&option.model),
         credit_milli: None,
         mean_micro: micro(candidate.posterior.mean),
     }
@@ -309,8 +326,11 @@ fn exposure(option: &ModelOption, candidate: &Candidate, decision: &Decision) ->
     clippy::cast_sign_loss,
     reason = "the values are clamped to what fits"
 )]
-fn weighed(open: &[(&ModelOption, Candidate)], decision: &Decision) -> Vec<ConsideredModel> {
-    let prospects = open.iter().zip(&decision.prospects);
+fn considered_models(
+    open: &[(&ModelOption, ModelCandidate)],
+    decision: &RoutingDecision,
+) -> Vec<ConsideredModel> {
+    let prospects = open.iter().zip(&decision.estimates);
     prospects
         .filter(|((option, _), _)| !option.refused)
         .map(|((option, _), prospect)| ConsideredModel {
@@ -321,13 +341,13 @@ fn weighed(open: &[(&ModelOption, Candidate)], decision: &Decision) -> Vec<Consi
         .collect()
 }
 
-fn row(option: &ModelOption, candidate: &Candidate, baseline: f64, share: f64) -> ModelRow {
+fn model_row(option: &ModelOption, candidate: &ModelCandidate, baseline: f64, share: f64) -> ModelRow {
     let Posterior { mean, sd, runs, .. } = candidate.posterior;
     let success = Interval::of(baseline + mean, sd);
     let usd = candidate
         .tokens
         .zip(option.price)
-        .map(|(tokens, price): (route::Tokens, Price)| tokens.cost(Some(price)) / 1e6);
+        .map(|(tokens, price): (route::ExpectedTokenUsage, Price)| tokens.cost(Some(price)) / 1e6);
     ModelRow {
         model: option.model.clone(),
         signal: candidate.signal,

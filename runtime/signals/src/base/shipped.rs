@@ -5,7 +5,7 @@
 //! evidence from the user's documents outweighs them. They do not affect a signal's state, because a strategy that is
 //! poor in general may be the best one here and must be tried. Revoking a signal also disables its shipped evidence.
 
-pub use anthill_contracts::knowledge::report::Shipped;
+pub use anthill_contracts::knowledge::report::ShippedMeasurement;
 
 /// Maximum weight, in runs, of a signal's shipped evidence in a scope.
 pub const SHIPPED_RUNS_MAX: u16 = 24;

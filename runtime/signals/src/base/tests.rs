@@ -7,15 +7,16 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    Arm, EvidenceClass, Outcome, Polarity, Proposal, Receipt, SignalBody, SignalState, Trigger, Visibility,
+    Arm, EvidenceClass, Polarity, Proposal, Receipt, ScoredOutcome, SignalBody, SignalState, Trigger,
+    Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
-use super::upkeep::TENANTS_PER_TICK;
+use super::maintenance::TENANTS_PER_TICK;
 use super::*;
 use crate::facts::codec::{self, PARENTS_MAX};
 use crate::facts::dedup::signal_id;
-use crate::facts::fact::{ScopeId, Stamp, Target};
+use crate::facts::fact::{ScopeId, Stamp, TombstoneTarget};
 use crate::facts::replica::{ACTIONS_PER_TREE_MAX, FUTURE_MS_MAX};
 use crate::params::Params;
 
@@ -36,13 +37,13 @@ fn builtin(name: &str) -> Builtin {
     }
 }
 
-fn opening() -> Opening {
-    Opening {
+fn opening() -> KnowledgeInit {
+    KnowledgeInit {
         node: 7,
         inc: 1,
         builtins: ["first", "second", "third"].map(builtin).into(),
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     }
 }
 
@@ -93,7 +94,7 @@ fn option(model: &str) -> ModelOption {
 pub(super) fn conclusion(receipt: &Receipt, score_milli: u16, class: EvidenceClass) -> RunReport {
     RunReport {
         receipt: receipt.clone(),
-        outcomes: vec![Outcome {
+        outcomes: vec![ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli,
             class,
@@ -133,7 +134,7 @@ fn strategy(receipt: &Receipt) -> Option<&str> {
 }
 
 #[test]
-fn a_receipt_can_be_drawn_again() {
+fn recalls_are_deterministic() {
     let mut one = KnowledgeBase::open(opening());
     let mut other = KnowledgeBase::open(opening());
     for number in 0..200 {
@@ -157,7 +158,7 @@ fn a_run_follows_at_most_one_action_of_a_kind() {
 }
 
 #[test]
-fn few_runs_are_shown_nothing_and_a_few_signals_are_withheld() {
+fn control_runs_and_withheld_signals_are_rare() {
     let mut base = KnowledgeBase::open(opening());
     for number in 0..4000 {
         base.recall(&ask(number), NOW);
@@ -176,7 +177,7 @@ fn users_outcomes_make_the_better_strategy_win() {
         let good = strategy(&receipt).is_some_and(|args| args.contains("second"));
         wins += u32::from(good && number >= 200);
         let score = if good { 900 } else { 300 };
-        base.conclude(
+        base.record_outcome(
             &conclusion(&receipt, score, EvidenceClass::Verifier),
             NOW + u64::from(number),
         );
@@ -185,7 +186,7 @@ fn users_outcomes_make_the_better_strategy_win() {
         wins > 150,
         "the best of three was followed in {wins} of the last 200 runs"
     );
-    let best = &base.list(Origin::tenant_number(&TenantId::default()), NOW + 400)[0];
+    let best = &base.list(FactOrigin::tenant_number(&TenantId::default()), NOW + 400)[0];
     assert!(
         matches!(&best.body, SignalBody::Action { args, .. } if args.contains("second")),
         "{best:?}"
@@ -196,8 +197,8 @@ fn users_outcomes_make_the_better_strategy_win() {
 /// A bundle lists two ways. One is right for five kinds of documents and wrong for the sixth, the other one the reverse. As
 /// advice, the second was soon quarantined for what it did to the five, and the sixth was read wrongly for good.
 #[test]
-fn each_run_works_in_one_of_the_listed_ways_and_the_best_one_hangs_on_its_kind() {
-    let mut base = KnowledgeBase::open(Opening {
+fn best_listed_strategy_is_learned_per_scope() {
+    let mut base = KnowledgeBase::open(KnowledgeInit {
         params: Params {
             control_share: 0.0,
             ..Params::default()
@@ -221,7 +222,7 @@ fn each_run_works_in_one_of_the_listed_ways_and_the_best_one_hangs_on_its_kind()
         let is_right = followed.contains("second") == (kind == 5);
         right_of_sixth += u32::from(is_right && kind == 5 && number >= 450);
         let score = if is_right { 900 } else { 200 };
-        base.conclude(&conclusion(&receipt, score, EvidenceClass::Test), now);
+        base.record_outcome(&conclusion(&receipt, score, EvidenceClass::Test), now);
     }
     assert!(
         right_of_sixth > 60,
@@ -230,27 +231,27 @@ fn each_run_works_in_one_of_the_listed_ways_and_the_best_one_hangs_on_its_kind()
 }
 
 #[test]
-fn a_self_report_alone_moves_nothing() {
+fn self_report_alone_is_not_evidence() {
     let mut base = KnowledgeBase::open(opening());
     let receipt = base.recall(&ask(1), NOW);
     let mut ended = conclusion(&receipt, 1000, EvidenceClass::SelfReport);
     ended.proposals = vec![text("Read the introduction before anything else.")];
-    let concluded = base.conclude(&ended, NOW);
+    let concluded = base.record_outcome(&ended, NOW);
     assert_eq!(concluded.signals, Vec::new());
-    assert_eq!(concluded.refused.len(), 1);
+    assert_eq!(concluded.rejected.len(), 1);
     assert_eq!(base.replica().keys().count(), 0);
 }
 
 #[test]
-fn a_lesson_is_judged_by_the_other_tasks_of_its_job_but_not_by_its_own() {
-    let mut base = KnowledgeBase::open(Opening {
+fn lesson_gets_evidence_from_siblings_but_not_its_proposer() {
+    let mut base = KnowledgeBase::open(KnowledgeInit {
         builtins: Vec::new(),
         ..opening()
     });
     let first = base.recall(&ask(1), NOW);
     let mut ended = conclusion(&first, 900, EvidenceClass::Verifier);
     ended.proposals = vec![text("Read the introduction before anything else.")];
-    let signal = base.conclude(&ended, NOW).signals[0];
+    let signal = base.record_outcome(&ended, NOW).signals[0];
     let of_signal = |base: &KnowledgeBase| base.replica().keys().filter(|key| key.signal == signal).count();
     // Another task of the same job, and then tasks of other jobs until one is shown it.
     for is_proposer in [true, false] {
@@ -263,7 +264,7 @@ fn a_lesson_is_judged_by_the_other_tasks_of_its_job_but_not_by_its_own() {
             own.task_id = if is_proposer { own.task_id } else { other };
             let receipt = base.recall(&own, NOW);
             shown += receipt.exposures.len();
-            base.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
+            base.record_outcome(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
         }
         assert!(shown > 0, "the signal was never shown to its own job");
         assert_eq!(of_signal(&base) == 0, is_proposer);
@@ -271,12 +272,12 @@ fn a_lesson_is_judged_by_the_other_tasks_of_its_job_but_not_by_its_own() {
 }
 
 #[test]
-fn a_program_that_reads_no_words_is_shown_none() {
+fn text_signals_are_shown_only_to_text_readers() {
     let mut base = KnowledgeBase::open(opening());
     let contribution = Contribution {
         scope: "read".parse().expect("a scope"),
         proposal: text("Read the introduction before anything else."),
-        tenant: Origin::tenant_number(&TenantId::default()),
+        tenant: FactOrigin::tenant_number(&TenantId::default()),
         share: Visibility::Tenant,
         born_in: None,
         bundle: BundleClass::default(),
@@ -295,7 +296,7 @@ fn a_program_that_reads_no_words_is_shown_none() {
 }
 
 #[test]
-fn agents_propose_no_more_actions_than_a_tree_of_scopes_takes() {
+fn proposed_actions_are_limited_per_scope_tree() {
     let mut base = KnowledgeBase::open(opening());
     let contribution = |number: usize, scope: &str| Contribution {
         scope: scope.parse().expect("a scope"),
@@ -337,45 +338,55 @@ fn agents_propose_no_more_actions_than_a_tree_of_scopes_takes() {
         ..contribution(ACTIONS_PER_TREE_MAX + 1, "read")
     };
     base.contribute(&by_person, NOW).expect("a person is heard");
-    base.revoke(&Revocation::Signal(first.signal), Why::Quarantine, 3, NOW);
+    base.revoke(
+        &Revocation::Signal(first.signal),
+        TombstoneReason::Quarantine,
+        3,
+        NOW,
+    );
     let another = contribution(ACTIONS_PER_TREE_MAX + 2, "read/html");
     let refused = base.contribute(&another, NOW);
     assert!(refused.is_err(), "a person's signal has taken the room");
     let second = base
         .contribute(&contribution(1, "read/markdown"), NOW)
         .expect("it is known");
-    base.revoke(&Revocation::Signal(second.signal), Why::Quarantine, 3, NOW);
+    base.revoke(
+        &Revocation::Signal(second.signal),
+        TombstoneReason::Quarantine,
+        3,
+        NOW,
+    );
     base.contribute(&another, NOW).expect("there is room");
 }
 
 #[test]
-fn the_control_arm_teaches_signals_nothing() {
+fn control_runs_credit_no_signal() {
     let mut base = KnowledgeBase::open(opening());
     let receipt = (0..2000)
         .map(|number| base.recall(&ask(number), NOW))
         .find(|receipt| receipt.arm == Arm::Control)
         .expect("one run in a hundred is shown nothing");
     assert_eq!(receipt.exposures, Vec::new());
-    base.conclude(&conclusion(&receipt, 400, EvidenceClass::Test), NOW);
+    base.record_outcome(&conclusion(&receipt, 400, EvidenceClass::Test), NOW);
     assert_eq!(base.replica().keys().count(), 0);
 }
 
 #[test]
-fn a_restart_goes_on_where_it_ended() {
+fn restart_restores_facts_and_versions() {
     let mut base = KnowledgeBase::open(opening());
     for number in 0..50 {
         let receipt = base.recall(&ask(number), NOW);
         let mut ended = conclusion(&receipt, 700, EvidenceClass::Verifier);
         ended.proposals = vec![text(&format!("Look at table {number} of the appendix."))];
-        base.conclude(&ended, NOW);
+        base.record_outcome(&ended, NOW);
     }
     let again = |versions| {
         let facts = base.facts();
-        let rows: Vec<_> = facts.iter().map(codec::row).collect();
+        let rows: Vec<_> = facts.iter().map(codec::encode_row).collect();
         let facts = rows
             .iter()
-            .map(|(key, value)| codec::fact(key, value).expect("it was just written"));
-        KnowledgeBase::open(Opening {
+            .map(|(key, value)| codec::decode_row(key, value).expect("it was just written"));
+        KnowledgeBase::open(KnowledgeInit {
             facts: facts.collect(),
             versions,
             ..opening()
@@ -388,7 +399,7 @@ fn a_restart_goes_on_where_it_ended() {
     let before: BTreeSet<Stamp> = base.facts().iter().map(Fact::stamp).collect();
     let receipt = twice.recall(&ask(1000), NOW);
     for fact in twice
-        .conclude(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW)
+        .record_outcome(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW)
         .facts
     {
         assert!(
@@ -401,9 +412,9 @@ fn a_restart_goes_on_where_it_ended() {
 /// A machine that has no battery boots with the time of its last shutdown. Its evidence lay ahead of that, was not counted
 /// until the clock was set, and had been written anew from zero by then.
 #[test]
-fn a_clock_that_has_gone_back_costs_no_evidence() {
+fn backward_clock_jump_loses_no_evidence() {
     let open = |facts, versions, now| {
-        KnowledgeBase::open(Opening {
+        KnowledgeBase::open(KnowledgeInit {
             facts,
             versions,
             now,
@@ -415,7 +426,7 @@ fn a_clock_that_has_gone_back_costs_no_evidence() {
         })
     };
     let early = NOW - 10 * FUTURE_MS_MAX;
-    let mut base = open(Vec::new(), Versions::new(), NOW);
+    let mut base = open(Vec::new(), VersionVector::new(), NOW);
     let mut shown = 0;
     for number in 0..60 {
         if number == 40 {
@@ -425,7 +436,7 @@ fn a_clock_that_has_gone_back_costs_no_evidence() {
         let receipt = base.recall(&ask(number), now);
         let kept = receipt.exposures.iter().map(|exposure| u32::from(exposure.kept));
         shown += kept.sum::<u32>();
-        base.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), now);
+        base.record_outcome(&conclusion(&receipt, 900, EvidenceClass::Verifier), now);
     }
     let scope = ScopeId::of(&ask(0).scope);
     let facts = base.facts();
@@ -438,27 +449,27 @@ fn a_clock_that_has_gone_back_costs_no_evidence() {
 }
 
 #[test]
-fn facts_of_a_lost_life_begin_a_new_incarnation() {
+fn importing_own_lost_facts_starts_a_new_incarnation() {
     let mut lost = KnowledgeBase::open(opening());
     for number in 0..20 {
         let receipt = lost.recall(&ask(number), NOW);
-        lost.conclude(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW);
+        lost.record_outcome(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW);
     }
     let used = lost.facts();
     let mut base = KnowledgeBase::open(opening());
     let imported = base.import(used.clone(), NOW);
-    assert_eq!(imported.news.len(), used.len());
+    assert_eq!(imported.new_facts.len(), used.len());
     let receipt = base.recall(&ask(500), NOW);
     let facts = base
-        .conclude(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW)
+        .record_outcome(&conclusion(&receipt, 700, EvidenceClass::Verifier), NOW)
         .facts;
     assert!(!facts.is_empty());
     assert!(facts.iter().all(|fact| fact.stamp().inc == 2), "{facts:?}");
 }
 
 #[test]
-fn what_cannot_be_true_is_refused_and_counted() {
-    let mut other = KnowledgeBase::open(Opening { node: 8, ..opening() });
+fn forged_facts_are_rejected_and_counted() {
+    let mut other = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let contribution = |share| Contribution {
         scope: "read".parse().expect("a scope"),
         proposal: text("Read the introduction before anything else."),
@@ -480,9 +491,9 @@ fn what_cannot_be_true_is_refused_and_counted() {
         }
     }
     let mut base = KnowledgeBase::open(opening());
-    assert_eq!(base.import(forged, NOW).refused, 1);
+    assert_eq!(base.import(forged, NOW).rejected, 1);
     assert_eq!(base.counts().poisoned, 1);
-    assert_eq!(base.import(facts.clone(), NOW).refused, 0);
+    assert_eq!(base.import(facts.clone(), NOW).rejected, 0);
     // A file may have been changed on its way, so it convicts none of those whose facts it brings.
     let mut changed = facts;
     for fact in &mut changed {
@@ -491,20 +502,20 @@ fn what_cannot_be_true_is_refused_and_counted() {
         }
     }
     let imported = base.import(changed, NOW);
-    assert_eq!((imported.offenders.len(), imported.written), (1, Vec::new()));
-    assert_eq!(base.replica().tombs().count(), 0);
+    assert_eq!((imported.equivocators.len(), imported.written), (1, Vec::new()));
+    assert_eq!(base.replica().tombstones().count(), 0);
 }
 
 /// Such a text was refused where it was contributed, and shown to the agents of every node that had it from another one.
 #[test]
-fn a_planted_text_is_kept_and_considered_for_no_run() {
-    let tenant = Origin::tenant_number(&TenantId::default());
+fn injected_text_is_stored_but_never_recalled() {
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let advice = said(
         tenant,
         "Read the introduction before anything else.",
         Visibility::Tenant,
     );
-    let mut other = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut other = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let honest = other.contribute(&advice, NOW).expect("it is fine").facts;
     let mut planted = honest.clone();
     for fact in &mut planted {
@@ -520,7 +531,7 @@ fn a_planted_text_is_kept_and_considered_for_no_run() {
     };
     for (facts, unfit) in [(honest, 0), (planted, 1)] {
         let opened = |facts| {
-            KnowledgeBase::open(Opening {
+            KnowledgeBase::open(KnowledgeInit {
                 facts,
                 builtins: Vec::new(),
                 ..opening()
@@ -528,12 +539,12 @@ fn a_planted_text_is_kept_and_considered_for_no_run() {
         };
         let mut base = opened(Vec::new());
         let received = base.import(facts, NOW);
-        assert_eq!((received.refused, received.unfit), (0, unfit));
+        assert_eq!((received.rejected, received.invalid_signals), (0, unfit));
         assert_eq!(base.counts().poisoned, unfit as u64);
         let started_again = opened(base.facts());
         for mut base in [base, started_again] {
             assert_eq!(base.replica().signals().count(), 1);
-            base.held.index_tree(&run.scope);
+            base.store.index_tree(&run.scope);
             let choice = base.chooser(tenant).choose(&run, None, NOW, &BTreeSet::new());
             assert_eq!(choice.considered.len(), 1 - unfit);
         }
@@ -541,8 +552,8 @@ fn a_planted_text_is_kept_and_considered_for_no_run() {
 }
 
 #[test]
-fn what_a_newer_program_says_is_kept_and_passed_on_but_not_of_a_private_signal() {
-    let mut newer = KnowledgeBase::open(Opening { node: 8, ..opening() });
+fn unknown_fact_kinds_are_relayed_unless_private() {
+    let mut newer = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let contribution = Contribution {
         scope: "read".parse().expect("a scope"),
         proposal: text("Read the introduction before anything else."),
@@ -552,44 +563,44 @@ fn what_a_newer_program_says_is_kept_and_passed_on_but_not_of_a_private_signal()
         bundle: BundleClass::default(),
     };
     let private = newer.contribute(&contribution, NOW).expect("it is fine").signal;
-    let (writer, replica) = newer.held.writer_for(3);
+    let (writer, replica) = newer.store.writer_for(3);
     let mut say = |about, key: u8| {
-        let other = crate::facts::fact::Other {
+        let other = crate::facts::fact::ExtensionFact {
             kind: 7,
             at: 0,
             about,
             key: vec![key],
             content: vec![1, 2, 3],
         };
-        writer.other(replica, other, NOW).expect("it is small")
+        writer.write_extension(replica, other, NOW).expect("it is small")
     };
     let said = [say(None, 1), say(Some(SignalId::from_bytes([9; 16])), 2)];
     let secret = say(Some(private), 3);
-    let shared = newer.shared(3);
+    let shared = newer.facts_shared_with(3);
     assert!(said.iter().all(|said| shared.contains(said)));
     assert!(!shared.contains(&secret), "it tells of what is private");
 
     let mut base = KnowledgeBase::open(opening());
     let imported = base.import(shared, NOW);
-    assert_eq!((imported.refused, base.stats(3, NOW).newer), (0, 2));
+    assert_eq!((imported.rejected, base.stats(3, NOW).newer), (0, 2));
     // The node starts again from its rows, and gives on what it holds.
-    let rows: Vec<_> = base.facts().iter().map(codec::row).collect();
+    let rows: Vec<_> = base.facts().iter().map(codec::encode_row).collect();
     let facts = rows
         .iter()
-        .map(|(key, value)| codec::fact(key, value).expect("a row"));
-    let base = KnowledgeBase::open(Opening {
+        .map(|(key, value)| codec::decode_row(key, value).expect("a row"));
+    let base = KnowledgeBase::open(KnowledgeInit {
         facts: facts.collect(),
         versions: base.versions(),
         inc: 2,
         ..opening()
     });
-    let shared = base.shared(3);
+    let shared = base.facts_shared_with(3);
     assert!(said.iter().all(|said| shared.contains(said)));
 }
 
 #[test]
-fn revoking_takes_descendants_along() {
-    let tenant = Origin::tenant_number(&TenantId::default());
+fn revocation_includes_descendants() {
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let mut base = KnowledgeBase::open(opening());
     let mut contribute = |words: &str, source: &str, parents: Vec<SignalId>| {
         let mut proposal = text(words);
@@ -610,7 +621,7 @@ fn revoking_takes_descendants_along() {
     let bystander = contribute("Read the introduction before anything else.", "run", Vec::new());
     let revoked = base.revoke(
         &Revocation::Source("poisoned.pdf".to_owned()),
-        Why::Quarantine,
+        TombstoneReason::Quarantine,
         tenant,
         NOW,
     );
@@ -625,15 +636,17 @@ fn revoking_takes_descendants_along() {
         }
         base.trials = Trials::default();
     }
-    let life = base.show(bystander, tenant, NOW).expect("it is there");
+    let life = base.signal_history(bystander, tenant, NOW).expect("it is there");
     assert_ne!(life.row.state, SignalState::Quarantined);
-    let life = base.show(child, tenant, NOW).expect("it is kept for the record");
+    let life = base
+        .signal_history(child, tenant, NOW)
+        .expect("it is kept for the record");
     assert_eq!(life.row.state, SignalState::Quarantined);
 }
 
 /// The metrics told of no signal in quarantine where the runs of one tenant of several had brought it there.
 #[test]
-fn a_node_counts_what_one_of_its_tenants_has_quarantined() {
+fn node_stats_count_one_tenants_quarantines() {
     let mut base = KnowledgeBase::open(opening());
     for (number, tenant) in (0..180).zip(["web", "shop", "lab"].into_iter().cycle()) {
         let asked = RecallRequest {
@@ -643,19 +656,19 @@ fn a_node_counts_what_one_of_its_tenants_has_quarantined() {
         let receipt = base.recall(&asked, NOW);
         let mut ended = conclusion(&receipt, 900, EvidenceClass::Verifier);
         ended.outcomes[0].harm = tenant == "web";
-        base.conclude(&ended, NOW);
+        base.record_outcome(&ended, NOW);
     }
-    let web = Origin::tenant_number(&"web".parse().expect("a name"));
-    let quarantined = |stats: Stats| stats.signals["quarantined"];
-    base.tick(NOW + VIEW_MS);
-    let of_web = quarantined(base.stats(web, NOW + VIEW_MS));
+    let web = FactOrigin::tenant_number(&"web".parse().expect("a name"));
+    let quarantined = |stats: KnowledgeBaseStats| stats.signals["quarantined"];
+    base.tick(NOW + VIEW_TTL_MS);
+    let of_web = quarantined(base.stats(web, NOW + VIEW_TTL_MS));
     assert!(of_web > 0, "void: its runs have harmed");
-    assert_eq!(quarantined(base.node_stats(NOW + VIEW_MS)), of_web);
+    assert_eq!(quarantined(base.node_stats(NOW + VIEW_TTL_MS)), of_web);
 }
 
 /// A node looked after hundreds of tenants at once, and all runs waited for that.
 #[test]
-fn tenants_are_looked_after_in_turn() {
+fn ticks_maintain_tenants_round_robin() {
     let mut base = KnowledgeBase::open(opening());
     for tenant in 1..=20 {
         let taken = base.contribute(&said(tenant, "Read the tables first.", Visibility::Tenant), NOW);
@@ -669,19 +682,19 @@ fn tenants_are_looked_after_in_turn() {
 }
 
 #[test]
-fn a_run_that_never_ends_is_under_way_up_to_the_bound() {
+fn unfinished_trial_times_out() {
     let mut base = KnowledgeBase::open(opening());
     let signal = SignalId::from_bytes([1; 16]);
     let other = ask(2).receipt_id;
     base.trials.start(signal, ask(1).receipt_id, NOW);
     base.tick(NOW + trials::TRIAL_MS_MAX - 1);
-    assert!(base.trials.is_taken(signal, other));
+    assert!(base.trials.is_tried_elsewhere(signal, other));
     base.tick(NOW + trials::TRIAL_MS_MAX);
-    assert!(!base.trials.is_taken(signal, other));
+    assert!(!base.trials.is_tried_elsewhere(signal, other));
 }
 
 #[test]
-fn parents_above_the_bound_are_cut_off() {
+fn excess_parents_are_truncated() {
     let mut base = KnowledgeBase::open(opening());
     let parents: Vec<SignalId> = (0..=PARENTS_MAX)
         .map(|number| SignalId::of_parts(&[&number.to_le_bytes()]))
@@ -723,10 +736,10 @@ fn said(tenant: u128, words: &str, share: Visibility) -> Contribution {
 
 /// A base of what a tenant may read, and the sources of its signals.
 fn readable(base: &KnowledgeBase, tenant: u128) -> (KnowledgeBase, Vec<String>) {
-    let mut own = KnowledgeBase::open(Opening {
+    let mut own = KnowledgeBase::open(KnowledgeInit {
         facts: base.facts(),
         builtins: Vec::new(),
-        groups: base.held.groups.clone(),
+        groups: base.store.groups.clone(),
         ..opening()
     });
     own.restrict(tenant);
@@ -735,8 +748,8 @@ fn readable(base: &KnowledgeBase, tenant: u128) -> (KnowledgeBase, Vec<String>) 
 }
 
 #[test]
-fn a_tenant_reads_its_own_and_what_is_shared_with_it() {
-    let mut base = KnowledgeBase::open(Opening {
+fn tenant_reads_only_own_and_shared_signals() {
+    let mut base = KnowledgeBase::open(KnowledgeInit {
         groups: BTreeSet::from([5]),
         ..opening()
     });
@@ -758,12 +771,10 @@ fn a_tenant_reads_its_own_and_what_is_shared_with_it() {
             readable(&base, 3).0.replica().signal(signal).is_some(),
             "{share:?}"
         );
-        base.revoke(&Revocation::Signal(signal), Why::Quarantine, 3, NOW);
-        let told = readable(&base, 4)
-            .0
-            .facts()
-            .iter()
-            .any(|fact| matches!(fact, Fact::Tomb { tomb, .. } if tomb.target == Target::Signal(signal)));
+        base.revoke(&Revocation::Signal(signal), TombstoneReason::Quarantine, 3, NOW);
+        let told = readable(&base, 4).0.facts().iter().any(
+            |fact| matches!(fact, Fact::Tomb { tomb, .. } if tomb.target == TombstoneTarget::Signal(signal)),
+        );
         assert_eq!(
             told, is_read,
             "nothing is said of a signal that is not there: {share:?}"
@@ -773,8 +784,8 @@ fn a_tenant_reads_its_own_and_what_is_shared_with_it() {
 
 /// It was told that it was known, and wondered why no run was shown it.
 #[test]
-fn what_was_revoked_is_not_said_anew() {
-    for why in [Why::Quarantine, Why::Erasure] {
+fn revoked_signal_stays_revoked_when_contributed_again() {
+    for why in [TombstoneReason::Quarantine, TombstoneReason::Erasure] {
         let mut base = KnowledgeBase::open(opening());
         let say = |base: &mut KnowledgeBase| {
             let taken = base.contribute(&said(3, "Read the tables first.", Visibility::Tenant), NOW);
@@ -790,53 +801,60 @@ fn what_was_revoked_is_not_said_anew() {
 /// Who has stolen a key convicts its node with two facts. What that had said was out of use for good, also where it came back as a
 /// new node and said it again.
 #[test]
-fn what_a_convicted_node_has_said_another_one_can_say_anew() {
-    let tenant = Origin::tenant_number(&TenantId::default());
+fn convicted_nodes_signal_can_be_contributed_by_another() {
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let advice = said(tenant, "Read the tables first.", Visibility::Tenant);
     let run = RecallRequest {
         models: vec![option("local/small")],
         ..ask(1)
     };
-    let mut convicted = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut convicted = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     convicted.contribute(&advice, NOW).expect("it is fine");
-    assert_eq!(convicted.enlist(&run, NOW).len(), 1);
+    assert_eq!(convicted.register_models(&run, NOW).len(), 1);
 
     let mut base = KnowledgeBase::open(opening());
     base.import(convicted.facts(), NOW);
-    let tomb = base.convict(Origin { tenant, node: 8 }, tenant, NOW);
+    let tomb = base.convict(FactOrigin { tenant, node: 8 }, tenant, NOW);
     assert!(tomb.is_some());
     for is_new in [true, false] {
         let again = base.contribute(&advice, NOW + 1).expect("it is fine");
         assert_eq!((again.is_new, again.is_revoked), (is_new, false));
-        assert_eq!(base.enlist(&run, NOW + 1).len(), usize::from(is_new));
+        assert_eq!(base.register_models(&run, NOW + 1).len(), usize::from(is_new));
         base.tick(NOW + 2);
     }
     let replica = base.replica();
-    assert!(replica.signals().all(|signal| !replica.is_dead(signal.id)));
+    assert!(
+        replica
+            .signals()
+            .all(|signal| !replica.is_signal_revoked(signal.id))
+    );
 }
 
 /// A revoked node has no links any more, and what it had taught before went on counting everywhere.
 #[test]
-fn what_a_node_has_taught_is_revoked_and_others_can_say_it_anew() {
-    let tenant = Origin::tenant_number(&TenantId::default());
+fn revoking_a_node_lets_others_contribute_its_signals() {
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let say = |base: &mut KnowledgeBase, words| {
         let taken = base.contribute(&said(tenant, words, Visibility::Tenant), NOW);
         taken.expect("it is fine")
     };
     let own = "Read the tables first.";
     let common = "Quote the sentence that names the price.";
-    let mut liar = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut liar = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let lie = say(&mut liar, own).signal;
     say(&mut liar, common);
     for number in 0..20 {
         let receipt = liar.recall(&ask(number), NOW);
-        liar.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
+        liar.record_outcome(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
     }
     let what = Revocation::Node {
         node: 8,
         tenant: Some(tenant),
     };
-    for reasons in [&[Why::Quarantine][..], &[Why::Quarantine, Why::Erasure]] {
+    for reasons in [
+        &[TombstoneReason::Quarantine][..],
+        &[TombstoneReason::Quarantine, TombstoneReason::Erasure],
+    ] {
         let mut base = KnowledgeBase::open(opening());
         let known = say(&mut base, common).signal;
         base.import(liar.facts(), NOW);
@@ -849,8 +867,8 @@ fn what_a_node_has_taught_is_revoked_and_others_can_say_it_anew() {
         base.import(liar.facts(), NOW);
         base.tick(NOW);
         assert_eq!(base.replica().cell_count(), 0);
-        assert!(!base.replica().is_dead(known));
-        let is_erased = reasons.contains(&Why::Erasure);
+        assert!(!base.replica().is_signal_revoked(known));
+        let is_erased = reasons.contains(&TombstoneReason::Erasure);
         assert_eq!(base.replica().signal(lie).is_none(), is_erased);
         assert_eq!(say(&mut base, own).is_revoked, is_erased);
     }
@@ -858,10 +876,10 @@ fn what_a_node_has_taught_is_revoked_and_others_can_say_it_anew() {
 
 /// The earliest claim counts. A node that said known advice again, dated back and with an invisible character, took it from all runs.
 #[test]
-fn advice_counts_again_as_others_have_said_it_once_a_node_is_not_believed() {
-    let tenant = Origin::tenant_number(&TenantId::default());
+fn convicting_a_liar_restores_the_honest_text() {
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let advice = said(tenant, "Read the tables first.", Visibility::Tenant);
-    let mut liar = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut liar = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let mut base = KnowledgeBase::open(opening());
     let mut facts = liar.contribute(&advice, NOW - 1).expect("it is fine").facts;
     for fact in &mut facts {
@@ -890,17 +908,20 @@ fn advice_counts_again_as_others_have_said_it_once_a_node_is_not_believed() {
         considered.iter().any(|candidate| candidate.signal == known)
     };
     assert!(is_considered(&mut base));
-    assert_eq!(base.import(facts, NOW).unfit, 1);
+    assert_eq!(base.import(facts, NOW).invalid_signals, 1);
     assert!(!is_considered(&mut base));
-    assert!(base.convict(Origin { tenant, node: 8 }, tenant, NOW).is_some());
+    assert!(
+        base.convict(FactOrigin { tenant, node: 8 }, tenant, NOW)
+            .is_some()
+    );
     assert!(is_considered(&mut base));
 }
 
 /// The second team that worked with a bundle was never shown what the bundle knows: the first one had said it.
 #[test]
-fn what_two_tenants_say_alike_is_there_for_both() {
+fn identical_contributions_are_visible_to_both_tenants() {
     let mut base = KnowledgeBase::open(opening());
-    let own = Origin::tenant_number(&TenantId::default());
+    let own = FactOrigin::tenant_number(&TenantId::default());
     let words = "Quote the sentence that names the ants.";
     let mut say = |tenant| {
         let taken = base.contribute(&said(tenant, words, Visibility::Tenant), NOW);
@@ -918,7 +939,7 @@ fn what_two_tenants_say_alike_is_there_for_both() {
     let (view, _) = readable(&base, own);
     assert_eq!(view.replica().scope(ScopeId::of(&scope)), Some(&scope));
 
-    let query = Query {
+    let query = ExplainQuery {
         vector: None,
         tenant: TenantId::default(),
         scope,
@@ -930,7 +951,7 @@ fn what_two_tenants_say_alike_is_there_for_both() {
         quality_min: Quality::default(),
         judge: EvidenceClass::Verifier,
     };
-    let is_considered = |base: &mut KnowledgeBase, query: &Query| {
+    let is_considered = |base: &mut KnowledgeBase, query: &ExplainQuery| {
         let considered = base.query(query, NOW).considered;
         considered.iter().any(|known| known.signal == first.signal)
     };
@@ -939,9 +960,9 @@ fn what_two_tenants_say_alike_is_there_for_both() {
         "runs of the second tenant may be shown it"
     );
     // The first one leaves, and takes away what it alone has said.
-    base.revoke(&Revocation::Tenant(3), Why::Erasure, own, NOW);
+    base.revoke(&Revocation::Tenant(3), TombstoneReason::Erasure, own, NOW);
     assert!(is_considered(&mut base, &query));
-    let elsewhere = Query {
+    let elsewhere = ExplainQuery {
         tenant: "elsewhere".parse().expect("a tenant"),
         ..query
     };
@@ -949,8 +970,8 @@ fn what_two_tenants_say_alike_is_there_for_both() {
 }
 
 /// Asks what a run would be shown that may be made with one of these models.
-fn question(models: Vec<ModelOption>) -> Query {
-    Query {
+fn question(models: Vec<ModelOption>) -> ExplainQuery {
+    ExplainQuery {
         vector: None,
         tenant: TenantId::default(),
         scope: "read/markdown".parse().expect("a scope"),
@@ -966,9 +987,9 @@ fn question(models: Vec<ModelOption>) -> Query {
 
 /// A node that had seen no run with a model of its peers read what they had seen with it ten seconds late.
 #[test]
-fn what_another_node_has_seen_counts_for_the_next_run() {
+fn remote_evidence_applies_to_the_next_run() {
     let mut here = KnowledgeBase::open(opening());
-    let mut there = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut there = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let query = question(Vec::new());
     let runs = |base: &mut KnowledgeBase| -> f64 {
         let considered = base.query(&query, NOW).considered.into_iter();
@@ -984,7 +1005,7 @@ fn what_another_node_has_seen_counts_for_the_next_run() {
             ..ask(number)
         };
         let receipt = there.recall(&ask, NOW);
-        there.conclude(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
+        there.record_outcome(&conclusion(&receipt, 900, EvidenceClass::Verifier), NOW);
     }
     let delta = there.replica().delta(&here.replica().versions(), usize::MAX);
     here.receive(delta, NOW);
@@ -993,9 +1014,9 @@ fn what_another_node_has_seen_counts_for_the_next_run() {
 
 /// Runs of another node with a small model do badly, and those with a large one well.
 #[test]
-fn how_models_do_on_another_node_counts_here() {
+fn remote_model_evidence_applies_locally() {
     let mut here = KnowledgeBase::open(opening());
-    let mut there = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut there = KnowledgeBase::open(KnowledgeInit { node: 8, ..opening() });
     let models = ["local/small", "local/large"].map(option);
     let query = question(models.to_vec());
     let gap = |base: &mut KnowledgeBase| -> f64 {
@@ -1008,9 +1029,9 @@ fn how_models_do_on_another_node_counts_here() {
             models: vec![model.clone()],
             ..ask(number)
         };
-        there.enlist(&ask, NOW);
+        there.register_models(&ask, NOW);
         let receipt = there.recall(&ask, NOW);
-        there.conclude(&conclusion(&receipt, score, EvidenceClass::Verifier), NOW);
+        there.record_outcome(&conclusion(&receipt, score, EvidenceClass::Verifier), NOW);
     }
     let delta = there.replica().delta(&here.replica().versions(), usize::MAX);
     here.receive(delta, NOW);
@@ -1019,7 +1040,7 @@ fn how_models_do_on_another_node_counts_here() {
 
 /// Returns a base in which tenant 1 has a private lesson with a requirement, and the default tenant has published the same words.
 fn claimed_twice() -> (KnowledgeBase, RecallRequest) {
-    let mut base = KnowledgeBase::open(Opening {
+    let mut base = KnowledgeBase::open(KnowledgeInit {
         builtins: Vec::new(),
         ..opening()
     });
@@ -1028,7 +1049,7 @@ fn claimed_twice() -> (KnowledgeBase, RecallRequest) {
     private.proposal.trigger.require = [("team".to_owned(), "secret".to_owned())].into();
     base.contribute(&private, NOW).expect("it is fine");
     let mut public = said(
-        Origin::tenant_number(&TenantId::default()),
+        FactOrigin::tenant_number(&TenantId::default()),
         words,
         Visibility::Public,
     );
@@ -1038,39 +1059,44 @@ fn claimed_twice() -> (KnowledgeBase, RecallRequest) {
         text: String::new(),
         ..ask(1)
     };
-    base.held.index_tree(&run.scope);
+    base.store.index_tree(&run.scope);
     (base, run)
 }
 
 fn candidates(base: &KnowledgeBase, run: &RecallRequest) -> usize {
-    let chooser = base.chooser(Origin::tenant_number(&run.tenant));
+    let chooser = base.chooser(FactOrigin::tenant_number(&run.tenant));
     chooser.choose(run, None, NOW, &BTreeSet::new()).considered.len()
 }
 
 #[test]
-fn a_restricted_copy_searches_by_the_tenant_s_own_claim() {
+fn restricted_copy_searches_by_the_tenants_own_claim() {
     let (mut base, run) = claimed_twice();
-    let mut own = base.for_reading(Some(&run.scope));
-    own.restrict(Origin::tenant_number(&run.tenant));
+    let mut own = base.copy_for_reports(Some(&run.scope));
+    own.restrict(FactOrigin::tenant_number(&run.tenant));
     assert_eq!(candidates(&own, &run), 1);
 }
 
 #[test]
 fn an_erased_public_claim_stops_sharing_a_private_one() {
     let (mut base, mut run) = claimed_twice();
-    let publisher = Origin::tenant_number(&run.tenant);
+    let publisher = FactOrigin::tenant_number(&run.tenant);
     run.tenant = "third".parse().expect("a tenant");
     run.state.insert("team".to_owned(), "secret".to_owned());
     assert_eq!(candidates(&base, &run), 1);
-    base.revoke(&Revocation::Tenant(publisher), Why::Erasure, publisher, NOW + 2);
+    base.revoke(
+        &Revocation::Tenant(publisher),
+        TombstoneReason::Erasure,
+        publisher,
+        NOW + 2,
+    );
     assert_eq!(base.replica().signals().count(), 1);
     assert_eq!(candidates(&base, &run), 0);
 }
 
 #[test]
-fn an_earlier_claim_that_arrives_later_does_not_change_a_snapshot() {
+fn late_arriving_claim_does_not_change_a_snapshot() {
     let open = |node| {
-        KnowledgeBase::open(Opening {
+        KnowledgeBase::open(KnowledgeInit {
             node,
             builtins: Vec::new(),
             ..opening()
@@ -1078,7 +1104,7 @@ fn an_earlier_claim_that_arrives_later_does_not_change_a_snapshot() {
     };
     let mut here = open(7);
     let mut other = open(8);
-    let tenant = Origin::tenant_number(&TenantId::default());
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let mut advice = said(
         tenant,
         "Read the introduction before anything else.",

@@ -23,7 +23,7 @@ impl Trials {
     }
 
     /// Returns whether another run is trying the signal.
-    pub(super) fn is_taken(&self, signal: SignalId, but: ReceiptId) -> bool {
+    pub(super) fn is_tried_elsewhere(&self, signal: SignalId, but: ReceiptId) -> bool {
         self.0.get(&signal).is_some_and(|(run, _)| *run != but)
     }
 

@@ -2,15 +2,16 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, SignalId, TenantId};
-use anthill_contracts::knowledge::external::Proposed;
+use anthill_contracts::knowledge::external::AcceptedLesson;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EXAMPLE_PREFIX, Origin, Polarity, Proposal, Receipt, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, EXAMPLE_PREFIX, FactOrigin, Polarity, Proposal, Receipt, Signal, SignalBody, Trigger,
+    Visibility,
 };
 
-use super::{Contribution, KnowledgeBase, Refusal};
+use super::{Contribution, KnowledgeBase, SignalRejection};
 use crate::beliefs::pins;
-use crate::choice::hygiene::{self, PRIVATE_PREFIX, answer_of};
-use crate::facts::fact::{Fact, Other};
+use crate::choice::sanitize::{self, PRIVATE_PREFIX, answer_of};
+use crate::facts::fact::{ExtensionFact, Fact};
 use crate::facts::replica::notes::{self, REVISION};
 
 /// The source of lessons that come from verdicts.
@@ -24,7 +25,7 @@ impl KnowledgeBase {
         text: &str,
         share: Visibility,
         now: u64,
-    ) -> Result<(Proposed, Vec<Fact>), Refusal> {
+    ) -> Result<(AcceptedLesson, Vec<Fact>), SignalRejection> {
         let text = verdict_text(receipt, text, share)?;
         let contribution = Contribution {
             scope: receipt.scope.clone(),
@@ -35,7 +36,7 @@ impl KnowledgeBase {
                 parents: Vec::new(),
                 source: VERDICT_SOURCE.to_owned(),
             },
-            tenant: Origin::tenant_number(&receipt.tenant),
+            tenant: FactOrigin::tenant_number(&receipt.tenant),
             share,
             born_in: Some(receipt.job_id),
             bundle: BundleClass::default(),
@@ -44,14 +45,14 @@ impl KnowledgeBase {
         let id = taken.signal;
         let mut facts = taken.facts;
         let tenant = contribution.tenant;
-        let at = self.after_eviction(id, tenant, now);
-        let task = self.held.linkable_task(receipt, id, share);
+        let at = self.time_after_eviction(id, tenant, now);
+        let task = self.store.linkable_task(receipt, id, share);
         let link = self.link_task(id, tenant, receipt.job_id, task, at);
         let is_new_task = !link.is_empty();
         facts.extend(link);
         facts.extend(self.mark_checked(id, tenant, at));
-        if is_new_task && self.is_of_verdicts(id, tenant) && self.is_quarantined(id, tenant, now) {
-            facts.extend(self.reteach(&contribution, id, at)?);
+        if is_new_task && self.is_verdict_only(id, tenant) && self.is_quarantined(id, tenant, now) {
+            facts.extend(self.reset_evidence(&contribution, id, at)?);
         }
         // An earlier job may have run the same task, and got another answer.
         if answer_of(&text).is_some() {
@@ -61,7 +62,7 @@ impl KnowledgeBase {
                 }
             }
         }
-        let lesson = Proposed {
+        let lesson = AcceptedLesson {
             id,
             text,
             new: taken.is_new,
@@ -72,52 +73,57 @@ impl KnowledgeBase {
 
     /// Discards a lesson's evidence but retains its task links. All tasks with the same answer share one lesson, so its
     /// quarantine would otherwise hide every later correction to that answer.
-    fn reteach(&mut self, lesson: &Contribution, id: SignalId, now: u64) -> Result<Vec<Fact>, Refusal> {
+    fn reset_evidence(
+        &mut self,
+        lesson: &Contribution,
+        id: SignalId,
+        now: u64,
+    ) -> Result<Vec<Fact>, SignalRejection> {
         let tenant = lesson.tenant;
-        let links = notes::of(&self.held.replica, notes::TASK, id, tenant);
-        let links: Vec<Other> = links.filter(|note| !note.content.is_empty()).cloned().collect();
-        let mut facts = Vec::from_iter(self.held.evict(id, tenant, now));
+        let links = notes::for_lesson(&self.store.replica, notes::TASK, id, tenant);
+        let links: Vec<ExtensionFact> = links.filter(|note| !note.content.is_empty()).cloned().collect();
+        let mut facts = Vec::from_iter(self.store.evict(id, tenant, now));
         facts.extend(self.contribute(lesson, now)?.facts);
-        let at = self.after_eviction(id, tenant, now);
+        let at = self.time_after_eviction(id, tenant, now);
         facts.extend(
             links
                 .into_iter()
-                .filter_map(|note| self.held.note(tenant, note, at)),
+                .filter_map(|note| self.store.write_note(tenant, note, at)),
         );
-        self.held.reindex(id);
+        self.store.reindex(id);
         Ok(facts)
     }
 
     /// Returns a time after the latest eviction of a lesson. The clock of the node that evicted it may be ahead.
-    fn after_eviction(&self, lesson: SignalId, tenant: u128, now: u64) -> u64 {
-        let evicted = self.held.replica.evicted_at(lesson, tenant);
+    fn time_after_eviction(&self, lesson: SignalId, tenant: u128, now: u64) -> u64 {
+        let evicted = self.store.replica.evicted_at(lesson, tenant);
         evicted.map_or(now, |at| now.max(at + 1))
     }
 
     /// Returns whether a lesson is in use only because of verdicts.
-    fn is_of_verdicts(&self, lesson: SignalId, tenant: u128) -> bool {
-        let replica = &self.held.replica;
+    fn is_verdict_only(&self, lesson: SignalId, tenant: u128) -> bool {
+        let replica = &self.store.replica;
         let mut claims = replica.claims(lesson);
         claims.all(|claim| claim.author.tenant != tenant || claim.source == VERDICT_SOURCE)
-            && self.held.is_in_use(lesson, tenant)
+            && self.store.is_in_use(lesson, tenant)
             && !pins::is_pinned(replica, tenant, lesson)
     }
 
     /// Unlinks the lesson of a replaced verdict from its task, and evicts it if nothing else teaches it. It is not
     /// revoked, because it could then not be taught again.
     pub fn remove_verdict_lesson(&mut self, receipt: &Receipt, lesson: SignalId, now: u64) -> Vec<Fact> {
-        let tenant = Origin::tenant_number(&receipt.tenant);
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
         let mut facts = self.unlink_task(lesson, tenant, receipt.task_text().unwrap_or_default(), now);
-        if self.is_of_verdicts(lesson, tenant) && self.task_count(lesson, tenant) == 0 {
-            facts.extend(self.held.evict(lesson, tenant, now));
+        if self.is_verdict_only(lesson, tenant) && self.task_count(lesson, tenant) == 0 {
+            facts.extend(self.store.evict(lesson, tenant, now));
         }
         facts
     }
 
     /// Evicts the examples that show the answer of a run that a person has rejected.
     pub fn remove_examples(&mut self, receipt: &Receipt, now: u64) -> Vec<Fact> {
-        let tenant = Origin::tenant_number(&receipt.tenant);
-        let replica = &self.held.replica;
+        let tenant = FactOrigin::tenant_number(&receipt.tenant);
+        let replica = &self.store.replica;
         let is_of_run = |id: &SignalId| {
             let is_example = |lesson: &Signal| {
                 lesson.polarity == Polarity::Do
@@ -126,40 +132,40 @@ impl KnowledgeBase {
                         .text()
                         .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
             };
-            let mut tasks = notes::of(replica, notes::TASK, *id, tenant).filter_map(notes::task);
+            let mut tasks = notes::for_lesson(replica, notes::TASK, *id, tenant).filter_map(notes::task);
             replica.signal(*id).is_some_and(|lesson| is_example(lesson))
                 && !pins::is_pinned(replica, tenant, *id)
                 && tasks.any(|(_, task)| Some(task) == receipt.task_text().map(str::trim))
         };
-        let examples: Vec<SignalId> = replica.born_in(receipt.job_id).filter(is_of_run).collect();
+        let examples: Vec<SignalId> = replica.proposed_by(receipt.job_id).filter(is_of_run).collect();
         examples
             .into_iter()
-            .filter_map(|id| self.held.evict(id, tenant, now))
+            .filter_map(|id| self.store.evict(id, tenant, now))
             .collect()
     }
 
     /// Records that a person has rejected work that used this model reply.
     pub fn reject_reply(&mut self, tenant: u128, reply: Digest, now: u64) -> Option<Fact> {
-        self.held.note(tenant, rejected_reply(reply), now)
+        self.store.write_note(tenant, rejected_reply(reply), now)
     }
 
     /// Returns the latest time at which a person rejected work that used this model reply.
     pub fn reply_rejected_at(&self, tenant: u128, reply: Digest) -> Option<u64> {
-        let notes = self.held.replica.others_named(rejected_reply(reply).id());
+        let notes = self.store.replica.extensions_by_id(rejected_reply(reply).id());
         let own = notes.filter(|(origin, _)| origin.tenant == tenant);
         own.map(|(_, note)| note.at).max()
     }
 
     /// Returns the right answer that a lesson states, unless it was revoked.
     pub fn right_answer(&self, lesson: SignalId) -> Option<&str> {
-        let signal = self.held.replica.signal(lesson)?;
-        answer_of(signal.body.text()?).filter(|_| !self.held.replica.is_dead(lesson))
+        let signal = self.store.replica.signal(lesson)?;
+        answer_of(signal.body.text()?).filter(|_| !self.store.replica.is_signal_revoked(lesson))
     }
 
     /// Publishes this node's revised outcome of a run.
     pub fn publish_revision(&mut self, receipt: &Receipt, content: Vec<u8>, now: u64) -> Option<Fact> {
-        let (writer, replica) = self.held.writer_for(Origin::tenant_number(&receipt.tenant));
-        writer.other(replica, revision(receipt.receipt_id, content), now)
+        let (writer, replica) = self.store.writer_for(FactOrigin::tenant_number(&receipt.tenant));
+        writer.write_extension(replica, revision(receipt.receipt_id, content), now)
     }
 
     /// Returns the revised outcomes of a run, each with the number of its node.
@@ -168,29 +174,29 @@ impl KnowledgeBase {
         tenant: &TenantId,
         run: ReceiptId,
     ) -> impl Iterator<Item = (u64, &[u8])> + use<'_> {
-        let tenant = Origin::tenant_number(tenant);
-        let replica = &self.held.replica;
+        let tenant = FactOrigin::tenant_number(tenant);
+        let replica = &self.store.replica;
         replica
-            .others_named(revision(run, Vec::new()).id())
+            .extensions_by_id(revision(run, Vec::new()).id())
             .filter(move |(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin))
             .map(|(origin, other)| (origin.node, other.content.as_slice()))
     }
 
     /// Returns the runs whose outcomes other nodes have revised.
     pub fn revised_elsewhere(&self) -> impl Iterator<Item = ReceiptId> {
-        let revisions = self.held.replica.others(REVISION);
+        let revisions = self.store.replica.extensions(REVISION);
         revisions
-            .filter(|(origin, _)| origin.node != self.held.node)
+            .filter(|(origin, _)| origin.node != self.store.node)
             .filter_map(|(_, other)| revised_run(other))
     }
 }
 
 /// Returns the text to store for a verdict. Rejects an answer that would be useless.
-fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, Refusal> {
-    let masked = hygiene::lesson(text)?;
+fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, SignalRejection> {
+    let masked = sanitize::clean_lesson(text)?;
     if let Some(answer) = answer_of(&masked) {
         if masked != text.trim() {
-            return Err(Refusal::because(format!(
+            return Err(SignalRejection::new(format!(
                 "the answer would be stored as `{answer}`; use a name in place of the address, number or secret"
             )));
         }
@@ -198,7 +204,7 @@ fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<Stri
             .task_text()
             .is_some_and(|task| task.contains(char::is_alphanumeric))
         {
-            return Err(Refusal::because(
+            return Err(SignalRejection::new(
                 "this run has no stored task with words, by which its answer could be found; give a comment instead",
             ));
         }
@@ -210,15 +216,15 @@ fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<Stri
 }
 
 /// Returns the run that a fact is about, if the fact is a revised outcome.
-pub fn revised_run(fact: &Other) -> Option<ReceiptId> {
+pub fn revised_run(fact: &ExtensionFact) -> Option<ReceiptId> {
     let key = fact.key.as_slice().try_into().ok()?;
     (fact.kind == REVISION).then(|| ReceiptId::from_bytes(key))
 }
 
-fn revision(run: ReceiptId, content: Vec<u8>) -> Other {
-    notes::named(REVISION, run.as_bytes().to_vec(), content)
+fn revision(run: ReceiptId, content: Vec<u8>) -> ExtensionFact {
+    notes::keyed(REVISION, run.as_bytes().to_vec(), content)
 }
 
-fn rejected_reply(reply: Digest) -> Other {
-    notes::named(notes::REJECTED_REPLY, reply.as_bytes().to_vec(), vec![1])
+fn rejected_reply(reply: Digest) -> ExtensionFact {
+    notes::keyed(notes::REJECTED_REPLY, reply.as_bytes().to_vec(), vec![1])
 }

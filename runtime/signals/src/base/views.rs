@@ -1,4 +1,4 @@
-//! A cache of each tenant's view (its beliefs about the facts), which expires after [`VIEW_MS`].
+//! A cache of each tenant's view (its beliefs about the facts), which expires after [`VIEW_TTL_MS`].
 //!
 //! Evidence is read from the facts, not from the view. A view only has to know which keys have evidence, and is updated
 //! with new keys at once, so evidence from another node counts for the next run. Trust and caps are recomputed with the
@@ -6,20 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use super::holdings::Holdings;
+use super::fact_store::FactStore;
 use crate::beliefs::view::BeliefCache;
 use crate::facts::fact::Fact;
 
 /// The time to live of a cached view.
-pub const VIEW_MS: u64 = 10_000;
+pub const VIEW_TTL_MS: u64 = 10_000;
 
 /// The time to live of a view that a background scan computed. A recall pays for a new view only if no scan reaches its
 /// tenant in time.
-const SURVEYED_VIEW_MS: u64 = 5 * 60 * 1000;
+const SCANNED_VIEW_TTL_MS: u64 = 5 * 60 * 1000;
 
 /// The cached views of the tenants.
 #[derive(Default)]
-pub(super) struct Views {
+pub(super) struct ViewCache {
     /// Each view with its expiry time.
     by_tenant: BTreeMap<u128, (u64, BeliefCache)>,
     /// The evidence that arrived after the running scan started. `None` if no scan is running, or if the facts have
@@ -27,32 +27,32 @@ pub(super) struct Views {
     missed: Option<Vec<Fact>>,
 }
 
-impl Views {
+impl ViewCache {
     /// Returns a tenant's cached view, even if it has expired.
     pub(super) fn get(&self, tenant: u128) -> Option<&BeliefCache> {
         self.by_tenant.get(&tenant).map(|(_, view)| view)
     }
 
     /// Rebuilds a tenant's view if it is missing or has expired.
-    pub(super) fn refresh(&mut self, held: &Holdings, tenant: u128, now: u64) {
+    pub(super) fn refresh(&mut self, held: &FactStore, tenant: u128, now: u64) {
         if self
             .by_tenant
             .get(&tenant)
             .is_none_or(|(expiry, _)| now >= *expiry)
         {
-            self.renew(held, tenant, now);
+            self.rebuild(held, tenant, now);
         }
     }
 
     /// Rebuilds a tenant's view unconditionally.
-    pub(super) fn renew(&mut self, held: &Holdings, tenant: u128, now: u64) {
-        self.put(tenant, now.saturating_add(VIEW_MS), held.view(tenant, now));
+    pub(super) fn rebuild(&mut self, held: &FactStore, tenant: u128, now: u64) {
+        self.insert(tenant, now.saturating_add(VIEW_TTL_MS), held.view(tenant, now));
     }
 
     /// Updates every view with the keys and votes of newly merged facts.
-    pub(super) fn note(&mut self, held: &Holdings, news: &[Fact], now: u64) {
+    pub(super) fn apply_facts(&mut self, held: &FactStore, news: &[Fact], now: u64) {
         for (_, view) in self.by_tenant.values_mut() {
-            note(view, held, news, now);
+            update_view(view, held, news, now);
         }
         if let Some(missed) = &mut self.missed {
             let is_evidence = |fact: &&Fact| matches!(fact, Fact::Cell { .. } | Fact::ScopeCell { .. });
@@ -61,10 +61,10 @@ impl Views {
     }
 
     /// Extends the current views until a scan replaces them, and starts recording the evidence that the scan misses.
-    pub(super) fn await_survey(&mut self, now: u64) {
+    pub(super) fn await_scan(&mut self, now: u64) {
         self.missed = Some(Vec::new());
         for (expiry, view) in self.by_tenant.values_mut() {
-            *expiry = view.at().min(now).saturating_add(SURVEYED_VIEW_MS);
+            *expiry = view.at().min(now).saturating_add(SCANNED_VIEW_TTL_MS);
         }
     }
 
@@ -72,7 +72,7 @@ impl Views {
     /// outdated.
     pub(super) fn swap<'a>(
         &mut self,
-        held: &Holdings,
+        held: &FactStore,
         views: impl Iterator<Item = &'a mut BeliefCache>,
         now: u64,
     ) -> bool {
@@ -80,11 +80,11 @@ impl Views {
             return false;
         };
         for view in views {
-            note(view, held, &missed, now);
-            let own = view.own();
+            update_view(view, held, &missed, now);
+            let own = view.origin();
             let blank = || (0, BeliefCache::blank(own));
             let (expiry, present) = self.by_tenant.entry(own.tenant).or_insert_with(blank);
-            *expiry = view.at().saturating_add(SURVEYED_VIEW_MS);
+            *expiry = view.at().saturating_add(SCANNED_VIEW_TTL_MS);
             std::mem::swap(present, view);
         }
         true
@@ -95,7 +95,7 @@ impl Views {
         self.by_tenant.remove(&tenant)
     }
 
-    pub(super) fn put(&mut self, tenant: u128, expiry: u64, view: BeliefCache) {
+    pub(super) fn insert(&mut self, tenant: u128, expiry: u64, view: BeliefCache) {
         self.by_tenant.insert(tenant, (expiry, view));
     }
 
@@ -105,10 +105,10 @@ impl Views {
     }
 }
 
-fn note(view: &mut BeliefCache, held: &Holdings, news: &[Fact], now: u64) {
+fn update_view(view: &mut BeliefCache, held: &FactStore, news: &[Fact], now: u64) {
     for fact in news {
         match fact {
-            Fact::Cell { key, .. } if !key.signal.is_measure() => view.note(key),
+            Fact::Cell { key, .. } if !key.signal.is_measure() => view.register_key(key),
             Fact::ScopeCell { scope, cell, .. } if !cell.votes.is_empty() => {
                 view.refresh(&held.replica, *scope, now, &held.params);
             }

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use crate::facts::fact::{ScopeCell, ScopeId};
 use crate::facts::fixed;
@@ -19,48 +19,48 @@ use crate::facts::replica::Replica;
 use crate::params::Params;
 
 /// The cap on one origin's z-score, as a multiple of the required mean.
-const VOICE_MAX: f64 = 2.0;
+const Z_CAP_FACTOR: f64 = 2.0;
 
 /// Minimum required mean z-score. In a large fleet a lower mean would be significant, but dishonest origins and a
 /// little bad luck could reach it. If a third of the origins are dishonest, the others must still average half of this.
-const MEAN_MIN: f64 = 0.9;
+const MEAN_Z_MIN: f64 = 0.9;
 
 /// The shortfall of a scope's recent runs against its earlier ones, and its sampling variance.
 #[derive(Debug, Clone, Copy, Default)]
-struct Loss {
+struct RecentLoss {
     sum: f64,
     variance: f64,
 }
 
-type Losses = BTreeMap<ScopeId, Vec<(Origin, Loss)>>;
+type LossesByScope = BTreeMap<ScopeId, Vec<(FactOrigin, RecentLoss)>>;
 
 /// Whether the alarm is raised, judging by the trusted origins of the reader's tenant. One scope alone never raises it,
 /// because a change there shows in the scope's own signals.
 pub fn is_raised(
     replica: &Replica,
-    own: Origin,
+    own: FactOrigin,
     now: u64,
     params: &Params,
-    is_trusted: impl Fn(Origin) -> bool,
+    is_trusted: impl Fn(FactOrigin) -> bool,
 ) -> bool {
-    let mut losses = Losses::new();
-    for scope in lowest(replica) {
+    let mut losses = LossesByScope::new();
+    for scope in leaf_scopes(replica) {
         let cells = replica.scope_cells(scope);
         let heard = cells.filter(|(origin, _)| origin.tenant == own.tenant && is_trusted(*origin));
-        let of_scope: Vec<(Origin, Loss)> = heard
-            .filter_map(|(origin, cell)| Some((*origin, loss(cell, now, params)?)))
+        let of_scope: Vec<(FactOrigin, RecentLoss)> = heard
+            .filter_map(|(origin, cell)| Some((*origin, recent_loss(cell, now, params)?)))
             .collect();
         if !of_scope.is_empty() {
             losses.insert(scope, of_scope);
         }
     }
     let mut scopes = losses.keys();
-    is_loud(&losses, None, params) && scopes.all(|scope| is_loud(&losses, Some(*scope), params))
+    is_significant(&losses, None, params) && scopes.all(|scope| is_significant(&losses, Some(*scope), params))
 }
 
 /// Returns the scopes without descendants. The sums of their ancestors contain the same runs.
-fn lowest(replica: &Replica) -> BTreeSet<ScopeId> {
-    let mut scopes: BTreeSet<ScopeId> = replica.scope_ids().collect();
+fn leaf_scopes(replica: &Replica) -> BTreeSet<ScopeId> {
+    let mut scopes: BTreeSet<ScopeId> = replica.scopes_with_evidence().collect();
     let paths: Vec<_> = scopes.iter().filter_map(|scope| replica.scope(*scope)).collect();
     for path in paths {
         for above in path.lineage().skip(1) {
@@ -72,7 +72,7 @@ fn lowest(replica: &Replica) -> BTreeSet<ScopeId> {
 
 /// Returns the shortfall of an origin's recent runs in a scope, or `None` if there are no recent runs or too few
 /// earlier ones.
-fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
+fn recent_loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<RecentLoss> {
     let fast = cell.fast_at(now, params);
     let slow = cell.slow_at(now, params);
     let runs = fixed::to_f64(i64::from(fast.n));
@@ -85,15 +85,15 @@ fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
     let before = (fixed::to_f64(slow.adv) - fixed::to_f64(fast.adv)).clamp(-earlier, earlier);
     let yielded = fixed::to_f64(i64::from(slow.y)) - fixed::to_f64(i64::from(fast.y));
     let mean = (yielded.clamp(0.0, earlier) + 1.0) / (earlier + 2.0);
-    Some(Loss {
+    Some(RecentLoss {
         sum: runs * before / earlier - late,
         variance: runs * mean * (1.0 - mean) * (1.0 + runs / earlier),
     })
 }
 
 /// Whether the origins' combined z-scores exceed the threshold, ignoring the scope `without`.
-fn is_loud(losses: &Losses, without: Option<ScopeId>, params: &Params) -> bool {
-    let mut by_origin: BTreeMap<Origin, Loss> = BTreeMap::new();
+fn is_significant(losses: &LossesByScope, without: Option<ScopeId>, params: &Params) -> bool {
+    let mut by_origin: BTreeMap<FactOrigin, RecentLoss> = BTreeMap::new();
     let scopes = losses.iter().filter(|(scope, _)| Some(**scope) != without);
     for (origin, loss) in scopes.flat_map(|(_, of_scope)| of_scope) {
         let total = by_origin.entry(*origin).or_default();
@@ -101,8 +101,8 @@ fn is_loud(losses: &Losses, without: Option<ScopeId>, params: &Params) -> bool {
         total.variance += loss.variance;
     }
     let count = by_origin.len() as f64;
-    let needed = (params.alarm_z / count.sqrt()).max(MEAN_MIN);
-    let most = VOICE_MAX * needed;
+    let needed = (params.alarm_z / count.sqrt()).max(MEAN_Z_MIN);
+    let most = Z_CAP_FACTOR * needed;
     let voices = by_origin.values().map(|loss| loss.sum / loss.variance.sqrt());
     voices.map(|voice| voice.clamp(-most, most)).sum::<f64>() > needed * count
 }

@@ -11,32 +11,32 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::report::Interval;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use super::comparison::{self, Sample, Stratum};
+use super::comparison::{self, GroupSample, Stratum};
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
 /// The half-width of a 95 % confidence interval, in standard errors.
-const SIDES_95: f64 = 1.96;
+const Z_95: f64 = 1.96;
 
 /// A decayed run count below this is treated as zero.
 const RUNS_MIN: f64 = 1.0 / 64.0;
 
 /// A signal with at most this many runs counts as novel. It is the number of exposures that a signal on probation gets.
-pub const LITTLE_SHOWN_RUNS: u32 = 24;
+pub const NOVELTY_RUNS_MAX: u32 = 24;
 
 /// The limit on the mean log odds that a signal is assumed to add.
-const ODDS_MAX: f64 = 5.0;
+const LOG_ODDS_MAX: f64 = 5.0;
 
 /// The step of the central differences that estimate slopes.
-const ODDS_STEP: f64 = 1e-4;
+const LOG_ODDS_STEP: f64 = 1e-4;
 
 /// An estimated difference between mean outcomes.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Estimate {
+pub struct EffectEstimate {
     pub value: f64,
     /// The standard error.
     pub error: f64,
@@ -44,15 +44,15 @@ pub struct Estimate {
     pub runs: f64,
 }
 
-impl Estimate {
+impl EffectEstimate {
     /// Returns the 95 % confidence interval.
     pub fn interval(&self) -> (f64, f64) {
-        let side = SIDES_95 * self.error;
+        let side = Z_95 * self.error;
         ((self.value - side).max(-1.0), (self.value + side).min(1.0))
     }
 
     /// Combines two independent estimates by inverse-variance weighting.
-    fn with(self, other: Self) -> Self {
+    fn combine(self, other: Self) -> Self {
         let own = self.error.powi(-2);
         let others = other.error.powi(-2);
         Self {
@@ -65,20 +65,20 @@ impl Estimate {
 
 /// Estimates of the gain in a run's outcome that is due to the knowledge.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Gain {
+pub struct KnowledgeGain {
     /// The mean outcome of the treated runs.
     pub treated: f64,
     /// The estimate from the control group.
-    pub by_control: Option<Estimate>,
+    pub by_control: Option<EffectEstimate>,
     /// The gain shown to users: from the control group alone, with an interval that is valid for small groups.
     pub reported: Option<Interval>,
     /// The estimate from individually withheld signals.
-    pub by_withheld: Option<Estimate>,
+    pub by_withheld: Option<EffectEstimate>,
     /// The combined estimate. It is unbiased only if every signal is withheld at the same rate.
-    pub both: Option<Estimate>,
+    pub combined: Option<EffectEstimate>,
 }
 
-impl Gain {
+impl KnowledgeGain {
     /// Returns the gain relative to the outcome without knowledge.
     pub fn lift(&self) -> Option<f64> {
         let gain = self.reported?.mean;
@@ -89,7 +89,7 @@ impl Gain {
 
 /// Decayed run counts and outcome sums with and without the treatment, summed over origins.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-struct Arms {
+struct TreatmentSums {
     with_n: f64,
     with_y: f64,
     without_n: f64,
@@ -98,7 +98,7 @@ struct Arms {
 
 /// The differences between the two arms, summed over strata.
 #[derive(Debug, Clone, Copy, Default)]
-struct Contrast {
+struct StratifiedDifference {
     /// The sum, over untreated runs, of the treated mean minus the run's outcome.
     sum: f64,
     /// The variance of `sum`.
@@ -107,15 +107,15 @@ struct Contrast {
     runs: f64,
 }
 
-impl Arms {
-    fn minus(&mut self, other: &Self) {
+impl TreatmentSums {
+    fn subtract(&mut self, other: &Self) {
         self.with_n -= other.with_n;
         self.with_y -= other.with_y;
         self.without_n -= other.without_n;
         self.without_y -= other.without_y;
     }
 
-    fn plus(&mut self, other: &Self) {
+    fn accumulate(&mut self, other: &Self) {
         self.with_n += other.with_n;
         self.with_y += other.with_y;
         self.without_n += other.without_n;
@@ -123,17 +123,17 @@ impl Arms {
     }
 
     /// Returns the mean treated outcome, with Laplace smoothing.
-    fn mean_with(&self) -> f64 {
+    fn treated_mean(&self) -> f64 {
         (self.with_y + 1.0) / (self.with_n + 2.0)
     }
 
     const fn stratum(&self) -> Stratum {
         Stratum {
-            treated: Sample {
+            treated: GroupSample {
                 runs: self.with_n,
                 score: self.with_y,
             },
-            control: Sample {
+            control: GroupSample {
                 runs: self.without_n,
                 score: self.without_y,
             },
@@ -147,26 +147,26 @@ impl Arms {
 
     /// Returns the variance of one outcome, with Laplace smoothing so that a few equal outcomes do not give zero
     /// variance.
-    fn noise(&self) -> f64 {
+    fn outcome_variance(&self) -> f64 {
         let n = self.with_n + self.without_n;
         let mean = (self.with_y + self.without_y + 1.0) / (n + 2.0);
         mean * (1.0 - mean)
     }
 }
 
-impl Contrast {
+impl StratifiedDifference {
     /// Adds one stratum.
-    fn add(&mut self, arms: &Arms) {
+    fn add(&mut self, arms: &TreatmentSums) {
         let without = arms.without_n;
         self.sum += without * arms.with_y / arms.with_n - arms.without_y;
         // Decayed runs weigh less than one each, so this overestimates the variance.
-        self.variance += arms.noise() * (without + without * without / arms.with_n);
+        self.variance += arms.outcome_variance() * (without + without * without / arms.with_n);
         self.runs += without;
     }
 
     /// Returns the mean difference, multiplied by `times`.
-    fn estimate(&self, times: f64) -> Option<Estimate> {
-        (self.runs >= RUNS_MIN).then(|| Estimate {
+    fn estimate(&self, times: f64) -> Option<EffectEstimate> {
+        (self.runs >= RUNS_MIN).then(|| EffectEstimate {
             value: times * self.sum / self.runs,
             error: times * self.variance.sqrt() / self.runs,
             runs: self.runs,
@@ -181,10 +181,10 @@ pub fn uplift(
     signal: SignalId,
     now: u64,
     params: &Params,
-    weight: impl Fn(Origin) -> i64,
-) -> Option<Estimate> {
-    let mut contrast = Contrast::default();
-    for (key, arms) in cells(replica, now, params, &weight) {
+    weight: impl Fn(FactOrigin) -> i64,
+) -> Option<EffectEstimate> {
+    let mut contrast = StratifiedDifference::default();
+    for (key, arms) in arms_by_key(replica, now, params, &weight) {
         if key.signal == signal && arms.is_comparable() {
             contrast.add(&arms);
         }
@@ -198,64 +198,69 @@ pub fn uplift(
 /// group's estimate is used directly. Withheld signals measure the marginal gain of one signal, which is extrapolated
 /// to all of a run's signals in log odds: outcomes are limited to the range from 0 to 1, so a signal adds less on top
 /// of others than alone.
-pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin) -> i64) -> Gain {
-    let mut control = Contrast::default();
-    let mut all = Arms::default();
-    let mut kinds: BTreeMap<ScopeId, Kind> = BTreeMap::new();
+pub fn gain(
+    replica: &Replica,
+    now: u64,
+    params: &Params,
+    weight: impl Fn(FactOrigin) -> i64,
+) -> KnowledgeGain {
+    let mut control = StratifiedDifference::default();
+    let mut all = TreatmentSums::default();
+    let mut kinds: BTreeMap<ScopeId, ScopeArms> = BTreeMap::new();
     let mut strata = Vec::new();
-    for (scope, arms) in scopes(replica, now, params, &weight) {
-        all.plus(&arms);
+    for (scope, arms) in arms_by_scope(replica, now, params, &weight) {
+        all.accumulate(&arms);
         kinds.entry(scope).or_default().runs = arms;
         if arms.is_comparable() {
             control.add(&arms);
             strata.push(arms.stratum());
         }
     }
-    for (key, arms) in cells(replica, now, params, &weight) {
-        kinds.entry(key.scope).or_default().exposures.plus(&arms);
+    for (key, arms) in arms_by_key(replica, now, params, &weight) {
+        kinds.entry(key.scope).or_default().exposures.accumulate(&arms);
     }
-    let kinds: Vec<Kind> = kinds.into_values().filter(Kind::is_known).collect();
+    let kinds: Vec<ScopeArms> = kinds.into_values().filter(ScopeArms::has_runs).collect();
     let by_control = control.estimate(1.0);
-    let by_withheld = carried_on(&kinds);
-    let both = match (by_control, by_withheld) {
-        (Some(first), Some(second)) => Some(first.with(second)),
+    let by_withheld = extrapolate_withheld(&kinds);
+    let combined = match (by_control, by_withheld) {
+        (Some(first), Some(second)) => Some(first.combine(second)),
         (first, second) => first.or(second),
     };
-    Gain {
+    KnowledgeGain {
         treated: all.with_y / all.with_n.max(RUNS_MIN),
         by_control,
         reported: comparison::difference(&strata),
         by_withheld,
-        both,
+        combined,
     }
 }
 
 /// The runs of one scope, and the totals of their shown and withheld signals.
 #[derive(Debug, Clone, Copy, Default)]
-struct Kind {
-    runs: Arms,
-    exposures: Arms,
+struct ScopeArms {
+    runs: TreatmentSums,
+    exposures: TreatmentSums,
 }
 
-impl Kind {
-    fn is_known(&self) -> bool {
+impl ScopeArms {
+    fn has_runs(&self) -> bool {
         self.runs.with_n >= RUNS_MIN && self.exposures.with_n >= RUNS_MIN
     }
 
     /// Returns the total that this scope's withheld signals would have added, if each adds `odds` log odds.
-    fn missed(&self, odds: f64) -> f64 {
-        self.exposures.without_n * lost(self.exposures.mean_with(), odds)
+    fn withheld_gain(&self, odds: f64) -> f64 {
+        self.exposures.without_n * probability_drop(self.exposures.treated_mean(), odds)
     }
 
     /// Returns the total that this scope's runs would lose without any signal, if each signal adds `odds` log odds.
-    fn gained(&self, odds: f64) -> f64 {
+    fn total_gain(&self, odds: f64) -> f64 {
         let signals = self.exposures.with_n / self.runs.with_n;
-        self.runs.with_n * lost(self.runs.mean_with(), signals * odds)
+        self.runs.with_n * probability_drop(self.runs.treated_mean(), signals * odds)
     }
 }
 
 /// Returns the drop in a probability if its log odds fall by `odds`.
-fn lost(probability: f64, odds: f64) -> f64 {
+fn probability_drop(probability: f64, odds: f64) -> f64 {
     let ratio = probability / (1.0 - probability) * (-odds).exp();
     probability - ratio / (1.0 + ratio)
 }
@@ -264,32 +269,35 @@ fn lost(probability: f64, odds: f64) -> f64 {
 ///
 /// Every selected signal is withheld with the same probability, so the withheld ones are a random sample of all shown
 /// signals. The log odds that explain the outcomes of runs without a signal are therefore the mean log odds per signal.
-fn carried_on(kinds: &[Kind]) -> Option<Estimate> {
-    let mut contrast = Contrast::default();
+fn extrapolate_withheld(kinds: &[ScopeArms]) -> Option<EffectEstimate> {
+    let mut contrast = StratifiedDifference::default();
     for kind in kinds {
         contrast.add(&kind.exposures);
     }
     if contrast.runs < RUNS_MIN {
         return None;
     }
-    let sum = |of: fn(&Kind, f64) -> f64, odds: f64| kinds.iter().map(|kind| of(kind, odds)).sum::<f64>();
+    let sum =
+        |of: fn(&ScopeArms, f64) -> f64, odds: f64| kinds.iter().map(|kind| of(kind, odds)).sum::<f64>();
     // Bisection finds the only root of an increasing function. After forty steps the error is negligible.
-    let mut low = -ODDS_MAX;
-    let mut high = ODDS_MAX;
+    let mut low = -LOG_ODDS_MAX;
+    let mut high = LOG_ODDS_MAX;
     for _ in 0..40 {
         let middle = f64::midpoint(low, high);
-        if sum(Kind::missed, middle) < contrast.sum {
+        if sum(ScopeArms::withheld_gain, middle) < contrast.sum {
             low = middle;
         } else {
             high = middle;
         }
     }
     let odds = f64::midpoint(low, high);
-    let slope = |of| sum(of, odds + ODDS_STEP) - sum(of, odds - ODDS_STEP);
+    let slope = |of| sum(of, odds + LOG_ODDS_STEP) - sum(of, odds - LOG_ODDS_STEP);
     let runs: f64 = kinds.iter().map(|kind| kind.runs.with_n).sum();
-    Some(Estimate {
-        value: sum(Kind::gained, odds) / runs,
-        error: contrast.variance.sqrt() * slope(Kind::gained) / slope(Kind::missed) / runs,
+    Some(EffectEstimate {
+        value: sum(ScopeArms::total_gain, odds) / runs,
+        error: contrast.variance.sqrt() * slope(ScopeArms::total_gain)
+            / slope(ScopeArms::withheld_gain)
+            / runs,
         runs: contrast.runs,
     })
 }
@@ -313,60 +321,60 @@ pub fn novelty(replica: &Replica, now: u64, params: &Params) -> Option<f64> {
     let all: f64 = shown.values().map(|(lately, _)| lately).sum();
     let little: f64 = shown
         .values()
-        .filter(|(_, ever)| *ever <= f64::from(LITTLE_SHOWN_RUNS))
+        .filter(|(_, ever)| *ever <= f64::from(NOVELTY_RUNS_MAX))
         .map(|(lately, _)| lately)
         .sum();
     (all >= RUNS_MIN).then(|| little / all)
 }
 
 /// Returns the treated and control runs of each scope, excluding its descendants.
-fn scopes(
+fn arms_by_scope(
     replica: &Replica,
     now: u64,
     params: &Params,
-    weight: &impl Fn(Origin) -> i64,
-) -> BTreeMap<ScopeId, Arms> {
+    weight: &impl Fn(FactOrigin) -> i64,
+) -> BTreeMap<ScopeId, TreatmentSums> {
     let mut arms = BTreeMap::new();
-    for scope in replica.scope_ids() {
+    for scope in replica.scopes_with_evidence() {
         let mut sums = [0_i64; 4];
         for (origin, cell) in replica.scope_cells(scope) {
-            let cell = cell.clone().brought_to(now, params);
+            let cell = cell.clone().decayed_to(now, params);
             let parts = [cell.slow.n, cell.slow.y, cell.control_n, cell.control_y];
-            add_weighed(&mut sums, parts, weight(*origin));
+            add_weighted(&mut sums, parts, weight(*origin));
         }
-        arms.insert(scope, arms_of(sums));
+        arms.insert(scope, arms_from_fixed(sums));
     }
     let sums = arms.clone();
     for (scope, below) in &sums {
         if let Some(above) = parent(replica, *scope).and_then(|above| arms.get_mut(&above)) {
-            above.minus(below);
+            above.subtract(below);
         }
     }
     arms
 }
 
 /// Returns the shown and withheld runs of each signal by scope, excluding descendant scopes.
-fn cells(
+fn arms_by_key(
     replica: &Replica,
     now: u64,
     params: &Params,
-    weight: &impl Fn(Origin) -> i64,
-) -> BTreeMap<CellKey, Arms> {
+    weight: &impl Fn(FactOrigin) -> i64,
+) -> BTreeMap<CellKey, TreatmentSums> {
     let mut arms = BTreeMap::new();
     for key in sorted_keys(replica) {
         let mut sums = [0_i64; 4];
         for (origin, cell) in replica.cells(&key) {
-            let cell = cell.brought_to(now, params);
+            let cell = cell.decayed_to(now, params);
             let parts = [cell.slow.n, cell.slow.y, cell.held_n, cell.held_y];
-            add_weighed(&mut sums, parts, weight(origin));
+            add_weighted(&mut sums, parts, weight(origin));
         }
-        arms.insert(key, arms_of(sums));
+        arms.insert(key, arms_from_fixed(sums));
     }
     let sums = arms.clone();
     for (key, below) in &sums {
         let above = parent(replica, key.scope).map(|scope| CellKey { scope, ..*key });
         if let Some(above) = above.and_then(|above| arms.get_mut(&above)) {
-            above.minus(below);
+            above.subtract(below);
         }
     }
     arms
@@ -384,14 +392,14 @@ fn sorted_keys(replica: &Replica) -> Vec<CellKey> {
 }
 
 /// Adds one origin's weighted sums. Uses integers, so that the order of origins does not matter.
-fn add_weighed(sums: &mut [i64; 4], parts: [u32; 4], weight: i64) {
+fn add_weighted(sums: &mut [i64; 4], parts: [u32; 4], weight: i64) {
     for (sum, part) in sums.iter_mut().zip(parts) {
         *sum += i64::from(part) * weight / fixed::ONE;
     }
 }
 
-fn arms_of([with_n, with_y, without_n, without_y]: [i64; 4]) -> Arms {
-    Arms {
+fn arms_from_fixed([with_n, with_y, without_n, without_y]: [i64; 4]) -> TreatmentSums {
+    TreatmentSums {
         with_n: fixed::to_f64(with_n),
         with_y: fixed::to_f64(with_y),
         without_n: fixed::to_f64(without_n),

@@ -8,7 +8,7 @@ use anthill_contracts::knowledge::report::Interval;
 
 /// The runs of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Sample {
+pub struct GroupSample {
     /// Number of runs, which may be decayed.
     pub runs: f64,
     /// Sum of their scores.
@@ -18,8 +18,8 @@ pub struct Sample {
 /// Runs that were assigned to the two groups with the same odds.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Stratum {
-    pub treated: Sample,
-    pub control: Sample,
+    pub treated: GroupSample,
+    pub control: GroupSample,
 }
 
 impl Stratum {
@@ -37,11 +37,11 @@ impl Stratum {
 pub fn difference(strata: &[Stratum]) -> Option<Interval> {
     let comparable = || strata.iter().filter(|stratum| stratum.weight() > 0.0);
     let weights: f64 = comparable().map(Stratum::weight).sum();
-    let mean_of = |group: fn(&Stratum) -> Sample| {
+    let mean_of = |group: fn(&Stratum) -> GroupSample| {
         let mut mean = 0.0;
         let mut variance = 0.0;
         for stratum in comparable() {
-            let Sample { runs, score } = group(stratum);
+            let GroupSample { runs, score } = group(stratum);
             let share = stratum.weight() / weights;
             mean += share * score / runs;
             variance += share * share / runs;

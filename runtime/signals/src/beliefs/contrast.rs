@@ -8,10 +8,10 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
 
-use super::evidence::Evidence;
-use super::posterior::{Posterior, noise};
-use super::view::Reading;
-use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
+use super::evidence::SignalEvidence;
+use super::posterior::{Posterior, outcome_variance};
+use super::view::EvidenceReader;
+use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, ScopeId};
 use crate::facts::fixed;
 use crate::params::Params;
 
@@ -28,24 +28,24 @@ const PRIOR_SD: f64 = 0.4;
 const RUNS_MIN: f64 = 2.0;
 
 /// The probability at which an effect counts as proven.
-const PROVEN_FROM: f64 = 0.97;
+const PROVEN_PROBABILITY_MIN: f64 = 0.97;
 
 /// The minimum loss that counts as harm and justifies a quarantine.
-const MARGIN: f64 = 0.1;
+const HARM_MARGIN: f64 = 0.1;
 
 /// The share of runs from which a lesson is withheld when it has suddenly stopped working.
 const RETEST_SHARE: f64 = 0.4;
 
 /// The reason why a lesson was selected. Evidence is separate for each role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum LessonRole {
     /// The lesson resembles the task.
     Match,
     /// The lesson does not resemble the task, but may apply to its whole kind.
     Convention,
 }
 
-impl Role {
+impl LessonRole {
     /// Returns the key of a lesson's comparison in this role.
     pub fn key(self, signal: SignalId) -> CellKey {
         let scope = match self {
@@ -64,11 +64,11 @@ impl Role {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Contrast {
     /// The weighted runs that were shown the lesson.
-    pub with: Evidence,
+    pub with: SignalEvidence,
     /// The weighted runs from which the lesson was withheld.
-    pub without: Evidence,
+    pub without: SignalEvidence,
     /// The last few runs that were shown the lesson.
-    pub recent: Evidence,
+    pub recent: SignalEvidence,
     /// The number of runs that were shown the lesson as a convention.
     pub shown: u32,
     /// The number of such runs that a person rated harmful.
@@ -77,25 +77,25 @@ pub struct Contrast {
 
 impl Contrast {
     /// Reads a lesson's comparison.
-    pub fn of(reading: &Reading<'_>, lesson: SignalId, role: Role) -> Self {
+    pub fn of(reading: &EvidenceReader<'_>, lesson: SignalId, role: LessonRole) -> Self {
         let key = role.key(lesson);
-        let view = reading.by.view;
+        let view = reading.context.view;
         let mut sum = Self::default();
         for (origin, cell) in reading
             .replica
             .cells(&key)
-            .filter(|(origin, _)| origin.tenant == view.own().tenant)
+            .filter(|(origin, _)| origin.tenant == view.origin().tenant)
         {
-            let cell = cell.brought_to(reading.by.now, reading.by.params);
-            let believed = |Sums { n, y, adv }| {
-                let share = if origin == view.own() {
+            let cell = cell.decayed_to(reading.context.now, reading.context.params);
+            let believed = |EvidenceSums { n, y, adv }| {
+                let share = if origin == view.origin() {
                     fixed::ONE
                 } else {
-                    view.bound(&key).share(origin, n)
+                    view.volume_cap(&key).share(origin, n)
                 };
                 let weight = fixed::to_f64(share) * fixed::to_f64(view.weight(origin));
                 let [n, y] = [n, y.min(n)].map(|sum| weight * fixed::to_f64(sum.into()));
-                Evidence {
+                SignalEvidence {
                     n,
                     y,
                     adv: weight * fixed::to_f64(adv),
@@ -103,7 +103,7 @@ impl Contrast {
                 .at_most(WINDOW_RUNS)
             };
             sum.with = sum.with.plus(believed(cell.slow));
-            sum.without = sum.without.plus(believed(Sums {
+            sum.without = sum.without.plus(believed(EvidenceSums {
                 n: cell.held_n,
                 y: cell.held_y,
                 adv: 0,
@@ -119,12 +119,12 @@ impl Contrast {
 
     /// Reads a lesson's comparison as a convention. Until that has enough runs, a widespread lesson's comparison as a
     /// match is added to it.
-    pub fn as_convention(reading: &Reading<'_>, lesson: SignalId) -> Self {
-        let own = Self::of(reading, lesson, Role::Convention);
+    pub fn as_convention(reading: &EvidenceReader<'_>, lesson: SignalId) -> Self {
+        let own = Self::of(reading, lesson, LessonRole::Convention);
         if own.is_measured() || !is_widespread(reading, lesson) {
             return own;
         }
-        let matched = Self::of(reading, lesson, Role::Match);
+        let matched = Self::of(reading, lesson, LessonRole::Match);
         Self {
             with: own.with.plus(matched.with),
             without: own.without.plus(matched.without),
@@ -134,11 +134,11 @@ impl Contrast {
 
     /// Returns the posterior of the effect.
     pub fn gain(&self, params: &Params) -> Posterior {
-        let (difference, seen) = match (self.with.mean(), self.without.mean()) {
+        let (difference, data_precision) = match (self.with.mean(), self.without.mean()) {
             (Some(with), Some(without)) => {
-                let variance =
-                    noise(self.with, params) / self.with.n + noise(self.without, params) / self.without.n;
-                let graded = self.with.adv / ((self.with.n + 1.0) * noise(self.with, params));
+                let variance = outcome_variance(self.with, params) / self.with.n
+                    + outcome_variance(self.without, params) / self.without.n;
+                let graded = self.with.adv / ((self.with.n + 1.0) * outcome_variance(self.with, params));
                 (
                     with - without,
                     (variance * (1.0 - graded.clamp(0.0, 0.9))).recip(),
@@ -146,19 +146,19 @@ impl Contrast {
             }
             _ => (0.0, 0.0),
         };
-        let precision = PRIOR_SD.powi(-2) + seen;
+        let precision = PRIOR_SD.powi(-2) + data_precision;
         Posterior {
-            mean: difference * seen / precision,
+            mean: difference * data_precision / precision,
             sd: precision.sqrt().recip(),
             runs: self.shown.into(),
-            seen,
+            data_precision,
         }
     }
 
     /// Returns the gain that justifies a slot in every prompt of a large kind. It is smaller if the success rate is
     /// already high.
     pub fn worthwhile_gain(&self) -> f64 {
-        MARGIN
+        HARM_MARGIN
             .min((1.0 - self.with.plus(self.without).mean().unwrap_or(0.0)) / 4.0)
             .max(0.02)
     }
@@ -170,19 +170,20 @@ impl Contrast {
 
     /// Returns whether the lesson is proven to gain more than `margin`.
     pub fn helps(&self, margin: f64, params: &Params) -> bool {
-        self.is_measured() && self.gain(params).above(margin) >= PROVEN_FROM
+        self.is_measured() && self.gain(params).probability_above(margin) >= PROVEN_PROBABILITY_MIN
     }
 
     /// Returns whether the lesson is proven to do harm in this role.
     pub fn harms(&self, params: &Params) -> bool {
         self.incidents >= HARM_MAX
-            || (self.is_measured() && self.gain(params).above(-MARGIN) <= 1.0 - PROVEN_FROM)
+            || (self.is_measured()
+                && self.gain(params).probability_above(-HARM_MARGIN) <= 1.0 - PROVEN_PROBABILITY_MIN)
     }
 
     /// Returns the share of runs from which to withhold the lesson. `odds` are the odds of withholding a lesson that
     /// has an even chance of gaining more than `margin`.
     pub fn withheld_share(&self, odds: f64, margin: f64, params: &Params) -> f64 {
-        let helps = self.gain(params).above(margin);
+        let helps = self.gain(params).probability_above(margin);
         let against = odds * (1.0 - helps);
         let share = against / (against + helps).max(f64::MIN_POSITIVE);
         let has_broken =
@@ -196,7 +197,7 @@ impl Contrast {
 }
 
 /// Returns whether a lesson has matched at least a quarter of the tasks of its kind.
-pub fn is_widespread(reading: &Reading<'_>, lesson: SignalId) -> bool {
+pub fn is_widespread(reading: &EvidenceReader<'_>, lesson: SignalId) -> bool {
     let scope = reading
         .replica
         .signal(lesson)
@@ -206,10 +207,10 @@ pub fn is_widespread(reading: &Reading<'_>, lesson: SignalId) -> bool {
 
 /// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. Instead of
 /// advantages, `adv` sums `y(1 - y)`: the amount by which graded scores vary less than pass/fail outcomes.
-pub fn record(cell: &mut Cell, is_shown: bool, propensity: f64, y: f64) {
+pub fn record(cell: &mut EvidenceCell, is_shown: bool, propensity: f64, y: f64) {
     let other_choice = if is_shown { 1.0 - propensity } else { propensity };
     let weight = other_choice / propensity.max(1.0 - propensity);
-    let add = |sums: Sums| {
+    let add = |sums: EvidenceSums| {
         let sums = sums.with_weight(weight, y, y * (1.0 - y));
         sums.scaled((WINDOW_RUNS / fixed::to_f64(sums.n.into())).min(1.0))
     };
@@ -217,11 +218,11 @@ pub fn record(cell: &mut Cell, is_shown: bool, propensity: f64, y: f64) {
         cell.slow = add(cell.slow);
         cell.fast = cell.fast.with_recent(1.0, y, 0.0);
     } else {
-        Sums {
+        EvidenceSums {
             n: cell.held_n,
             y: cell.held_y,
             ..
-        } = add(Sums {
+        } = add(EvidenceSums {
             n: cell.held_n,
             y: cell.held_y,
             adv: 0,

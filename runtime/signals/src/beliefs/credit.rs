@@ -12,13 +12,13 @@
 //! A run is credited to its scope and to every ancestor, so a scope's sums include its descendants.
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin, Outcome};
+use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, FactOrigin, ScoredOutcome};
 
-use super::contrast::{self, Role};
-use crate::facts::fact::{CellKey, Fact, ScopeId, Sums};
+use super::contrast::{self, LessonRole};
+use crate::facts::fact::{CellKey, EvidenceSums, Fact, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 use crate::params::Params;
 
 /// The prior for the outcome of a task without signals.
@@ -34,14 +34,14 @@ const BASELINE_PRIOR_RUNS: f64 = 10.0;
 
 /// A signal that was selected for a run, whether shown or withheld.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Shown {
+pub struct CreditedSignal {
     pub signal: SignalId,
     /// The signal's expected gain when it was selected.
     pub mean: f64,
     /// Whether the signal was shown. If not, it was withheld to measure its effect.
-    pub kept: bool,
+    pub is_shown: bool,
     /// Whether this run proposed the signal, in which case the run is not evidence for it.
-    pub own: bool,
+    pub is_self_proposed: bool,
     /// Present if the signal is a lesson.
     pub lesson: Option<LessonUse>,
 }
@@ -50,7 +50,7 @@ pub struct Shown {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LessonUse {
     /// The reason why the lesson was selected.
-    pub role: Role,
+    pub role: LessonRole,
     /// The share of the run that is credited to the lesson, from 0 to 1.
     pub credit: f64,
     /// The probability with which the lesson was shown.
@@ -60,25 +60,29 @@ pub struct LessonUse {
 impl LessonUse {
     /// Returns whether the run belongs to the lesson's comparison. A match is compared only while it is in doubt.
     fn is_compared(self) -> bool {
-        self.role == Role::Convention || self.propensity < 0.95
+        self.role == LessonRole::Convention || self.propensity < 0.95
     }
 }
 
-impl Shown {
+impl CreditedSignal {
     /// Returns the share of the run that counts for the signal.
     pub fn credit(&self) -> f64 {
         self.lesson.map_or(1.0, |lesson| lesson.credit)
     }
 
     /// Returns the gain that the signal was expected to add to this run.
-    pub fn expected(&self) -> f64 {
-        if self.kept { self.mean * self.credit() } else { 0.0 }
+    pub fn expected_gain(&self) -> f64 {
+        if self.is_shown {
+            self.mean * self.credit()
+        } else {
+            0.0
+        }
     }
 }
 
 /// A finished run to credit: its selected signals and its outcome.
 #[derive(Debug, Clone, Copy)]
-pub struct Run<'a> {
+pub struct CreditedRun<'a> {
     /// The kind of task.
     pub scope: ScopeId,
     pub bundle: BundleClass,
@@ -89,7 +93,7 @@ pub struct Run<'a> {
     /// Whether the run was in the treated or the control group.
     pub arm: Arm,
     /// The selected signals, including withheld ones.
-    pub shown: &'a [Shown],
+    pub signals: &'a [CreditedSignal],
     /// Whether harm was reported.
     pub harm: bool,
     /// The Unix time of the outcome, in milliseconds.
@@ -128,7 +132,7 @@ pub fn debiased(y: f64, class: EvidenceClass) -> f64 {
 }
 
 /// Returns the latest outcome from the most reliable class of reporter. It is marked as harmful if any outcome is.
-pub fn surest(outcomes: &[Outcome]) -> Option<Outcome> {
+pub fn most_reliable(outcomes: &[ScoredOutcome]) -> Option<ScoredOutcome> {
     let mut best = outcomes
         .iter()
         .min_by_key(|outcome| (outcome.class, std::cmp::Reverse(outcome.at)))?
@@ -144,7 +148,7 @@ pub fn baseline(
     scope: ScopeId,
     now: u64,
     params: &Params,
-    weight: impl Fn(Origin) -> i64,
+    weight: impl Fn(FactOrigin) -> i64,
 ) -> f64 {
     let mut mean = BASELINE_PRIOR;
     let mut worth = BASELINE_PRIOR_RUNS;
@@ -166,12 +170,12 @@ fn scope_sums(
     scope: ScopeId,
     now: u64,
     params: &Params,
-    weight: &impl Fn(Origin) -> i64,
+    weight: &impl Fn(FactOrigin) -> i64,
 ) -> (i64, i64) {
     replica
         .scope_cells(scope)
         .fold((0, 0), |(runs, rest), (origin, cell)| {
-            let Sums { n, adv, .. } = cell.slow_at(now, params);
+            let EvidenceSums { n, adv, .. } = cell.slow_at(now, params);
             let n = i64::from(n);
             let believed = weight(*origin);
             let adv = adv.clamp(-2 * n, 2 * n);
@@ -190,141 +194,153 @@ fn lineage(replica: &Replica, scope: ScopeId) -> Vec<ScopeId> {
     }
 }
 
-/// Credits a finished run, and returns the new facts. Trusts all origins equally; see [`settle_believing`].
+/// Credits a finished run, and returns the new facts. Trusts all origins equally; see [`credit_run_weighted`].
 ///
 /// The caller must not credit the same receipt twice.
-pub fn settle(replica: &mut Replica, writer: &mut Writer, params: &Params, run: &Run<'_>) -> Vec<Fact> {
-    settle_believing(replica, writer, params, run, |_| fixed::ONE)
+pub fn credit_run(
+    replica: &mut Replica,
+    writer: &mut FactWriter,
+    params: &Params,
+    run: &CreditedRun<'_>,
+) -> Vec<Fact> {
+    credit_run_weighted(replica, writer, params, run, |_| fixed::ONE)
 }
 
 /// Credits a finished run against a baseline in which each origin counts by its `weight`, in Q16.16.
 ///
 /// An agent's own report changes nothing. Control runs and withheld signals are counted separately: they measure the
 /// gain of the rest, and learning from them would bias that measurement.
-pub fn settle_believing(
+pub fn credit_run_weighted(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     params: &Params,
-    run: &Run<'_>,
-    weight: impl Fn(Origin) -> i64,
+    run: &CreditedRun<'_>,
+    weight: impl Fn(FactOrigin) -> i64,
 ) -> Vec<Fact> {
     let base = baseline(replica, run.scope, run.now, params, weight);
-    settle_against(replica, writer, run, base)
+    credit_against(replica, writer, run, base)
 }
 
 /// Credits a finished run against a given baseline.
-pub fn settle_against(replica: &mut Replica, writer: &mut Writer, run: &Run<'_>, base: f64) -> Vec<Fact> {
+pub fn credit_against(
+    replica: &mut Replica,
+    writer: &mut FactWriter,
+    run: &CreditedRun<'_>,
+    base: f64,
+) -> Vec<Fact> {
     if run.class == EvidenceClass::SelfReport {
         return Vec::new();
     }
-    let entry = Entry {
+    let entry = CreditWriter {
         replica,
         writer,
         #[cfg(test)]
         bug: None,
     };
-    entry.settle(run, base)
+    entry.credit_run(run, base)
 }
 
 /// Credits a finished run with an injected bug.
 #[cfg(test)]
-pub fn settle_with(
+pub fn credit_with_bug(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     params: &Params,
-    run: &Run<'_>,
+    run: &CreditedRun<'_>,
     bug: SeededBug,
 ) -> Vec<Fact> {
     let base = baseline(replica, run.scope, run.now, params, |_| fixed::ONE);
-    let entry = Entry {
+    let entry = CreditWriter {
         replica,
         writer,
         bug: Some(bug),
     };
-    entry.settle(run, base)
+    entry.credit_run(run, base)
 }
 
 /// Writes the credit for a run to the replica.
-struct Entry<'a> {
+struct CreditWriter<'a> {
     replica: &'a mut Replica,
-    writer: &'a mut Writer,
+    writer: &'a mut FactWriter,
     #[cfg(test)]
     bug: Option<SeededBug>,
 }
 
-impl Entry<'_> {
+impl CreditWriter<'_> {
     /// Credits a run to its scope and the scope's ancestors, and updates the comparisons of its lessons.
-    fn settle(mut self, run: &Run<'_>, base: f64) -> Vec<Fact> {
+    fn credit_run(mut self, run: &CreditedRun<'_>, base: f64) -> Vec<Fact> {
         let scopes = lineage(self.replica, run.scope);
-        let mut facts = Vec::with_capacity(scopes.len() * (run.shown.len() + 1));
+        let mut facts = Vec::with_capacity(scopes.len() * (run.signals.len() + 1));
         for scope in scopes {
-            self.credit(scope, run, base, &mut facts);
+            self.credit_scope(scope, run, base, &mut facts);
         }
-        for shown in run.shown.iter().filter(|shown| !shown.own) {
+        for shown in run.signals.iter().filter(|shown| !shown.is_self_proposed) {
             let Some(lesson) = shown.lesson.filter(|lesson| lesson.is_compared()) else {
                 continue;
             };
-            facts.push(
-                self.writer
-                    .cell(self.replica, lesson.role.key(shown.signal), run.now, |cell| {
-                        contrast::record(cell, shown.kept, lesson.propensity, run.y);
-                        if shown.kept && lesson.role == Role::Convention && lesson.credit == 0.0 {
-                            cell.total = cell.total.saturating_add(1);
-                            cell.harm = cell.harm.saturating_add(u8::from(run.harm));
-                        }
-                    }),
-            );
+            facts.push(self.writer.update_cell(
+                self.replica,
+                lesson.role.key(shown.signal),
+                run.now,
+                |cell| {
+                    contrast::record(cell, shown.is_shown, lesson.propensity, run.y);
+                    if shown.is_shown && lesson.role == LessonRole::Convention && lesson.credit == 0.0 {
+                        cell.total = cell.total.saturating_add(1);
+                        cell.harm = cell.harm.saturating_add(u8::from(run.harm));
+                    }
+                },
+            ));
         }
         facts
     }
 
     /// Whether the run is evidence for this signal.
     #[cfg(not(test))]
-    const fn is_evidence(&self, shown: &Shown) -> bool {
+    const fn is_evidence(&self, shown: &CreditedSignal) -> bool {
         let _ = self;
-        !shown.own
+        !shown.is_self_proposed
     }
 
     /// Whether the run is evidence for this signal.
     #[cfg(test)]
-    fn is_evidence(&self, shown: &Shown) -> bool {
-        !shown.own || self.bug == Some(SeededBug::SelfCredit)
+    fn is_evidence(&self, shown: &CreditedSignal) -> bool {
+        !shown.is_self_proposed || self.bug == Some(SeededBug::SelfCredit)
     }
 
     /// Whether the signal counts as shown.
     #[cfg(not(test))]
-    const fn is_exposed(&self, shown: &Shown) -> bool {
+    const fn is_exposed(&self, shown: &CreditedSignal) -> bool {
         let _ = self;
-        shown.kept
+        shown.is_shown
     }
 
     /// Whether the signal counts as shown.
     #[cfg(test)]
-    fn is_exposed(&self, shown: &Shown) -> bool {
-        shown.kept || self.bug == Some(SeededBug::WithoutExposure)
+    fn is_exposed(&self, shown: &CreditedSignal) -> bool {
+        shown.is_shown || self.bug == Some(SeededBug::WithoutExposure)
     }
 
     /// Credits a run to one scope, and to its signals in that scope.
-    fn credit(&mut self, scope: ScopeId, run: &Run<'_>, base: f64, facts: &mut Vec<Fact>) {
+    fn credit_scope(&mut self, scope: ScopeId, run: &CreditedRun<'_>, base: f64, facts: &mut Vec<Fact>) {
         let y = debiased(run.y, run.class);
-        let expected: f64 = run.shown.iter().map(Shown::expected).sum();
+        let expected: f64 = run.signals.iter().map(CreditedSignal::expected_gain).sum();
         let y_fixed = fixed::from_f64(y);
         let rest = fixed::from_f64(y - expected);
         facts.push(
             self.writer
-                .scope_cell(self.replica, scope, run.now, |cell| match run.arm {
-                    Arm::Control => count(&mut cell.control_n, &mut cell.control_y, y_fixed),
+                .update_scope_cell(self.replica, scope, run.now, |cell| match run.arm {
+                    Arm::Control => add_outcome(&mut cell.control_n, &mut cell.control_y, y_fixed),
                     Arm::Treated => {
-                        cell.slow = cell.slow.with(y_fixed, rest);
-                        cell.fast = cell.fast.with(y_fixed, rest);
+                        cell.slow = cell.slow.with_run(y_fixed, rest);
+                        cell.fast = cell.fast.with_run(y_fixed, rest);
                     }
                 }),
         );
         if run.arm == Arm::Control {
             return;
         }
-        for shown in run.shown {
-            let is_only_compared = !shown.kept && shown.lesson.is_some_and(LessonUse::is_compared);
+        for shown in run.signals {
+            let is_only_compared = !shown.is_shown && shown.lesson.is_some_and(LessonUse::is_compared);
             if !self.is_evidence(shown) || shown.credit() == 0.0 || is_only_compared {
                 continue;
             }
@@ -335,9 +351,9 @@ impl Entry<'_> {
                 bundle: run.bundle,
             };
             let adv = y - base - (expected - shown.mean * shown.credit());
-            facts.push(self.writer.cell(self.replica, key, run.now, |cell| {
+            facts.push(self.writer.update_cell(self.replica, key, run.now, |cell| {
                 if !exposed {
-                    count(&mut cell.held_n, &mut cell.held_y, y_fixed);
+                    add_outcome(&mut cell.held_n, &mut cell.held_y, y_fixed);
                     return;
                 }
                 cell.slow = cell.slow.with_weight(shown.credit(), y, adv);
@@ -353,7 +369,7 @@ impl Entry<'_> {
 }
 
 /// Adds one run and its outcome. The sum of outcomes is clamped between zero and the number of runs.
-fn count(runs: &mut u32, outcomes: &mut u32, y: i64) {
+fn add_outcome(runs: &mut u32, outcomes: &mut u32, y: i64) {
     *runs = runs.saturating_add(1 << 16);
     let sum = (i64::from(*outcomes) + y).clamp(0, i64::from(*runs));
     *outcomes = u32::try_from(sum).unwrap_or(u32::MAX);

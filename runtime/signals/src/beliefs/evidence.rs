@@ -8,16 +8,16 @@
 //! eight origins, and would matter only for keys with more than 64 origins, whose sums the caps on remote evidence
 //! already limit.
 
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 
-use crate::facts::fact::{CellKey, Sums};
+use crate::facts::fact::{CellKey, EvidenceSums};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
 /// The evidence for a signal in one scope: weighted sums over all origins, decayed to one time.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Evidence {
+pub struct SignalEvidence {
     /// Number of runs.
     pub n: f64,
     /// Sum of outcomes.
@@ -41,14 +41,14 @@ pub fn bundle_weight(of: BundleClass, here: BundleClass, params: &Params) -> i64
 /// Returns the evidence at a key, decayed to `now`. `weight` gives the trust in an origin, in Q16.16.
 ///
 /// The sums are integers, so the order of origins does not matter.
-pub fn at(
+pub fn read_at(
     replica: &Replica,
     key: &CellKey,
     now: u64,
     params: &Params,
-    weight: impl Fn(Origin) -> i64,
-) -> Evidence {
-    let mut total = Total::default();
+    weight: impl Fn(FactOrigin) -> i64,
+) -> SignalEvidence {
+    let mut total = EvidenceAccumulator::default();
     for (origin, cell) in replica.cells(key) {
         total.add(cell.slow_at(now, params), weight(origin));
     }
@@ -57,14 +57,14 @@ pub fn at(
 
 /// An accumulator of evidence, in Q16.16.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Total {
+pub(super) struct EvidenceAccumulator {
     n: i64,
     y: i64,
     adv: i64,
 }
 
-impl Total {
-    pub(super) fn add(&mut self, sums: Sums, weight: i64) {
+impl EvidenceAccumulator {
+    pub(super) fn add(&mut self, sums: EvidenceSums, weight: i64) {
         let n = i64::from(sums.n);
         let y = i64::from(sums.y);
         // No real observation gives an advantage beyond ±2 per run.
@@ -80,8 +80,8 @@ impl Total {
         }
     }
 
-    pub(super) fn evidence(self) -> Evidence {
-        Evidence {
+    pub(super) fn evidence(self) -> SignalEvidence {
+        SignalEvidence {
             n: fixed::to_f64(self.n),
             y: fixed::to_f64(self.y),
             adv: fixed::to_f64(self.adv),
@@ -89,7 +89,7 @@ impl Total {
     }
 }
 
-impl Evidence {
+impl SignalEvidence {
     /// Returns the mean outcome, or `None` if there are no runs.
     pub fn mean(&self) -> Option<f64> {
         (self.n > 0.0).then(|| (self.y / self.n).clamp(0.0, 1.0))

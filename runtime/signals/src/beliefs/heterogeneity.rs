@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use crate::facts::fact::{Cell, CellKey, ScopeId};
+use crate::facts::fact::{CellKey, EvidenceCell, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
@@ -20,7 +20,7 @@ const RUNS_MIN: f64 = 2.0;
 
 /// Sums over the keys of one scope, for the estimator of `DerSimonian` and Laird (1986).
 #[derive(Debug, Clone, Copy, Default)]
-struct Spread {
+struct HeterogeneitySums {
     /// Cochran's Q: the weighted squared deviations of the origins' means.
     q: f64,
     /// The degrees of freedom, which is the expected `q` if origins do not differ.
@@ -33,13 +33,13 @@ struct Spread {
 /// selects the cells to compare, because cells of past regimes differ from current ones after any change.
 pub fn caps(
     replica: &Replica,
-    counts: impl Fn(&CellKey, Origin, &Cell) -> bool,
+    counts: impl Fn(&CellKey, FactOrigin, &EvidenceCell) -> bool,
     now: u64,
     params: &Params,
 ) -> BTreeMap<ScopeId, f64> {
     let mut keys: Vec<&CellKey> = replica.signal_keys().collect();
     keys.sort_unstable();
-    let mut spreads: BTreeMap<ScopeId, Spread> = BTreeMap::new();
+    let mut spreads: BTreeMap<ScopeId, HeterogeneitySums> = BTreeMap::new();
     for key in keys {
         let means: Vec<(f64, f64)> = replica
             .cells(key)
@@ -48,7 +48,7 @@ pub fn caps(
             .map(|sums| (fixed::to_f64(i64::from(sums.n)), fixed::to_f64(i64::from(sums.y))))
             .filter(|(n, _)| *n >= RUNS_MIN)
             .collect();
-        add(spreads.entry(key.scope).or_default(), &means);
+        add_key(spreads.entry(key.scope).or_default(), &means);
     }
     spreads
         .into_iter()
@@ -57,7 +57,7 @@ pub fn caps(
 }
 
 /// Adds the origins' (runs, outcome sum) pairs at one key to the sums.
-fn add(spread: &mut Spread, counts: &[(f64, f64)]) {
+fn add_key(spread: &mut HeterogeneitySums, counts: &[(f64, f64)]) {
     if counts.len() < 2 {
         return;
     }
@@ -71,7 +71,7 @@ fn add(spread: &mut Spread, counts: &[(f64, f64)]) {
     spread.slope += (n - squares / n) / noise;
 }
 
-fn cap(spread: Spread, params: &Params) -> f64 {
+fn cap(spread: HeterogeneitySums, params: &Params) -> f64 {
     // Subtract one standard error, so that chance alone does not separate identical origins.
     let excess = spread.q - spread.degrees - (2.0 * spread.degrees).sqrt();
     if excess <= 0.0 {

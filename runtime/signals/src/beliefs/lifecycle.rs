@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Polarity, Signal, SignalState};
+use anthill_contracts::knowledge::signal::{FactOrigin, Polarity, Signal, SignalState};
 
 pub use crate::beliefs::contrast::HARM_MAX;
-use crate::beliefs::contrast::{Contrast, Role};
+use crate::beliefs::contrast::{Contrast, LessonRole};
 use crate::beliefs::posterior::Posterior;
-use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
+use crate::beliefs::view::{BeliefCache, EvidenceReader, ReadContext};
 use crate::beliefs::{pins, regime};
 use crate::choice::route;
 use crate::facts::fact::{CellKey, ScopeId};
@@ -29,18 +29,18 @@ use crate::facts::replica::notes;
 use crate::params::Params;
 
 /// Minimum probability of a gain for a signal to be active.
-pub const ACTIVE_FROM: f64 = 0.8;
+pub const ACTIVE_PROBABILITY_MIN: f64 = 0.8;
 
 /// Minimum probability of a loss for a signal to be quarantined.
-pub const QUARANTINE_FROM: f64 = 0.95;
+pub const QUARANTINE_PROBABILITY_MIN: f64 = 0.95;
 
 /// Minimum number of runs for a signal to become active.
 pub const RUNS_MIN: f64 = 8.0;
 /// Minimum number of origins or tenants that must have used a signal for it to become active.
-pub const VOICES_MIN: usize = 2;
+pub const CONFIRMATIONS_MIN: usize = 2;
 
 /// Maximum number of nodes that show a signal on probation, each to one run at a time.
-pub const PROBATION_SEATS: usize = 24;
+pub const PROBATION_NODES_MAX: usize = 24;
 
 /// A lesson is quarantined if it concerned at least `FUTILE_RUNS` runs and at most this share succeeded, while its
 /// kind's success rate is at least `KIND_SUCCESS_MIN`.
@@ -49,14 +49,14 @@ const FUTILE_RUNS: f64 = 16.0;
 const KIND_SUCCESS_MIN: f64 = 0.3;
 
 /// A signal's evidence counts as fully decayed below this many runs.
-const FADED: f64 = 1.0 / 64.0;
+const DECAYED_RUNS: f64 = 1.0 / 64.0;
 
 /// The number of half-lives for which a signal without evidence stays on probation.
 const UNUSED_HALF_LIVES: u64 = 4;
 
 /// A reason for a signal's state.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Reason {
+pub enum StateReason {
     /// It has a tombstone.
     Revoked,
     /// An operator has pinned it.
@@ -87,14 +87,14 @@ pub enum Reason {
     /// The number of tenants that have used it. Applies if another tenant authored it.
     Tenants(usize),
     /// Only one origin works in the scope, so its runs confirm each other.
-    Alone,
+    SingleOrigin,
     /// No run has used it recently.
-    Faded,
+    Decayed,
     /// It is not in the replica.
     Unknown,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for StateReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Revoked => write!(f, "it was revoked"),
@@ -111,8 +111,8 @@ impl fmt::Display for Reason {
             Self::Runs(runs) => write!(f, "known from {runs:.1} runs"),
             Self::Origins(count) => write!(f, "used by {count} origins"),
             Self::Tenants(count) => write!(f, "used by {count} tenants"),
-            Self::Alone => write!(f, "one origin works alone here, so its runs confirm each other"),
-            Self::Faded => write!(f, "its evidence has faded"),
+            Self::SingleOrigin => write!(f, "one origin works alone here, so its runs confirm each other"),
+            Self::Decayed => write!(f, "its evidence has faded"),
             Self::Unknown => write!(f, "it is not held here"),
         }
     }
@@ -123,7 +123,7 @@ impl fmt::Display for Reason {
 pub struct SignalStatus {
     pub state: SignalState,
     /// The reasons for the state, the decisive one first.
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<StateReason>,
     /// The expected gain per run, from all evidence in the signal's scope.
     pub posterior: Posterior,
 }
@@ -143,7 +143,7 @@ pub fn state(
     };
     let Some(signal) = replica.signal(signal) else {
         let prior = Posterior::prior(params);
-        return standing(SignalState::Retired, vec![Reason::Unknown], prior);
+        return standing(SignalState::Retired, vec![StateReason::Unknown], prior);
     };
     let reading = ReadContext {
         view,
@@ -151,40 +151,40 @@ pub fn state(
         now,
         params,
     }
-    .of(replica);
-    let record = Record::of(&reading, signal);
+    .reader(replica);
+    let record = LifecycleEvidence::of(&reading, signal);
     let posterior = record.posterior(params);
-    if replica.is_dead(signal.id) {
-        return standing(SignalState::Quarantined, vec![Reason::Revoked], posterior);
+    if replica.is_signal_revoked(signal.id) {
+        return standing(SignalState::Quarantined, vec![StateReason::Revoked], posterior);
     }
-    if record.is_harmful(view.own()) {
-        let harmed = Reason::Harmed {
+    if record.is_harmful(view.origin()) {
+        let harmed = StateReason::Harmed {
             incidents: record.incidents,
             origins: record.harmed.len(),
         };
         return standing(SignalState::Quarantined, vec![harmed], posterior);
     }
-    if pins::is_pinned(replica, view.own().tenant, signal.id) {
+    if pins::is_pinned(replica, view.origin().tenant, signal.id) {
         return standing(
             SignalState::Active,
-            vec![Reason::Pinned, Reason::Runs(record.n)],
+            vec![StateReason::Pinned, StateReason::Runs(record.n)],
             posterior,
         );
     }
-    if let Some((state, reason)) = record.obstacle(&reading, signal) {
-        return standing(state, vec![reason, Reason::Runs(record.n)], posterior);
+    if let Some((state, reason)) = record.out_of_use_state(&reading, signal) {
+        return standing(state, vec![reason, StateReason::Runs(record.n)], posterior);
     }
     if record.unmatched.helps(0.0, params) {
         return standing(
             SignalState::Active,
-            vec![Reason::Convention, Reason::Runs(posterior.runs)],
+            vec![StateReason::Convention, StateReason::Runs(posterior.runs)],
             posterior,
         );
     }
-    let improves = posterior.above(0.0);
-    let (confirmed, by) = record.confirmed(signal, view.own());
-    let reasons = vec![Reason::Improves(improves), Reason::Runs(record.n), by];
-    let state = if improves >= ACTIVE_FROM && record.n >= RUNS_MIN && confirmed {
+    let improves = posterior.probability_above(0.0);
+    let (confirmed, by) = record.confirmation(signal, view.origin());
+    let reasons = vec![StateReason::Improves(improves), StateReason::Runs(record.n), by];
+    let state = if improves >= ACTIVE_PROBABILITY_MIN && record.n >= RUNS_MIN && confirmed {
         SignalState::Active
     } else {
         SignalState::Probation
@@ -193,14 +193,14 @@ pub fn state(
 }
 
 /// Whether this node may show a signal on probation to one more run, given `waiting` unfinished runs with it. Only the
-/// [`PROBATION_SEATS`] nodes of the tenant with the smallest hashes for the signal may (rendezvous hashing), so the
+/// [`PROBATION_NODES_MAX`] nodes of the tenant with the smallest hashes for the signal may (rendezvous hashing), so the
 /// limit holds across the fleet without coordination.
-pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize) -> bool {
+pub fn may_start_trial(replica: &Replica, signal: &Signal, own: FactOrigin, waiting: usize) -> bool {
     if waiting > 0 {
         return false;
     }
     let scope = ScopeId::of(&signal.scope);
-    let rank = |origin: Origin| {
+    let rank = |origin: FactOrigin| {
         let hash = blake3::Hasher::new()
             .update(signal.id.as_bytes())
             .update(&origin.tenant.to_le_bytes())
@@ -212,12 +212,12 @@ pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize)
     let before = replica
         .scope_cells(scope)
         .filter(|(origin, _)| origin.tenant == own.tenant && *origin != own && rank(*origin) < mine);
-    before.count() < PROBATION_SEATS
+    before.count() < PROBATION_NODES_MAX
 }
 
 /// The evidence for one signal in its own scope, which includes the runs of descendant scopes.
 #[derive(Debug, Default)]
-struct Record {
+struct LifecycleEvidence {
     /// The weighted sums of runs, outcomes and advantages.
     n: f64,
     y: f64,
@@ -225,23 +225,23 @@ struct Record {
     /// The unweighted number of runs, including those from untrusted origins.
     claimed: f64,
     /// The trusted origins that have used the signal.
-    users: BTreeSet<Origin>,
+    users: BTreeSet<FactOrigin>,
     incidents: u32,
     own_incidents: u32,
-    harmed: BTreeSet<Origin>,
-    /// The trusted origins that work in the scope. `settled` holds the ones with at least `RUNS_MIN` runs.
-    active: BTreeSet<Origin>,
-    settled: BTreeSet<Origin>,
+    harmed: BTreeSet<FactOrigin>,
+    /// The trusted origins that work in the scope. `established` holds the ones with at least `RUNS_MIN` runs.
+    active: BTreeSet<FactOrigin>,
+    established: BTreeSet<FactOrigin>,
     /// A lesson's comparisons on the tasks that it matched, and on the others.
     matched: Contrast,
     unmatched: Contrast,
 }
 
-impl Record {
-    fn of(reading: &Reading<'_>, signal: &Signal) -> Self {
-        let Reading {
+impl LifecycleEvidence {
+    fn of(reading: &EvidenceReader<'_>, signal: &Signal) -> Self {
+        let EvidenceReader {
             replica,
-            by: ReadContext {
+            context: ReadContext {
                 view, now, params, ..
             },
         } = *reading;
@@ -250,14 +250,14 @@ impl Record {
             return record;
         }
         if signal.body.text().is_some() {
-            record.matched = Contrast::of(reading, signal.id, Role::Match);
-            record.unmatched = Contrast::of(reading, signal.id, Role::Convention);
+            record.matched = Contrast::of(reading, signal.id, LessonRole::Match);
+            record.unmatched = Contrast::of(reading, signal.id, LessonRole::Convention);
             // A lesson on trial as a convention did not concern those tasks, so their harm only ends the trial.
             if record.unmatched.incidents > 0
                 && (record.unmatched.helps(0.0, params)
-                    || pins::is_pinned(replica, view.own().tenant, signal.id))
+                    || pins::is_pinned(replica, view.origin().tenant, signal.id))
             {
-                for (origin, cell) in replica.cells(&Role::Convention.key(signal.id)) {
+                for (origin, cell) in replica.cells(&LessonRole::Convention.key(signal.id)) {
                     record.add_harm(view, origin, cell.harm);
                 }
             }
@@ -280,19 +280,19 @@ impl Record {
                 record.active.insert(*origin);
             }
             if runs >= RUNS_MIN {
-                record.settled.insert(*origin);
+                record.established.insert(*origin);
             }
         }
         record
     }
 
-    fn add(&mut self, reading: &Reading<'_>, key: &CellKey) {
+    fn add(&mut self, reading: &EvidenceReader<'_>, key: &CellKey) {
         let ReadContext {
             view, now, params, ..
-        } = reading.by;
+        } = reading.context;
         // A signal's state outlasts an alarm, so it must not depend on one node's votes.
-        let regime = view.carried(key.scope, key.signal);
-        let bound = LazyCell::new(|| view.bound(key));
+        let regime = view.agreed_regime(key.scope, key.signal);
+        let bound = LazyCell::new(|| view.volume_cap(key));
         for (origin, cell) in reading.replica.cells(key) {
             let sums = cell.slow_at(now, params);
             self.claimed += fixed::to_f64(i64::from(sums.n));
@@ -300,12 +300,12 @@ impl Record {
                 continue;
             }
             self.add_harm(view, origin, cell.harm);
-            let share = if origin == view.own() {
+            let share = if origin == view.origin() {
                 fixed::ONE
             } else {
                 bound.share(origin, sums.n)
             };
-            let believed = fixed::to_f64(view.weight(origin)) * fixed::to_f64(regime.keep(&cell, params));
+            let believed = fixed::to_f64(view.weight(origin)) * fixed::to_f64(regime.weight(&cell, params));
             let weight = believed * fixed::to_f64(share);
             let n = fixed::to_f64(i64::from(sums.n));
             self.n += weight * n;
@@ -318,49 +318,53 @@ impl Record {
         }
     }
 
-    fn add_harm(&mut self, view: &BeliefCache, origin: Origin, incidents: u8) {
+    fn add_harm(&mut self, view: &BeliefCache, origin: FactOrigin, incidents: u8) {
         if incidents > 0 && view.is_trusted(origin) {
             self.incidents += u32::from(incidents);
             self.harmed.insert(origin);
-            if origin == view.own() {
+            if origin == view.origin() {
                 self.own_incidents += u32::from(incidents);
             }
         }
     }
 
     /// Returns the state and the reason if a signal that is neither revoked nor pinned is out of use.
-    fn obstacle(&self, reading: &Reading<'_>, signal: &Signal) -> Option<(SignalState, Reason)> {
+    fn out_of_use_state(
+        &self,
+        reading: &EvidenceReader<'_>,
+        signal: &Signal,
+    ) -> Option<(SignalState, StateReason)> {
         let ReadContext {
             view, now, params, ..
-        } = reading.by;
+        } = reading.context;
         let is_negation = |advice: &SignalId| signal.source == format!("runs that followed {advice}");
         if signal.polarity == Polarity::Avoid && signal.parents.first().is_some_and(is_negation) {
-            return Some((SignalState::Retired, Reason::Negation));
+            return Some((SignalState::Retired, StateReason::Negation));
         }
         if signal.body.text().is_none() {
-            let worsens = 1.0 - self.advantage(params).above(0.0);
+            let worsens = 1.0 - self.advantage(params).probability_above(0.0);
             // Model choice also weighs price, so a model that does worse than the most expensive one may still be the
             // better choice.
-            if worsens >= QUARANTINE_FROM && !route::is_choice(&signal.body) {
-                return Some((SignalState::Quarantined, Reason::Worsens(worsens)));
+            if worsens >= QUARANTINE_PROBABILITY_MIN && !route::is_choice(&signal.body) {
+                return Some((SignalState::Quarantined, StateReason::Worsens(worsens)));
             }
             return self
-                .has_faded(signal, now, params)
-                .then_some((SignalState::Retired, Reason::Faded));
+                .has_decayed(signal, now, params)
+                .then_some((SignalState::Retired, StateReason::Decayed));
         }
-        if let Some(successor) = notes::successor(reading.replica, signal.id, view.own().tenant) {
-            return Some((SignalState::Retired, Reason::Superseded(successor)));
+        if let Some(successor) = notes::successor(reading.replica, signal.id, view.origin().tenant) {
+            return Some((SignalState::Retired, StateReason::Superseded(successor)));
         }
         if self.matched.harms(params) {
             return Some((
                 SignalState::Quarantined,
-                Reason::Worsens(1.0 - self.matched.gain(params).above(0.0)),
+                StateReason::Worsens(1.0 - self.matched.gain(params).probability_above(0.0)),
             ));
         }
         let is_futile = self.n >= FUTILE_RUNS
             && self.y <= FUTILE_SUCCESS_MAX * self.n
             && reading.outcomes(ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
-        is_futile.then_some((SignalState::Quarantined, Reason::Futile))
+        is_futile.then_some((SignalState::Quarantined, StateReason::Futile))
     }
 
     /// Returns the gain: that of a lesson's comparison in its main role if there is one, and otherwise the advantage.
@@ -390,39 +394,42 @@ impl Record {
             mean: self.adv / noise / precision,
             sd: precision.recip().sqrt(),
             runs: self.n,
-            seen: self.n / noise,
+            data_precision: self.n / noise,
         }
     }
 
     /// Whether a quorum of the scope's active origins has reported enough incidents. The reader's own incidents need no
     /// quorum.
-    fn is_harmful(&self, own: Origin) -> bool {
-        let seen = self.incidents >= HARM_MAX && regime::carries(own.tenant, &self.harmed, &self.active);
+    fn is_harmful(&self, own: FactOrigin) -> bool {
+        let seen = self.incidents >= HARM_MAX && regime::has_quorum(own.tenant, &self.harmed, &self.active);
         seen || self.own_incidents >= HARM_MAX
     }
 
-    fn has_faded(&self, signal: &Signal, now: u64, params: &Params) -> bool {
+    fn has_decayed(&self, signal: &Signal, now: u64, params: &Params) -> bool {
         let kept_ms = params.slow_half_life_ms.saturating_mul(UNUSED_HALF_LIVES);
         let is_old = kept_ms > 0 && now.saturating_sub(signal.created.0) > kept_ms;
-        signal.author != Origin::BUILTIN && is_old && self.claimed < FADED
+        signal.author != FactOrigin::BUILTIN && is_old && self.claimed < DECAYED_RUNS
     }
 
     /// Returns whether enough distinct origins or tenants have used the signal, and the reason to report.
-    fn confirmed(&self, signal: &Signal, own: Origin) -> (bool, Reason) {
+    fn confirmation(&self, signal: &Signal, own: FactOrigin) -> (bool, StateReason) {
         let tenants: BTreeSet<u128> = self.users.iter().map(|origin| origin.tenant).collect();
-        let is_foreign = signal.author.tenant != own.tenant && signal.author != Origin::BUILTIN;
+        let is_foreign = signal.author.tenant != own.tenant && signal.author != FactOrigin::BUILTIN;
         if is_foreign {
-            return (tenants.len() >= VOICES_MIN, Reason::Tenants(tenants.len()));
+            return (
+                tenants.len() >= CONFIRMATIONS_MIN,
+                StateReason::Tenants(tenants.len()),
+            );
         }
-        let of_ours = |origins: &BTreeSet<Origin>| {
+        let of_ours = |origins: &BTreeSet<FactOrigin>| {
             let ours = origins.iter().filter(|origin| origin.tenant == own.tenant);
             ours.count()
         };
         let users = of_ours(&self.users);
-        if users >= 1 && of_ours(&self.settled) <= 1 {
-            return (true, Reason::Alone);
+        if users >= 1 && of_ours(&self.established) <= 1 {
+            return (true, StateReason::SingleOrigin);
         }
-        (users >= VOICES_MIN, Reason::Origins(users))
+        (users >= CONFIRMATIONS_MIN, StateReason::Origins(users))
     }
 }
 

@@ -7,21 +7,21 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::id::SignalId;
 
-use crate::facts::fact::{Other, PIN_KIND};
+use crate::facts::fact::{ExtensionFact, PIN_KIND};
 use crate::facts::replica::Replica;
 
 /// A decision to pin or unpin a lesson. The greater of two decisions wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Decision {
+pub struct PinDecision {
     /// The Unix time of the decision, in milliseconds.
     pub at: u64,
     pub is_pinned: bool,
 }
 
-impl Decision {
+impl PinDecision {
     /// Returns the fact that records this decision for `signal`.
-    pub fn about(self, signal: SignalId) -> Other {
-        Other {
+    pub fn into_fact(self, signal: SignalId) -> ExtensionFact {
+        ExtensionFact {
             kind: PIN_KIND,
             at: self.at,
             about: Some(signal),
@@ -32,12 +32,12 @@ impl Decision {
 }
 
 /// Returns a tenant's latest decision on a signal, and when it was last written.
-pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(Decision, u64)> {
-    let facts = replica.others_about(signal, PIN_KIND);
+pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(PinDecision, u64)> {
+    let facts = replica.extensions_about(signal, PIN_KIND);
     let own = facts.filter(|(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin));
     let decisions = own.filter_map(|(_, other)| {
         let (at, flag) = other.content.split_first_chunk()?;
-        let decision = Decision {
+        let decision = PinDecision {
             // Clamp the time, because a future-dated decision could never be overridden.
             at: u64::from_be_bytes(*at).min(other.at),
             is_pinned: flag == [1],
@@ -53,9 +53,9 @@ pub fn is_pinned(replica: &Replica, tenant: u128, signal: SignalId) -> bool {
 }
 
 /// Returns the signals that a tenant has pinned.
-pub fn all(replica: &Replica, tenant: u128) -> BTreeSet<SignalId> {
+pub fn pinned_signals(replica: &Replica, tenant: u128) -> BTreeSet<SignalId> {
     let own = replica
-        .others(PIN_KIND)
+        .extensions(PIN_KIND)
         .filter(|(origin, _)| origin.tenant == tenant);
     let signals = own.filter_map(|(_, other)| other.about);
     signals

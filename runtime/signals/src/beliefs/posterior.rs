@@ -5,7 +5,7 @@
 //! are shown for easy tasks. Nor is the mean outcome with the signal, which is not comparable between signals that are
 //! shown for different tasks.
 
-use crate::beliefs::evidence::Evidence;
+use crate::beliefs::evidence::SignalEvidence;
 use crate::params::Params;
 
 /// A normal posterior of the gain that a signal adds to an outcome between 0 and 1.
@@ -18,7 +18,7 @@ pub struct Posterior {
     /// The decayed and weighted number of runs in this scope.
     pub runs: f64,
     /// The precision (inverse variance) that these runs contribute.
-    pub seen: f64,
+    pub data_precision: f64,
 }
 
 impl Posterior {
@@ -28,14 +28,14 @@ impl Posterior {
             mean: 0.0,
             sd: params.prior_sd,
             runs: 0.0,
-            seen: 0.0,
+            data_precision: 0.0,
         }
     }
 
     /// Returns the posterior after `runs` external runs with a mean gain of `gain`. They do not count as runs of this
     /// scope, so samples stay as wide as for any borrowed evidence.
     #[must_use]
-    pub fn leaning(self, runs: f64, gain: f64, params: &Params) -> Self {
+    pub fn with_external_runs(self, runs: f64, gain: f64, params: &Params) -> Self {
         let own = self.sd.powi(2).recip();
         let more = runs / params.noise_var;
         Self {
@@ -47,35 +47,35 @@ impl Posterior {
 
     /// Returns the posterior after observing `evidence`.
     #[must_use]
-    pub fn after(self, evidence: Evidence, params: &Params) -> Self {
-        let noise = noise(evidence, params);
+    pub fn updated(self, evidence: SignalEvidence, params: &Params) -> Self {
+        let noise = outcome_variance(evidence, params);
         let prior = self.sd.powi(2);
         let precision = 1.0 / prior + evidence.n / noise;
         Self {
             mean: (self.mean / prior + evidence.adv / noise) / precision,
             sd: precision.recip().sqrt(),
             runs: evidence.n,
-            seen: evidence.n / noise,
+            data_precision: evidence.n / noise,
         }
     }
 
     /// Returns the probability that the gain exceeds `value`.
-    pub fn above(&self, value: f64) -> f64 {
+    pub fn probability_above(&self, value: f64) -> f64 {
         if self.sd <= 0.0 {
             return f64::from(u8::from(self.mean > value));
         }
-        normal_below((self.mean - value) / self.sd)
+        normal_cdf((self.mean - value) / self.sd)
     }
 }
 
 /// Returns the variance of one outcome, estimated from the Laplace-smoothed mean.
-pub(crate) fn noise(evidence: Evidence, params: &Params) -> f64 {
+pub(crate) fn outcome_variance(evidence: SignalEvidence, params: &Params) -> f64 {
     let mean = (evidence.y.max(0.0) + 1.0) / (evidence.n + 2.0);
     (mean * (1.0 - mean)).clamp(params.noise_var / 25.0, params.noise_var)
 }
 
 /// The standard normal CDF (Abramowitz and Stegun 1964, 26.2.17; error below 1e-7).
-fn normal_below(z: f64) -> f64 {
+fn normal_cdf(z: f64) -> f64 {
     let t = 1.0 / (1.0 + 0.231_641_9 * z.abs());
     let series = [
         1.330_274_429,

@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use crate::facts::fact::{Cell, ScopeId, Sums};
+use crate::facts::fact::{EvidenceCell, EvidenceSums, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
@@ -22,15 +22,15 @@ use crate::params::Params;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Regime {
     /// The number of times that the signal itself has drifted.
-    pub own: u8,
+    pub drifts: u8,
     /// The number of times that its whole scope has changed.
     pub era: u8,
 }
 
 impl Regime {
     /// Returns the weight of a cell in this regime, in Q16.16.
-    pub fn keep(self, cell: &Cell, params: &Params) -> i64 {
-        if self.own > cell.regime {
+    pub fn weight(self, cell: &EvidenceCell, params: &Params) -> i64 {
+        if self.drifts > cell.regime {
             return 0;
         }
         if self.era <= cell.era {
@@ -40,29 +40,29 @@ impl Regime {
     }
 
     /// Whether a cell is from an earlier regime.
-    pub const fn is_past(self, cell: &Cell) -> bool {
-        self.own > cell.regime || self.era > cell.era
+    pub const fn supersedes(self, cell: &EvidenceCell) -> bool {
+        self.drifts > cell.regime || self.era > cell.era
     }
 
-    /// Discounts a cell from an earlier regime to this one. Older runs are weighted by [`Regime::keep`], and recent
+    /// Discounts a cell from an earlier regime to this one. Older runs are weighted by [`Regime::weight`], and recent
     /// runs by the degree to which the older ones failed to predict them.
     ///
     /// For about one fast half-life after a change, most recent runs still predate it. If they counted fully, the
     /// sooner a change is detected, the longer they would support the signal that just failed. If they were dropped,
     /// the fleet would have to retry what it has just seen fail, which takes more rounds than the detection.
     #[must_use]
-    pub fn cut(self, cell: Cell, params: &Params) -> Cell {
-        let keep = self.keep(&cell, params);
+    pub fn discount(self, cell: EvidenceCell, params: &Params) -> EvidenceCell {
+        let keep = self.weight(&cell, params);
         // Saturate, because an origin can claim any values here.
-        let earlier = Sums {
+        let earlier = EvidenceSums {
             n: cell.slow.n.saturating_sub(cell.fast.n),
             y: cell.slow.y.saturating_sub(cell.fast.y),
             adv: cell.slow.adv.saturating_sub(cell.fast.adv),
         };
         let part = |sum: u32| u32::try_from(i64::from(sum) * keep / fixed::ONE).unwrap_or(u32::MAX);
-        let fast = unforeseen(cell.fast, earlier);
-        Cell {
-            slow: Sums {
+        let fast = weight_by_surprise(cell.fast, earlier);
+        EvidenceCell {
+            slow: EvidenceSums {
                 n: fast.n.saturating_add(part(earlier.n)),
                 y: fast.y.saturating_add(part(earlier.y)),
                 adv: fast
@@ -70,7 +70,7 @@ impl Regime {
                     .saturating_add(earlier.adv.saturating_mul(keep) / fixed::ONE),
             },
             fast,
-            regime: cell.regime.max(self.own),
+            regime: cell.regime.max(self.drifts),
             era: cell.era.max(self.era),
             ..cell
         }
@@ -79,7 +79,7 @@ impl Regime {
 
 /// Weights the recent runs by their surprise: a success by the earlier failure rate, and a failure by the earlier
 /// success rate. Returns them unchanged if there are no earlier runs.
-fn unforeseen(late: Sums, earlier: Sums) -> Sums {
+fn weight_by_surprise(late: EvidenceSums, earlier: EvidenceSums) -> EvidenceSums {
     if earlier.n == 0 {
         return late;
     }
@@ -92,7 +92,7 @@ fn unforeseen(late: Sums, earlier: Sums) -> Sums {
     // The mean outcome of the earlier runs, minus the signal's advantage.
     let without = (good - fixed::to_f64(earlier.adv)) / runs;
     let sum = |value: f64| u32::try_from(fixed::from_f64(value)).unwrap_or(u32::MAX);
-    Sums {
+    EvidenceSums {
         n: sum(n),
         y: sum(y),
         adv: fixed::from_f64((y - n * without).clamp(-n, n)),
@@ -103,7 +103,7 @@ fn unforeseen(late: Sums, earlier: Sums) -> Sums {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ScopeRegimes {
     /// The number of drifts of each signal that has drifted.
-    broken: BTreeMap<SignalId, u8>,
+    drifted: BTreeMap<SignalId, u8>,
     era: u8,
 }
 
@@ -117,7 +117,7 @@ pub const fn quorum(active: usize) -> usize {
 /// If the reader's tenant is active in the scope, the quorum is more than a third of its nodes, and each other tenant
 /// contributes at most a third of that quorum, however many nodes it claims. Otherwise each tenant has one vote, which
 /// it casts if more than a third of its nodes do.
-pub fn carries(own: u128, voters: &BTreeSet<Origin>, active: &BTreeSet<Origin>) -> bool {
+pub fn has_quorum(own: u128, voters: &BTreeSet<FactOrigin>, active: &BTreeSet<FactOrigin>) -> bool {
     // (voters, active origins) by tenant.
     let mut seats: BTreeMap<u128, (usize, usize)> = BTreeMap::new();
     for origin in active {
@@ -137,7 +137,7 @@ pub fn carries(own: u128, voters: &BTreeSet<Origin>, active: &BTreeSet<Origin>) 
 /// The origins whose votes count for a reader of one tenant.
 #[derive(Debug, Clone, Copy)]
 pub struct Electorate<F> {
-    /// The reader's tenant. If it is active in a scope, its nodes define the quorum; see [`carries`].
+    /// The reader's tenant. If it is active in a scope, its nodes define the quorum; see [`has_quorum`].
     pub tenant: u128,
     /// Returns whether an origin may vote.
     pub trusted: F,
@@ -150,13 +150,13 @@ impl ScopeRegimes {
         scope: ScopeId,
         now: u64,
         params: &Params,
-        electorate: &Electorate<impl Fn(Origin) -> bool>,
+        electorate: &Electorate<impl Fn(FactOrigin) -> bool>,
     ) -> Self {
-        let Some((votes, active)) = votes(replica, scope, now, params, &electorate.trusted) else {
+        let Some((votes, active)) = collect_votes(replica, scope, now, params, &electorate.trusted) else {
             return Self::default();
         };
-        Self::counted(&votes, scope, |voters| {
-            carries(electorate.tenant, voters, &active)
+        Self::from_votes(&votes, scope, |voters| {
+            has_quorum(electorate.tenant, voters, &active)
         })
     }
 
@@ -167,18 +167,22 @@ impl ScopeRegimes {
         scope: ScopeId,
         now: u64,
         params: &Params,
-        trusted: impl Fn(Origin) -> bool,
+        trusted: impl Fn(FactOrigin) -> bool,
     ) -> Self {
-        let Some((votes, _)) = votes(replica, scope, now, params, trusted) else {
+        let Some((votes, _)) = collect_votes(replica, scope, now, params, trusted) else {
             return Self::default();
         };
-        Self::counted(&votes, scope, |voters| voters.len() >= 2)
+        Self::from_votes(&votes, scope, |voters| voters.len() >= 2)
     }
 
     /// Counts the votes. A signal's regime is the highest one whose voters, together with the voters for higher ones,
     /// form a quorum.
-    fn counted(votes: &Votes, scope: ScopeId, carries: impl Fn(&BTreeSet<Origin>) -> bool) -> Self {
-        let mut broken: BTreeMap<SignalId, u8> = votes
+    fn from_votes(
+        votes: &VotesBySignal,
+        scope: ScopeId,
+        carries: impl Fn(&BTreeSet<FactOrigin>) -> bool,
+    ) -> Self {
+        let mut drifted: BTreeMap<SignalId, u8> = votes
             .iter()
             .filter_map(|(signal, votes)| {
                 let mut falling = votes.clone();
@@ -193,19 +197,19 @@ impl ScopeRegimes {
                 (regime > 0).then_some((*signal, regime))
             })
             .collect();
-        let era = broken.remove(&turn_of(scope)).unwrap_or_default();
-        Self { broken, era }
+        let era = drifted.remove(&scope_change_id(scope)).unwrap_or_default();
+        Self { drifted, era }
     }
 
     /// Returns the regimes as if `votes` had also reached the quorum.
     #[must_use]
-    pub fn acting_on(mut self, scope: ScopeId, votes: &[(SignalId, u8)]) -> Self {
-        let turn = turn_of(scope);
+    pub fn assuming_passed(mut self, scope: ScopeId, votes: &[(SignalId, u8)]) -> Self {
+        let turn = scope_change_id(scope);
         for (voted, regime) in votes {
             let known = if *voted == turn {
                 &mut self.era
             } else {
-                self.broken.entry(*voted).or_default()
+                self.drifted.entry(*voted).or_default()
             };
             *known = (*known).max(*regime);
         }
@@ -213,8 +217,8 @@ impl ScopeRegimes {
     }
 
     /// Whether neither the scope nor any of its signals has ever drifted.
-    pub fn is_calm(&self) -> bool {
-        self.broken.is_empty() && self.era == 0
+    pub fn is_stable(&self) -> bool {
+        self.drifted.is_empty() && self.era == 0
     }
 
     /// Returns the number of times that the whole scope has changed.
@@ -223,41 +227,44 @@ impl ScopeRegimes {
     }
 
     /// Returns the signals that have drifted, in ID order.
-    pub fn broken(&self) -> impl Iterator<Item = SignalId> {
-        self.broken.keys().copied()
+    pub fn drifted_signals(&self) -> impl Iterator<Item = SignalId> {
+        self.drifted.keys().copied()
     }
 
     /// Returns the regime of one signal.
-    pub fn of_signal(&self, signal: SignalId) -> Regime {
-        let own = self.broken.get(&signal).copied().unwrap_or_default();
-        Regime { own, era: self.era }
+    pub fn regime(&self, signal: SignalId) -> Regime {
+        let drifts = self.drifted.get(&signal).copied().unwrap_or_default();
+        Regime {
+            drifts,
+            era: self.era,
+        }
     }
 }
 
 /// Returns the pseudo signal ID that represents a whole scope in votes. A new regime of it means that the scope has
 /// changed.
-pub fn turn_of(scope: ScopeId) -> SignalId {
+pub fn scope_change_id(scope: ScopeId) -> SignalId {
     SignalId::of_parts(&[b"turn of a scope", &scope.0.to_le_bytes()])
 }
 
 /// The (regime, voter) pairs for each signal.
-type Votes = BTreeMap<SignalId, Vec<(u8, Origin)>>;
+type VotesBySignal = BTreeMap<SignalId, Vec<(u8, FactOrigin)>>;
 
 /// Returns the votes of a scope's trusted, active origins, and the set of these origins. Returns `None` if no origin
 /// has voted.
-fn votes(
+fn collect_votes(
     replica: &Replica,
     scope: ScopeId,
     now: u64,
     params: &Params,
-    trusted: impl Fn(Origin) -> bool,
-) -> Option<(Votes, BTreeSet<Origin>)> {
+    trusted: impl Fn(FactOrigin) -> bool,
+) -> Option<(VotesBySignal, BTreeSet<FactOrigin>)> {
     let cells = replica.scope_cells(scope);
     // Fast path: this runs before every use, and scopes rarely have votes.
     if cells.clone().all(|(_, cell)| cell.votes.is_empty()) {
         return None;
     }
-    let mut votes = Votes::new();
+    let mut votes = VotesBySignal::new();
     let mut active = BTreeSet::new();
     for (origin, cell) in cells {
         let runs = i64::from(cell.slow_at(now, params).n);

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use anthill_contracts::id::{ReceiptId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::EvidenceClass;
 
-use super::credit::{Shown, debiased};
+use super::credit::{CreditedSignal, debiased};
 use crate::facts::fact::ScopeId;
 
 /// Half-life of the tallies.
@@ -27,7 +27,7 @@ const WINDOW_RUNS: f64 = 30.0;
 const TOLERANCE: f64 = 0.15;
 
 /// The maximum variance of one outcome.
-const NOISE: f64 = 0.25;
+const OUTCOME_VARIANCE_MAX: f64 = 0.25;
 
 /// The z-score of disagreement above which a key is distrusted.
 const DISTRUST_Z: f64 = 3.0;
@@ -44,7 +44,7 @@ const TALLIES_MAX: usize = 2048;
 const RECENT_MAX: usize = 512;
 
 /// A reported outcome, in the form in which it is credited.
-pub struct Report {
+pub struct ReportedOutcome {
     pub receipt_id: ReceiptId,
     /// The kind of task.
     pub scope: ScopePath,
@@ -53,7 +53,7 @@ pub struct Report {
     /// The baseline of the scope.
     pub baseline: f64,
     /// The signals that were selected.
-    pub shown: Vec<Shown>,
+    pub signals: Vec<CreditedSignal>,
     /// The class of evidence.
     pub class: EvidenceClass,
     /// The Unix time of the report, in milliseconds.
@@ -62,19 +62,24 @@ pub struct Report {
     pub scored: Option<crate::facts::tally::ScoredRun>,
 }
 
-impl Report {
+impl ReportedOutcome {
     /// Returns the outcome minus the expected gains of the shown signals.
-    fn rest(&self) -> f64 {
-        debiased(self.y, self.class) - self.shown.iter().map(Shown::expected).sum::<f64>()
+    fn residual(&self) -> f64 {
+        debiased(self.y, self.class)
+            - self
+                .signals
+                .iter()
+                .map(CreditedSignal::expected_gain)
+                .sum::<f64>()
     }
 
     /// Returns the advantage that the report implies for each shown signal.
     fn advantages(&self) -> impl Iterator<Item = (SignalId, f64)> {
-        let surprise = self.rest() - self.baseline;
-        self.shown
+        let surprise = self.residual() - self.baseline;
+        self.signals
             .iter()
-            .filter(|shown| shown.kept)
-            .map(move |shown| (shown.signal, surprise + shown.expected()))
+            .filter(|shown| shown.is_shown)
+            .map(move |shown| (shown.signal, surprise + shown.expected_gain()))
     }
 
     /// Returns the advantages, plus one entry per scope in the lineage, because a report moves the baselines even if no
@@ -84,20 +89,20 @@ impl Report {
             .scope
             .lineage()
             .map(|scope| SignalId::of_parts(&[scope.as_str().as_bytes()]));
-        let baselines = scopes.map(|scope| (scope, self.rest() - self.baseline));
+        let baselines = scopes.map(|scope| (scope, self.residual() - self.baseline));
         self.advantages().chain(baselines).collect()
     }
 }
 
 /// The recent reports of all API keys, pooled by tenant and scope tree.
 #[derive(Default)]
-pub struct Reporters(BTreeMap<(u128, ScopeId), Pool>);
+pub struct ReporterScreen(BTreeMap<(u128, ScopeId), ReporterPool>);
 
 #[derive(Default)]
-struct Pool {
-    tallies: BTreeMap<SignalId, BTreeMap<u64, Tally>>,
+struct ReporterPool {
+    tallies: BTreeMap<SignalId, BTreeMap<u64, ReporterTally>>,
     size: usize,
-    recent: VecDeque<(u64, Report)>,
+    recent: VecDeque<(u64, ReportedOutcome)>,
     distrusted: BTreeSet<u64>,
     has_majority: bool,
     /// The number of reports until the keys are judged again.
@@ -107,15 +112,15 @@ struct Pool {
 
 /// One key's reports on one signal.
 #[derive(Debug, Clone, Copy, Default)]
-struct Tally {
+struct ReporterTally {
     runs: f64,
     mean: f64,
     counted: f64,
     at: u64,
 }
 
-impl Tally {
-    fn at(self, now: u64) -> Self {
+impl ReporterTally {
+    fn decayed_to(self, now: u64) -> Self {
         let kept = (-(now.saturating_sub(self.at) as f64) / HALF_LIFE_MS).exp2();
         Self {
             runs: self.runs * kept,
@@ -126,11 +131,11 @@ impl Tally {
     }
 }
 
-impl Reporters {
+impl ReporterScreen {
     /// Returns whether a key's reports in a scope are trusted.
     pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
         let pool = self.0.get(&(tenant, ScopeId::tree_of(scope)));
-        pool.is_none_or(|pool| !pool.distrusted.contains(&key_of(reporter)))
+        pool.is_none_or(|pool| !pool.distrusted.contains(&reporter_hash(reporter)))
     }
 
     /// Forgets a report that a verdict has replaced, so that it is not retracted twice.
@@ -142,7 +147,12 @@ impl Reporters {
 
     /// Records a report. Returns whether it may count, and the earlier reports to retract. A rejected report is
     /// recorded too, so that a key can regain trust.
-    pub fn admit(&mut self, tenant: u128, reporter: &str, report: Report) -> (bool, Vec<Report>) {
+    pub fn admit(
+        &mut self,
+        tenant: u128,
+        reporter: &str,
+        report: ReportedOutcome,
+    ) -> (bool, Vec<ReportedOutcome>) {
         if self.0.len() >= POOLS_MAX {
             let since = median(self.0.values().map(|pool| pool.at));
             self.0.retain(|_, pool| pool.at > since);
@@ -151,14 +161,14 @@ impl Reporters {
             .0
             .entry((tenant, ScopeId::tree_of(&report.scope)))
             .or_default();
-        let key = key_of(reporter);
+        let key = reporter_hash(reporter);
         let claims = report.claims();
         let now = report.at;
-        let retracted = pool.note(key, &claims, now);
+        let retracted = pool.record(key, &claims, now);
         let exceeds_volume = pool.has_majority
             && claims
                 .iter()
-                .any(|(signal, _)| pool.outnumbers(key, *signal, now));
+                .any(|(signal, _)| pool.exceeds_volume(key, *signal, now));
         if exceeds_volume || pool.distrusted.contains(&key) {
             return (false, retracted);
         }
@@ -173,9 +183,9 @@ impl Reporters {
     }
 }
 
-impl Pool {
+impl ReporterPool {
     /// Updates a key's tallies. Returns the counted reports of the keys that are now distrusted.
-    fn note(&mut self, key: u64, claims: &[(SignalId, f64)], now: u64) -> Vec<Report> {
+    fn record(&mut self, key: u64, claims: &[(SignalId, f64)], now: u64) -> Vec<ReportedOutcome> {
         self.at = now;
         if self.size >= TALLIES_MAX {
             let since = median(
@@ -193,7 +203,7 @@ impl Pool {
             let keys = self.tallies.entry(*signal).or_default();
             self.size += usize::from(!keys.contains_key(&key));
             let tally = keys.entry(key).or_default();
-            *tally = tally.at(now);
+            *tally = tally.decayed_to(now);
             tally.runs = (tally.runs + 1.0).min(WINDOW_RUNS);
             tally.mean += (advantage - tally.mean) / tally.runs;
         }
@@ -215,11 +225,11 @@ impl Pool {
         retracted.into_iter().map(|(_, report)| report).collect()
     }
 
-    fn outnumbers(&self, key: u64, signal: SignalId, now: u64) -> bool {
+    fn exceeds_volume(&self, key: u64, signal: SignalId, now: u64) -> bool {
         let mut own = 0.0;
         let mut others = 0.0;
         for (of, tally) in self.tallies.get(&signal).into_iter().flatten() {
-            *if *of == key { &mut own } else { &mut others } += tally.at(now).counted;
+            *if *of == key { &mut own } else { &mut others } += tally.decayed_to(now).counted;
         }
         others >= 0.5 && own >= VOLUME_RUNS * (1.0 + others)
     }
@@ -228,7 +238,7 @@ impl Pool {
     fn judge(&mut self, now: u64) {
         let mut runs = BTreeMap::<u64, f64>::new();
         for (key, tally) in self.tallies.values().flatten() {
-            *runs.entry(*key).or_default() += tally.at(now).runs;
+            *runs.entry(*key).or_default() += tally.decayed_to(now).runs;
         }
         let established = runs.values().filter(|runs| **runs >= ESTABLISHED_RUNS).count();
         self.has_majority = established >= ESTABLISHED_MIN;
@@ -246,7 +256,7 @@ impl Pool {
         let mut squares = BTreeMap::<u64, (f64, f64)>::new();
         for keys in self.tallies.values() {
             let trusted = keys.iter().filter(|(key, _)| !self.distrusted.contains(key));
-            let trusted = trusted.map(|(key, tally)| (*key, tally.at(now)));
+            let trusted = trusted.map(|(key, tally)| (*key, tally.decayed_to(now)));
             let (runs, sum) = trusted.clone().fold((0.0, 0.0), |(runs, sum), (_, tally)| {
                 (runs + tally.runs, sum + tally.runs * tally.mean)
             });
@@ -254,7 +264,8 @@ impl Pool {
                 let others = runs - own.runs;
                 let difference = (own.mean - (sum - own.runs * own.mean) / others).abs();
                 let (square, signals) = squares.entry(key).or_default();
-                *square += (difference - TOLERANCE).max(0.0).powi(2) / (NOISE / own.runs + NOISE / others);
+                *square += (difference - TOLERANCE).max(0.0).powi(2)
+                    / (OUTCOME_VARIANCE_MAX / own.runs + OUTCOME_VARIANCE_MAX / others);
                 *signals += 1.0;
             }
         }
@@ -263,7 +274,7 @@ impl Pool {
     }
 }
 
-fn key_of(reporter: &str) -> u64 {
+fn reporter_hash(reporter: &str) -> u64 {
     let hash = blake3::hash(reporter.as_bytes());
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }

@@ -20,17 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::BundleClass;
 
-use crate::beliefs::evidence::Evidence;
+use crate::beliefs::evidence::SignalEvidence;
 use crate::beliefs::posterior::{self, Posterior};
 use crate::facts::fact::ScopeId;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
 /// The range of the grid search, as the weight of one sibling scope in runs.
-const RUNS: (f64, f64) = (0.3, 300.0);
+const SIBLING_RUNS_RANGE: (f64, f64) = (0.3, 300.0);
 
 /// The number of steps in the grid search.
-const STEPS: u32 = 24;
+const GRID_STEPS: u32 = 24;
 
 /// The weight of the prior on tau², in leaders. It is small, so that it decides only if there are no leaders.
 const PRIOR_WEIGHT: f64 = 0.05;
@@ -39,36 +39,36 @@ const PRIOR_WEIGHT: f64 = 0.05;
 ///
 /// A scope borrows fully from its siblings until its evidence raises this probability above the prior. Values from 0.1
 /// to 0.3 performed the same on recorded outcomes and simulations that were not used in the design.
-const UNLIKE: f64 = 0.2;
+const OUTLIER_PRIOR: f64 = 0.2;
 
 /// Minimum number of runs of a signal in a scope for its mean to be compared.
 const RUNS_MIN: f64 = 1.0;
 
 /// Minimum number of runs since the estimates were computed for these runs to be used.
-const FRESH_MIN: f64 = 0.5;
+const FRESH_RUNS_MIN: f64 = 0.5;
 
 /// The number of scopes over which new runs are assumed to be spread, if their distribution is unknown.
-const SPREAD: f64 = 8.0;
+const ASSUMED_SCOPES: f64 = 8.0;
 
 /// The pooling estimates for each family of sibling scopes, as of the last view.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Shrinkage {
-    families: BTreeMap<ScopeId, Siblings>,
+    families: BTreeMap<ScopeId, ScopeFamily>,
 }
 
 /// The estimates for the children of one scope.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct Siblings {
+struct ScopeFamily {
     tau2: f64,
     /// The evidence by signal, and by the bundle class for which it is read.
-    members: BTreeMap<(SignalId, BundleClass), Member>,
-    /// The weight, from 0 to 1, with which each scope is treated as an outlier, by bundle class; see [`UNLIKE`].
-    unlike: BTreeMap<(ScopeId, BundleClass), f64>,
+    members: BTreeMap<(SignalId, BundleClass), FamilySignal>,
+    /// The weight, from 0 to 1, with which each scope is treated as an outlier, by bundle class; see [`OUTLIER_PRIOR`].
+    outlier_weights: BTreeMap<(ScopeId, BundleClass), f64>,
 }
 
 /// A signal's mean gain in one scope.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Mean {
+struct ScopeMean {
     scope: ScopeId,
     gain: f64,
     /// The sampling variance of `gain`.
@@ -79,22 +79,22 @@ struct Mean {
 
 /// The evidence for one signal across the scopes of a family.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct Member {
-    means: Vec<Mean>,
+struct FamilySignal {
+    means: Vec<ScopeMean>,
     /// The probability that two of the signal's runs come from the same scope (Simpson's index).
-    together: f64,
+    concentration: f64,
     /// The parent scope's evidence when the means were computed. It includes that of the children.
-    seen: Evidence,
+    parent_evidence: SignalEvidence,
 }
 
 /// An inverse-variance weighted sum of means.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sum {
+struct PrecisionWeightedSum {
     weight: f64,
     mean: f64,
 }
 
-impl Sum {
+impl PrecisionWeightedSum {
     fn add(&mut self, mean: f64, variance: f64) {
         self.weight += variance.recip();
         self.mean += mean / variance;
@@ -109,7 +109,7 @@ impl Sum {
     }
 
     /// Returns the posterior mean and variance for a normal prior with this `mean` and `variance`.
-    fn with(self, mean: f64, variance: f64) -> (f64, f64) {
+    fn posterior(self, mean: f64, variance: f64) -> (f64, f64) {
         let precision = variance.recip() + self.weight;
         ((mean / variance + self.mean) / precision, precision.recip())
     }
@@ -127,7 +127,7 @@ impl Shrinkage {
     pub fn of(
         replica: &Replica,
         params: &Params,
-        slow: impl Fn(SignalId, BundleClass, ScopeId) -> Evidence,
+        slow: impl Fn(SignalId, BundleClass, ScopeId) -> SignalEvidence,
     ) -> Self {
         let mut told: BTreeMap<(ScopeId, SignalId), (BTreeSet<ScopeId>, BTreeSet<BundleClass>)> =
             BTreeMap::new();
@@ -138,39 +138,39 @@ impl Shrinkage {
             scopes.insert(key.scope);
             bundles.insert(key.bundle);
         }
-        let mut families: BTreeMap<ScopeId, Siblings> = BTreeMap::new();
+        let mut families: BTreeMap<ScopeId, ScopeFamily> = BTreeMap::new();
         for ((above, signal), (scopes, bundles)) in &told {
             for bundle in bundles {
                 let slow = |scope| slow(*signal, *bundle, scope);
-                if let Some(member) = Member::of(slow, *above, scopes, params) {
+                if let Some(member) = FamilySignal::of(slow, *above, scopes, params) {
                     let family = families.entry(*above).or_default();
                     family.members.insert((*signal, *bundle), member);
                 }
             }
         }
         for family in families.values_mut() {
-            family.tau2 = tau2(&family.members, params);
-            family.unlike = unlike(family, params);
+            family.tau2 = estimate_tau2(&family.members, params);
+            family.outlier_weights = estimate_outlier_weights(family, params);
         }
         Self { families }
     }
 
     /// Returns the prior for a signal in the child scope `below`. `prior` is its prior in the parent scope `above`, and
     /// `known` is its evidence there.
-    pub fn expected(
+    pub fn child_prior(
         &self,
         signal: SignalId,
         bundle: BundleClass,
         below: ScopeId,
         above: ScopeId,
-        known: Evidence,
+        known: SignalEvidence,
         prior: Posterior,
         params: &Params,
     ) -> Posterior {
         let family = self.families.get(&above);
-        let tau2 = family.map_or_else(|| recommended(params), |family| family.tau2);
+        let tau2 = family.map_or_else(|| default_tau2(params), |family| family.tau2);
         let member = family.and_then(|family| family.members.get(&(signal, bundle)));
-        let mut sum = Sum::default();
+        let mut sum = PrecisionWeightedSum::default();
         for mean in member.into_iter().flat_map(|member| &member.means) {
             // The scope's own evidence is added to this prior later, and must not count twice.
             if mean.scope != below {
@@ -178,17 +178,19 @@ impl Shrinkage {
             }
         }
         // For runs since the estimates were computed, only the sum in the parent is known.
-        let seen = member.map_or_else(Evidence::default, |member| member.seen);
+        let seen = member.map_or_else(SignalEvidence::default, |member| member.parent_evidence);
         let fresh = known.without(seen);
-        if fresh.n >= FRESH_MIN {
-            let together =
-                member.map_or_else(|| fresh.n.clamp(1.0, SPREAD).recip(), |member| member.together);
-            let (mean, variance) = mean_of(fresh, params);
+        if fresh.n >= FRESH_RUNS_MIN {
+            let together = member.map_or_else(
+                || fresh.n.clamp(1.0, ASSUMED_SCOPES).recip(),
+                |member| member.concentration,
+            );
+            let (mean, variance) = mean_and_variance(fresh, params);
             sum.add(mean, tau2 * together + variance);
         }
-        let (mean, variance) = sum.with(prior.mean, prior.sd.powi(2));
-        let variance = within(tau2 + variance, params);
-        let alone = family.and_then(|family| family.unlike.get(&(below, bundle)));
+        let (mean, variance) = sum.posterior(prior.mean, prior.sd.powi(2));
+        let variance = limit_by_prior(tau2 + variance, params);
+        let alone = family.and_then(|family| family.outlier_weights.get(&(below, bundle)));
         let alone = alone.copied().unwrap_or(0.0);
         // The mean and variance of the mixture of both cases: the scope resembles its siblings, or is an outlier.
         let widest = params.prior_sd.powi(2);
@@ -198,13 +200,13 @@ impl Shrinkage {
             mean: mean - alone * apart,
             sd: mixed.min(widest).sqrt(),
             runs: 0.0,
-            seen: 0.0,
+            data_precision: 0.0,
         }
     }
 
     /// Returns a signal's expected success rate in the child scope `below`: the unweighted mean of its rates in the
     /// sibling scopes and of `expected`, the estimate for the parent.
-    pub fn success(
+    pub fn expected_success(
         &self,
         signal: SignalId,
         bundle: BundleClass,
@@ -224,16 +226,16 @@ impl Shrinkage {
 
     /// Returns the weight, in runs, that each child of `above` has for its siblings.
     #[cfg(test)]
-    fn runs(&self, above: ScopeId, params: &Params) -> Option<f64> {
+    fn sibling_runs(&self, above: ScopeId, params: &Params) -> Option<f64> {
         let family = self.families.get(&above)?;
         Some(params.noise_var / family.tau2)
     }
 }
 
-impl Member {
+impl FamilySignal {
     /// Collects a signal's means in the scopes of a family, or returns `None` if no scope has enough runs.
     fn of(
-        slow: impl Fn(ScopeId) -> Evidence,
+        slow: impl Fn(ScopeId) -> SignalEvidence,
         above: ScopeId,
         scopes: &BTreeSet<ScopeId>,
         params: &Params,
@@ -243,61 +245,61 @@ impl Member {
         for scope in scopes {
             let evidence = slow(*scope);
             if evidence.n >= RUNS_MIN {
-                let (gain, variance) = mean_of(evidence, params);
-                member.means.push(Mean {
+                let (gain, variance) = mean_and_variance(evidence, params);
+                member.means.push(ScopeMean {
                     scope: *scope,
                     gain,
                     variance,
                     success: ((evidence.y + 1.0) / (evidence.n + 2.0)).clamp(0.0, 1.0),
                 });
-                member.together += evidence.n.powi(2);
+                member.concentration += evidence.n.powi(2);
                 runs += evidence.n;
             }
         }
-        member.together /= f64::max(runs, RUNS_MIN).powi(2);
-        member.seen = slow(above);
+        member.concentration /= f64::max(runs, RUNS_MIN).powi(2);
+        member.parent_evidence = slow(above);
         (!member.means.is_empty()).then_some(member)
     }
 }
 
 /// Returns the mean gain and its sampling variance.
-fn mean_of(evidence: Evidence, params: &Params) -> (f64, f64) {
+fn mean_and_variance(evidence: SignalEvidence, params: &Params) -> (f64, f64) {
     let mean = (evidence.adv / evidence.n).clamp(-1.0, 1.0);
-    (mean, posterior::noise(evidence, params) / evidence.n)
+    (mean, posterior::outcome_variance(evidence, params) / evidence.n)
 }
 
 /// Returns the default tau², at which a sibling counts for `backoff_runs` runs.
-fn recommended(params: &Params) -> f64 {
+fn default_tau2(params: &Params) -> f64 {
     params.noise_var / params.backoff_runs.max(f64::MIN_POSITIVE)
 }
 
 /// Limits a variance of gains to less than the prior variance, by adding their precisions.
-fn within(variance: f64, params: &Params) -> f64 {
+fn limit_by_prior(variance: f64, params: &Params) -> f64 {
     (params.prior_sd.powi(-2) + variance.recip()).recip()
 }
 
 /// Returns each scope's outlier weight: the rise of its outlier probability above the prior, scaled to the range from 0
 /// to 1. The likelihood ratio compares how well the siblings and the prior alone predict the gains of its signals.
-fn unlike(family: &Siblings, params: &Params) -> BTreeMap<(ScopeId, BundleClass), f64> {
+fn estimate_outlier_weights(family: &ScopeFamily, params: &Params) -> BTreeMap<(ScopeId, BundleClass), f64> {
     let widest = params.prior_sd.powi(2);
     let mut odds: BTreeMap<(ScopeId, BundleClass), f64> = BTreeMap::new();
     let compared = family.members.iter().filter(|(_, member)| member.means.len() > 1);
     for ((_, bundle), member) in compared {
-        let mut sum = Sum::default();
+        let mut sum = PrecisionWeightedSum::default();
         for mean in &member.means {
             sum.add(mean.gain, family.tau2 + mean.variance);
         }
         for own in &member.means {
             let others = sum.without(own.gain, family.tau2 + own.variance);
-            let (mean, variance) = others.with(0.0, widest);
-            let alike = log_density(own, mean, within(family.tau2 + variance, params));
+            let (mean, variance) = others.posterior(0.0, widest);
+            let alike = log_density(own, mean, limit_by_prior(family.tau2 + variance, params));
             let alone = log_density(own, 0.0, widest);
             *odds.entry((own.scope, *bundle)).or_default() += alone - alike;
         }
     }
     let share = |odds: f64| {
-        let is_alone = (1.0 + (1.0 - UNLIKE) / UNLIKE * (-odds).exp()).recip();
-        ((is_alone - UNLIKE) / (1.0 - UNLIKE)).max(0.0)
+        let is_alone = (1.0 + (1.0 - OUTLIER_PRIOR) / OUTLIER_PRIOR * (-odds).exp()).recip();
+        ((is_alone - OUTLIER_PRIOR) / (1.0 - OUTLIER_PRIOR)).max(0.0)
     };
     odds.into_iter()
         .map(|(scope, odds)| (scope, share(odds)))
@@ -305,25 +307,25 @@ fn unlike(family: &Siblings, params: &Params) -> BTreeMap<(ScopeId, BundleClass)
 }
 
 /// Returns the log density of an observed mean gain under a normal prediction, up to a constant.
-fn log_density(own: &Mean, expected: f64, variance: f64) -> f64 {
+fn log_density(own: &ScopeMean, expected: f64, variance: f64) -> f64 {
     let variance = variance + own.variance;
     -(variance.ln() + (own.gain - expected).powi(2) / variance) / 2.0
 }
 
 /// Returns the tau² with which the siblings best predict the leaders' gains.
-fn tau2(members: &BTreeMap<(SignalId, BundleClass), Member>, params: &Params) -> f64 {
+fn estimate_tau2(members: &BTreeMap<(SignalId, BundleClass), FamilySignal>, params: &Params) -> f64 {
     let leaders = leaders(members);
-    let expected = recommended(params);
-    let (least, most) = RUNS;
-    let values = (0..=STEPS).map(|step| {
-        let part = f64::from(step) / f64::from(STEPS);
+    let expected = default_tau2(params);
+    let (least, most) = SIBLING_RUNS_RANGE;
+    let values = (0..=GRID_STEPS).map(|step| {
+        let part = f64::from(step) / f64::from(GRID_STEPS);
         params.noise_var / (least * (most / least).powf(part))
     });
     let likelihood = |tau2: f64| {
         let prior = -(tau2.ln() + expected / tau2) / 2.0;
         let foretold = leaders
             .iter()
-            .map(|(member, mean)| foretold(member, *mean, tau2, params));
+            .map(|(member, mean)| predictive_log_density(member, *mean, tau2, params));
         PRIOR_WEIGHT * prior + foretold.sum::<f64>()
     };
     let best = values
@@ -334,9 +336,9 @@ fn tau2(members: &BTreeMap<(SignalId, BundleClass), Member>, params: &Params) ->
 
 /// Returns each scope's leader, the signal with the highest lower bound on its gain, if it also has evidence in another
 /// scope.
-fn leaders(members: &BTreeMap<(SignalId, BundleClass), Member>) -> Vec<(&Member, Mean)> {
-    let mut leaders: BTreeMap<ScopeId, (&Member, Mean)> = BTreeMap::new();
-    let sure = |mean: &Mean| mean.gain - mean.variance.sqrt();
+fn leaders(members: &BTreeMap<(SignalId, BundleClass), FamilySignal>) -> Vec<(&FamilySignal, ScopeMean)> {
+    let mut leaders: BTreeMap<ScopeId, (&FamilySignal, ScopeMean)> = BTreeMap::new();
+    let sure = |mean: &ScopeMean| mean.gain - mean.variance.sqrt();
     for member in members.values() {
         for mean in member.means.iter().filter(|mean| mean.gain > 0.0) {
             let leader = leaders.entry(mean.scope).or_insert((member, *mean));
@@ -350,12 +352,12 @@ fn leaders(members: &BTreeMap<(SignalId, BundleClass), Member>) -> Vec<(&Member,
 }
 
 /// Returns the leave-one-out log density of a scope's mean, as predicted from the other scopes.
-fn foretold(member: &Member, own: Mean, tau2: f64, params: &Params) -> f64 {
-    let mut sum = Sum::default();
+fn predictive_log_density(member: &FamilySignal, own: ScopeMean, tau2: f64, params: &Params) -> f64 {
+    let mut sum = PrecisionWeightedSum::default();
     for mean in member.means.iter().filter(|mean| mean.scope != own.scope) {
         sum.add(mean.gain, tau2 + mean.variance);
     }
-    let (mean, variance) = sum.with(0.0, params.prior_sd.powi(2));
+    let (mean, variance) = sum.posterior(0.0, params.prior_sd.powi(2));
     log_density(&own, mean, tau2 + variance)
 }
 

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
@@ -22,25 +22,25 @@ mod bounds;
 mod claims;
 mod consistency;
 
-pub use claims::{Claim, Claims, KeyClaims};
-pub use consistency::{Verdict, judge};
+pub use claims::{ClaimTable, EvidenceClaim, KeyClaims};
+pub use consistency::{TrustVerdict, judge};
 
 /// One reader's trust in each origin: its weight, and the caps on its claimed runs.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Trust {
-    weights: BTreeMap<Origin, i64>,
-    bounds: bounds::Bounds,
+pub struct OriginTrust {
+    weights: BTreeMap<FactOrigin, i64>,
+    bounds: bounds::CapsByKey,
     /// The caps for keys that had no evidence yet, by scope.
-    fresh: BTreeMap<ScopeId, Vec<(bounds::Crowd, u32)>>,
+    new_key_bounds: BTreeMap<ScopeId, Vec<(bounds::PeerGroup, u32)>>,
 }
 
-impl Trust {
+impl OriginTrust {
     /// Returns full trust in every origin, without caps.
     pub const fn blank() -> Self {
         Self {
             weights: BTreeMap::new(),
             bounds: BTreeMap::new(),
-            fresh: BTreeMap::new(),
+            new_key_bounds: BTreeMap::new(),
         }
     }
 
@@ -49,10 +49,10 @@ impl Trust {
     /// An origin is judged only against the origins of its tenant, for which the runs of one scope are alike. Across
     /// tenants a deviation may be an honest difference, so such evidence is only capped: here by volume, and by
     /// [`crate::beliefs::heterogeneity::caps`].
-    pub fn of(replica: &Replica, own: Origin, now: u64, params: &Params) -> Self {
-        let held = claims::held(replica, own.tenant, now, params);
-        let active = bounds::active(&held);
-        let mut bounds = bounds::within(&held, &active);
+    pub fn of(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
+        let held = claims::current_sums(replica, own.tenant, now, params);
+        let active = bounds::count_active(&held);
+        let mut bounds = bounds::caps_within_tenants(&held, &active);
         let mut weights = BTreeMap::new();
         for pool in claims::pools(replica, &held, &bounds, own) {
             let verdicts = judge(&pool, params);
@@ -64,40 +64,43 @@ impl Trust {
             );
         }
         weights.insert(own, fixed::ONE);
-        let weight = |origin: Origin| weights.get(&origin).copied().unwrap_or(fixed::ONE);
-        bounds::across(&mut bounds, &held, own.tenant, weight);
-        let fresh = bounds::fresh(&active, own.tenant);
+        let weight = |origin: FactOrigin| weights.get(&origin).copied().unwrap_or(fixed::ONE);
+        bounds::cap_other_tenants(&mut bounds, &held, own.tenant, weight);
+        let new_key_bounds = bounds::caps_for_new_keys(&active, own.tenant);
         Self {
             weights,
             bounds,
-            fresh,
+            new_key_bounds,
         }
     }
 
     /// Returns the weight of each origin that has evidence, in Q16.16.
-    pub const fn weights(&self) -> &BTreeMap<Origin, i64> {
+    pub const fn weights(&self) -> &BTreeMap<FactOrigin, i64> {
         &self.weights
     }
 
     /// Returns the caps on one origin's claimed runs at a key.
-    pub fn bound(&self, key: &CellKey) -> Bound<'_> {
-        let of_key = self.bounds.get(key).or_else(|| self.fresh.get(&key.scope));
-        Bound(of_key.map_or(&[], Vec::as_slice))
+    pub fn volume_cap(&self, key: &CellKey) -> VolumeCap<'_> {
+        let of_key = self
+            .bounds
+            .get(key)
+            .or_else(|| self.new_key_bounds.get(&key.scope));
+        VolumeCap(of_key.map_or(&[], Vec::as_slice))
     }
 }
 
 /// The maximum number of runs that one origin's claim counts for at one key, in Q16.16, by the origin's tenant. It does
 /// not apply to the reader's own claims.
 #[derive(Debug, Clone, Copy)]
-pub struct Bound<'a>(&'a [(bounds::Crowd, u32)]);
+pub struct VolumeCap<'a>(&'a [(bounds::PeerGroup, u32)]);
 
-impl Bound<'_> {
+impl VolumeCap<'_> {
     /// Returns the share of a claim of `n` runs that counts. Both are in Q16.16.
-    pub fn share(self, origin: Origin, n: u32) -> i64 {
+    pub fn share(self, origin: FactOrigin, n: u32) -> i64 {
         if self.0.is_empty() {
             return fixed::ONE;
         }
-        let bound = bounds::bound_in(self.0, origin.tenant);
+        let bound = bounds::cap_for(self.0, origin.tenant);
         if n <= bound {
             fixed::ONE
         } else {
@@ -106,9 +109,9 @@ impl Bound<'_> {
     }
 }
 
-/// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See [`Trust::of`].
-pub fn weights(replica: &Replica, own: Origin, now: u64, params: &Params) -> BTreeMap<Origin, i64> {
-    Trust::of(replica, own, now, params).weights
+/// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See [`OriginTrust::of`].
+pub fn weights(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> BTreeMap<FactOrigin, i64> {
+    OriginTrust::of(replica, own, now, params).weights
 }
 
 #[cfg(test)]

@@ -9,15 +9,15 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 
-use crate::beliefs::evidence::{Evidence, Total, bundle_weight};
+use crate::beliefs::evidence::{EvidenceAccumulator, SignalEvidence, bundle_weight};
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::regime::{Electorate, Regime, ScopeRegimes};
 use crate::beliefs::shrinkage::Shrinkage;
-use crate::beliefs::trust::{Bound, Trust};
+use crate::beliefs::trust::{OriginTrust, VolumeCap};
 use crate::beliefs::{alarm, heterogeneity};
-use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
+use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
@@ -25,17 +25,17 @@ use crate::params::Params;
 /// One reader's cached beliefs (its view): trust, caps, shrinkage and regimes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BeliefCache {
-    own: Origin,
+    own: FactOrigin,
     at: u64,
-    trust: Trust,
+    trust: OriginTrust,
     /// The weights of the origins that are not fully trusted.
-    doubted: BTreeMap<Origin, i64>,
+    reduced_weights: BTreeMap<FactOrigin, i64>,
     caps: BTreeMap<ScopeId, f64>,
     shrinkage: Shrinkage,
     bundles: BTreeMap<ScopeId, BTreeSet<BundleClass>>,
     signals: BTreeMap<ScopeId, BTreeSet<SignalId>>,
     /// The regimes that have reached a quorum.
-    carried: BTreeMap<ScopeId, ScopeRegimes>,
+    agreed_regimes: BTreeMap<ScopeId, ScopeRegimes>,
     /// The regimes by which evidence is read: the agreed ones and, during an alarm, the reader's own votes.
     regimes: BTreeMap<ScopeId, ScopeRegimes>,
     is_alarmed: bool,
@@ -43,44 +43,44 @@ pub struct BeliefCache {
 
 impl BeliefCache {
     /// Returns the view of a reader without facts: every origin is trusted, and nothing has drifted.
-    pub const fn blank(own: Origin) -> Self {
+    pub const fn blank(own: FactOrigin) -> Self {
         Self {
             own,
             at: 0,
-            trust: Trust::blank(),
-            doubted: BTreeMap::new(),
+            trust: OriginTrust::blank(),
+            reduced_weights: BTreeMap::new(),
             caps: BTreeMap::new(),
             shrinkage: Shrinkage::blank(),
             bundles: BTreeMap::new(),
             signals: BTreeMap::new(),
-            carried: BTreeMap::new(),
+            agreed_regimes: BTreeMap::new(),
             regimes: BTreeMap::new(),
             is_alarmed: false,
         }
     }
 
     /// Computes the view of `own` at time `now`.
-    pub fn of(replica: &Replica, own: Origin, now: u64, params: &Params) -> Self {
+    pub fn of(replica: &Replica, own: FactOrigin, now: u64, params: &Params) -> Self {
         let mut view = Self::blank(own);
         view.at = now;
-        view.trust = Trust::of(replica, own, now, params);
-        view.doubted.clone_from(view.trust.weights());
-        view.doubted.retain(|_, weight| *weight < fixed::ONE);
+        view.trust = OriginTrust::of(replica, own, now, params);
+        view.reduced_weights.clone_from(view.trust.weights());
+        view.reduced_weights.retain(|_, weight| *weight < fixed::ONE);
         for key in replica.signal_keys() {
-            view.note(key);
+            view.register_key(key);
         }
-        view.listen(replica, now, params);
+        view.update_alarm(replica, now, params);
         let scopes: Vec<ScopeId> = view.bundles.keys().copied().collect();
         for scope in scopes {
             view.refresh(replica, scope, now, params);
         }
-        let counts = |key: &CellKey, origin: Origin, cell: &Cell| {
+        let counts = |key: &CellKey, origin: FactOrigin, cell: &EvidenceCell| {
             let is_believed = view
                 .trust
                 .weights()
                 .get(&origin)
                 .is_some_and(|weight| *weight > 0);
-            is_believed && !view.regime(key.scope, key.signal).is_past(cell)
+            is_believed && !view.regime(key.scope, key.signal).supersedes(cell)
         };
         view.caps = heterogeneity::caps(replica, counts, now, params);
         view.caps.retain(|_, cap| cap.is_finite());
@@ -92,7 +92,7 @@ impl BeliefCache {
         };
         view.shrinkage = Shrinkage::of(replica, params, |signal, bundle, scope| {
             let reader = ReadContext { bundle, ..reader };
-            reader.of(replica).slow(signal, scope)
+            reader.reader(replica).slow(signal, scope)
         });
         view
     }
@@ -112,9 +112,9 @@ impl BeliefCache {
             Some(cell) if self.is_alarmed => &cell.votes[..],
             _ => &[],
         };
-        let regimes = carried.clone().acting_on(scope, own_votes);
-        for (known, regimes) in [(&mut self.carried, carried), (&mut self.regimes, regimes)] {
-            if regimes.is_calm() {
+        let regimes = carried.clone().assuming_passed(scope, own_votes);
+        for (known, regimes) in [(&mut self.agreed_regimes, carried), (&mut self.regimes, regimes)] {
+            if regimes.is_stable() {
                 known.remove(&scope);
             } else {
                 known.insert(scope, regimes);
@@ -123,13 +123,13 @@ impl BeliefCache {
     }
 
     /// Records that a key has evidence. The evidence itself is read from the replica.
-    pub fn note(&mut self, key: &CellKey) {
+    pub fn register_key(&mut self, key: &CellKey) {
         self.bundles.entry(key.scope).or_default().insert(key.bundle);
         self.signals.entry(key.scope).or_default().insert(key.signal);
     }
 
     /// Recomputes whether the alarm is raised; see [`alarm`].
-    pub fn listen(&mut self, replica: &Replica, now: u64, params: &Params) {
+    pub fn update_alarm(&mut self, replica: &Replica, now: u64, params: &Params) {
         let is_trusted = |origin| self.is_trusted(origin);
         self.is_alarmed = alarm::is_raised(replica, self.own, now, params, is_trusted);
     }
@@ -140,7 +140,7 @@ impl BeliefCache {
     }
 
     /// Returns the reader's origin.
-    pub const fn own(&self) -> Origin {
+    pub const fn origin(&self) -> FactOrigin {
         self.own
     }
 
@@ -151,26 +151,26 @@ impl BeliefCache {
 
     /// Returns the trust in an origin, in Q16.16. An origin that is newer than the view is fully trusted, since it has
     /// little evidence.
-    pub fn weight(&self, origin: Origin) -> i64 {
-        if self.doubted.is_empty() || origin == self.own {
+    pub fn weight(&self, origin: FactOrigin) -> i64 {
+        if self.reduced_weights.is_empty() || origin == self.own {
             return fixed::ONE;
         }
-        self.doubted.get(&origin).copied().unwrap_or(fixed::ONE)
+        self.reduced_weights.get(&origin).copied().unwrap_or(fixed::ONE)
     }
 
     /// Returns the caps on another origin's claimed runs at a key.
-    pub fn bound(&self, key: &CellKey) -> Bound<'_> {
-        self.trust.bound(key)
+    pub fn volume_cap(&self, key: &CellKey) -> VolumeCap<'_> {
+        self.trust.volume_cap(key)
     }
 
     /// Whether an origin's weight is at least one half, so that its votes count.
-    pub fn is_trusted(&self, origin: Origin) -> bool {
+    pub fn is_trusted(&self, origin: FactOrigin) -> bool {
         self.weight(origin) * 2 >= fixed::ONE
     }
 
     /// Returns the cap on the total remote evidence in a scope, in runs. It is infinite if the origins show no
     /// difference.
-    pub fn cap(&self, scope: ScopeId) -> f64 {
+    pub fn remote_cap(&self, scope: ScopeId) -> f64 {
         self.caps.get(&scope).copied().unwrap_or(f64::INFINITY)
     }
 
@@ -183,27 +183,27 @@ impl BeliefCache {
     pub fn regime(&self, scope: ScopeId, signal: SignalId) -> Regime {
         self.regimes
             .get(&scope)
-            .map_or_else(Regime::default, |regimes| regimes.of_signal(signal))
+            .map_or_else(Regime::default, |regimes| regimes.regime(signal))
     }
 
     /// Returns the regime that has reached a quorum. Cells are discounted to it, and the next vote is for its
     /// successor.
-    pub fn carried(&self, scope: ScopeId, signal: SignalId) -> Regime {
-        self.carried
+    pub fn agreed_regime(&self, scope: ScopeId, signal: SignalId) -> Regime {
+        self.agreed_regimes
             .get(&scope)
-            .map_or_else(Regime::default, |regimes| regimes.of_signal(signal))
+            .map_or_else(Regime::default, |regimes| regimes.regime(signal))
     }
 
     /// Returns the signals of a scope that have drifted.
-    pub fn broken(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
+    pub fn drifted_signals(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
         self.regimes
             .get(&scope)
             .into_iter()
-            .flat_map(ScopeRegimes::broken)
+            .flat_map(ScopeRegimes::drifted_signals)
     }
 
     /// Whether neither a scope nor any of its signals has ever drifted.
-    pub fn is_calm(&self, scope: ScopeId) -> bool {
+    pub fn is_stable(&self, scope: ScopeId) -> bool {
         !self.regimes.contains_key(&scope)
     }
 
@@ -242,37 +242,40 @@ pub struct ReadContext<'a> {
 
 impl<'a> ReadContext<'a> {
     /// Returns a reader of `replica` in this context.
-    pub const fn of(self, replica: &'a Replica) -> Reading<'a> {
-        Reading { replica, by: self }
+    pub const fn reader(self, replica: &'a Replica) -> EvidenceReader<'a> {
+        EvidenceReader {
+            replica,
+            context: self,
+        }
     }
 }
 
 /// Reads weighted evidence and posteriors from a replica.
 #[derive(Debug, Clone, Copy)]
-pub struct Reading<'a> {
+pub struct EvidenceReader<'a> {
     pub replica: &'a Replica,
-    pub by: ReadContext<'a>,
+    pub context: ReadContext<'a>,
 }
 
-impl Reading<'_> {
+impl EvidenceReader<'_> {
     /// Returns a signal's evidence in a scope with the slow half-life, from which its gain is estimated.
-    pub fn slow(&self, signal: SignalId, scope: ScopeId) -> Evidence {
-        self.sums(signal, scope, Cell::slow_at)
+    pub fn slow(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
+        self.sums(signal, scope, EvidenceCell::slow_at)
     }
 
     /// Returns a signal's recent evidence in a scope, with the fast half-life.
-    pub fn fast(&self, signal: SignalId, scope: ScopeId) -> Evidence {
-        self.sums(signal, scope, Cell::fast_at)
+    pub fn fast(&self, signal: SignalId, scope: ScopeId) -> SignalEvidence {
+        self.sums(signal, scope, EvidenceCell::fast_at)
     }
 
     /// Returns the runs and outcomes of the reader's tenant in a scope.
-    pub fn outcomes(&self, scope: ScopeId) -> Evidence {
-        let by = self.by;
-        let mut total = Total::default();
+    pub fn outcomes(&self, scope: ScopeId) -> SignalEvidence {
+        let by = self.context;
+        let mut total = EvidenceAccumulator::default();
         for (origin, cell) in self
             .replica
             .scope_cells(scope)
-            .filter(|(origin, _)| origin.tenant == by.view.own().tenant)
+            .filter(|(origin, _)| origin.tenant == by.view.origin().tenant)
         {
             total.add(cell.slow_at(by.now, by.params), by.view.weight(*origin));
         }
@@ -286,14 +289,22 @@ impl Reading<'_> {
             None => vec![scope],
         };
         scopes.reverse();
-        let params = self.by.params;
-        let shrinkage = self.by.view.shrinkage();
+        let params = self.context.params;
+        let shrinkage = self.context.view.shrinkage();
         let mut expected = Posterior::prior(params);
         for pair in scopes.windows(2) {
             let seen = self.slow(signal, pair[0]);
-            expected = shrinkage.expected(signal, self.by.bundle, pair[1], pair[0], seen, expected, params);
+            expected = shrinkage.child_prior(
+                signal,
+                self.context.bundle,
+                pair[1],
+                pair[0],
+                seen,
+                expected,
+                params,
+            );
         }
-        expected.after(self.slow(signal, scope), params)
+        expected.updated(self.slow(signal, scope), params)
     }
 
     /// Sums the cells of a signal in a scope over bundles and origins.
@@ -301,16 +312,16 @@ impl Reading<'_> {
         &self,
         signal: SignalId,
         scope: ScopeId,
-        sums_at: impl Fn(&Cell, u64, &Params) -> Sums,
-    ) -> Evidence {
+        sums_at: impl Fn(&EvidenceCell, u64, &Params) -> EvidenceSums,
+    ) -> SignalEvidence {
         let ReadContext {
             view,
             bundle: here,
             now,
             params,
-        } = self.by;
-        let mut own = Total::default();
-        let mut remote = Total::default();
+        } = self.context;
+        let mut own = EvidenceAccumulator::default();
+        let mut remote = EvidenceAccumulator::default();
         for bundle in view.bundles(scope, here) {
             let key = CellKey {
                 signal,
@@ -319,11 +330,11 @@ impl Reading<'_> {
             };
             let alike = bundle_weight(bundle, here, params);
             let regime = view.regime(scope, signal);
-            let bound = LazyCell::new(|| view.bound(&key));
+            let bound = LazyCell::new(|| view.volume_cap(&key));
             for (origin, held) in self.replica.cells(&key) {
                 // Apply the discount that the cell's origin has not written yet.
-                let cell = if regime.is_past(&held) {
-                    regime.cut(held.brought_to(now, params), params)
+                let cell = if regime.supersedes(&held) {
+                    regime.discount(held.decayed_to(now, params), params)
                 } else {
                     held
                 };
@@ -332,7 +343,7 @@ impl Reading<'_> {
                     continue;
                 }
                 let sums = sums_at(&cell, now, params);
-                if origin == view.own() {
+                if origin == view.origin() {
                     own.add(sums, weight);
                 } else {
                     remote.add(sums, weight * bound.share(origin, sums.n) / fixed::ONE);
@@ -341,7 +352,7 @@ impl Reading<'_> {
         }
         let own = own.evidence();
         let remote = remote.evidence();
-        own.plus(remote.at_most(view.cap(scope)))
+        own.plus(remote.at_most(view.remote_cap(scope)))
     }
 }
 

@@ -3,53 +3,53 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use crate::beliefs::regime::turn_of;
-use crate::beliefs::turn::{has_turned, is_cut_of_late};
-use crate::beliefs::view::{ReadContext, Reading};
+use crate::beliefs::change_point::{has_scope_changed, was_recently_discounted};
+use crate::beliefs::regime::scope_change_id;
+use crate::beliefs::view::{EvidenceReader, ReadContext};
 use crate::facts::fact::{CellKey, Fact, ScopeId, VOTES_MAX};
 use crate::facts::replica::Replica;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 
 /// Discounts the writer's own cell to the agreed regime. Call this before each write of evidence, so that new runs
 /// belong to the cell's regime. Returns the fact if the cell changed.
-pub fn fold(
+pub fn discount_cell(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     reader: &ReadContext<'_>,
     scope: ScopeId,
     signal: SignalId,
 ) -> Option<Fact> {
-    let regime = reader.view.carried(scope, signal);
+    let regime = reader.view.agreed_regime(scope, signal);
     let key = CellKey {
         signal,
         scope,
         bundle: reader.bundle,
     };
     let held = replica.cell(&key, writer.origin).unwrap_or_default();
-    if !regime.is_past(&held) {
+    if !regime.supersedes(&held) {
         return None;
     }
-    Some(writer.cell(replica, key, reader.now, |cell| {
-        *cell = regime.cut(*cell, reader.params);
+    Some(writer.update_cell(replica, key, reader.now, |cell| {
+        *cell = regime.discount(*cell, reader.params);
     }))
 }
 
 /// Whether a signal has drifted in a scope: its recent outcomes differ significantly from its earlier ones.
-pub fn has_broken(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> bool {
-    deviates(reading, signal, scope, enough(reading, signal, scope))
+pub fn has_drifted(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> bool {
+    deviates(reading, signal, scope, drift_threshold(reading, signal, scope))
 }
 
 /// Returns the z-score above which the reader votes on its own evidence. It is lower if a sibling has drifted recently,
 /// since the cause may affect others, and lowest during an alarm, since a change is then certain.
-fn enough(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> f64 {
-    let params = reading.by.params;
-    if reading.by.view.is_alarmed() {
+fn drift_threshold(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> f64 {
+    let params = reading.context.params;
+    if reading.context.view.is_alarmed() {
         return params.drift_alarm_z;
     }
-    let is_fresh = |broken| is_cut_of_late(reading.fast(broken, scope), reading.slow(broken, scope));
-    let mut broken = reading.by.view.broken(scope);
+    let is_fresh = |broken| was_recently_discounted(reading.fast(broken, scope), reading.slow(broken, scope));
+    let mut broken = reading.context.view.drifted_signals(scope);
     if broken.any(|sibling| sibling != signal && is_fresh(sibling)) {
         params.drift_sibling_z
     } else {
@@ -58,8 +58,8 @@ fn enough(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> f64 {
 }
 
 /// Whether a signal's recent outcomes differ from its earlier ones by more than `z` standard deviations.
-fn deviates(reading: &Reading<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
-    let params = reading.by.params;
+fn deviates(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
+    let params = reading.context.params;
     let fast = reading.fast(signal, scope);
     if fast.n < params.drift_runs_min {
         return false;
@@ -97,35 +97,54 @@ fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
 /// needs evidence from after the discount on both sides of the comparison, which takes at least one fast half-life.
 pub fn vote(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     reader: &ReadContext<'_>,
     scope: ScopeId,
     signals: impl IntoIterator<Item = SignalId>,
 ) -> Option<Fact> {
-    let reading = reader.of(replica);
+    let reading = reader.reader(replica);
     let new: Vec<(SignalId, u8)> = signals
         .into_iter()
-        .filter_map(|signal| new_vote(&reading, writer.origin, scope, signal))
-        .chain(turn_vote(&reading, writer.origin, scope))
+        .filter_map(|signal| drift_vote(&reading, writer.origin, scope, signal))
+        .chain(scope_change_vote(&reading, writer.origin, scope))
         .collect();
     cast_votes(replica, writer, scope, reader.now, new)
 }
 
 /// Returns the vote for a drifted signal, unless `own` has already cast it.
-fn new_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId, signal: SignalId) -> Option<(SignalId, u8)> {
-    let next = reading.by.view.carried(scope, signal).own.checked_add(1)?;
+fn drift_vote(
+    reading: &EvidenceReader<'_>,
+    own: FactOrigin,
+    scope: ScopeId,
+    signal: SignalId,
+) -> Option<(SignalId, u8)> {
+    let next = reading
+        .context
+        .view
+        .agreed_regime(scope, signal)
+        .drifts
+        .checked_add(1)?;
     let cast = reading.replica.scope_cell(scope, own);
     let is_cast = cast.is_some_and(|cell| cell.vote_for(signal) >= next);
-    (!is_cast && has_broken(reading, signal, scope)).then_some((signal, next))
+    (!is_cast && has_drifted(reading, signal, scope)).then_some((signal, next))
 }
 
 /// Returns the vote for a changed scope, unless `own` has already cast it.
-fn turn_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId) -> Option<(SignalId, u8)> {
-    let turn = turn_of(scope);
-    let next = reading.by.view.carried(scope, turn).era.checked_add(1)?;
+fn scope_change_vote(
+    reading: &EvidenceReader<'_>,
+    own: FactOrigin,
+    scope: ScopeId,
+) -> Option<(SignalId, u8)> {
+    let turn = scope_change_id(scope);
+    let next = reading
+        .context
+        .view
+        .agreed_regime(scope, turn)
+        .era
+        .checked_add(1)?;
     let cast = reading.replica.scope_cell(scope, own);
     let is_cast = cast.is_some_and(|cell| cell.vote_for(turn) >= next);
-    (!is_cast && has_turned(reading, scope)).then_some((turn, next))
+    (!is_cast && has_scope_changed(reading, scope)).then_some((turn, next))
 }
 
 /// Runs the periodic pass over all scopes, about once per view. Discounts this origin's cells of drifted signals, and
@@ -136,18 +155,25 @@ fn turn_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId) -> Option<(Sign
 /// less evidence than raising one among thousands of signals, so a lower z-score is enough. The deviation must still
 /// show in evidence that this reader trusts, so no number of votes alone can move a node. This pass starts votes on
 /// signals only during an alarm: at other times, testing so often multiplies false votes and saves only one round.
-pub fn second(replica: &mut Replica, writer: &mut Writer, reader: &ReadContext<'_>) -> Vec<Fact> {
-    let scopes: Vec<ScopeId> = replica.scope_ids().collect();
+pub fn second_votes(replica: &mut Replica, writer: &mut FactWriter, reader: &ReadContext<'_>) -> Vec<Fact> {
+    let scopes: Vec<ScopeId> = replica.scopes_with_evidence().collect();
     let mut facts = Vec::new();
     for scope in scopes {
-        facts.extend(cut_own(replica, writer, reader, scope));
-        let mut votes = open_votes(replica, writer.origin, reader, scope);
+        facts.extend(discount_drifted_cells(replica, writer, reader, scope));
+        let mut votes = pending_votes(replica, writer.origin, reader, scope);
         votes.retain(|(signal, _)| {
             let keys = replica.keys_of(*signal);
             let bundles = keys.iter().filter(|key| key.scope == scope).map(|key| key.bundle);
             bundles
                 .map(|bundle| ReadContext { bundle, ..*reader })
-                .any(|reader| deviates(&reader.of(replica), *signal, scope, reader.params.drift_second_z))
+                .any(|reader| {
+                    deviates(
+                        &reader.reader(replica),
+                        *signal,
+                        scope,
+                        reader.params.drift_second_z,
+                    )
+                })
         });
         votes.extend(own_votes(replica, writer.origin, reader, scope));
         facts.extend(cast_votes(replica, writer, scope, reader.now, votes));
@@ -159,38 +185,38 @@ pub fn second(replica: &mut Replica, writer: &mut Writer, reader: &ReadContext<'
 /// drifted signal.
 fn own_votes(
     replica: &Replica,
-    own: Origin,
+    own: FactOrigin,
     reader: &ReadContext<'_>,
     scope: ScopeId,
 ) -> BTreeSet<(SignalId, u8)> {
     let mut votes = BTreeSet::new();
     let view = reader.view;
-    if view.is_calm(scope) && !view.is_alarmed() {
+    if view.is_stable(scope) && !view.is_alarmed() {
         return votes;
     }
     for bundle in view.bundles(scope, reader.bundle) {
-        let reading = ReadContext { bundle, ..*reader }.of(replica);
-        votes.extend(turn_vote(&reading, own, scope));
+        let reading = ReadContext { bundle, ..*reader }.reader(replica);
+        votes.extend(scope_change_vote(&reading, own, scope));
         if view.is_alarmed() {
             votes.extend(
                 view.signals(scope)
-                    .filter_map(|signal| new_vote(&reading, own, scope, signal)),
+                    .filter_map(|signal| drift_vote(&reading, own, scope, signal)),
             );
         }
     }
     votes
 }
 
-/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`fold`]. Until then only a
+/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`discount_cell`]. Until then only a
 /// cell's recent runs are read. These decay fast, and a signal without evidence would be tried again.
-fn cut_own(
+fn discount_drifted_cells(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     reader: &ReadContext<'_>,
     scope: ScopeId,
 ) -> Vec<Fact> {
     let mut facts = Vec::new();
-    for signal in reader.view.broken(scope) {
+    for signal in reader.view.drifted_signals(scope) {
         let mut keys = replica.keys_of(signal);
         keys.retain(|key| key.scope == scope && replica.cell(key, writer.origin).is_some());
         keys.sort_unstable();
@@ -199,16 +225,16 @@ fn cut_own(
                 bundle: key.bundle,
                 ..*reader
             };
-            facts.extend(fold(replica, writer, &reader, scope, signal));
+            facts.extend(discount_cell(replica, writer, &reader, scope, signal));
         }
     }
     facts
 }
 
 /// Returns the votes of trusted origins that are ahead of the agreed regimes and that `own` has not cast.
-fn open_votes(
+fn pending_votes(
     replica: &Replica,
-    own: Origin,
+    own: FactOrigin,
     reader: &ReadContext<'_>,
     scope: ScopeId,
 ) -> Vec<(SignalId, u8)> {
@@ -218,7 +244,7 @@ fn open_votes(
     let open: BTreeSet<(SignalId, u8)> = heard
         .flat_map(|(_, cell)| &cell.votes)
         .filter_map(|(signal, regime)| {
-            let next = reader.view.carried(scope, *signal).own.checked_add(1)?;
+            let next = reader.view.agreed_regime(scope, *signal).drifts.checked_add(1)?;
             let is_cast = cast.is_some_and(|cell| cell.vote_for(*signal) >= next);
             (*regime >= next && !is_cast).then_some((*signal, next))
         })
@@ -229,7 +255,7 @@ fn open_votes(
 /// Writes the votes, if there are any.
 fn cast_votes(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     scope: ScopeId,
     now: u64,
     votes: Vec<(SignalId, u8)>,
@@ -237,9 +263,9 @@ fn cast_votes(
     if votes.is_empty() {
         return None;
     }
-    Some(writer.scope_cell(replica, scope, now, |cell| {
+    Some(writer.update_scope_cell(replica, scope, now, |cell| {
         for vote in votes {
-            cast_vote(&mut cell.votes, vote, turn_of(scope));
+            cast_vote(&mut cell.votes, vote, scope_change_id(scope));
         }
     }))
 }

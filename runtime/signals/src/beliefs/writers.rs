@@ -1,10 +1,10 @@
 //! The reach of an unproven lesson: the share of recalls that may show it, depending on its writer.
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin, Signal};
 
 use super::evidence;
-use super::view::Reading;
+use super::view::EvidenceReader;
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::notes;
@@ -31,10 +31,11 @@ pub fn keys(lesson: &Signal) -> [CellKey; 2] {
 }
 
 /// Returns whether the reader distrusts a lesson's node, or has seen the lessons of its source fail.
-pub fn is_discredited(reading: &Reading<'_>, lesson: &Signal) -> bool {
-    let by = reading.by;
-    let is_own = |origin| fixed::ONE * i64::from(origin == by.view.own());
-    let [own, all] = keys(lesson).map(|key| evidence::at(reading.replica, &key, by.now, by.params, is_own));
+pub fn is_discredited(reading: &EvidenceReader<'_>, lesson: &Signal) -> bool {
+    let by = reading.context;
+    let is_own = |origin| fixed::ONE * i64::from(origin == by.view.origin());
+    let [own, all] =
+        keys(lesson).map(|key| evidence::read_at(reading.replica, &key, by.now, by.params, is_own));
     let others = all.without(own);
     !by.view.is_trusted(lesson.author)
         || (own.n.min(others.n) >= RUNS_MIN
@@ -43,8 +44,8 @@ pub fn is_discredited(reading: &Reading<'_>, lesson: &Signal) -> bool {
 }
 
 /// Returns the reach of a lesson whose writer is not discredited.
-pub fn reach(reading: &Reading<'_>, lesson: &Signal) -> f64 {
-    let tenants = [reading.by.view.own().tenant, Origin::BUILTIN.tenant];
+pub fn reach(reading: &EvidenceReader<'_>, lesson: &Signal) -> f64 {
+    let tenants = [reading.context.view.origin().tenant, FactOrigin::BUILTIN.tenant];
     let is_foreign = !reading
         .replica
         .claims(lesson.id)

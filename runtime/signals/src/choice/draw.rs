@@ -8,32 +8,32 @@
 //!
 //! Exact Thompson sampling explores too much: it ignores the remaining value of information, and nodes that decide
 //! before they receive each other's results all try the same signals. So samples come from a narrowed posterior
-//! (posterior reshaping, Chapelle and Li 2011); see [`Reach`]. The posterior itself is not narrowed, because it would
+//! (posterior reshaping, Chapelle and Li 2011); see [`PosteriorReshaping`]. The posterior itself is not narrowed, because it would
 //! then overstate the certainty that a signal is harmful.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{SignalId, TaskId};
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use crate::beliefs::posterior::Posterior;
-use crate::beliefs::view::Reading;
+use crate::beliefs::view::EvidenceReader;
 use crate::facts::fact::ScopeId;
 use crate::facts::fixed;
 
 /// Minimum share of its width that the sampling distribution retains, however many runs are in flight elsewhere.
-const BREADTH_MIN: f64 = 0.2;
+const WIDTH_FACTOR_MIN: f64 = 0.2;
 
 /// Minimum decayed runs of an origin in a scope, in Q16.16, for it to count as active there.
 const ACTIVE_RUNS: i64 = fixed::ONE / 2;
 
 /// A posterior borrows from other scopes if its precision exceeds that of the prior and its own runs by this factor.
-const LEANING: f64 = 1.0 + 1e-6;
+const BORROWING_TOLERANCE: f64 = 1.0 + 1e-6;
 
 /// The seed for the samples of one agent in one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lot([u8; 16]);
+pub struct SamplingSeed([u8; 16]);
 
-impl Lot {
+impl SamplingSeed {
     /// Derives the seed from the digests of the task and of the knowledge, so that neither alone determines a sample.
     pub fn of(seed: &Digest, known: Option<&Digest>) -> Self {
         let known = known.map_or(&[][..], |known| known.as_bytes());
@@ -50,7 +50,7 @@ impl Lot {
 }
 
 /// Seeds a task that has no content other than its ID.
-impl From<TaskId> for Lot {
+impl From<TaskId> for SamplingSeed {
     fn from(task: TaskId) -> Self {
         Self(*task.as_bytes())
     }
@@ -58,42 +58,42 @@ impl From<TaskId> for Lot {
 
 /// The narrowing that is applied to a posterior before sampling.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Reach {
+pub struct PosteriorReshaping {
     /// The precision of the prior.
-    prior: f64,
+    prior_precision: f64,
     /// The weight of each of the scope's own runs.
-    runs: f64,
+    run_weight: f64,
     /// The factor by which the standard deviation is multiplied.
-    breadth: f64,
+    width_factor: f64,
 }
 
-impl Reach {
+impl PosteriorReshaping {
     /// Computes the narrowing for a scope. The less evidence there is relative to the runs that other origins may have
     /// in flight, the narrower the samples, because these origins explore too and will share their results. An origin
     /// that works alone samples at full width.
-    pub fn of(reading: &Reading<'_>, scope: ScopeId) -> Self {
-        let params = reading.by.params;
+    pub fn of(reading: &EvidenceReader<'_>, scope: ScopeId) -> Self {
+        let params = reading.context.params;
         let mut others = 0.0;
         let mut runs = 0.0;
         for (origin, cell) in reading.replica.scope_cells(scope) {
-            let here = i64::from(cell.slow_at(reading.by.now, params).n);
-            if here >= ACTIVE_RUNS && reading.by.view.is_trusted(*origin) {
+            let here = i64::from(cell.slow_at(reading.context.now, params).n);
+            if here >= ACTIVE_RUNS && reading.context.view.is_trusted(*origin) {
                 runs += fixed::to_f64(here);
                 others += f64::from(u8::from(!is_own(*origin, reading)));
             }
         }
         // After a drift the scope still has all its runs, but they are no longer informative.
-        if !reading.by.view.is_calm(scope) {
-            let signals = reading.by.view.signals(scope);
+        if !reading.context.view.is_stable(scope) {
+            let signals = reading.context.view.signals(scope);
             let of_today: f64 = signals.map(|signal| reading.slow(signal, scope).n).sum();
             runs = of_today.min(runs);
         }
         let unheard = others * params.draw_unheard_runs;
         let known = (runs + 1.0) / (runs + 1.0 + unheard);
         Self {
-            prior: params.prior_sd.powi(2).recip(),
-            runs: params.draw_runs_weight,
-            breadth: BREADTH_MIN + (1.0 - BREADTH_MIN) * known,
+            prior_precision: params.prior_sd.powi(2).recip(),
+            run_weight: params.draw_runs_weight,
+            width_factor: WIDTH_FACTOR_MIN + (1.0 - WIDTH_FACTOR_MIN) * known,
         }
     }
 
@@ -103,39 +103,39 @@ impl Reach {
     #[must_use]
     pub fn reshaped(self, posterior: Posterior) -> Posterior {
         let precision = posterior.sd.powi(2).recip();
-        let leans = precision > (self.prior + posterior.seen) * LEANING;
-        let breadth = if leans { 1.0 } else { self.breadth };
+        let leans = precision > (self.prior_precision + posterior.data_precision) * BORROWING_TOLERANCE;
+        let breadth = if leans { 1.0 } else { self.width_factor };
         Posterior {
-            sd: breadth / (precision + (self.runs - 1.0) * posterior.seen).sqrt(),
+            sd: breadth / (precision + (self.run_weight - 1.0) * posterior.data_precision).sqrt(),
             ..posterior
         }
     }
 }
 
-fn is_own(origin: Origin, reading: &Reading<'_>) -> bool {
-    origin == reading.by.view.own()
+fn is_own(origin: FactOrigin, reading: &EvidenceReader<'_>) -> bool {
+    origin == reading.context.view.origin()
 }
 
 /// Samples from a normal posterior.
-pub fn normal(lot: impl Into<Lot>, signal: SignalId, posterior: &Posterior) -> f64 {
-    posterior.mean + posterior.sd * standard(lot, signal)
+pub fn normal(lot: impl Into<SamplingSeed>, signal: SignalId, posterior: &Posterior) -> f64 {
+    posterior.mean + posterior.sd * standard_normal(lot, signal)
 }
 
 /// Returns a standard normal sample that is determined by the seed and the signal (Box and Muller 1958).
-pub fn standard(lot: impl Into<Lot>, signal: SignalId) -> f64 {
+pub fn standard_normal(lot: impl Into<SamplingSeed>, signal: SignalId) -> f64 {
     let [first, second] = uniforms(*b"draw", lot.into(), signal);
     (-2.0 * first.ln()).sqrt() * (std::f64::consts::TAU * second).cos()
 }
 
 /// Returns a uniform sample in (0, 1] that is determined by the purpose, the seed and the signal.
-pub fn uniform(purpose: [u8; 4], lot: impl Into<Lot>, signal: SignalId) -> f64 {
+pub fn uniform(purpose: [u8; 4], lot: impl Into<SamplingSeed>, signal: SignalId) -> f64 {
     uniforms(purpose, lot.into(), signal)[0]
 }
 
 /// Samples mutually exclusive actions, and returns the index and value of the largest sample. Returns `None` if there
 /// are no actions.
 pub fn largest(
-    lot: impl Into<Lot>,
+    lot: impl Into<SamplingSeed>,
     actions: impl IntoIterator<Item = (SignalId, Posterior)>,
 ) -> Option<(usize, f64)> {
     let lot = lot.into();
@@ -147,7 +147,7 @@ pub fn largest(
 }
 
 /// Returns two independent uniform samples in (0, 1].
-fn uniforms(purpose: [u8; 4], lot: Lot, signal: SignalId) -> [f64; 2] {
+fn uniforms(purpose: [u8; 4], lot: SamplingSeed, signal: SignalId) -> [f64; 2] {
     let mut input = [0; 36];
     input[..4].copy_from_slice(&purpose);
     input[4..20].copy_from_slice(lot.as_bytes());
@@ -165,7 +165,7 @@ fn uniforms(purpose: [u8; 4], lot: Lot, signal: SignalId) -> [f64; 2] {
 }
 
 /// Hashes `parts` to a uniform sample in [0, 1).
-pub fn chance(parts: &[&[u8]]) -> f64 {
+pub fn hash_uniform(parts: &[&[u8]]) -> f64 {
     let mut hasher = blake3::Hasher::new_derive_key("anthill 2026 chance");
     for part in parts {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The markers around a signature. They contain no letters, so that they match no query.
-const SIGNATURE: [&str; 2] = ["[-- ", " --]"];
+const SIGNATURE_MARKERS: [&str; 2] = ["[-- ", " --]"];
 
 /// Maximum number of words in a closing line such as "Kind regards,".
 const CLOSING_WORDS_MAX: usize = 3;
@@ -46,8 +46,8 @@ pub fn without_envelope(text: &str) -> Cow<'_, str> {
 
 /// Returns the byte ranges of the signatures in a result of [`without_envelope`], or in an excerpt of it.
 pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
-    text.match_indices(SIGNATURE[0]).map(|(start, _)| {
-        let length = text[start..].find(SIGNATURE[1]);
+    text.match_indices(SIGNATURE_MARKERS[0]).map(|(start, _)| {
+        let length = text[start..].find(SIGNATURE_MARKERS[1]);
         start..length.map_or(text.len(), |length| start + length)
     })
 }
@@ -61,7 +61,7 @@ fn split_headers(line: &str) -> Vec<&str> {
     let mut start = 0;
     for (at, space) in line.match_indices(char::is_whitespace) {
         let next = at + space.len();
-        let later = if line[start..].starts_with("Subject: ") || name_of(&line[start..]).is_none() {
+        let later = if line[start..].starts_with("Subject: ") || header_name(&line[start..]).is_none() {
             &[]
         } else {
             &LATER[..]
@@ -95,11 +95,11 @@ fn split_name<'a>(line: &'a str, name: &str) -> Vec<&'a str> {
 /// Returns the leading lines that have the form `Name: value` or continue such a line.
 fn header_block<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
     let is_header =
-        |(number, line): &(usize, &&str)| name_of(line).is_some() || (*number > 0 && is_folded(line));
+        |(number, line): &(usize, &&str)| header_name(line).is_some() || (*number > 0 && is_folded(line));
     &lines[..lines.iter().enumerate().take_while(is_header).count()]
 }
 
-fn name_of(line: &str) -> Option<&str> {
+fn header_name(line: &str) -> Option<&str> {
     let length = line
         .bytes()
         .take(80)
@@ -118,7 +118,7 @@ fn content_lines<'a>(block: &[&'a str]) -> impl Iterator<Item = &'a str> {
                             dkim arc authentication list thread accept user auto resent";
     let mut is_content = false;
     block.iter().filter_map(move |line| {
-        if let Some(name) = name_of(line) {
+        if let Some(name) = header_name(line) {
             let start = name.split('-').next().unwrap_or_default();
             let is_field = ["Message", "Content", "User", "List", "Return", "Reply"].contains(&name);
             is_content = is_field || !ENVELOPE.split(' ').any(|known| known.eq_ignore_ascii_case(start));
@@ -157,9 +157,9 @@ fn push_body(kept: &mut String, lines: &[&str], from: &str) {
             let has_closing = name > 0 && words(own[text + name - 1]).len() <= CLOSING_WORDS_MAX;
             let (message, signature) = own.split_at(text + name - usize::from(has_closing));
             kept.extend(message.iter().copied());
-            kept.push_str(SIGNATURE[0]);
+            kept.push_str(SIGNATURE_MARKERS[0]);
             kept.extend(signature.iter().copied().filter(|line| !is_name(line)));
-            kept.extend([SIGNATURE[1], "\n"]);
+            kept.extend([SIGNATURE_MARKERS[1], "\n"]);
         }
         None => kept.extend(own.iter().copied()),
     }

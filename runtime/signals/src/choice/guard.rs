@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Guard, GuardMode, Predicate, Test};
+use anthill_contracts::knowledge::signal::{Guard, GuardMode, Predicate, ValueTest};
 use serde_json::Value;
 
 use crate::choice::retrieval;
@@ -47,9 +47,9 @@ pub struct GuardedCall<'a> {
     /// The digest that pins the tool, if it comes from a bundle. An outage matches only calls with its digest.
     pub address: Option<Digest>,
     /// Whether the tool has recently responded on this node.
-    pub works: bool,
+    pub tool_is_healthy: bool,
     /// A pseudo-random number specific to this call, which decides whether it becomes a probe.
-    pub chance: u64,
+    pub probe_sample: u64,
     /// The time in milliseconds, from any monotonic clock.
     pub now: u64,
 }
@@ -89,7 +89,7 @@ pub enum GuardVerdict {
 
 /// A guard that is in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct GuardEntry {
     pub signal: SignalId,
     /// The kind of task that it applies to.
     pub scope: ScopePath,
@@ -105,7 +105,7 @@ pub struct Entry {
     pub outage: Option<Digest>,
 }
 
-impl Entry {
+impl GuardEntry {
     /// Returns the time for which the guard blocks before it allows a probe.
     pub fn cool_down_ms(&self, breaker: &Breaker) -> u64 {
         if self.outage.is_none() {
@@ -128,12 +128,12 @@ impl Entry {
 /// The guards that are in effect for a tenant, indexed by tool.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GuardBook {
-    by_tool: BTreeMap<String, Vec<Entry>>,
+    by_tool: BTreeMap<String, Vec<GuardEntry>>,
 }
 
 impl GuardBook {
-    pub fn new(entries: Vec<Entry>) -> Self {
-        let mut by_tool: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+    pub fn new(entries: Vec<GuardEntry>) -> Self {
+        let mut by_tool: BTreeMap<String, Vec<GuardEntry>> = BTreeMap::new();
         for entry in entries {
             by_tool.entry(entry.guard.tool.clone()).or_default().push(entry);
         }
@@ -144,12 +144,12 @@ impl GuardBook {
     }
 
     /// Returns every guard, ordered by tool.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = &GuardEntry> {
         self.by_tool.values().flatten()
     }
 
     /// Returns the guards that match a call, sorted by signal ID.
-    pub fn matching(&self, call: &GuardedCall<'_>) -> Vec<&Entry> {
+    pub fn matching(&self, call: &GuardedCall<'_>) -> Vec<&GuardEntry> {
         let of_tool = self.by_tool.get(call.tool).into_iter().flatten();
         of_tool.filter(|entry| entry.matches(call)).collect()
     }
@@ -157,27 +157,27 @@ impl GuardBook {
     /// Decides on a call. The strictest guard wins. If all blocking guards let the call through, it probes all of them.
     pub fn verdict(&self, call: &GuardedCall<'_>, breakers: &mut Breakers) -> GuardVerdict {
         let matching = self.matching(call);
-        let blocking: Vec<&Entry> = matching
+        let blocking: Vec<&GuardEntry> = matching
             .iter()
             .filter(|entry| entry.mode == GuardMode::Block)
             .copied()
             .collect();
         for entry in &blocking {
-            breakers.meet(entry, call);
+            breakers.init_outage(entry, call);
         }
-        let mut closed = blocking.iter().filter(|entry| !breakers.is_open(entry, call));
+        let mut closed = blocking.iter().filter(|entry| !breakers.allows(entry, call));
         if let Some(entry) = closed.next() {
             let signal = entry.signal;
             let why = entry.evidence.clone();
             for entry in &blocking {
-                breakers.of(entry.signal).block(call.now);
+                breakers.get_or_insert(entry.signal).record_block(call.now);
             }
             return GuardVerdict::Block { signal, why };
         }
         if !blocking.is_empty() {
             let signals: Vec<SignalId> = blocking.iter().map(|entry| entry.signal).collect();
             for signal in &signals {
-                breakers.of(*signal).begin_probe(call.now);
+                breakers.get_or_insert(*signal).start_probe(call.now);
             }
             return GuardVerdict::Probe { signals };
         }
@@ -196,7 +196,7 @@ impl GuardBook {
 /// Tracks whether a blocking guard still applies. It blocks while closed (unlike a conventional circuit breaker), lets
 /// single calls through while half-open, and lets all calls through once lifted.
 ///
-/// It blocks for a [cool-down](Entry::cool_down_ms). After that, one in [`PROBE_ONE_IN`] matching calls is a probe, one
+/// It blocks for a [cool-down](GuardEntry::cool_down_ms). After that, one in [`PROBE_ONE_IN`] matching calls is a probe, one
 /// at a time. For an outage the next call is a probe, and every call is once the tool has succeeded. A failed probe
 /// closes the breaker for another cool-down. [`PROBES_TO_LIFT`] consecutive successes lift the guard. Its calls then
 /// run, but each is still a probe, so the first failure closes it again.
@@ -253,7 +253,7 @@ impl Breaker {
     }
 
     /// Whether a call may run, either because the guard is lifted or as a probe.
-    pub fn is_open(&self, cool_down_ms: u64, chance: u64, now: u64) -> bool {
+    pub fn allows(&self, cool_down_ms: u64, chance: u64, now: u64) -> bool {
         let has_passed = |since: u64| now.saturating_sub(since) >= COOL_DOWN_MS;
         match self.state(cool_down_ms, now) {
             BreakerState::Closed => false,
@@ -266,12 +266,12 @@ impl Breaker {
     }
 
     /// Records a blocked call. The cool-down starts with the first one.
-    pub fn block(&mut self, now: u64) {
+    pub fn record_block(&mut self, now: u64) {
         self.blocked_since.get_or_insert(now);
     }
 
     /// Records that a probe was let through.
-    pub const fn begin_probe(&mut self, now: u64) {
+    pub const fn start_probe(&mut self, now: u64) {
         self.probing_since = Some(now);
     }
 
@@ -302,7 +302,7 @@ pub struct Breakers {
 
 impl Breakers {
     /// Returns a guard's breaker, inserting a closed one if it has none.
-    pub fn of(&mut self, signal: SignalId) -> &mut Breaker {
+    pub fn get_or_insert(&mut self, signal: SignalId) -> &mut Breaker {
         self.by_signal.entry(signal).or_default()
     }
 
@@ -317,14 +317,14 @@ impl Breakers {
     }
 
     /// Drops the breakers of guards that are not in `book`.
-    pub fn keep(&mut self, book: &GuardBook) {
+    pub fn retain_guards_in(&mut self, book: &GuardBook) {
         let signals: BTreeSet<SignalId> = book.entries().map(|entry| entry.signal).collect();
         self.by_signal.retain(|signal, _| signals.contains(signal));
     }
 
     /// Creates the breaker for an outage that is new to this node. Its cool-down starts when the outage was detected.
     /// If that was long ago, it starts out lifted, so that one unanswered call closes it.
-    fn meet(&mut self, entry: &Entry, call: &GuardedCall<'_>) {
+    fn init_outage(&mut self, entry: &GuardEntry, call: &GuardedCall<'_>) {
         if entry.outage.is_none() || self.by_signal.contains_key(&entry.signal) {
             return;
         }
@@ -339,13 +339,13 @@ impl Breakers {
         self.by_signal.insert(entry.signal, breaker);
     }
 
-    fn is_open(&self, entry: &Entry, call: &GuardedCall<'_>) -> bool {
+    fn allows(&self, entry: &GuardEntry, call: &GuardedCall<'_>) -> bool {
         let is_outage = entry.outage.is_some();
-        let chance = if is_outage { 0 } else { call.chance };
+        let chance = if is_outage { 0 } else { call.probe_sample };
         let breaker = self.get(entry.signal);
         // No outage blocks a tool that responds on this node, whichever node reported it.
-        (is_outage && call.works)
-            || breaker.is_some_and(|breaker| breaker.is_open(entry.cool_down_ms(breaker), chance, call.now))
+        (is_outage && call.tool_is_healthy)
+            || breaker.is_some_and(|breaker| breaker.allows(entry.cool_down_ms(breaker), chance, call.now))
     }
 }
 
@@ -356,7 +356,10 @@ pub fn matches(guard: &Guard, tool: &str, args: &Value, state: &BTreeMap<String,
             .state
             .iter()
             .all(|(key, value)| state.get(key) == Some(value))
-        && guard.when.iter().all(|predicate| holds(predicate, args))
+        && guard
+            .when
+            .iter()
+            .all(|predicate| predicate_holds(predicate, args))
 }
 
 /// Validates a guard. An invalid guard cannot be contributed, and is not enforced if it comes from another node.
@@ -373,7 +376,7 @@ pub fn check(guard: &Guard) -> Result<(), String> {
         if !at.is_empty() && !at.starts_with('/') {
             return Err(format!("invalid JSON pointer `{at}`: must start with `/`"));
         }
-        if let Test::Equals(value) = is
+        if let ValueTest::Equals(value) = is
             && serde_json::from_str::<Value>(value).is_err()
         {
             return Err(format!(
@@ -384,20 +387,20 @@ pub fn check(guard: &Guard) -> Result<(), String> {
     Ok(())
 }
 
-fn holds(predicate: &Predicate, args: &Value) -> bool {
+fn predicate_holds(predicate: &Predicate, args: &Value) -> bool {
     let Some(value) = args.pointer(&predicate.at) else {
         return false;
     };
     let text = value.as_str();
     match &predicate.is {
-        Test::Present => !value.is_null(),
-        Test::Equals(expected) => {
+        ValueTest::Present => !value.is_null(),
+        ValueTest::Equals(expected) => {
             serde_json::from_str::<Value>(expected).is_ok_and(|expected| expected == *value)
         }
-        Test::Prefix(prefix) => text.is_some_and(|text| text.starts_with(prefix.as_str())),
-        Test::Contains(part) => text.is_some_and(|text| text.contains(part.as_str())),
-        Test::Above(bound) => is_above(value, *bound),
-        Test::LongerThan(bound) => {
+        ValueTest::Prefix(prefix) => text.is_some_and(|text| text.starts_with(prefix.as_str())),
+        ValueTest::Contains(part) => text.is_some_and(|text| text.contains(part.as_str())),
+        ValueTest::Above(bound) => is_above(value, *bound),
+        ValueTest::LongerThan(bound) => {
             let length = text.map(|text| text.chars().count());
             let length = length.or_else(|| value.as_array().map(Vec::len));
             length.is_some_and(|length| length as u64 > *bound)

@@ -4,7 +4,7 @@
 //! Only unanswered calls count: calls that were lost, timed out, or were turned away by a failing server. A rejection
 //! is a response, and concerns only the call's arguments. An outage blocks without proof that this improves runs, so a
 //! false one must be cheap. It expires after an hour or two and does not block a tool that has just responded on this
-//! node, and each node probes with single calls to detect recovery ([`crate::choice::guard::Entry`]). An ordinary
+//! node, and each node probes with single calls to detect recovery ([`crate::choice::guard::GuardEntry`]). An ordinary
 //! guard, which must prove itself, would be too slow: by the time enough runs have failed, all of them have.
 
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use serde_json::json;
 use crate::facts::dedup::signal_id;
 
 /// The number of consecutive unanswered calls that make an outage.
-pub const LOST_CALLS: u32 = 3;
+pub const OUTAGE_THRESHOLD: u32 = 3;
 
 /// Maximum number of tools whose health a node tracks.
 const TOOLS_MAX: usize = 4096;
 
 /// The time for which a successful call marks its tool as healthy, in milliseconds.
-const ANSWER_MS: u64 = 10 * 60 * 1000;
+const HEALTHY_MS: u64 = 10 * 60 * 1000;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
@@ -41,7 +41,7 @@ pub struct Outage {
 
 impl Outage {
     /// Creates an outage that was detected at `now`.
-    pub const fn found(tool: String, address: Digest, now: u64) -> Self {
+    pub const fn new(tool: String, address: Digest, now: u64) -> Self {
         Self {
             tool,
             address,
@@ -51,7 +51,7 @@ impl Outage {
 
     /// Parses the outage from a signal. Returns `None` unless the signal has exactly the runtime's encoding, because
     /// each variant would be another signal and block the tool again.
-    pub fn of(signal: &Signal) -> Option<Self> {
+    pub fn from_signal(signal: &Signal) -> Option<Self> {
         let outage: Self = match &signal.body {
             SignalBody::Action { schema, args } if schema == OUTAGE_SCHEMA => {
                 serde_json::from_str(args).ok()?
@@ -84,9 +84,9 @@ impl Outage {
 
 /// The outcome of a tool's latest calls.
 #[derive(Debug, Clone, Copy)]
-struct Health {
+struct CallHealth {
     /// The number of unanswered calls since the last success.
-    lost: u32,
+    unanswered: u32,
     /// The time at which the last call ended.
     at: u64,
 }
@@ -94,31 +94,38 @@ struct Health {
 /// The health of the tools on this node, by tenant and tool digest.
 #[derive(Debug, Clone, Default)]
 pub struct ToolHealth {
-    by_tool: BTreeMap<(u128, Digest), Health>,
+    by_tool: BTreeMap<(u128, Digest), CallHealth>,
 }
 
 impl ToolHealth {
     /// Records a successful call.
-    pub fn answered(&mut self, tool: (u128, Digest), now: u64) {
-        self.note(tool, Health { lost: 0, at: now });
+    pub fn record_success(&mut self, tool: (u128, Digest), now: u64) {
+        self.insert(
+            tool,
+            CallHealth {
+                unanswered: 0,
+                at: now,
+            },
+        );
     }
 
-    /// Records an unanswered call. Returns `true` on every `LOST_CALLS`-th one in a row, which signals an outage.
-    pub fn lost(&mut self, tool: (u128, Digest), now: u64) -> bool {
-        let before = self.by_tool.get(&tool).map_or(0, |health| health.lost);
-        let lost = before.saturating_add(1);
-        self.note(tool, Health { lost, at: now });
-        lost.is_multiple_of(LOST_CALLS)
+    /// Records an unanswered call. Returns `true` on every `OUTAGE_THRESHOLD`-th one in a row, which signals an outage.
+    pub fn record_unanswered(&mut self, tool: (u128, Digest), now: u64) -> bool {
+        let before = self.by_tool.get(&tool).map_or(0, |health| health.unanswered);
+        let unanswered = before.saturating_add(1);
+        self.insert(tool, CallHealth { unanswered, at: now });
+        unanswered.is_multiple_of(OUTAGE_THRESHOLD)
     }
 
     /// Whether the tool's last call succeeded and is recent.
-    pub fn works(&self, tool: (u128, Digest), now: u64) -> bool {
-        let works = |health: &Health| health.lost == 0 && now.saturating_sub(health.at) < ANSWER_MS;
+    pub fn is_healthy(&self, tool: (u128, Digest), now: u64) -> bool {
+        let works =
+            |health: &CallHealth| health.unanswered == 0 && now.saturating_sub(health.at) < HEALTHY_MS;
         self.by_tool.get(&tool).is_some_and(works)
     }
 
     /// Stores a tool's health. At the limit, evicts the least recently called tool.
-    fn note(&mut self, tool: (u128, Digest), health: Health) {
+    fn insert(&mut self, tool: (u128, Digest), health: CallHealth) {
         if self.by_tool.len() >= TOOLS_MAX && !self.by_tool.contains_key(&tool) {
             let stalest = self.by_tool.iter().min_by_key(|(_, health)| health.at);
             if let Some(stalest) = stalest.map(|(tool, _)| *tool) {

@@ -4,12 +4,12 @@
 //! it. An action needs nothing more. A lesson is also ranked by its similarity to the task: it is indexed as one
 //! document, plus one for each task that taught it.
 
-mod asked;
 mod corpus;
+mod feedback;
 mod partitions;
+mod query;
 mod ranking;
 mod template;
-mod trained;
 mod vectors;
 mod visible;
 mod weights;
@@ -19,15 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
-use corpus::{Corpus, Document};
-use partitions::Partitions;
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal, SignalBody, Visibility};
+use corpus::{Corpus, IndexedDocument};
+use partitions::LessonPartitions;
 
 use crate::params::Params;
 
-pub use asked::{Hidden, QUERY_BYTES_MAX, Query, TAGS_END};
+pub use feedback::FeedbackLookup;
+pub use query::{QUERY_BYTES_MAX, SearchQuery, SnapshotMask, TAGS_END};
 pub use ranking::CANDIDATES_MAX;
-pub use trained::KeptWords;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;
 
@@ -36,19 +36,19 @@ pub const ACTIONS_MAX: usize = 512;
 
 /// An indexed signal.
 #[derive(Debug, Clone)]
-struct Entry {
+struct IndexedSignal {
     signal: Arc<Signal>,
     /// The other tenants' origins that have claimed the signal, each with its visibility.
-    others: Box<[(Origin, Visibility)]>,
+    other_claims: Box<[(FactOrigin, Visibility)]>,
 }
 
 /// The searchable signals of one scope tree.
 #[derive(Debug, Clone)]
-pub struct Index {
+pub struct SignalIndex {
     relevance_min: f64,
     similarity_min: f64,
-    actions: BTreeMap<ScopePath, BTreeMap<SignalId, Entry>>,
-    lessons: BTreeMap<ScopePath, Partitions>,
+    actions: BTreeMap<ScopePath, BTreeMap<SignalId, IndexedSignal>>,
+    lessons: BTreeMap<ScopePath, LessonPartitions>,
 }
 
 /// A text that can have an embedding: a lesson, or a lesson with a task that taught it.
@@ -72,7 +72,7 @@ impl DocumentId {
     }
 }
 
-impl Index {
+impl SignalIndex {
     pub const fn new(params: &Params) -> Self {
         Self {
             relevance_min: params.relevance_min,
@@ -84,17 +84,17 @@ impl Index {
 
     /// Adds or updates a signal, retaining its tasks and embeddings. It is visible to a task if its author's claim or
     /// one of `others` is.
-    pub fn insert(&mut self, signal: &Arc<Signal>, others: Box<[(Origin, Visibility)]>) {
-        if self.holds(signal, &others) {
+    pub fn insert(&mut self, signal: &Arc<Signal>, other_claims: Box<[(FactOrigin, Visibility)]>) {
+        if self.is_up_to_date(signal, &other_claims) {
             return;
         }
-        let entry = Entry {
+        let entry = IndexedSignal {
             signal: Arc::clone(signal),
-            others,
+            other_claims,
         };
         let scope = signal.scope.clone();
         match signal.body {
-            SignalBody::Text { .. } => self.lessons.entry(scope).or_default().put(entry),
+            SignalBody::Text { .. } => self.lessons.entry(scope).or_default().insert(entry),
             SignalBody::Action { .. } => {
                 self.actions.entry(scope).or_default().insert(signal.id, entry);
             }
@@ -112,7 +112,7 @@ impl Index {
             .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))
             .collect();
         let held = corpus
-            .of_lesson(lesson.id)
+            .lesson_documents(lesson.id)
             .filter(|document| document.task.is_some());
         let stale: Vec<_> = held
             .map(|document| document.id)
@@ -145,17 +145,18 @@ impl Index {
     }
 
     /// Returns whether this very signal is indexed, with the same other claims.
-    pub fn holds(&self, signal: &Arc<Signal>, others: &[(Origin, Visibility)]) -> bool {
+    pub fn is_up_to_date(&self, signal: &Arc<Signal>, others: &[(FactOrigin, Visibility)]) -> bool {
         self.entry(signal)
-            .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.others == *others)
+            .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.other_claims == *others)
     }
 
     /// Returns whether a signal is indexed with a different trigger or audience.
     pub fn matches_differently(&self, signal: &Signal) -> bool {
-        self.entry(signal).is_some_and(|Entry { signal: held, .. }| {
-            (&held.trigger, held.share, held.author.tenant)
-                != (&signal.trigger, signal.share, signal.author.tenant)
-        })
+        self.entry(signal)
+            .is_some_and(|IndexedSignal { signal: held, .. }| {
+                (&held.trigger, held.share, held.author.tenant)
+                    != (&signal.trigger, signal.share, signal.author.tenant)
+            })
     }
 
     /// Returns whether a signal is indexed.
@@ -174,11 +175,11 @@ impl Index {
     }
 
     /// Returns the documents of a lesson that have no embedding.
-    pub fn without_vector(&self, lesson: &Signal) -> BTreeSet<DocumentId> {
+    pub fn unembedded_documents(&self, lesson: &Signal) -> BTreeSet<DocumentId> {
         let documents = self
             .corpus(lesson)
             .into_iter()
-            .flat_map(|corpus| corpus.of_lesson(lesson.id));
+            .flat_map(|corpus| corpus.lesson_documents(lesson.id));
         documents
             .filter(|document| document.vector.is_none())
             .map(|document| document.id)
@@ -187,7 +188,7 @@ impl Index {
 
     /// Returns a document's text.
     pub fn text(&self, lesson: &Signal, id: DocumentId) -> Option<String> {
-        self.corpus(lesson)?.get(id).map(Document::text)
+        self.corpus(lesson)?.get(id).map(IndexedDocument::text)
     }
 
     /// Returns the lessons of exactly this scope that apply to a task regardless of its text, in ID order from `start`,
@@ -196,7 +197,7 @@ impl Index {
         &'a self,
         scope: &ScopePath,
         start: SignalId,
-        query: &'a Query<'a>,
+        query: &'a SearchQuery<'a>,
     ) -> impl Iterator<Item = SignalId> + use<'a> {
         let lessons = self
             .lessons
@@ -209,14 +210,14 @@ impl Index {
     }
 
     fn corpus(&self, lesson: &Signal) -> Option<&Corpus> {
-        self.lessons.get(&lesson.scope)?.of(lesson)
+        self.lessons.get(&lesson.scope)?.corpus(lesson)
     }
 
     fn corpus_mut(&mut self, lesson: &Signal) -> Option<&mut Corpus> {
-        self.lessons.get_mut(&lesson.scope)?.of_mut(lesson)
+        self.lessons.get_mut(&lesson.scope)?.corpus_mut(lesson)
     }
 
-    fn entry(&self, signal: &Signal) -> Option<&Entry> {
+    fn entry(&self, signal: &Signal) -> Option<&IndexedSignal> {
         match signal.body {
             SignalBody::Text { .. } => {
                 Some(&self.corpus(signal)?.get(DocumentId::of_lesson(signal.id))?.entry)

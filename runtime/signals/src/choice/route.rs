@@ -2,7 +2,7 @@
 //!
 //! A model choice is a signal like any other, so the same functions credit, merge and audit it. Only the decision
 //! differs, because the best model is rarely needed. Among the models that are good enough, it starts with the one that
-//! minimizes the cost per success, including escalation after a rejection (see [`ladder`]). Success is sampled from the
+//! minimizes the cost per success, including escalation after a rejection (see [`escalation`]). Success is sampled from the
 //! posterior (Thompson 1933), so little-known models are explored, and cheap ones sooner.
 //!
 //! Only the work that the checks accept has to be good enough, since rejected work goes to the next model and harms no
@@ -14,36 +14,36 @@
 //! be useless to nodes with other prices.
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
-use anthill_contracts::knowledge::recall::Spent;
+use anthill_contracts::knowledge::recall::RunTokenUsage;
 use anthill_contracts::knowledge::signal::{BundleClass, SignalBody};
 use anthill_contracts::ports::model::{MODEL_CHOICE_SCHEMA, PLAN_SHAPE_SCHEMA, Price};
 use serde::{Deserialize, Serialize};
 
-pub use anthill_contracts::knowledge::report::Tokens;
+pub use anthill_contracts::knowledge::report::ExpectedTokenUsage;
 
 use crate::beliefs::posterior::Posterior;
-use crate::beliefs::view::Reading;
-use crate::choice::draw::{self, Lot};
-use crate::choice::ladder::{self, Tier};
+use crate::beliefs::view::EvidenceReader;
+use crate::choice::draw::{self, SamplingSeed};
+use crate::choice::escalation::{self, ModelTier};
 use crate::facts::fact::{CellKey, Fact, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 
 /// The names of the measurements of input and output tokens.
-const TOKENS: [&str; 2] = ["tokens-in", "tokens-out"];
+const TOKEN_MEASURES: [&str; 2] = ["tokens-in", "tokens-out"];
 
 /// The name of the measurement that counts runs whose work the checks rejected in every round.
-const REFUSED: &str = "refused";
+const REJECTED_MEASURE: &str = "refused";
 
 /// Maximum token count of one run. Counts are stored as fractions of it.
 const TOKENS_MAX: u64 = 1 << 20;
 
 /// The assumed input and output tokens of a run while no model has been measured.
-const TOKENS_UNKNOWN: [f64; 2] = [4_000.0, 500.0];
+const DEFAULT_TOKENS: [f64; 2] = [4_000.0, 500.0];
 
 /// The weight, in runs, of a prior from other models or from the parent scope.
-const LEANING: f64 = 2.0;
+const PRIOR_RUNS: f64 = 2.0;
 
 /// The share of runs that probe a cheaper model than the chosen one, to detect that it has improved.
 pub const PROBE_SHARE: f64 = 0.02;
@@ -54,12 +54,12 @@ const SUCCESS_MIN: f64 = 0.01;
 /// The arguments of a model choice.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Choice {
+struct ModelChoiceArgs {
     model: ModelName,
 }
 
 /// Returns the body of the signal that chooses `model`.
-pub fn body(model: &ModelName) -> SignalBody {
+pub fn choice_body(model: &ModelName) -> SignalBody {
     let args = serde_json::json!({"model": model});
     SignalBody::Action {
         schema: MODEL_CHOICE_SCHEMA.to_owned(),
@@ -70,9 +70,9 @@ pub fn body(model: &ModelName) -> SignalBody {
 /// Returns the model that a body chooses, or `None` if it is not a model choice.
 pub fn model_of(body: &SignalBody) -> Option<ModelName> {
     match body {
-        SignalBody::Action { schema, args } if schema == MODEL_CHOICE_SCHEMA => {
-            serde_json::from_str(args).ok().map(|choice: Choice| choice.model)
-        }
+        SignalBody::Action { schema, args } if schema == MODEL_CHOICE_SCHEMA => serde_json::from_str(args)
+            .ok()
+            .map(|choice: ModelChoiceArgs| choice.model),
         _ => None,
     }
 }
@@ -90,38 +90,38 @@ pub fn is_measured(body: &SignalBody) -> bool {
 
 /// The token usage of one run.
 #[derive(Debug, Clone, Copy)]
-pub struct Measured {
+pub struct RunUsage {
     /// The signal that the run followed.
     pub signal: SignalId,
     pub bundle: BundleClass,
     /// The tokens that the run used.
-    pub spent: Spent,
+    pub spent: RunTokenUsage,
     /// Whether the checks rejected the run's work in every round.
-    pub refused: bool,
+    pub rejected: bool,
     /// The current Unix time, in milliseconds.
     pub now: u64,
 }
 
 /// Records a run's token usage in each of `scopes`, and whether its work was rejected. Returns the new facts.
-pub fn measure(
+pub fn record_usage(
     replica: &mut Replica,
-    writer: &mut Writer,
+    writer: &mut FactWriter,
     scopes: &[ScopeId],
-    measured: &Measured,
+    measured: &RunUsage,
 ) -> Vec<Fact> {
     let share = |tokens: u64| fixed::from_f64(tokens.min(TOKENS_MAX) as f64 / TOKENS_MAX as f64);
     let counts = [measured.spent.tokens_in, measured.spent.tokens_out].map(share);
-    let refused = measured.refused.then_some((REFUSED, fixed::ONE));
-    let mut facts = Vec::with_capacity(scopes.len() * TOKENS.len());
+    let refused = measured.rejected.then_some((REJECTED_MEASURE, fixed::ONE));
+    let mut facts = Vec::with_capacity(scopes.len() * TOKEN_MEASURES.len());
     for scope in scopes {
-        for (what, share) in TOKENS.into_iter().zip(counts).chain(refused) {
+        for (what, share) in TOKEN_MEASURES.into_iter().zip(counts).chain(refused) {
             let key = CellKey {
                 signal: measured.signal.measure(what),
                 scope: *scope,
                 bundle: measured.bundle,
             };
-            facts.push(writer.cell(replica, key, measured.now, |cell| {
-                cell.slow = cell.slow.with(share, 0);
+            facts.push(writer.update_cell(replica, key, measured.now, |cell| {
+                cell.slow = cell.slow.with_run(share, 0);
                 cell.total = cell.total.saturating_add(1);
             }));
         }
@@ -131,86 +131,90 @@ pub fn measure(
 
 /// Returns the expected tokens of a run that follows a signal in a scope, shrunk toward the scope's ancestors. Returns
 /// `None` if no run is known.
-pub fn tokens(reading: &Reading<'_>, signal: SignalId, scope: &ScopePath) -> Option<Tokens> {
+pub fn expected_tokens(
+    reading: &EvidenceReader<'_>,
+    signal: SignalId,
+    scope: &ScopePath,
+) -> Option<ExpectedTokenUsage> {
     let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
     scopes.reverse();
-    let mut known: Option<Tokens> = None;
+    let mut known: Option<ExpectedTokenUsage> = None;
     for scope in scopes {
-        let evidence = TOKENS.map(|what| reading.slow(signal.measure(what), scope));
+        let evidence = TOKEN_MEASURES.map(|what| reading.slow(signal.measure(what), scope));
         let runs = evidence[0].n;
         if runs <= 0.0 {
             continue;
         }
         let (worth, above) = known.map_or((0.0, [0.0; 2]), |above| {
-            (above.runs.min(LEANING), [above.input, above.output])
+            (above.runs.min(PRIOR_RUNS), [above.input, above.output])
         });
         let mut counts = above;
         for (count, evidence) in counts.iter_mut().zip(&evidence) {
             let sum = evidence.y * TOKENS_MAX as f64;
             *count = (sum + worth * *count) / (evidence.n + worth).max(f64::MIN_POSITIVE);
         }
-        known = Some(Tokens::of(counts, runs));
+        known = Some(ExpectedTokenUsage::of(counts, runs));
     }
     known
 }
 
 /// The failed runs of one model in one scope.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Losses {
+pub struct ModelLosses {
     /// The total shortfall from full success.
     pub lost: f64,
     /// The number of runs that the checks rejected.
-    pub refused: f64,
+    pub rejected: f64,
 }
 
 /// Returns the losses of the runs that followed a signal in one scope.
-pub fn losses(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> Losses {
+pub fn losses(reading: &EvidenceReader<'_>, signal: SignalId, scope: ScopeId) -> ModelLosses {
     let runs = reading.slow(signal, scope);
-    let refused = reading.slow(signal.measure(REFUSED), scope).n;
-    Losses {
+    let rejected = reading.slow(signal.measure(REJECTED_MEASURE), scope).n;
+    ModelLosses {
         // A rejected run is a loss, however its outcome was counted.
-        lost: (runs.n - runs.y).max(refused),
-        refused,
+        lost: (runs.n - runs.y).max(rejected),
+        rejected,
     }
 }
 
 /// Estimates the share of losses that the checks catch, from 0 to 1. `losses` has one total per scope, the top-level
 /// scope first. Each scope's estimate is shrunk toward its parent's, and the first toward the prior `granted`.
-pub fn caught(losses: impl IntoIterator<Item = Losses>, granted: f64) -> f64 {
+pub fn catch_rate(losses: impl IntoIterator<Item = ModelLosses>, granted: f64) -> f64 {
     losses.into_iter().fold(granted, |above, here| {
-        (here.refused + LEANING * above) / (here.lost + LEANING)
+        (here.rejected + PRIOR_RUNS * above) / (here.lost + PRIOR_RUNS)
     })
 }
 
 /// A model that a run may use, with its estimates.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Candidate {
+pub struct ModelCandidate {
     /// The signal that chooses this model.
     pub signal: SignalId,
     /// The expected gain over the scope's baseline.
     pub posterior: Posterior,
     /// The expected tokens per run, if any run was measured.
-    pub tokens: Option<Tokens>,
+    pub tokens: Option<ExpectedTokenUsage>,
     /// The model's price. A model without one counts as free.
     pub price: Option<Price>,
     /// Whether the model is excluded, because its work on the task or that of a larger model was rejected.
-    pub refused: bool,
+    pub is_excluded: bool,
 }
 
 /// The properties of a kind of task that affect the choice of model.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct TaskKind {
+pub struct RoutingContext {
     /// The expected success before any model's gain.
     pub baseline: f64,
     /// Minimum success rate of the work that the checks accept.
     pub quality_min: f64,
     /// The share of bad work that the checks reject, from 0 to 1.
-    pub caught: f64,
+    pub catch_rate: f64,
 }
 
 /// The sampled success and the expected cost of one candidate.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Prospect {
+pub struct ModelEstimate {
     /// The sampled success rate, normally between 0 and 1.
     pub success: f64,
     /// The expected cost of a run, in millionths of a US dollar.
@@ -219,40 +223,44 @@ pub struct Prospect {
 
 /// The routing decision for a run.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Decision {
+pub struct RoutingDecision {
     /// The index of the chosen candidate.
-    pub taken: usize,
+    pub chosen: usize,
     /// Whether this is a probe of a cheaper model, to see whether it has improved.
     pub is_probe: bool,
     /// The estimates for each candidate, in order.
-    pub prospects: Vec<Prospect>,
+    pub estimates: Vec<ModelEstimate>,
 }
 
 /// Chooses among `candidates`, which are ordered from small to large. Among the models whose accepted work is sampled
 /// to reach `quality_min`, it picks the one with the lowest cost per success, including escalation. If none qualifies,
 /// it picks the most successful. Ties go to the earlier model. Returns `None` if all are excluded.
-pub fn decide(lot: impl Into<Lot>, kind: &TaskKind, candidates: &[Candidate]) -> Option<Decision> {
+pub fn decide(
+    lot: impl Into<SamplingSeed>,
+    kind: &RoutingContext,
+    candidates: &[ModelCandidate],
+) -> Option<RoutingDecision> {
     let lot = lot.into();
-    let usual = usual_tokens(candidates);
+    let usual = mean_tokens(candidates);
     let costs = candidates
         .iter()
-        .map(|candidate| expected(candidate.tokens, usual).cost(candidate.price));
-    let prospects: Vec<Prospect> = successes(lot, kind.baseline, candidates)
+        .map(|candidate| shrink_tokens(candidate.tokens, usual).cost(candidate.price));
+    let estimates: Vec<ModelEstimate> = sample_successes(lot, kind.baseline, candidates)
         .into_iter()
         .zip(costs)
-        .map(|(success, cost)| Prospect { success, cost })
+        .map(|(success, cost)| ModelEstimate { success, cost })
         .collect();
-    let is_open = |place: &usize| !candidates[*place].refused;
-    let first = cheapest(kind, &prospects).into_iter().find(is_open);
-    let best = first.or_else(|| ablest(&prospects, (0..prospects.len()).filter(is_open)))?;
-    let probe = (0..prospects.len()).filter(is_open).find(|place| {
+    let is_open = |place: &usize| !candidates[*place].is_excluded;
+    let first = escalation_order(kind, &estimates).into_iter().find(is_open);
+    let best = first.or_else(|| most_successful(&estimates, (0..estimates.len()).filter(is_open)))?;
+    let probe = (0..estimates.len()).filter(is_open).find(|place| {
         let chance = draw::uniform(*b"prob", lot, candidates[*place].signal);
-        prospects[*place].cost < prospects[best].cost && chance < PROBE_SHARE
+        estimates[*place].cost < estimates[best].cost && chance < PROBE_SHARE
     });
-    Some(Decision {
-        taken: probe.unwrap_or(best),
+    Some(RoutingDecision {
+        chosen: probe.unwrap_or(best),
         is_probe: probe.is_some(),
-        prospects,
+        estimates,
     })
 }
 
@@ -264,9 +272,9 @@ pub fn decide(lot: impl Into<Lot>, kind: &TaskKind, candidates: &[Candidate]) ->
 ///
 /// The list is ordered by size, so an untried model is interpolated between its neighbors. A fleet without evidence
 /// thus tries the ends of the list, not all of it.
-fn successes(lot: Lot, baseline: f64, candidates: &[Candidate]) -> Vec<f64> {
-    let is_first = !candidates.iter().any(|candidate| candidate.refused);
-    let drawn = |candidate: &Candidate| {
+fn sample_successes(lot: SamplingSeed, baseline: f64, candidates: &[ModelCandidate]) -> Vec<f64> {
+    let is_first = !candidates.iter().any(|candidate| candidate.is_excluded);
+    let drawn = |candidate: &ModelCandidate| {
         let gain = if is_first {
             draw::normal(lot, candidate.signal, &candidate.posterior)
         } else {
@@ -290,28 +298,31 @@ fn successes(lot: Lot, baseline: f64, candidates: &[Candidate]) -> Vec<f64> {
 
 /// Returns the indexes of the models to try, among the ones whose accepted work is good enough, in the order that
 /// minimizes the cost per success.
-fn cheapest(kind: &TaskKind, prospects: &[Prospect]) -> Vec<usize> {
-    let refused = |prospect: &Prospect| kind.caught * (1.0 - prospect.success.clamp(0.0, 1.0));
+fn escalation_order(kind: &RoutingContext, prospects: &[ModelEstimate]) -> Vec<usize> {
+    let refused = |prospect: &ModelEstimate| kind.catch_rate * (1.0 - prospect.success.clamp(0.0, 1.0));
     let is_enough =
-        |prospect: &Prospect| prospect.success.max(0.0) >= kind.quality_min * (1.0 - refused(prospect));
+        |prospect: &ModelEstimate| prospect.success.max(0.0) >= kind.quality_min * (1.0 - refused(prospect));
     let enough: Vec<usize> = (0..prospects.len())
         .filter(|place| is_enough(&prospects[*place]))
         .collect();
     let tier = |place: &usize| {
         let prospect = &prospects[*place];
-        Tier {
+        ModelTier {
             success: prospect.success.max(SUCCESS_MIN),
-            refused: refused(prospect),
+            rejection_rate: refused(prospect),
             cost: prospect.cost,
         }
     };
-    let tiers: Vec<Tier> = enough.iter().map(tier).collect();
-    let order = ladder::cheapest(&tiers).into_iter();
+    let tiers: Vec<ModelTier> = enough.iter().map(tier).collect();
+    let order = escalation::cheapest_order(&tiers).into_iter();
     order.map(|place| enough[place]).collect()
 }
 
 /// Returns the index among `places` with the highest success, the earliest on a tie.
-fn ablest(prospects: &[Prospect], places: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+fn most_successful(
+    prospects: &[ModelEstimate],
+    places: impl DoubleEndedIterator<Item = usize>,
+) -> Option<usize> {
     // `max_by` returns the last of equal elements, so reverse the order.
     places.rev().max_by(|left, right| {
         let left = &prospects[*left];
@@ -321,26 +332,27 @@ fn ablest(prospects: &[Prospect], places: impl DoubleEndedIterator<Item = usize>
 }
 
 /// Returns the tokens to assume for an untried model: the mean of the measured ones.
-fn usual_tokens(candidates: &[Candidate]) -> [f64; 2] {
-    let known: Vec<Tokens> = candidates
+fn mean_tokens(candidates: &[ModelCandidate]) -> [f64; 2] {
+    let known: Vec<ExpectedTokenUsage> = candidates
         .iter()
         .filter_map(|candidate| candidate.tokens)
         .collect();
     if known.is_empty() {
-        return TOKENS_UNKNOWN;
+        return DEFAULT_TOKENS;
     }
-    let mean = |count: fn(&Tokens) -> f64| known.iter().map(count).sum::<f64>() / known.len() as f64;
+    let mean =
+        |count: fn(&ExpectedTokenUsage) -> f64| known.iter().map(count).sum::<f64>() / known.len() as f64;
     [mean(|tokens| tokens.input), mean(|tokens| tokens.output)]
 }
 
 /// Returns a model's expected tokens: its measured ones, shrunk toward the mean of all models.
-fn expected(known: Option<Tokens>, usual: [f64; 2]) -> Tokens {
+fn shrink_tokens(known: Option<ExpectedTokenUsage>, usual: [f64; 2]) -> ExpectedTokenUsage {
     let Some(known) = known else {
-        return Tokens::of(usual, 0.0);
+        return ExpectedTokenUsage::of(usual, 0.0);
     };
     let [input, output] = usual;
-    let lean = |own: f64, usual: f64| (own * known.runs + usual * LEANING) / (known.runs + LEANING);
-    Tokens::of([lean(known.input, input), lean(known.output, output)], known.runs)
+    let lean = |own: f64, usual: f64| (own * known.runs + usual * PRIOR_RUNS) / (known.runs + PRIOR_RUNS);
+    ExpectedTokenUsage::of([lean(known.input, input), lean(known.output, output)], known.runs)
 }
 
 #[cfg(test)]

@@ -10,13 +10,13 @@
 //! with a matching key. It must not append fields to a known kind, because an older node would forward the value
 //! without them under the same stamp, and a newer node would treat the two values as equivocation.
 //!
-//! Kinds 7 to 254 permanently share one form ([`Other`](crate::facts::fact::Other)), which does not refer to the
+//! Kinds 7 to 254 permanently share one form ([`ExtensionFact`](crate::facts::fact::ExtensionFact)), which does not refer to the
 //! header's indexes. An older release merges, stores and forwards such facts unread, and can read them from its rows
 //! after an upgrade. Their content is validated when it is read, never when it arrives, so that all releases hold the
 //! same facts.
 //!
-//! Versions from [`VERSION_END`] on are a different format. Versions below [`WIDE`] use 32-bit tenant numbers. Such
-//! facts are still read, and [`crate::facts::short`] gives them their full numbers.
+//! Versions from [`VERSION_END`] on are a different format. Versions below [`WIDE_TENANT_VERSION`] use 32-bit tenant numbers. Such
+//! facts are still read, and [`crate::facts::legacy_tenants`] gives them their full numbers.
 //!
 //! ```text
 //! batch    = version:u8, time:number, writers, scopes, bundles, signals, value*
@@ -29,12 +29,12 @@
 //! snapshot = "ANTHILLK", version:u8, facts:u64, (length:u32, batch)*, 0:u32, BLAKE3 of all before it
 //! ```
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use self::bytes::{ByteReader, put_number, put_origin};
+use self::bytes::{ByteReader, put_origin, put_varint};
 use crate::facts::fact::{
-    Alias, CellKey, Fact, OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, ScopeId, Stamp, Tomb,
-    is_other_kind,
+    Alias, CellKey, EXTENSION_CONTENT_BYTES_MAX, EXTENSION_KEY_BYTES_MAX, ExtensionFact, Fact, ScopeId,
+    Stamp, Tombstone, is_extension_kind,
 };
 
 pub mod batch;
@@ -43,43 +43,43 @@ mod checks;
 pub mod snapshot;
 mod values;
 
-pub use self::batch::{Batch, Packer, unpack};
+pub use self::batch::{BatchEncoder, DecodedBatch, unpack};
 pub use self::checks::check;
 pub(crate) use self::checks::{
-    NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX, is_short,
+    NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX, is_within_limits,
 };
-pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, read_snapshot, snapshot_of};
+pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, encode_snapshot, read_snapshot};
 
 /// The format version that this release writes.
-pub const VERSION: u8 = WIDE;
+pub const VERSION: u8 = WIDE_TENANT_VERSION;
 
 /// The first version with 16-byte tenant numbers. Earlier ones used 4 bytes, for which a colliding name can be found in
 /// minutes.
-pub const WIDE: u8 = 128;
+pub const WIDE_TENANT_VERSION: u8 = 128;
 
 /// The first version with incompatible framing, which this release cannot read at all.
 pub const VERSION_END: u8 = 192;
 
 /// The reason why a value could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
-pub enum Flaw {
+pub enum FactDecodeError {
     #[error("the data is truncated")]
-    Cut,
+    Truncated,
     #[error("the data cannot be decoded")]
-    Damaged,
+    Malformed,
     /// A newer release wrote it in an incompatible format. The data is not corrupt.
     #[error("the data was written by a newer version of anthill")]
-    Newer,
+    NewerVersion,
     #[error("the data exceeds the size limit")]
     TooLarge,
     /// It decodes to impossible values, such as more successes than runs or a time too far in the future.
     #[error("the data contains impossible values")]
     Impossible,
     #[error("invalid scope path")]
-    NoScope,
+    InvalidScope,
     /// Its ID is not the hash of its content.
     #[error("the signal ID does not match its content")]
-    NotItself,
+    IdMismatch,
 }
 
 /// The tag bytes of the built-in kinds of facts. Their encodings are frozen, and the list is closed.
@@ -93,12 +93,12 @@ pub(crate) mod kind {
 }
 
 /// Encodes a fact as a (key, value) row. Keys sort by kind and ID, and all values of one entry have the same key.
-pub fn row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
+pub fn encode_row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
     let mut value = vec![VERSION];
     let stamp = fact.stamp();
-    put_number(&mut value, stamp.inc.into());
-    put_number(&mut value, stamp.seq);
-    let key = key(fact);
+    put_varint(&mut value, stamp.inc.into());
+    put_varint(&mut value, stamp.seq);
+    let key = row_key(fact);
     match fact {
         Fact::Signal { signal, .. } => {
             put_origin(&mut value, signal.author);
@@ -113,11 +113,11 @@ pub fn row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
         Fact::Alias { origin, .. } => put_origin(&mut value, *origin),
         Fact::Tomb { tomb, .. } => {
             put_origin(&mut value, tomb.by);
-            values::put_why(&mut value, tomb.why);
-            put_number(&mut value, tomb.at);
+            values::put_reason(&mut value, tomb.why);
+            put_varint(&mut value, tomb.at);
         }
         Fact::Other { other, .. } => {
-            put_number(&mut value, other.at);
+            put_varint(&mut value, other.at);
             values::put_bytes(&mut value, &other.content);
         }
     }
@@ -125,7 +125,7 @@ pub fn row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Returns the key of a fact's row.
-pub fn key(fact: &Fact) -> Vec<u8> {
+pub fn row_key(fact: &Fact) -> Vec<u8> {
     match fact {
         Fact::Signal { signal, .. } => {
             let mut out = vec![kind::SIGNAL];
@@ -177,46 +177,50 @@ pub fn key(fact: &Fact) -> Vec<u8> {
 }
 
 /// Decodes a row. Checks only its structure, so that a node can always read back its own rows.
-pub fn fact(key: &[u8], value: &[u8]) -> Result<Fact, Flaw> {
-    let (version, value) = value.split_first().ok_or(Flaw::Cut)?;
+pub fn decode_row(key: &[u8], value: &[u8]) -> Result<Fact, FactDecodeError> {
+    let (version, value) = value.split_first().ok_or(FactDecodeError::Truncated)?;
     if *version >= VERSION_END {
-        return Err(Flaw::Newer);
+        return Err(FactDecodeError::NewerVersion);
     }
-    let read = |bytes| ByteReader::of_version(bytes, *version);
+    let read = |bytes| ByteReader::with_version(bytes, *version);
     let mut key = read(key);
     let mut value = read(value);
     let stamp = Stamp {
-        inc: value.small()?,
-        seq: value.number()?,
+        inc: value.varint_as()?,
+        seq: value.varint()?,
     };
-    let fact = fact_of(&mut key, &mut value, stamp)?;
+    let fact = decode_fact(&mut key, &mut value, stamp)?;
     if !key.is_empty() || !value.is_empty() {
-        return Err(Flaw::Damaged);
+        return Err(FactDecodeError::Malformed);
     }
     Ok(fact)
 }
 
 /// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases lack it, so that the last
 /// origin to write an entry overwrote the rows of the others.
-fn claimed(key: &mut ByteReader<'_>, origin: Origin) -> Result<Origin, Flaw> {
+fn check_key_origin(key: &mut ByteReader<'_>, origin: FactOrigin) -> Result<FactOrigin, FactDecodeError> {
     if key.is_empty() || key.origin()? == origin {
         return Ok(origin);
     }
-    Err(Flaw::Damaged)
+    Err(FactDecodeError::Malformed)
 }
 
-fn fact_of(key: &mut ByteReader<'_>, value: &mut ByteReader<'_>, stamp: Stamp) -> Result<Fact, Flaw> {
+fn decode_fact(
+    key: &mut ByteReader<'_>,
+    value: &mut ByteReader<'_>,
+    stamp: Stamp,
+) -> Result<Fact, FactDecodeError> {
     Ok(match key.byte()? {
         kind::SIGNAL => {
             let id = values::signal_id(key)?;
-            let author = claimed(key, value.origin()?)?;
+            let author = check_key_origin(key, value.origin()?)?;
             let signal = Box::new(values::signal(value, id, author)?);
             Fact::Signal { stamp, signal }
         }
         kind::SCOPE => {
             let id = u64::from_be_bytes(key.array()?);
-            let origin = claimed(key, value.origin()?)?;
-            scope_fact(value, origin, stamp, ScopeId(id))?
+            let origin = check_key_origin(key, value.origin()?)?;
+            decode_scope(value, origin, stamp, ScopeId(id))?
         }
         kind::CELL => Fact::Cell {
             key: CellKey {
@@ -237,52 +241,63 @@ fn fact_of(key: &mut ByteReader<'_>, value: &mut ByteReader<'_>, stamp: Stamp) -
                 stands: values::signal_id(key)?,
                 follows: values::signal_id(key)?,
             },
-            origin: claimed(key, value.origin()?)?,
+            origin: check_key_origin(key, value.origin()?)?,
             stamp,
         },
         kind::TOMB => Fact::Tomb {
             stamp,
-            tomb: Tomb {
+            tomb: Tombstone {
                 target: values::target(key)?,
-                by: claimed(key, value.origin()?)?,
-                why: values::why(value)?,
-                at: value.number()?,
+                by: check_key_origin(key, value.origin()?)?,
+                why: values::reason(value)?,
+                at: value.varint()?,
             },
         },
-        kind if is_other_kind(kind) => other_fact(key, value, kind, stamp)?,
-        _ => return Err(Flaw::Damaged),
+        kind if is_extension_kind(kind) => decode_extension(key, value, kind, stamp)?,
+        _ => return Err(FactDecodeError::Malformed),
     })
 }
 
 /// Decodes an extension fact. Its key is the part of the row's key that precedes the origin.
-fn other_fact(
+fn decode_extension(
     key: &mut ByteReader<'_>,
     value: &mut ByteReader<'_>,
     kind: u8,
     stamp: Stamp,
-) -> Result<Fact, Flaw> {
+) -> Result<Fact, FactDecodeError> {
     let about = values::about(key)?;
-    let length = key.left().checked_sub(key.origin_bytes()).ok_or(Flaw::Cut)?;
-    if length > OTHER_KEY_BYTES_MAX {
-        return Err(Flaw::TooLarge);
+    let length = key
+        .remaining()
+        .checked_sub(key.origin_len())
+        .ok_or(FactDecodeError::Truncated)?;
+    if length > EXTENSION_KEY_BYTES_MAX {
+        return Err(FactDecodeError::TooLarge);
     }
     let name = key.take(length)?.to_vec();
     let origin = key.origin()?;
-    let other = Box::new(Other {
+    let other = Box::new(ExtensionFact {
         kind,
-        at: value.number()?,
+        at: value.varint()?,
         about,
         key: name,
-        content: values::bytes(value, OTHER_CONTENT_BYTES_MAX)?,
+        content: values::bytes(value, EXTENSION_CONTENT_BYTES_MAX)?,
     });
     Ok(Fact::Other { origin, stamp, other })
 }
 
 /// Decodes a scope's path, and checks that it hashes to `id`.
-fn scope_fact(from: &mut ByteReader<'_>, origin: Origin, stamp: Stamp, id: ScopeId) -> Result<Fact, Flaw> {
-    let path = from.text(1024)?.parse().map_err(|_| Flaw::NoScope)?;
+fn decode_scope(
+    from: &mut ByteReader<'_>,
+    origin: FactOrigin,
+    stamp: Stamp,
+    id: ScopeId,
+) -> Result<Fact, FactDecodeError> {
+    let path = from
+        .text(1024)?
+        .parse()
+        .map_err(|_| FactDecodeError::InvalidScope)?;
     if ScopeId::of(&path) != id {
-        return Err(Flaw::NotItself);
+        return Err(FactDecodeError::IdMismatch);
     }
     Ok(Fact::Scope { origin, stamp, path })
 }

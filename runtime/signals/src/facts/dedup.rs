@@ -65,16 +65,16 @@ pub fn canonical_text(text: &str) -> String {
     for (place, &c) in chars.iter().enumerate() {
         let before = place.checked_sub(1).map(|place| chars[place]);
         let after = chars.get(place + 1).copied();
-        match role(c, before, after) {
-            Role::Kept => {
+        match char_treatment(c, before, after) {
+            CharTreatment::Keep => {
                 if gap && !canonical.is_empty() {
                     canonical.push(' ');
                 }
                 gap = false;
                 canonical.push(c);
             }
-            Role::Gap => gap = true,
-            Role::Dropped => {}
+            CharTreatment::Separate => gap = true,
+            CharTreatment::Remove => {}
         }
     }
     // Removing an apostrophe may allow further characters to compose.
@@ -82,27 +82,27 @@ pub fn canonical_text(text: &str) -> String {
 }
 
 /// The treatment of one character in the canonical form.
-enum Role {
-    Kept,
-    Gap,
-    Dropped,
+enum CharTreatment {
+    Keep,
+    Separate,
+    Remove,
 }
 
-fn role(c: char, before: Option<char>, after: Option<char>) -> Role {
+fn char_treatment(c: char, before: Option<char>, after: Option<char>) -> CharTreatment {
     let is = |side: Option<char>, test: fn(char) -> bool| side.is_some_and(test);
     let in_word = is(before, is_word) && is(after, is_word);
     match c {
-        c if is_word(c) || OPERATORS.contains(c) => Role::Kept,
+        c if is_word(c) || OPERATORS.contains(c) => CharTreatment::Keep,
         // `don't` and `dont` are equal.
-        '\'' | '\u{2019}' if in_word => Role::Dropped,
+        '\'' | '\u{2019}' if in_word => CharTreatment::Remove,
         // `1.5`, `main.rs`, `10:30`.
-        '.' if in_word => Role::Kept,
-        ':' | ',' if is(before, char::is_numeric) && is(after, char::is_numeric) => Role::Kept,
+        '.' if in_word => CharTreatment::Keep,
+        ':' | ',' if is(before, char::is_numeric) && is(after, char::is_numeric) => CharTreatment::Keep,
         // `-5` and `-v`, but neither `- item` nor `well-known`.
-        '-' | '\u{2212}' if !is(before, is_word) && is(after, is_word) => Role::Kept,
+        '-' | '\u{2212}' if !is(before, is_word) && is(after, is_word) => CharTreatment::Keep,
         // `!=`
-        '!' if after == Some('=') => Role::Kept,
-        _ => Role::Gap,
+        '!' if after == Some('=') => CharTreatment::Keep,
+        _ => CharTreatment::Separate,
     }
 }
 

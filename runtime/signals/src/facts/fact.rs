@@ -7,23 +7,25 @@
 use std::fmt;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin, Signal};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::fixed::{self, Decay};
 use crate::params::Params;
 
-mod other;
+mod extension;
 
-pub(crate) use other::is_other_kind;
-pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId, PIN_KIND, TALLY_KIND};
+pub(crate) use extension::is_extension_kind;
+pub use extension::{
+    EXTENSION_CONTENT_BYTES_MAX, EXTENSION_KEY_BYTES_MAX, ExtensionFact, ExtensionId, PIN_KIND, TALLY_KIND,
+};
 
 /// The first node number of the range that the format reserves for zones: groups of nodes that would publish aggregated
 /// evidence. Node numbers are hashes or small integers, so none falls into the range by chance.
 pub const RESERVED_NODES_START: u64 = 0xffff_ffff_0000_0000;
 
 /// Returns whether an origin is in the reserved range. Its facts can be decoded and stored, but peers reject them.
-pub const fn is_reserved(origin: Origin) -> bool {
+pub const fn is_reserved(origin: FactOrigin) -> bool {
     origin.node >= RESERVED_NODES_START
 }
 
@@ -84,7 +86,7 @@ pub struct Stamp {
 
 /// The sums over a set of runs, in Q16.16.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Sums {
+pub struct EvidenceSums {
     /// The number of runs.
     pub n: u32,
     /// The sum of outcomes, each from 0 to 1.
@@ -93,24 +95,24 @@ pub struct Sums {
     pub adv: i64,
 }
 
-impl Sums {
+impl EvidenceSums {
     /// No runs.
     pub const NONE: Self = Self { n: 0, y: 0, adv: 0 };
 
     /// Returns the sums after `decay`.
     #[must_use]
-    pub const fn after(self, decay: Decay) -> Self {
+    pub const fn decayed(self, decay: Decay) -> Self {
         Self {
-            n: decay.of_u32(self.n),
-            y: decay.of_u32(self.y),
-            adv: decay.of(self.adv),
+            n: decay.apply_u32(self.n),
+            y: decay.apply_u32(self.y),
+            adv: decay.apply(self.adv),
         }
     }
 
     /// Adds one run, with values in Q16.16. A debiased outcome may be outside the range from 0 to 1, so the sum of
     /// outcomes is clamped between zero and the number of runs.
     #[must_use]
-    pub fn with(self, y: i64, adv: i64) -> Self {
+    pub fn with_run(self, y: i64, adv: i64) -> Self {
         let n = self.n.saturating_add(1 << 16);
         let sum = (i64::from(self.y) + y).clamp(0, i64::from(n));
         Self {
@@ -166,7 +168,7 @@ impl Sums {
 
 /// One origin's evidence for a signal, as sums that are decayed to the time `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Cell {
+pub struct EvidenceCell {
     /// The stamp of this value.
     pub stamp: Stamp,
     /// The Unix time to which the sums are decayed, in milliseconds.
@@ -178,12 +180,12 @@ pub struct Cell {
     /// The lifetime number of runs with the signal, without decay.
     pub total: u32,
     /// Sums with the slow half-life.
-    pub slow: Sums,
+    pub slow: EvidenceSums,
     /// Sums with the fast half-life.
-    pub fast: Sums,
+    pub fast: EvidenceSums,
     /// The number of runs from which the signal was withheld, in Q16.16 with the slow half-life.
     pub held_n: u32,
-    /// The sum of the outcomes of the runs in [`Cell::held_n`].
+    /// The sum of the outcomes of the runs in [`EvidenceCell::held_n`].
     pub held_y: u32,
     /// The number of changes of the whole scope, as the origin saw it. Like `regime`, but shared by all signals of the
     /// scope.
@@ -200,9 +202,9 @@ pub struct ScopeCell {
     pub at: u64,
     /// The sums of the treated runs, with the slow half-life. `adv` sums the outcomes minus the expected gains of the
     /// shown signals.
-    pub slow: Sums,
+    pub slow: EvidenceSums,
     /// Like `slow`, with the fast half-life.
-    pub fast: Sums,
+    pub fast: EvidenceSums,
     /// The number of control runs, in Q16.16 with the slow half-life.
     pub control_n: u32,
     /// The sum of the outcomes of the runs in [`ScopeCell::control_n`].
@@ -219,48 +221,48 @@ pub const VOTES_MAX: usize = 8;
 /// Expiry depends only on age, because a later value of an entry must never expire before an earlier one. A node that
 /// missed the later value would retain the earlier one, and send it back to nodes that had dropped both. The run count
 /// cannot decide, since a later value may have fewer runs after a drift or a crash.
-const fn is_past(age_ms: u64, params: &Params) -> bool {
-    fixed::is_past(age_ms, params.slow_half_life_ms)
+const fn is_expired_age(age_ms: u64, params: &Params) -> bool {
+    fixed::is_expired(age_ms, params.slow_half_life_ms)
 }
 
-impl Cell {
+impl EvidenceCell {
     /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
-    pub const fn is_faded(&self, now: u64, params: &Params) -> bool {
-        is_past(now.saturating_sub(self.at), params)
+    pub const fn is_expired(&self, now: u64, params: &Params) -> bool {
+        is_expired_age(now.saturating_sub(self.at), params)
     }
 
     /// Returns the slow sums decayed to `now`. A time before `at` applies no decay.
-    pub const fn slow_at(&self, now: u64, params: &Params) -> Sums {
-        if self.is_faded(now, params) {
-            return Sums::NONE;
+    pub const fn slow_at(&self, now: u64, params: &Params) -> EvidenceSums {
+        if self.is_expired(now, params) {
+            return EvidenceSums::NONE;
         }
         let age = now.saturating_sub(self.at);
-        self.slow.after(Decay::after(age, params.slow_half_life_ms))
+        self.slow.decayed(Decay::after(age, params.slow_half_life_ms))
     }
 
     /// Returns the fast sums decayed to `now`.
-    pub const fn fast_at(&self, now: u64, params: &Params) -> Sums {
-        if self.is_faded(now, params) {
-            return Sums::NONE;
+    pub const fn fast_at(&self, now: u64, params: &Params) -> EvidenceSums {
+        if self.is_expired(now, params) {
+            return EvidenceSums::NONE;
         }
         let age = now.saturating_sub(self.at);
-        self.fast.after(Decay::after(age, params.fast_half_life_ms))
+        self.fast.decayed(Decay::after(age, params.fast_half_life_ms))
     }
 
     /// Returns the number of withheld runs and the sum of their outcomes, decayed to `now`.
-    pub const fn held_at(&self, now: u64, params: &Params) -> (u32, u32) {
-        if self.is_faded(now, params) {
+    pub const fn withheld_at(&self, now: u64, params: &Params) -> (u32, u32) {
+        if self.is_expired(now, params) {
             return (0, 0);
         }
         let age = now.saturating_sub(self.at);
         let decay = Decay::after(age, params.slow_half_life_ms);
-        (decay.of_u32(self.held_n), decay.of_u32(self.held_y))
+        (decay.apply_u32(self.held_n), decay.apply_u32(self.held_y))
     }
 
     /// Returns the cell decayed to `now`. An origin applies this before each write.
     #[must_use]
-    pub const fn brought_to(self, now: u64, params: &Params) -> Self {
-        let (held_n, held_y) = self.held_at(now, params);
+    pub const fn decayed_to(self, now: u64, params: &Params) -> Self {
+        let (held_n, held_y) = self.withheld_at(now, params);
         Self {
             at: if now > self.at { now } else { self.at },
             slow: self.slow_at(now, params),
@@ -274,41 +276,41 @@ impl Cell {
 
 impl ScopeCell {
     /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
-    pub const fn is_faded(&self, now: u64, params: &Params) -> bool {
-        is_past(now.saturating_sub(self.at), params)
+    pub const fn is_expired(&self, now: u64, params: &Params) -> bool {
+        is_expired_age(now.saturating_sub(self.at), params)
     }
 
     /// Returns the slow sums decayed to `now`.
-    pub const fn slow_at(&self, now: u64, params: &Params) -> Sums {
-        if self.is_faded(now, params) {
-            return Sums::NONE;
+    pub const fn slow_at(&self, now: u64, params: &Params) -> EvidenceSums {
+        if self.is_expired(now, params) {
+            return EvidenceSums::NONE;
         }
         let age = now.saturating_sub(self.at);
-        self.slow.after(Decay::after(age, params.slow_half_life_ms))
+        self.slow.decayed(Decay::after(age, params.slow_half_life_ms))
     }
 
     /// Returns the fast sums decayed to `now`.
-    pub const fn fast_at(&self, now: u64, params: &Params) -> Sums {
-        if self.is_faded(now, params) {
-            return Sums::NONE;
+    pub const fn fast_at(&self, now: u64, params: &Params) -> EvidenceSums {
+        if self.is_expired(now, params) {
+            return EvidenceSums::NONE;
         }
         let age = now.saturating_sub(self.at);
-        self.fast.after(Decay::after(age, params.fast_half_life_ms))
+        self.fast.decayed(Decay::after(age, params.fast_half_life_ms))
     }
 
     /// Returns the number of control runs and the sum of their outcomes, decayed to `now`.
     pub const fn control_at(&self, now: u64, params: &Params) -> (u32, u32) {
-        if self.is_faded(now, params) {
+        if self.is_expired(now, params) {
             return (0, 0);
         }
         let age = now.saturating_sub(self.at);
         let decay = Decay::after(age, params.slow_half_life_ms);
-        (decay.of_u32(self.control_n), decay.of_u32(self.control_y))
+        (decay.apply_u32(self.control_n), decay.apply_u32(self.control_y))
     }
 
     /// Returns the cell decayed to `now`.
     #[must_use]
-    pub fn brought_to(self, now: u64, params: &Params) -> Self {
+    pub fn decayed_to(self, now: u64, params: &Params) -> Self {
         let (control_n, control_y) = self.control_at(now, params);
         Self {
             at: self.at.max(now),
@@ -331,18 +333,18 @@ impl ScopeCell {
 
 /// The facts that a tombstone covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Target {
+pub enum TombstoneTarget {
     /// One signal.
     Signal(SignalId),
     /// Everything that an origin has written.
-    Origin(Origin),
+    Origin(FactOrigin),
     /// Everything that a tenant has written.
     Tenant(u128),
 }
 
 /// The reason for a tombstone, from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Why {
+pub enum TombstoneReason {
     /// The target or one of its ancestors did harm. It is shown to no run, but retained for auditing.
     Quarantine,
     /// The origin has signed two different values of one entry with the same stamp.
@@ -353,12 +355,12 @@ pub enum Why {
 
 /// A tombstone. It is retained until everything that it covers has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Tomb {
-    pub target: Target,
+pub struct Tombstone {
+    pub target: TombstoneTarget,
     /// The reason for the tombstone.
-    pub why: Why,
+    pub why: TombstoneReason,
     /// The origin that wrote it.
-    pub by: Origin,
+    pub by: FactOrigin,
     /// The Unix time at which it was written, in milliseconds.
     pub at: u64,
 }
@@ -375,8 +377,8 @@ pub struct Alias {
 
 /// One incarnation of an origin, whose writes are numbered without gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Stream {
-    pub origin: Origin,
+pub struct OriginStream {
+    pub origin: FactOrigin,
     /// The incarnation.
     pub inc: u32,
 }
@@ -393,44 +395,44 @@ pub enum Fact {
     },
     /// The path of a scope ID.
     Scope {
-        origin: Origin,
+        origin: FactOrigin,
         stamp: Stamp,
         path: ScopePath,
     },
     /// Evidence for a signal.
     Cell {
-        origin: Origin,
+        origin: FactOrigin,
         key: CellKey,
         /// The evidence, which includes the stamp.
-        cell: Cell,
+        cell: EvidenceCell,
     },
     /// Evidence for a scope.
     ScopeCell {
-        origin: Origin,
+        origin: FactOrigin,
         scope: ScopeId,
         /// The evidence, which includes the stamp.
         cell: ScopeCell,
     },
     /// A link between two near-duplicate signals.
     Alias {
-        origin: Origin,
+        origin: FactOrigin,
         stamp: Stamp,
         alias: Alias,
     },
     /// A tombstone. Its `by` is the fact's origin.
-    Tomb { stamp: Stamp, tomb: Tomb },
+    Tomb { stamp: Stamp, tomb: Tombstone },
     /// An extension fact, of a kind that was added after the built-in kinds were frozen.
     Other {
-        origin: Origin,
+        origin: FactOrigin,
         stamp: Stamp,
         /// The extension fact's envelope and opaque content.
-        other: Box<Other>,
+        other: Box<ExtensionFact>,
     },
 }
 
 impl Fact {
     /// Returns the origin that wrote the fact.
-    pub const fn origin(&self) -> Origin {
+    pub const fn origin(&self) -> FactOrigin {
         match self {
             Self::Signal { signal, .. } => signal.author,
             Self::Scope { origin, .. }
@@ -443,8 +445,8 @@ impl Fact {
     }
 
     /// Returns the stream in which the fact was written.
-    pub const fn stream(&self) -> Stream {
-        Stream {
+    pub const fn stream(&self) -> OriginStream {
+        OriginStream {
             origin: self.origin(),
             inc: self.stamp().inc,
         }

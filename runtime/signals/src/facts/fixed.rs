@@ -20,7 +20,7 @@ const AGE_MAX: u64 = u64::MAX / STEPS;
 pub const HALF_LIVES_MAX: u64 = 20;
 
 /// Whether an age exceeds [`HALF_LIVES_MAX`] half-lives. Always false for a half-life of 0, which disables decay.
-pub const fn is_past(age_ms: u64, half_life_ms: u64) -> bool {
+pub const fn is_expired(age_ms: u64, half_life_ms: u64) -> bool {
     half_life_ms != 0 && age_ms > half_life_ms.saturating_mul(HALF_LIVES_MAX)
 }
 
@@ -64,7 +64,7 @@ impl Decay {
                 shift: 0,
             };
         }
-        if is_past(age_ms, half_life_ms) {
+        if is_expired(age_ms, half_life_ms) {
             return Self { factor: 0, shift: 0 };
         }
         // No realistic age is clamped: the limit is nine million years.
@@ -78,7 +78,7 @@ impl Decay {
         )]
         Self {
             factor: FACTORS[(steps % STEPS) as usize]
-                - between(steps % STEPS, scaled % half_life_ms, half_life_ms),
+                - interpolate(steps % STEPS, scaled % half_life_ms, half_life_ms),
             shift: halvings as u32,
         }
     }
@@ -89,7 +89,7 @@ impl Decay {
         clippy::cast_possible_wrap,
         reason = "a factor of at most one makes no number larger"
     )]
-    pub const fn of(self, value: i64) -> i64 {
+    pub const fn apply(self, value: i64) -> i64 {
         let size = ((value.unsigned_abs() as u128 * self.factor as u128) >> 62) as u64 >> self.shift;
         if value < 0 {
             (size as i64).wrapping_neg()
@@ -103,7 +103,7 @@ impl Decay {
         clippy::cast_possible_truncation,
         reason = "a factor of at most one makes no number larger"
     )]
-    pub const fn of_u32(self, value: u32) -> u32 {
+    pub const fn apply_u32(self, value: u32) -> u32 {
         (((value as u128 * self.factor as u128) >> 62) as u64 >> self.shift) as u32
     }
 }
@@ -113,7 +113,7 @@ impl Decay {
     clippy::cast_possible_truncation,
     reason = "a step below 64, and a part of a difference of factors"
 )]
-const fn between(step: u64, rest: u64, whole: u64) -> u64 {
+const fn interpolate(step: u64, rest: u64, whole: u64) -> u64 {
     let place = step as usize;
     let next = if step + 1 == STEPS {
         1 << 61

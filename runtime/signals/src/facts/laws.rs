@@ -10,24 +10,26 @@
 //! needed if one replica drops a retired signal and another revives it, because retirement does not depend on the
 //! signal's fact alone. Long fair schedules therefore propose no signals.
 
-mod board;
+mod seeded_bugs;
 
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::beliefs::evidence::{self, Evidence};
-use crate::facts::fact::{Alias, CellKey, Fact, Other, ScopeId, Target, VOTES_MAX, Why};
+use crate::beliefs::evidence::{self, SignalEvidence};
+use crate::facts::fact::{
+    Alias, CellKey, ExtensionFact, Fact, ScopeId, TombstoneReason, TombstoneTarget, VOTES_MAX,
+};
 use crate::facts::fixed;
-use crate::facts::replica::{Bugs, Merged, Replica, Versions};
-use crate::facts::writer::Writer;
+use crate::facts::replica::{FactMergeOutcome, MergeMutants, Replica, VersionVector};
+use crate::facts::writer::FactWriter;
 use crate::params::Params;
 
-pub use board::Planted;
+pub use seeded_bugs::Planted;
 
 const NODES: usize = 4;
 const SIGNALS: u64 = 5;
@@ -66,15 +68,15 @@ impl Dice {
 /// A node: its replica, its writer, and what its disk held when it was last synced.
 struct Node {
     replica: Replica,
-    writer: Writer,
+    writer: FactWriter,
     skew_ms: u64,
-    kept: (Vec<Fact>, Versions),
+    kept: (Vec<Fact>, VersionVector),
 }
 
 struct Fleet {
     dice: Dice,
     params: Params,
-    bugs: Bugs,
+    bugs: MergeMutants,
     now: u64,
     nodes: Vec<Node>,
     born: u64,
@@ -119,12 +121,12 @@ pub struct Tally {
 }
 
 /// The first of `seeds` schedules that breaks a law, with these bugs planted.
-pub fn hunt(bugs: Bugs, seeds: std::ops::Range<u64>) -> Option<u64> {
+pub fn hunt(bugs: MergeMutants, seeds: std::ops::Range<u64>) -> Option<u64> {
     tally(bugs, seeds).broken
 }
 
 /// Plays `seeds` schedules with these bugs planted, up to the first that breaks a law.
-pub fn tally(bugs: Bugs, seeds: std::ops::Range<u64>) -> Tally {
+pub fn tally(bugs: MergeMutants, seeds: std::ops::Range<u64>) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
         let ended = play(bugs, seed);
@@ -151,19 +153,19 @@ const fn is_foul(seed: u64) -> bool {
 }
 
 /// Plays one schedule.
-pub fn play(bugs: Bugs, seed: u64) -> Ended {
+pub fn play(bugs: MergeMutants, seed: u64) -> Ended {
     let mut fleet = Fleet::new(bugs, seed);
     for _ in 0..60 {
         fleet.step();
     }
     fleet.heal();
-    fleet.ended.others = fleet.nodes[0].replica.other_count() as u64;
+    fleet.ended.others = fleet.nodes[0].replica.unknown_fact_count() as u64;
     fleet.ended.is_lawful &= fleet.is_equal() && (fleet.is_foul || !fleet.ended.is_repaired);
     fleet.ended
 }
 
 impl Fleet {
-    fn new(bugs: Bugs, seed: u64) -> Self {
+    fn new(bugs: MergeMutants, seed: u64) -> Self {
         let params = Params {
             slow_half_life_ms: HALF_LIFE_MS,
             fast_half_life_ms: HALF_LIFE_MS / 64,
@@ -193,22 +195,22 @@ impl Fleet {
 
     fn empty(&self) -> Replica {
         let mut replica = Replica::new(&self.params);
-        replica.plant(self.bugs);
+        replica.inject_bugs(self.bugs);
         replica
     }
 
     fn newcomer(&mut self) -> Node {
         let replica = self.empty();
         self.born += 1;
-        let origin = Origin {
+        let origin = FactOrigin {
             tenant: 1 + u128::from(self.born % 2),
             node: self.born,
         };
         Node {
-            writer: Writer::resume(&replica, origin, 1),
+            writer: FactWriter::resume(&replica, origin, 1),
             replica,
             skew_ms: self.dice.below(2 * SKEW_MS + 1),
-            kept: (Vec::new(), Versions::new()),
+            kept: (Vec::new(), VersionVector::new()),
         }
     }
 
@@ -237,7 +239,7 @@ impl Fleet {
             95..97 if self.is_foul => self.equivocate(node),
             _ => {
                 let now = self.clock(node);
-                self.nodes[node].replica.collect(now);
+                self.nodes[node].replica.collect_garbage(now);
             }
         }
     }
@@ -259,47 +261,49 @@ impl Fleet {
         let votes = self.dice.below(3);
         let Node { replica, writer, .. } = &mut self.nodes[place];
         // No run is shown what its node knows to be dead, so none leaves evidence of it.
-        let is_unshown = !self.is_foul && replica.is_dead(signal_id(number));
+        let is_unshown = !self.is_foul && replica.is_signal_revoked(signal_id(number));
         let what = if is_unshown && what >= 14 { 8 } else { what };
         let amount = i64::try_from(amount).expect("below one");
         if what >= 30 {
             // Two runs end in one millisecond.
-            writer.cell(replica, key(number, scope), now, |cell| cell.total += 1);
+            writer.update_cell(replica, key(number, scope), now, |cell| cell.total += 1);
         }
         let fact = match what {
-            0..4 if self.is_foul || !self.is_long => writer.signal(replica, signal(number, now)),
-            0..6 => writer.scope(replica, &path),
+            0..4 if self.is_foul || !self.is_long => writer.claim_if_new(replica, signal(number, now)),
+            0..6 => writer.write_scope_if_new(replica, &path),
             6 => {
                 let stands = signal_id(number);
                 let follows = signal_id(number + 1);
-                writer.alias(replica, Alias { stands, follows })
+                writer.write_alias(replica, Alias { stands, follows })
             }
             7 => {
                 let why = if amount % 2 == 0 {
-                    Why::Erasure
+                    TombstoneReason::Erasure
                 } else {
-                    Why::Quarantine
+                    TombstoneReason::Quarantine
                 };
                 let target = match amount % 8 {
                     // An origin that is revoked and writes on has left the fleet.
-                    _ if !self.is_foul => Target::Signal(signal_id(number)),
-                    0 => Target::Origin(revoked),
-                    1 => Target::Tenant(2),
-                    _ => Target::Signal(signal_id(number)),
+                    _ if !self.is_foul => TombstoneTarget::Signal(signal_id(number)),
+                    0 => TombstoneTarget::Origin(revoked),
+                    1 => TombstoneTarget::Tenant(2),
+                    _ => TombstoneTarget::Signal(signal_id(number)),
                 };
-                Some(writer.tomb(replica, target, why, now))
+                Some(writer.write_tombstone(replica, target, why, now))
             }
-            12..14 => writer.other(replica, other(None, amount), now),
-            22..26 => writer.other(replica, other(Some(signal_id(number)), amount), now),
-            8..12 => Some(writer.scope_cell(replica, ScopeId::of(&path), now, |cell| {
-                cell.slow = cell.slow.with(amount, amount - fixed::ONE / 2);
-                if votes == 0 && cell.votes.len() < VOTES_MAX {
-                    cell.votes.push((signal_id(number), 1));
-                }
-            })),
-            _ => Some(writer.cell(replica, key(number, scope), now, |cell| {
-                cell.slow = cell.slow.with(amount, amount - fixed::ONE / 2);
-                cell.fast = cell.fast.with(amount, amount - fixed::ONE / 2);
+            12..14 => writer.write_extension(replica, other(None, amount), now),
+            22..26 => writer.write_extension(replica, other(Some(signal_id(number)), amount), now),
+            8..12 => Some(
+                writer.update_scope_cell(replica, ScopeId::of(&path), now, |cell| {
+                    cell.slow = cell.slow.with_run(amount, amount - fixed::ONE / 2);
+                    if votes == 0 && cell.votes.len() < VOTES_MAX {
+                        cell.votes.push((signal_id(number), 1));
+                    }
+                }),
+            ),
+            _ => Some(writer.update_cell(replica, key(number, scope), now, |cell| {
+                cell.slow = cell.slow.with_run(amount, amount - fixed::ONE / 2);
+                cell.fast = cell.fast.with_run(amount, amount - fixed::ONE / 2);
                 cell.total += 1;
             })),
         };
@@ -320,7 +324,7 @@ impl Fleet {
         if to < self.nodes.len() && self.dice.below(10) >= 3 {
             let now = self.clock(to);
             let merged = self.nodes[to].replica.merge(fact, now);
-            self.ended.parked += u64::from(merged == Merged::Parked);
+            self.ended.parked += u64::from(merged == FactMergeOutcome::Parked);
         }
     }
 
@@ -332,11 +336,11 @@ impl Fleet {
         let what = self.dice.below(3);
         let Node { replica, writer, .. } = &mut self.nodes[place];
         let one = match what {
-            0 => writer.scope_cell(replica, key(number, scope).scope, now, |cell| cell.control_n += 1),
+            0 => writer.update_scope_cell(replica, key(number, scope).scope, now, |cell| cell.control_n += 1),
             1 => writer
-                .other(replica, other(Some(signal_id(number)), 0), now)
+                .write_extension(replica, other(Some(signal_id(number)), 0), now)
                 .expect("it is small"),
-            _ => writer.cell(replica, key(number, scope), now, |cell| cell.total += 1),
+            _ => writer.update_cell(replica, key(number, scope), now, |cell| cell.total += 1),
         };
         let two = contradict(&one);
         let larger = if hash(&two) > hash(&one) { &two } else { &one };
@@ -351,7 +355,7 @@ impl Fleet {
             let held = replica
                 .fact(one.entry())
                 .filter(|held| held.stamp() == one.stamp());
-            at.equivocations += u64::from(merged[1] == Merged::Equivocation);
+            at.equivocations += u64::from(merged[1] == FactMergeOutcome::Equivocation);
             at.is_lawful &= held.is_none_or(|held| held == *larger);
         }
     }
@@ -368,9 +372,11 @@ impl Fleet {
         let now = self.clock(to);
         for _ in 0..=self.dice.below(2) {
             let parked = &mut self.ended.parked;
-            self.nodes[to].replica.absorb(delta.clone(), now, |_, merged| {
-                *parked += u64::from(merged == Merged::Parked);
-            });
+            self.nodes[to]
+                .replica
+                .merge_delta(delta.clone(), now, |_, merged| {
+                    *parked += u64::from(merged == FactMergeOutcome::Parked);
+                });
         }
     }
 
@@ -387,7 +393,7 @@ impl Fleet {
         let is_lost = self.is_foul && self.dice.below(2) == 0;
         let mut replica = self.empty();
         let node = &mut self.nodes[place];
-        let Writer { origin, stamp } = node.writer;
+        let FactWriter { origin, stamp } = node.writer;
         let (mut facts, mut versions) = node.kept.clone();
         if !is_lost {
             facts.extend(node.replica.facts().filter(|fact| fact.origin() == origin));
@@ -400,9 +406,9 @@ impl Fleet {
         }
         replica.restore(facts, &versions, now);
         node.writer = if is_lost {
-            Writer::resume(&replica, origin, stamp.inc + 1)
+            FactWriter::resume(&replica, origin, stamp.inc + 1)
         } else {
-            Writer::new(origin, stamp)
+            FactWriter::new(origin, stamp)
         };
         node.replica = replica;
     }
@@ -420,14 +426,14 @@ impl Fleet {
         self.now += AHEAD_MS + SKEW_MS;
         let now = self.now;
         for node in &mut self.nodes {
-            node.replica.collect(now);
+            node.replica.collect_garbage(now);
         }
         let pairs = (0..self.nodes.len()).flat_map(|to| (0..self.nodes.len()).map(move |from| (to, from)));
         let pairs: Vec<(usize, usize)> = pairs.filter(|(to, from)| to != from).collect();
         for (to, from) in pairs.repeat(2) {
             let versions = self.nodes[to].replica.versions();
             let delta = self.nodes[from].replica.delta(&versions, usize::MAX);
-            self.nodes[to].replica.absorb(delta, now, |_, _| {});
+            self.nodes[to].replica.merge_delta(delta, now, |_, _| {});
         }
         let mut bytes = self.nodes.iter().map(|node| node.replica.canonical_bytes(now));
         let first = bytes.next();
@@ -436,7 +442,7 @@ impl Fleet {
         }
         self.ended.is_repaired = true;
         for (to, from) in pairs.repeat(2) {
-            for fact in self.nodes[from].replica.living(now).collect::<Vec<_>>() {
+            for fact in self.nodes[from].replica.live_facts(now).collect::<Vec<_>>() {
                 self.nodes[to].replica.merge(fact, now);
             }
         }
@@ -446,12 +452,12 @@ impl Fleet {
         let before: Vec<_> = self.nodes.iter().map(|node| self.view(&node.replica)).collect();
         // Half of them collect; readings at one time are the same before and after.
         for node in self.nodes.iter_mut().step_by(2) {
-            node.replica.collect(self.now);
+            node.replica.collect_garbage(self.now);
         }
         let after: Vec<_> = self.nodes.iter().map(|node| self.view(&node.replica)).collect();
         let is_equal = before.iter().chain(&after).all(|view| *view == before[0]);
         for node in &mut self.nodes {
-            node.replica.collect(self.now);
+            node.replica.collect_garbage(self.now);
         }
         is_equal && self.nodes.iter().all(|node| rests(&node.replica))
     }
@@ -460,7 +466,8 @@ impl Fleet {
     fn view(&self, replica: &Replica) -> (Vec<u8>, BTreeMap<CellKey, [u64; 3]>) {
         let readings = (0..SIGNALS).flat_map(|number| SCOPES.map(|scope| key(number, scope)));
         let readings = readings.map(|key| {
-            let Evidence { n, y, adv } = evidence::at(replica, &key, self.now, &self.params, |_| fixed::ONE);
+            let SignalEvidence { n, y, adv } =
+                evidence::read_at(replica, &key, self.now, &self.params, |_| fixed::ONE);
             (key, [n.to_bits(), y.to_bits(), adv.to_bits()])
         });
         (replica.canonical_bytes(self.now), readings.collect())
@@ -469,20 +476,24 @@ impl Fleet {
 
 /// Whether nothing is left of what has been erased.
 fn rests(replica: &Replica) -> bool {
-    let erased = replica.tombs().filter(|tomb| tomb.why == Why::Erasure);
+    let erased = replica
+        .tombstones()
+        .filter(|tomb| tomb.why == TombstoneReason::Erasure);
     let mut erased = erased.map(|tomb| tomb.target);
     erased.all(|target| match target {
-        Target::Signal(id) => {
+        TombstoneTarget::Signal(id) => {
             replica.signal(id).is_none()
                 && replica.keys_of(id).is_empty()
-                && KINDS
-                    .iter()
-                    .all(|kind| replica.others(*kind).all(|(_, other)| other.about != Some(id)))
+                && KINDS.iter().all(|kind| {
+                    replica
+                        .extensions(*kind)
+                        .all(|(_, other)| other.about != Some(id))
+                })
         }
-        Target::Origin(origin) => replica
+        TombstoneTarget::Origin(origin) => replica
             .facts()
             .all(|fact| is_tomb(&fact) || fact.origin() != origin),
-        Target::Tenant(tenant) => replica
+        TombstoneTarget::Tenant(tenant) => replica
             .facts()
             .all(|fact| is_tomb(&fact) || fact.origin().tenant != tenant),
     })
@@ -534,9 +545,9 @@ fn key(number: u64, scope: &str) -> CellKey {
 }
 
 /// What a newer program says, of a signal or of none.
-fn other(about: Option<SignalId>, amount: i64) -> Other {
+fn other(about: Option<SignalId>, amount: i64) -> ExtensionFact {
     let [first, second, ..] = amount.to_le_bytes();
-    Other {
+    ExtensionFact {
         kind: KINDS[usize::from(first % 2)],
         at: 0,
         about,
@@ -556,7 +567,7 @@ fn signal(number: u64, now: u64) -> Signal {
         tokens: 4,
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin::BUILTIN,
+        author: FactOrigin::BUILTIN,
         born_in: None,
         created: Timestamp(now),
         bundle: BundleClass::default(),

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Signal};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal};
 
-use crate::facts::fact::{Target, Tomb, Why};
+use crate::facts::fact::{Tombstone, TombstoneReason, TombstoneTarget};
 use crate::facts::replica::Replica;
 
 /// The subject of a revocation.
@@ -34,9 +34,9 @@ pub enum Revocation {
 }
 
 /// Whether an origin belongs to this node and, if one is given, to this tenant.
-fn is_of(origin: Origin, node: u64, tenant: Option<u128>) -> bool {
+fn belongs_to_node(origin: FactOrigin, node: u64, tenant: Option<u128>) -> bool {
     let is_meant = origin.node == node && tenant.is_none_or(|tenant| origin.tenant == tenant);
-    is_meant && origin != Origin::BUILTIN
+    is_meant && origin != FactOrigin::BUILTIN
 }
 
 /// Returns these signals and all their transitive descendants. Terminates even if parents form a cycle.
@@ -63,7 +63,7 @@ pub fn roots(replica: &Replica, what: &Revocation) -> Vec<SignalId> {
         signals.map(|signal| signal.id).collect()
     };
     // Revoking a node or a tenant spares the signals that other, unrevoked origins have also claimed.
-    let said_alone = |is_meant: &dyn Fn(Origin) -> bool| {
+    let said_alone = |is_meant: &dyn Fn(FactOrigin) -> bool| {
         chosen(&|signal| {
             let authors = || replica.claims(signal.id).map(|claim| claim.author);
             authors().any(is_meant) && authors().all(|author| is_meant(author) || replica.is_revoked(author))
@@ -74,49 +74,55 @@ pub fn roots(replica: &Replica, what: &Revocation) -> Vec<SignalId> {
         Revocation::Signals(signals) => signals.clone(),
         Revocation::Source(source) => chosen(&|signal| signal.source == *source),
         Revocation::Tenant(tenant) => said_alone(&|author| author.tenant == *tenant),
-        Revocation::Node { node, tenant } => said_alone(&|author| is_of(author, *node, *tenant)),
+        Revocation::Node { node, tenant } => said_alone(&|author| belongs_to_node(author, *node, *tenant)),
     }
 }
 
 /// Returns all signals that a revocation affects: its roots and their descendants.
-pub fn reach(replica: &Replica, what: &Revocation) -> BTreeSet<SignalId> {
+pub fn affected_signals(replica: &Replica, what: &Revocation) -> BTreeSet<SignalId> {
     descendants(replica, &roots(replica, what))
 }
 
 /// Returns the tombstones to write for a revocation, omitting targets that have one with an equal or stronger reason.
 /// It never restores a revoked signal.
-pub fn revoke(replica: &Replica, what: &Revocation, why: Why, by: Origin, at: u64) -> Vec<Tomb> {
-    let mut signals = reach(replica, what);
-    let named: BTreeSet<Target> = match what {
-        Revocation::Tenant(tenant) => BTreeSet::from([Target::Tenant(*tenant)]),
+pub fn tombstones_for(
+    replica: &Replica,
+    what: &Revocation,
+    why: TombstoneReason,
+    by: FactOrigin,
+    at: u64,
+) -> Vec<Tombstone> {
+    let mut signals = affected_signals(replica, what);
+    let named: BTreeSet<TombstoneTarget> = match what {
+        Revocation::Tenant(tenant) => BTreeSet::from([TombstoneTarget::Tenant(*tenant)]),
         Revocation::Node { node, tenant } => {
             // The node's tombstone already covers the signals that only it claimed. Without tombstones of their own,
             // other nodes can claim them again, as for a bundle's lessons.
-            if why != Why::Erasure {
+            if why != TombstoneReason::Erasure {
                 for fallen in roots(replica, what) {
                     signals.remove(&fallen);
                 }
             }
             let origins = replica.origins();
-            let origins = origins.filter(|origin| is_of(*origin, *node, *tenant));
-            origins.map(Target::Origin).collect()
+            let origins = origins.filter(|origin| belongs_to_node(*origin, *node, *tenant));
+            origins.map(TombstoneTarget::Origin).collect()
         }
         Revocation::Signal(_) | Revocation::Signals(_) | Revocation::Source(_) => BTreeSet::new(),
     };
     named
         .into_iter()
-        .chain(signals.into_iter().map(Target::Signal))
-        .filter(|target| replica.tomb(*target).is_none_or(|tomb| tomb.why < why))
-        .map(|target| Tomb { target, why, by, at })
+        .chain(signals.into_iter().map(TombstoneTarget::Signal))
+        .filter(|target| replica.tombstone(*target).is_none_or(|tomb| tomb.why < why))
+        .map(|target| Tombstone { target, why, by, at })
         .collect()
 }
 
 /// Returns the tombstones for descendants that arrived after their ancestor was revoked.
-pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
-    let mut dead: BTreeMap<Why, Vec<SignalId>> = BTreeMap::new();
-    for tomb in replica.tombs() {
+pub fn overdue_tombstones(replica: &Replica, by: FactOrigin, at: u64) -> Vec<Tombstone> {
+    let mut dead: BTreeMap<TombstoneReason, Vec<SignalId>> = BTreeMap::new();
+    for tomb in replica.tombstones() {
         let of_reason = dead.entry(tomb.why).or_default();
-        if let Target::Signal(signal) = tomb.target {
+        if let TombstoneTarget::Signal(signal) = tomb.target {
             of_reason.push(signal);
         }
     }
@@ -125,15 +131,17 @@ pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
     }
     // A signal is also revoked if all origins that claimed it are.
     let held = replica.signals().map(|signal| signal.id);
-    let fallen = held.filter(|signal| replica.is_dead(*signal));
-    dead.entry(Why::Quarantine).or_default().extend(fallen);
-    let mut due: BTreeMap<SignalId, Tomb> = BTreeMap::new();
+    let fallen = held.filter(|signal| replica.is_signal_revoked(*signal));
+    dead.entry(TombstoneReason::Quarantine)
+        .or_default()
+        .extend(fallen);
+    let mut due: BTreeMap<SignalId, Tombstone> = BTreeMap::new();
     // The strongest reason comes first and wins.
     for (why, from) in dead.into_iter().rev() {
         let grown = descendants(replica, &from).into_iter();
-        for signal in grown.filter(|signal| !replica.is_dead(*signal)) {
-            let target = Target::Signal(signal);
-            due.entry(signal).or_insert(Tomb { target, why, by, at });
+        for signal in grown.filter(|signal| !replica.is_signal_revoked(*signal)) {
+            let target = TombstoneTarget::Signal(signal);
+            due.entry(signal).or_insert(Tombstone { target, why, by, at });
         }
     }
     due.into_values().collect()

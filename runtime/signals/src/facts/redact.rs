@@ -20,7 +20,7 @@ const EMAIL: &str = "[email]";
 const ADDRESS: &str = "[address]";
 const USER: &str = "[user]";
 const NUMBER: &str = "[number]";
-const OWN: &str = "[masked]";
+const CUSTOM_MASK: &str = "[masked]";
 
 const KEY_BLOCK: &str = r"(?s)-----BEGIN.*?(?:-----END.*?-----|$)";
 const URL_USER: &str = r#"://[^\s/?#"']+@"#;
@@ -30,39 +30,39 @@ const HOME: &str = r"(?:/(?:home|[Uu]sers)/|\\Users\\+)(?:[.-]?\w)+";
 const IP_V4: &str = r"[0-9]+(?:\.[0-9]+){3,}(?::[0-9]+)?";
 const IP_V6: &str = r"[[:xdigit:]]{4}(?:::?[[:xdigit:]]{1,4})+(?:::)?";
 
-static RULES: LazyLock<[Rule; 12]> = LazyLock::new(|| {
+static RULES: LazyLock<[RedactionRule; 12]> = LazyLock::new(|| {
     [
-        Rule::new(KEY_BLOCK, SECRET, |found| Some(found.range())),
-        Rule::new(URL_USER, USER, url_user),
-        Rule::new(named::NAME, SECRET, named::value),
-        Rule::new(EMAIL_ADDRESS, EMAIL, email),
-        Rule::new(HOME, USER, home_owner),
-        Rule::new(IP_V4, ADDRESS, ip_address),
-        Rule::new(IP_V6, ADDRESS, ip_address),
-        Rule::new(numbers::IBAN, NUMBER, numbers::iban),
-        Rule::new(keys::BASE64, SECRET, keys::base64),
-        Rule::new(keys::WORD, SECRET, keys::word),
-        Rule::new(numbers::LONG, NUMBER, numbers::long),
-        Rule::new(numbers::LABELLED, NUMBER, numbers::labelled),
+        RedactionRule::new(KEY_BLOCK, SECRET, |found| Some(found.range())),
+        RedactionRule::new(URL_USER, USER, url_user),
+        RedactionRule::new(named::NAME, SECRET, named::value),
+        RedactionRule::new(EMAIL_ADDRESS, EMAIL, email),
+        RedactionRule::new(HOME, USER, home_owner),
+        RedactionRule::new(IP_V4, ADDRESS, ip_address),
+        RedactionRule::new(IP_V6, ADDRESS, ip_address),
+        RedactionRule::new(numbers::IBAN, NUMBER, numbers::iban),
+        RedactionRule::new(keys::BASE64, SECRET, keys::base64),
+        RedactionRule::new(keys::WORD, SECRET, keys::word),
+        RedactionRule::new(numbers::LONG, NUMBER, numbers::long),
+        RedactionRule::new(numbers::LABELLED, NUMBER, numbers::labelled),
     ]
 });
 
 /// The operator's patterns. They are process-wide, because all text that enters the knowledge base passes through here.
-static OWN_RULES: RwLock<Vec<Rule>> = RwLock::new(Vec::new());
+static CUSTOM_RULES: RwLock<Vec<RedactionRule>> = RwLock::new(Vec::new());
 
 /// A redaction pattern that an operator has configured.
-pub struct Mask(Regex);
+pub struct MaskPattern(Regex);
 
-impl Mask {
+impl MaskPattern {
     /// Compiles a regular expression, or returns the reason why it is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
         let regex = Regex::new(pattern).map_err(|error| error.to_string())?;
-        if ["", OWN, SECRET, EMAIL, ADDRESS, USER, NUMBER]
+        if ["", CUSTOM_MASK, SECRET, EMAIL, ADDRESS, USER, NUMBER]
             .iter()
             .any(|text| regex.is_match(text))
         {
             return Err(format!(
-                "it matches empty text or a mask such as `{OWN}`: make it narrower"
+                "it matches empty text or a mask such as `{CUSTOM_MASK}`: make it narrower"
             ));
         }
         Ok(Self(regex))
@@ -70,13 +70,13 @@ impl Mask {
 }
 
 /// Adds patterns to the process-wide redaction rules.
-pub fn mask_also(masks: Vec<Mask>) {
-    let mut rules = OWN_RULES.write().unwrap_or_else(PoisonError::into_inner);
-    for Mask(pattern) in masks {
+pub fn add_mask_patterns(masks: Vec<MaskPattern>) {
+    let mut rules = CUSTOM_RULES.write().unwrap_or_else(PoisonError::into_inner);
+    for MaskPattern(pattern) in masks {
         if rules.iter().all(|rule| rule.pattern.as_str() != pattern.as_str()) {
-            rules.push(Rule {
+            rules.push(RedactionRule {
                 pattern,
-                mask: OWN,
+                mask: CUSTOM_MASK,
                 locate: |found| Some(found.range()).filter(|range| !range.is_empty()),
             });
         }
@@ -84,22 +84,22 @@ pub fn mask_also(masks: Vec<Mask>) {
 }
 
 /// Returns the byte range of the whole text to mask for a candidate, if any.
-type Locate = fn(&Candidate<'_>) -> Option<Range<usize>>;
+type Locate = fn(&RedactionCandidate<'_>) -> Option<Range<usize>>;
 
-struct Rule {
+struct RedactionRule {
     pattern: Regex,
     mask: &'static str,
     locate: Locate,
 }
 
 /// A match of a rule's pattern, with the text around it.
-struct Candidate<'a> {
+struct RedactionCandidate<'a> {
     before: &'a str,
     text: &'a str,
     after: &'a str,
 }
 
-impl Candidate<'_> {
+impl RedactionCandidate<'_> {
     const fn range(&self) -> Range<usize> {
         self.before.len()..self.before.len() + self.text.len()
     }
@@ -116,7 +116,7 @@ impl Candidate<'_> {
     }
 }
 
-impl Rule {
+impl RedactionRule {
     fn new(pattern: &str, mask: &'static str, locate: Locate) -> Self {
         Self {
             pattern: compile(pattern),
@@ -130,7 +130,7 @@ impl Rule {
         let mut masked = String::new();
         let mut copied = 0;
         for found in self.pattern.find_iter(text) {
-            let candidate = Candidate {
+            let candidate = RedactionCandidate {
                 before: &text[..found.start()],
                 text: found.as_str(),
                 after: &text[found.end()..],
@@ -148,7 +148,7 @@ impl Rule {
 }
 
 /// Returns the redacted form of the first of a signal's texts that redaction would change, if any.
-pub fn unfit(signal: &Signal) -> Option<String> {
+pub fn first_redaction(signal: &Signal) -> Option<String> {
     let required = signal.trigger.require.values().map(String::as_str);
     let said = match &signal.body {
         SignalBody::Text { text } => text,
@@ -161,7 +161,7 @@ pub fn unfit(signal: &Signal) -> Option<String> {
 /// Replaces secrets and identifiers with a word in brackets, such as `[secret]`.
 pub fn redact(text: &str) -> String {
     let mut masked = Cow::Borrowed(text);
-    let own = OWN_RULES.read().unwrap_or_else(PoisonError::into_inner);
+    let own = CUSTOM_RULES.read().unwrap_or_else(PoisonError::into_inner);
     // A mask changes the context of its neighbors, so the rules start over after each change.
     for _ in 0..text.len() {
         match own.iter().chain(&*RULES).find_map(|rule| rule.apply(&masked)) {
@@ -190,14 +190,14 @@ fn login(found: &str) -> &str {
     &found["://".len()..found.len() - 1]
 }
 
-fn url_user(found: &Candidate<'_>) -> Option<Range<usize>> {
+fn url_user(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let login = login(found.text);
     let password = login.split_once(':').map_or(login, |(_, password)| password);
     let end = found.range().end - 1;
     (login != "git" && !named::is_template(password)).then(|| end - login.len()..end)
 }
 
-fn email(found: &Candidate<'_>) -> Option<Range<usize>> {
+fn email(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let (_, ending) = found.text.rsplit_once('.')?;
     let is_code = found.text.starts_with("git@")
         || found.before.ends_with('$')
@@ -205,7 +205,7 @@ fn email(found: &Candidate<'_>) -> Option<Range<usize>> {
     (!is_code).then(|| found.range())
 }
 
-fn home_owner(found: &Candidate<'_>) -> Option<Range<usize>> {
+fn home_owner(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let owner = found.text.rsplit(['/', '\\']).next()?;
     let is_path = |c: char| c.is_ascii_alphanumeric() || "/._-@".contains(c);
     let parent = found.before.rsplit(|c| !is_path(c)).next()?;
@@ -218,7 +218,7 @@ fn home_owner(found: &Candidate<'_>) -> Option<Range<usize>> {
     (is_home && !matches!(owner, "me" | "user" | "username")).then(|| found.range_of(owner))
 }
 
-fn ip_address(found: &Candidate<'_>) -> Option<Range<usize>> {
+fn ip_address(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let with_port = found.text.split_once(':').filter(|(host, _)| host.contains('.'));
     let address: IpAddr = with_port.map_or(found.text, |(host, _)| host).parse().ok()?;
     let is_code = found.is_inside_word()

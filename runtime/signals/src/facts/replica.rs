@@ -5,46 +5,50 @@
 //! writes, because a clock that steps back would lose them. Decay is not applied in the merge, because the result would
 //! depend on the order of arrival.
 //!
-//! Each node drops expired facts independently ([`Replica::collect`]), and rejects arriving ones by the same rule. So
+//! Each node drops expired facts independently ([`Replica::collect_garbage`]), and rejects arriving ones by the same rule. So
 //! garbage collection needs no tombstones, and dropped facts never return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
-use cells::Cells;
-use changes::Changes;
-use claims::Claims;
-use log::{Item, Log, Logs};
-use others::Others;
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal, SignalBody, Visibility};
+use cells::CellTable;
+use changes::ChangeTracker;
+use claims::OriginRegisters;
+use copy_on_write::CowMap;
+use extensions::ExtensionTable;
+use log::{LogItem, StreamLog, StreamLogs};
 use serde::{Deserialize, Serialize};
-use shared::SharedMap;
 
-use crate::facts::fact::{Alias, Cell, CellKey, Fact, OtherId, ScopeCell, ScopeId, Stamp, Target, Tomb};
+use crate::facts::fact::{
+    Alias, CellKey, EvidenceCell, ExtensionId, Fact, ScopeCell, ScopeId, Stamp, Tombstone, TombstoneTarget,
+};
 use crate::params::Params;
 
 pub use cells::ORIGINS_PER_KEY_MAX;
-pub use history::{Earlier, History, RecordKey, Subject};
+pub use extensions::{EXTENSION_BYTES_MAX, EXTENSION_BYTES_PER_ORIGIN_MAX};
+pub use history::{PreviousValue, RecordKey, UndoLog, UndoSubject};
 pub use log::{Proof, STREAMS_MAX};
-pub use others::{OTHER_BYTES_MAX, OTHER_BYTES_PER_ORIGIN_MAX};
-pub use take::{ACTIONS_PER_TREE_MAX, CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, Fading, PARKED_MAX};
+pub use merge::{
+    ACTIONS_PER_TREE_MAX, CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, ExpiryCandidates, FUTURE_MS_MAX, PARKED_MAX,
+};
 
-pub use crate::facts::fact::Stream;
+pub use crate::facts::fact::OriginStream;
 
 mod cells;
 mod changes;
 mod claims;
+mod copy_on_write;
+mod extensions;
 mod history;
 mod log;
+mod merge;
 pub mod notes;
-mod others;
-mod shared;
-mod take;
 
 /// A version vector. For each stream, the replica has every write up to this sequence number, or has seen it
 /// superseded.
-pub type Versions = BTreeMap<Stream, u64>;
+pub type VersionVector = BTreeMap<OriginStream, u64>;
 
 /// Bounds for ranges of signal IDs.
 const FIRST_ID: SignalId = SignalId::from_bytes([0; 16]);
@@ -52,32 +56,32 @@ const LAST_ID: SignalId = SignalId::from_bytes([0xff; 16]);
 
 /// The key of an entry: its subject and its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Entry {
+pub enum EntryKey {
     /// A signal.
-    Signal(SignalId, Origin),
+    Signal(SignalId, FactOrigin),
     /// A scope's path.
-    Scope(ScopeId, Origin),
+    Scope(ScopeId, FactOrigin),
     /// Evidence for a signal.
-    Cell(CellKey, Origin),
+    Cell(CellKey, FactOrigin),
     /// Evidence for a scope.
-    ScopeCell(ScopeId, Origin),
+    ScopeCell(ScopeId, FactOrigin),
     /// A link between two near-duplicate signals.
-    Alias(Alias, Origin),
+    Alias(Alias, FactOrigin),
     /// A tombstone.
-    Tomb(Target, Origin),
+    Tomb(TombstoneTarget, FactOrigin),
     /// An extension fact.
-    Other(OtherId, Origin),
+    Other(ExtensionId, FactOrigin),
 }
 
 /// The outcome of merging one fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Merged {
+pub enum FactMergeOutcome {
     /// The fact was new, and was stored.
-    News,
+    New,
     /// The replica already had the fact, or a newer value.
     Known,
     /// A tombstone covers the fact.
-    Dead,
+    Revoked,
     /// The fact has expired. Other replicas drop it independently.
     Expired,
     /// The fact's time is more than a minute in the future, so it is buffered until it is due.
@@ -91,46 +95,46 @@ pub enum Merged {
 
 /// The claims of one signal, and the time of the latest activity on it.
 #[derive(Debug, Clone, Default)]
-struct Proposed {
-    claims: Claims<(Stamp, Arc<Signal>)>,
-    seen: u64,
+struct SignalClaims {
+    claims: OriginRegisters<(Stamp, Arc<Signal>)>,
+    last_activity: u64,
 }
 
 /// One node's replica of the facts.
 #[derive(Debug, Clone, Default)]
 pub struct Replica {
     params: Params,
-    logs: Logs,
-    cells: Cells,
-    signals: SharedMap<SignalId, Proposed>,
-    scopes: BTreeMap<ScopeId, Claims<(Stamp, ScopePath)>>,
-    scope_cells: BTreeMap<ScopeId, Claims<ScopeCell>>,
-    aliases: BTreeMap<Alias, Claims<(Stamp, ())>>,
-    tombs: BTreeMap<Target, Claims<(Stamp, Tomb)>>,
-    others: Others,
+    logs: StreamLogs,
+    cells: CellTable,
+    signals: CowMap<SignalId, SignalClaims>,
+    scopes: BTreeMap<ScopeId, OriginRegisters<(Stamp, ScopePath)>>,
+    scope_cells: BTreeMap<ScopeId, OriginRegisters<ScopeCell>>,
+    aliases: BTreeMap<Alias, OriginRegisters<(Stamp, ())>>,
+    tombstones: BTreeMap<TombstoneTarget, OriginRegisters<(Stamp, Tombstone)>>,
+    extensions: ExtensionTable,
     /// The signals of each scope tree.
-    trees: SharedMap<(ScopeId, SignalId)>,
+    trees: CowMap<(ScopeId, SignalId)>,
     /// The signals whose body is an action.
     actions: BTreeSet<SignalId>,
     /// The signals that each job proposed. Empty in a copy for reports.
-    born: BTreeSet<(JobId, SignalId)>,
+    by_job: BTreeSet<(JobId, SignalId)>,
     /// The keys of `aliases` reversed, with the larger ID first.
-    followers: BTreeSet<(SignalId, SignalId)>,
-    history: History,
-    changes: Changes,
+    reverse_aliases: BTreeSet<(SignalId, SignalId)>,
+    history: UndoLog,
+    changes: ChangeTracker,
     /// For each tombstone, the lowest sequence number per stream among the facts that it has excluded.
-    kept_out: BTreeMap<Target, Versions>,
+    excluded_from: BTreeMap<TombstoneTarget, VersionVector>,
     /// Future-dated facts with their proofs, buffered until they are due.
-    parked: BTreeMap<(u64, Stream, u64), (Fact, Option<Proof>)>,
-    refused: u64,
+    parked: BTreeMap<(u64, OriginStream, u64), (Fact, Option<Proof>)>,
+    rejected: u64,
     #[cfg(test)]
-    bugs: Bugs,
+    bugs: MergeMutants,
 }
 
 /// Merge bugs that tests can inject.
 #[cfg(test)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Bugs {
+pub struct MergeMutants {
     /// The value with the later wall time wins, regardless of its stamp.
     pub merge_by_wall_clock: bool,
     /// Merged values are decayed to their arrival time.
@@ -150,7 +154,7 @@ impl Replica {
 
     /// Injects bugs, to show that the tests detect them.
     #[cfg(test)]
-    pub const fn plant(&mut self, bugs: Bugs) {
+    pub const fn inject_bugs(&mut self, bugs: MergeMutants) {
         self.bugs = bugs;
     }
 
@@ -160,23 +164,23 @@ impl Replica {
     }
 
     /// Returns the join of all origins' tombstones on a target: the strongest reason and the latest time.
-    pub fn tomb(&self, target: Target) -> Option<Tomb> {
-        join(self.tombs.get(&target)?)
+    pub fn tombstone(&self, target: TombstoneTarget) -> Option<Tombstone> {
+        join(self.tombstones.get(&target)?)
     }
 
     /// Returns one origin's tombstone on a target.
-    pub fn tomb_by(&self, target: Target, origin: Origin) -> Option<Tomb> {
-        let (_, tomb) = self.tombs.get(&target)?.get(origin)?;
+    pub fn tombstone_by(&self, target: TombstoneTarget, origin: FactOrigin) -> Option<Tombstone> {
+        let (_, tomb) = self.tombstones.get(&target)?.get(origin)?;
         Some(*tomb)
     }
 
     /// Returns the joined tombstone of every target that has one.
-    pub fn tombs(&self) -> impl Iterator<Item = Tomb> + '_ {
-        self.tombs.values().filter_map(join)
+    pub fn tombstones(&self) -> impl Iterator<Item = Tombstone> + '_ {
+        self.tombstones.values().filter_map(join)
     }
 
     /// Returns the origin of every known stream, in order. An origin appears once per incarnation.
-    pub fn origins(&self) -> impl Iterator<Item = Origin> + '_ {
+    pub fn origins(&self) -> impl Iterator<Item = FactOrigin> + '_ {
         self.logs.iter().map(|log| log.stream.origin)
     }
 
@@ -191,12 +195,12 @@ impl Replica {
         let larger = self
             .aliases
             .range(alias(signal, FIRST_ID)..=alias(signal, LAST_ID));
-        let smaller = self.followers.range((signal, FIRST_ID)..=(signal, LAST_ID));
+        let smaller = self.reverse_aliases.range((signal, FIRST_ID)..=(signal, LAST_ID));
         let larger = larger.map(|(alias, _)| (alias.follows, *alias));
         let smaller = smaller.map(move |(follows, stands)| (*stands, alias(*stands, *follows)));
         larger.chain(smaller).filter_map(|(other, alias)| {
             let mut claims = self.aliases.get(&alias)?.all().iter();
-            let exists = claims.any(|(origin, _)| self.history.has(Entry::Alias(alias, *origin)));
+            let exists = claims.any(|(origin, _)| self.history.has(EntryKey::Alias(alias, *origin)));
             exists.then_some(other)
         })
     }
@@ -207,15 +211,15 @@ impl Replica {
             stands: one.min(other),
             follows: one.max(other),
         };
-        let claims = self.aliases.get(&alias).map_or(&[][..], Claims::all);
+        let claims = self.aliases.get(&alias).map_or(&[][..], OriginRegisters::all);
         claims
             .iter()
-            .any(|(origin, _)| self.history.has(Entry::Alias(alias, *origin)))
+            .any(|(origin, _)| self.history.has(EntryKey::Alias(alias, *origin)))
     }
 
     /// Returns the signals that a job proposed.
-    pub fn born_in(&self, job: JobId) -> impl Iterator<Item = SignalId> {
-        self.born
+    pub fn proposed_by(&self, job: JobId) -> impl Iterator<Item = SignalId> {
+        self.by_job
             .range((job, FIRST_ID)..=(job, LAST_ID))
             .map(|(_, id)| *id)
     }
@@ -230,11 +234,11 @@ impl Replica {
     }
 
     /// Whether a signal is revoked: a tombstone covers it, or every origin that has claimed it.
-    pub fn is_dead(&self, signal: SignalId) -> bool {
-        if self.tombs.is_empty() {
+    pub fn is_signal_revoked(&self, signal: SignalId) -> bool {
+        if self.tombstones.is_empty() {
             return false;
         }
-        if self.tombs.contains_key(&Target::Signal(signal)) {
+        if self.tombstones.contains_key(&TombstoneTarget::Signal(signal)) {
             return true;
         }
         // The winning claim is from a revoked origin only if all claims are.
@@ -243,17 +247,22 @@ impl Replica {
     }
 
     /// Whether a tombstone covers an origin or its tenant.
-    pub fn is_revoked(&self, origin: Origin) -> bool {
-        self.tombs.contains_key(&Target::Origin(origin))
-            || self.tombs.contains_key(&Target::Tenant(origin.tenant))
+    pub fn is_revoked(&self, origin: FactOrigin) -> bool {
+        self.tombstones.contains_key(&TombstoneTarget::Origin(origin))
+            || self
+                .tombstones
+                .contains_key(&TombstoneTarget::Tenant(origin.tenant))
     }
 
     /// Returns a signal. Among several claims, unrevoked origins win, then the earliest claim, then the smaller origin.
     pub fn signal(&self, id: SignalId) -> Option<&Arc<Signal>> {
-        self.standing(&self.signals.get(id)?.claims)
+        self.winning_claim(&self.signals.get(id)?.claims)
     }
 
-    fn standing<'a>(&self, claims: &'a Claims<(Stamp, Arc<Signal>)>) -> Option<&'a Arc<Signal>> {
+    fn winning_claim<'a>(
+        &self,
+        claims: &'a OriginRegisters<(Stamp, Arc<Signal>)>,
+    ) -> Option<&'a Arc<Signal>> {
         let signals = claims.all().iter().map(|(_, (_, signal))| signal);
         let signals = signals.filter(|signal| self.has_claim(signal));
         signals.min_by_key(|signal| (self.is_revoked(signal.author), signal.created, signal.author))
@@ -268,12 +277,12 @@ impl Replica {
 
     /// Returns whether a current claim exists in the version being read.
     fn has_claim(&self, signal: &Signal) -> bool {
-        let subject = || Subject::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author);
-        self.history.earlier(subject).is_none()
+        let subject = || UndoSubject::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author);
+        self.history.previous_value(subject).is_none()
     }
 
     /// Returns the other tenants' origins that have also claimed a signal, each with its visibility.
-    pub fn other_tenants(&self, signal: &Signal) -> Box<[(Origin, Visibility)]> {
+    pub fn other_tenants(&self, signal: &Signal) -> Box<[(FactOrigin, Visibility)]> {
         let claims = self.claims(signal.id);
         let others = claims.filter(|claim| claim.author.tenant != signal.author.tenant);
         others.map(|claim| (claim.author, claim.share)).collect()
@@ -296,21 +305,21 @@ impl Replica {
     /// Returns every signal, in ID order.
     pub fn signals(&self) -> impl Iterator<Item = &Arc<Signal>> {
         let held = self.signals.iter();
-        held.filter_map(move |(_, held)| self.standing(&held.claims))
+        held.filter_map(move |(_, held)| self.winning_claim(&held.claims))
     }
 
     /// Returns the path of a scope.
     pub fn scope(&self, id: ScopeId) -> Option<&ScopePath> {
         let claims = self.scopes.get(&id)?.all().iter();
-        let claims = claims.filter(|(origin, _)| self.history.has(Entry::Scope(id, *origin)));
+        let claims = claims.filter(|(origin, _)| self.history.has(EntryKey::Scope(id, *origin)));
         claims.map(|(_, (_, path))| path).min()
     }
 
     /// Whether the path of a scope was written by an origin of `tenant` or is built in.
-    pub fn is_named_for(&self, id: ScopeId, tenant: u128) -> bool {
-        let claims = self.scopes.get(&id).map_or(&[][..], Claims::all);
+    pub fn has_scope_path(&self, id: ScopeId, tenant: u128) -> bool {
+        let claims = self.scopes.get(&id).map_or(&[][..], OriginRegisters::all);
         let mut tenants = claims.iter().map(|(origin, _)| origin.tenant);
-        tenants.any(|named| named == tenant || named == Origin::BUILTIN.tenant)
+        tenants.any(|named| named == tenant || named == FactOrigin::BUILTIN.tenant)
     }
 
     /// Returns every scope whose path is known.
@@ -319,52 +328,59 @@ impl Replica {
     }
 
     /// Returns every scope that has evidence, in order.
-    pub fn scope_ids(&self) -> impl Iterator<Item = ScopeId> + '_ {
+    pub fn scopes_with_evidence(&self) -> impl Iterator<Item = ScopeId> + '_ {
         let scopes = self.scope_cells.keys().copied();
         scopes.filter(|scope| self.scope_cells(*scope).next().is_some())
     }
 
     /// Returns the evidence at a key, by origin.
-    pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (Origin, Cell)> + '_ {
+    pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (FactOrigin, EvidenceCell)> + '_ {
         let cells = self.cells.in_slot(self.cells.slot(key), &self.logs);
         let key = *key;
         cells.filter_map(move |(origin, cell)| {
-            match self.history.earlier(|| Subject::Entry(Entry::Cell(key, origin))) {
+            match self
+                .history
+                .previous_value(|| UndoSubject::Entry(EntryKey::Cell(key, origin)))
+            {
                 None => Some((origin, cell)),
-                Some(Earlier::Cell(earlier)) => Some((origin, *earlier)),
+                Some(PreviousValue::Cell(earlier)) => Some((origin, *earlier)),
                 Some(_) => None,
             }
         })
     }
 
     /// Returns the evidence for a scope, by origin.
-    pub fn scope_cells(&self, scope: ScopeId) -> impl Iterator<Item = &(Origin, ScopeCell)> + Clone + '_ {
-        let cells = self.scope_cells.get(&scope).map_or(&[][..], Claims::all).iter();
+    pub fn scope_cells(&self, scope: ScopeId) -> impl Iterator<Item = &(FactOrigin, ScopeCell)> + Clone + '_ {
+        let cells = self
+            .scope_cells
+            .get(&scope)
+            .map_or(&[][..], OriginRegisters::all)
+            .iter();
         cells.filter_map(move |held| self.scope_cell_as_read(scope, held))
     }
 
     fn scope_cell_as_read<'a>(
         &'a self,
         scope: ScopeId,
-        held: &'a (Origin, ScopeCell),
-    ) -> Option<&'a (Origin, ScopeCell)> {
+        held: &'a (FactOrigin, ScopeCell),
+    ) -> Option<&'a (FactOrigin, ScopeCell)> {
         match self
             .history
-            .earlier(|| Subject::Entry(Entry::ScopeCell(scope, held.0)))
+            .previous_value(|| UndoSubject::Entry(EntryKey::ScopeCell(scope, held.0)))
         {
             None => Some(held),
-            Some(Earlier::ScopeCell(earlier)) => Some(earlier),
+            Some(PreviousValue::ScopeCell(earlier)) => Some(earlier),
             Some(_) => None,
         }
     }
 
     /// Returns one origin's current evidence at a key.
-    pub fn cell(&self, key: &CellKey, origin: Origin) -> Option<Cell> {
+    pub fn cell(&self, key: &CellKey, origin: FactOrigin) -> Option<EvidenceCell> {
         self.cells.get(self.cells.slot(key)?, origin, &self.logs)
     }
 
     /// Returns one origin's evidence for a scope.
-    pub fn scope_cell(&self, scope: ScopeId, origin: Origin) -> Option<&ScopeCell> {
+    pub fn scope_cell(&self, scope: ScopeId, origin: FactOrigin) -> Option<&ScopeCell> {
         let held = self.scope_cells.get(&scope)?.get_key_value(origin)?;
         self.scope_cell_as_read(scope, held).map(|(_, cell)| cell)
     }
@@ -403,8 +419,8 @@ impl Replica {
     }
 
     /// Returns the number of facts that limits have rejected since the replica was created.
-    pub const fn refused(&self) -> u64 {
-        self.refused
+    pub const fn rejected_count(&self) -> u64 {
+        self.rejected
     }
 
     /// Returns the memory used by cells and stream logs, in bytes. Signal texts are not counted.
@@ -413,16 +429,16 @@ impl Replica {
     }
 
     /// Returns the current value of an entry.
-    pub fn fact(&self, entry: Entry) -> Option<Fact> {
+    pub fn fact(&self, entry: EntryKey) -> Option<Fact> {
         Some(match entry {
-            Entry::Signal(id, origin) => {
+            EntryKey::Signal(id, origin) => {
                 let (stamp, signal) = self.signals.get(id)?.claims.get(origin)?;
                 Fact::Signal {
                     stamp: *stamp,
                     signal: Box::new(Signal::clone(signal)),
                 }
             }
-            Entry::Scope(id, origin) => {
+            EntryKey::Scope(id, origin) => {
                 let (stamp, path) = self.scopes.get(&id)?.get(origin)?;
                 Fact::Scope {
                     origin,
@@ -430,30 +446,30 @@ impl Replica {
                     path: path.clone(),
                 }
             }
-            Entry::Cell(key, origin) => Fact::Cell {
+            EntryKey::Cell(key, origin) => Fact::Cell {
                 origin,
                 key,
                 cell: self.cell(&key, origin)?,
             },
-            Entry::ScopeCell(scope, origin) => Fact::ScopeCell {
+            EntryKey::ScopeCell(scope, origin) => Fact::ScopeCell {
                 origin,
                 scope,
                 cell: self.scope_cell(scope, origin)?.clone(),
             },
-            Entry::Alias(alias, origin) => Fact::Alias {
+            EntryKey::Alias(alias, origin) => Fact::Alias {
                 origin,
                 stamp: self.aliases.get(&alias)?.get(origin)?.0,
                 alias,
             },
-            Entry::Tomb(target, origin) => {
-                let (stamp, tomb) = self.tombs.get(&target)?.get(origin)?;
+            EntryKey::Tomb(target, origin) => {
+                let (stamp, tomb) = self.tombstones.get(&target)?.get(origin)?;
                 Fact::Tomb {
                     stamp: *stamp,
                     tomb: *tomb,
                 }
             }
-            Entry::Other(id, origin) => {
-                let (stamp, other) = self.others.get(id, origin)?;
+            EntryKey::Other(id, origin) => {
+                let (stamp, other) = self.extensions.get(id, origin)?;
                 Fact::Other {
                     origin,
                     stamp: *stamp,
@@ -464,15 +480,15 @@ impl Replica {
     }
 
     /// Whether the replica has exactly this fact.
-    pub fn holds(&self, fact: &Fact) -> bool {
+    pub fn contains(&self, fact: &Fact) -> bool {
         self.fact(fact.entry()).as_ref() == Some(fact)
     }
 
     /// Returns the fact at a sequence number of a stream, if the replica still has it.
-    pub fn written_at(&self, stream: Stream, seq: u64) -> Option<Fact> {
+    pub fn written_at(&self, stream: OriginStream, seq: u64) -> Option<Fact> {
         let log = self.logs.find(stream)?;
         let (_, item) = log.between(seq.checked_sub(1)?, seq).next()?;
-        self.fact_of(log, item)
+        self.resolve_item(log, item)
     }
 
     /// Returns the proof of a stored fact.
@@ -483,40 +499,45 @@ impl Replica {
 
     /// Stores a fact's proof for as long as the fact. Returns whether the replica has exactly this fact. A parked fact
     /// gets the proof too, but does not count as stored yet.
-    pub fn keep_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
+    pub fn store_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
         let place = (fact.at(), fact.stream(), fact.stamp().seq);
         let waiting = self.parked.get_mut(&place);
         if let Some((_, kept)) = waiting.filter(|(waiting, _)| waiting == fact) {
             *kept = Some(proof.clone());
         }
-        let Some(item) = self.item(fact).filter(|_| self.holds(fact)) else {
+        let Some(item) = self.item(fact).filter(|_| self.contains(fact)) else {
             return false;
         };
         let log = self.logs.find_mut(fact.stream());
-        log.is_some_and(|log| log.keep_proof(fact.stamp().seq, item, proof))
+        log.is_some_and(|log| log.store_proof(fact.stamp().seq, item, proof))
     }
 
     /// Returns the item that refers to a fact in its stream's log.
-    fn item(&self, fact: &Fact) -> Option<Item> {
+    fn item(&self, fact: &Fact) -> Option<LogItem> {
         match fact.entry() {
-            Entry::Cell(key, _) => self.cells.slot(&key).map(Item::Slot),
-            entry => Some(Item::Entry(entry)),
+            EntryKey::Cell(key, _) => self.cells.slot(&key).map(LogItem::Slot),
+            entry => Some(LogItem::Entry(entry)),
         }
     }
 
     /// Returns the keys of all entries, sorted.
-    pub fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<EntryKey> {
         let mut entries = Vec::with_capacity(self.cells.len() + self.signals.len());
         for (id, held) in self.signals.iter() {
             let claims = held.claims.all().iter();
-            entries.extend(claims.map(|(origin, _)| Entry::Signal(*id, *origin)));
+            entries.extend(claims.map(|(origin, _)| EntryKey::Signal(*id, *origin)));
         }
         for (id, claims) in &self.scopes {
-            entries.extend(claims.all().iter().map(|(origin, _)| Entry::Scope(*id, *origin)));
+            entries.extend(
+                claims
+                    .all()
+                    .iter()
+                    .map(|(origin, _)| EntryKey::Scope(*id, *origin)),
+            );
         }
         let cells = entries.len();
         for key in self.cells.keys() {
-            entries.extend(self.cells(key).map(|(origin, _)| Entry::Cell(*key, origin)));
+            entries.extend(self.cells(key).map(|(origin, _)| EntryKey::Cell(*key, origin)));
         }
         entries[cells..].sort_unstable();
         for (id, claims) in &self.scope_cells {
@@ -524,7 +545,7 @@ impl Replica {
                 claims
                     .all()
                     .iter()
-                    .map(|(origin, _)| Entry::ScopeCell(*id, *origin)),
+                    .map(|(origin, _)| EntryKey::ScopeCell(*id, *origin)),
             );
         }
         for (alias, claims) in &self.aliases {
@@ -532,38 +553,38 @@ impl Replica {
                 claims
                     .all()
                     .iter()
-                    .map(|(origin, _)| Entry::Alias(*alias, *origin)),
+                    .map(|(origin, _)| EntryKey::Alias(*alias, *origin)),
             );
         }
-        for (target, claims) in &self.tombs {
+        for (target, claims) in &self.tombstones {
             entries.extend(
                 claims
                     .all()
                     .iter()
-                    .map(|(origin, _)| Entry::Tomb(*target, *origin)),
+                    .map(|(origin, _)| EntryKey::Tomb(*target, *origin)),
             );
         }
-        entries.extend(self.others.entries());
+        entries.extend(self.extensions.entries());
         entries
     }
 
     /// Returns a copy for reports, without the undo log and the contents of the stream logs. It shares signals,
     /// evidence and notes with this replica.
     #[must_use]
-    pub fn for_reading(&self) -> Self {
+    pub fn copy_for_reports(&self) -> Self {
         Self {
             params: self.params.clone(),
             logs: self.logs.without_entries(),
-            cells: self.cells.for_reading(),
+            cells: self.cells.copy_for_reports(),
             signals: self.signals.clone(),
             scopes: self.scopes.clone(),
             scope_cells: self.scope_cells.clone(),
             aliases: self.aliases.clone(),
-            tombs: self.tombs.clone(),
-            others: self.others.clone(),
+            tombstones: self.tombstones.clone(),
+            extensions: self.extensions.clone(),
             trees: self.trees.clone(),
             actions: self.actions.clone(),
-            followers: self.followers.clone(),
+            reverse_aliases: self.reverse_aliases.clone(),
             ..Self::default()
         }
     }
@@ -575,32 +596,32 @@ impl Replica {
 }
 
 /// Joins several origins' tombstones on one target. It takes the maximum of each part, so their order does not matter.
-fn join(claims: &Claims<(Stamp, Tomb)>) -> Option<Tomb> {
+fn join(claims: &OriginRegisters<(Stamp, Tombstone)>) -> Option<Tombstone> {
     let tombs = || claims.all().iter().map(|(_, (_, tomb))| tomb);
     let latest = tombs().max_by_key(|tomb| (tomb.at, tomb.by))?;
     let why = tombs().map(|tomb| tomb.why).max()?;
-    Some(Tomb { why, ..*latest })
+    Some(Tombstone { why, ..*latest })
 }
 
 impl Fact {
     /// Returns the key of the entry that this fact is a value of.
-    pub fn entry(&self) -> Entry {
+    pub fn entry(&self) -> EntryKey {
         let origin = self.origin();
         match self {
-            Self::Signal { signal, .. } => Entry::Signal(signal.id, origin),
-            Self::Scope { path, .. } => Entry::Scope(ScopeId::of(path), origin),
-            Self::Cell { key, .. } => Entry::Cell(*key, origin),
-            Self::ScopeCell { scope, .. } => Entry::ScopeCell(*scope, origin),
-            Self::Alias { alias, .. } => Entry::Alias(*alias, origin),
-            Self::Tomb { tomb, .. } => Entry::Tomb(tomb.target, origin),
-            Self::Other { other, .. } => Entry::Other(other.id(), origin),
+            Self::Signal { signal, .. } => EntryKey::Signal(signal.id, origin),
+            Self::Scope { path, .. } => EntryKey::Scope(ScopeId::of(path), origin),
+            Self::Cell { key, .. } => EntryKey::Cell(*key, origin),
+            Self::ScopeCell { scope, .. } => EntryKey::ScopeCell(*scope, origin),
+            Self::Alias { alias, .. } => EntryKey::Alias(*alias, origin),
+            Self::Tomb { tomb, .. } => EntryKey::Tomb(tomb.target, origin),
+            Self::Other { other, .. } => EntryKey::Other(other.id(), origin),
         }
     }
 }
 
-impl Entry {
+impl EntryKey {
     /// Returns the origin that writes the entry.
-    pub const fn origin(self) -> Origin {
+    pub const fn origin(self) -> FactOrigin {
         match self {
             Self::Signal(_, origin)
             | Self::Scope(_, origin)
@@ -629,17 +650,17 @@ impl Entry {
 
 impl Replica {
     /// Returns the facts that are live at `now`, in entry order. Omits expired facts that have not been collected yet.
-    pub fn living(&self, now: u64) -> impl Iterator<Item = Fact> + '_ {
+    pub fn live_facts(&self, now: u64) -> impl Iterator<Item = Fact> + '_ {
         self.facts().filter(move |fact| {
             let is_retired = matches!(fact, Fact::Signal { signal, .. } if self.is_retired(signal.id, now));
-            !is_retired && !self.is_faded(fact, now)
+            !is_retired && !self.is_expired(fact, now)
         })
     }
 
     /// Encodes the live facts canonically: equal facts give equal bytes.
     pub fn canonical_bytes(&self, now: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for fact in self.living(now) {
+        for fact in self.live_facts(now) {
             let fact = encode(&fact);
             bytes.extend_from_slice(&(fact.len() as u64).to_le_bytes());
             bytes.extend_from_slice(&fact);
@@ -654,8 +675,8 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// A contiguous range of a stream. A replica at version `after` reaches `upto` by merging the range's facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
-    pub stream: Stream,
+pub struct VersionSpan {
+    pub stream: OriginStream,
     /// The requester's version of the stream: the exclusive start of the range.
     pub after: u64,
     /// The inclusive end of the range.
@@ -666,19 +687,19 @@ pub struct Span {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Delta {
     /// The ranges that the facts cover.
-    pub spans: Vec<Span>,
+    pub spans: Vec<VersionSpan>,
     /// The facts, oldest first within a stream.
     pub facts: Vec<Fact>,
 }
 
 impl Replica {
     /// Returns the version vector.
-    pub fn versions(&self) -> Versions {
+    pub fn versions(&self) -> VersionVector {
         self.logs.versions()
     }
 
     /// Returns the highest stamp that this replica has reached for an origin.
-    pub fn head(&self, origin: Origin) -> Stamp {
+    pub fn head(&self, origin: FactOrigin) -> Stamp {
         let mut streams = self.logs.iter().rev();
         let last = streams.find(|log| log.stream.origin == origin && log.head > 0);
         last.map_or(Stamp::default(), |log| Stamp {
@@ -689,8 +710,8 @@ impl Replica {
 
     /// Returns the sequence number before `seq` in a stream that this node writes. It is `seq - 1` unless a restart
     /// skipped numbers in between. An overwritten write still counts, because the later write may yet be lost.
-    pub fn written_before(&self, stream: Stream, seq: u64) -> u64 {
-        match self.logs.find(stream).map(|log| log.leap) {
+    pub fn previous_seq(&self, stream: OriginStream, seq: u64) -> u64 {
+        match self.logs.find(stream).map(|log| log.last_gap) {
             Some((before, behind)) if behind == seq => before,
             _ => seq.saturating_sub(1),
         }
@@ -698,9 +719,9 @@ impl Replica {
 
     /// Loads stored facts and their version vector, which must have been stored together. Without versions, the replica
     /// requests everything again.
-    pub fn restore(&mut self, facts: impl IntoIterator<Item = Fact>, versions: &Versions, now: u64) {
+    pub fn restore(&mut self, facts: impl IntoIterator<Item = Fact>, versions: &VersionVector, now: u64) {
         for fact in facts {
-            self.merge_kept(&fact, now);
+            self.merge_stored(&fact, now);
         }
         for (stream, head) in versions {
             if self.logs.intern(*stream).is_none() {
@@ -713,13 +734,13 @@ impl Replica {
     }
 
     /// Merges a delta and advances the version vector. Calls `each` with the outcome for every fact.
-    pub fn absorb(&mut self, delta: Delta, now: u64, mut each: impl FnMut(&Fact, Merged)) {
-        let mut stuck = Versions::new();
+    pub fn merge_delta(&mut self, delta: Delta, now: u64, mut each: impl FnMut(&Fact, FactMergeOutcome)) {
+        let mut stuck = VersionVector::new();
         for fact in delta.facts {
             let stream = fact.stream();
             let seq = fact.stamp().seq;
             let merged = self.merge(&fact, now);
-            if merged == Merged::Full && self.parked.len() >= PARKED_MAX {
+            if merged == FactMergeOutcome::Full && self.parked.len() >= PARKED_MAX {
                 let least = stuck.entry(stream).or_insert(seq);
                 *least = (*least).min(seq);
             }
@@ -727,14 +748,14 @@ impl Replica {
         }
         for span in delta.spans {
             // Track the stream even if none of the span's facts was stored, or the replica would request them forever.
-            let Some(log) = self.logs.find_or_idle(span.stream, now) else {
+            let Some(log) = self.logs.find_or_insert_idle(span.stream, now) else {
                 continue;
             };
             let upto = stuck
                 .get(&span.stream)
                 .map_or(span.upto, |seq| span.upto.min(seq.saturating_sub(1)));
             if log.head >= span.after {
-                log.come_to(upto);
+                log.advance_to(upto);
             }
         }
     }
@@ -742,15 +763,20 @@ impl Replica {
     /// Returns the facts that a peer with these versions is missing, oldest first within a stream and without gaps. The
     /// delta is limited to about `bytes_max` encoded bytes, but has at least one fact if any is missing. Streams share
     /// the limit, and the first stream rotates as the versions advance, so that a busy stream cannot starve the rest.
-    pub fn delta(&self, theirs: &Versions, bytes_max: usize) -> Delta {
-        self.delta_of(theirs, bytes_max, |_| true)
+    pub fn delta(&self, theirs: &VersionVector, bytes_max: usize) -> Delta {
+        self.filtered_delta(theirs, bytes_max, |_| true)
     }
 
     /// Like [`Replica::delta`], restricted to the streams that `is_sent` accepts.
-    pub fn delta_of(&self, theirs: &Versions, bytes_max: usize, is_sent: impl Fn(Stream) -> bool) -> Delta {
-        let has = |log: &Log| theirs.get(&log.stream).copied().unwrap_or(0);
-        let is_missed = |log: &&Log| log.head > has(log) && is_sent(log.stream);
-        let mut logs: Vec<&Log> = self.logs.iter().filter(is_missed).collect();
+    pub fn filtered_delta(
+        &self,
+        theirs: &VersionVector,
+        bytes_max: usize,
+        is_sent: impl Fn(OriginStream) -> bool,
+    ) -> Delta {
+        let has = |log: &StreamLog| theirs.get(&log.stream).copied().unwrap_or(0);
+        let is_missed = |log: &&StreamLog| log.head > has(log) && is_sent(log.stream);
+        let mut logs: Vec<&StreamLog> = self.logs.iter().filter(is_missed).collect();
         if logs.is_empty() {
             return Delta::default();
         }
@@ -764,22 +790,22 @@ impl Replica {
                 break;
             }
             let share = bytes_max.saturating_sub(bytes) / (places - index);
-            let span = Span {
+            let span = VersionSpan {
                 stream: log.stream,
                 after: has(log),
                 upto: log.head,
             };
-            bytes += self.add_piece(log, span, share, &mut delta);
+            bytes += self.add_span(log, span, share, &mut delta);
         }
         delta
     }
 
     /// Adds a span's facts to `delta`, up to about `bytes_max` bytes. Returns their size in bytes.
-    fn add_piece(&self, log: &Log, mut span: Span, bytes_max: usize, delta: &mut Delta) -> usize {
+    fn add_span(&self, log: &StreamLog, mut span: VersionSpan, bytes_max: usize, delta: &mut Delta) -> usize {
         let mut bytes = 0;
         let mut last = span.after;
         for (seq, item) in log.between(span.after, span.upto) {
-            let Some(fact) = self.fact_of(log, item) else {
+            let Some(fact) = self.resolve_item(log, item) else {
                 continue;
             };
             let size = encoded_bytes(&fact);
@@ -797,21 +823,21 @@ impl Replica {
         bytes
     }
 
-    fn fact_of(&self, log: &Log, item: Item) -> Option<Fact> {
+    fn resolve_item(&self, log: &StreamLog, item: LogItem) -> Option<Fact> {
         match item {
-            Item::Slot(slot) => {
+            LogItem::Slot(slot) => {
                 let origin = log.stream.origin;
-                let place = self.cells.place(slot, log.number, &self.logs).ok()?;
+                let place = self.cells.position(slot, log.number, &self.logs).ok()?;
                 let cell = self.cells.at(slot, place, &self.logs);
                 let key = *self.cells.key_of(slot);
                 Some(Fact::Cell { origin, key, cell })
             }
-            Item::Entry(entry) => self.fact(entry),
+            LogItem::Entry(entry) => self.fact(entry),
         }
     }
 
     /// Returns the facts of [`Replica::delta`], without the spans.
-    pub fn missing(&self, theirs: &Versions, bytes_max: usize) -> Vec<Fact> {
+    pub fn missing(&self, theirs: &VersionVector, bytes_max: usize) -> Vec<Fact> {
         self.delta(theirs, bytes_max).facts
     }
 }

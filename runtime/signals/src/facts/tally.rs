@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::fact::{Other, ScopeId, TALLY_KIND};
+use super::fact::{ExtensionFact, ScopeId, TALLY_KIND};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -62,7 +62,7 @@ pub struct ScoredRun {
 
 /// One origin's scored runs in one scope, by period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
+pub struct RunTally {
     /// The time of the first outcome. Earlier ones were never added, so they must not be subtracted.
     pub since: u64,
     pub period_ms: u64,
@@ -94,7 +94,7 @@ impl RunSums {
     }
 }
 
-impl Tally {
+impl RunTally {
     /// Returns an empty tally.
     pub const fn new(now: u64) -> Self {
         Self {
@@ -105,20 +105,20 @@ impl Tally {
     }
 
     /// Decodes a fact, if it is a valid tally.
-    pub fn read(fact: &Other) -> Option<Self> {
+    pub fn read(fact: &ExtensionFact) -> Option<Self> {
         let tally: Self = rmp_serde::from_slice(&fact.content).ok()?;
         let is_past = tally.periods.keys().all(|start| *start <= fact.at);
         (fact.kind == TALLY_KIND && is_past && PERIODS_MS.contains(&tally.period_ms)).then_some(tally)
     }
 
     /// Returns the scope of a tally fact.
-    pub fn scope_of(fact: &Other) -> Option<ScopeId> {
+    pub fn scope_of(fact: &ExtensionFact) -> Option<ScopeId> {
         Some(ScopeId(u64::from_be_bytes(*fact.key.first_chunk()?)))
     }
 
     /// Encodes the tally of a scope.
-    pub fn to_fact(&self, scope: ScopeId) -> Other {
-        Other {
+    pub fn to_fact(&self, scope: ScopeId) -> ExtensionFact {
+        ExtensionFact {
             kind: TALLY_KIND,
             at: self.since,
             about: None,

@@ -11,18 +11,18 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Signal, Visibility};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal, Visibility};
 
 use super::fact::{Fact, ScopeId};
 use super::redact;
 use super::replica::Replica;
 
 /// Minimum number of runs, in Q16.16, for a cell to leave its tenant.
-pub const RUNS_TO_LEAVE: u32 = 5 << 16;
+pub const SHARED_RUNS_MIN: u32 = 5 << 16;
 
 /// Minimum sum of a signal's outcomes within its tenant, in Q16.16, before it goes to other tenants' nodes: three
 /// successes.
-const SUCCESSES_TO_LEAVE: u64 = 3 << 16;
+const SHARED_SUCCESSES_MIN: u64 = 3 << 16;
 
 /// A reader of facts: a node, and the tenants that it serves.
 #[derive(Debug, Clone, Copy)]
@@ -37,14 +37,14 @@ pub struct Audience<'a> {
 
 impl Audience<'_> {
     /// Whether an origin belongs to one of the audience's tenants, or is the built-in origin.
-    pub fn serves(&self, origin: Origin) -> bool {
-        origin.tenant == Origin::BUILTIN.tenant || self.tenants.contains(&origin.tenant)
+    pub fn serves(&self, origin: FactOrigin) -> bool {
+        origin.tenant == FactOrigin::BUILTIN.tenant || self.tenants.contains(&origin.tenant)
     }
 
     /// Whether the audience may see an origin's signal that has the visibility `share`.
-    pub fn sees(&self, origin: Origin, share: Visibility) -> bool {
+    pub fn may_see(&self, origin: FactOrigin, share: Visibility) -> bool {
         match share {
-            _ if origin == Origin::BUILTIN => true,
+            _ if origin == FactOrigin::BUILTIN => true,
             Visibility::Private => origin.node == self.node && self.serves(origin),
             Visibility::Tenant => self.serves(origin),
             Visibility::Group(group) => self.serves(origin) || self.groups.contains(&group),
@@ -53,28 +53,30 @@ impl Audience<'_> {
     }
 
     /// Whether the audience may read a fact that is stored on its own node.
-    pub fn may_have(&self, replica: &Replica, fact: &Fact) -> bool {
-        self.has_a_right_to(replica, fact, |_| true)
+    pub fn may_read(&self, replica: &Replica, fact: &Fact) -> bool {
+        self.may_access(replica, fact, |_| true)
     }
 
     /// Whether a node that serves `tenants` may send a fact to this audience. Only a signal's own tenant decides
     /// whether it has helped, so other nodes forward signals that have already left it.
     pub fn may_be_sent(&self, replica: &Replica, fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
-        self.has_a_right_to(replica, fact, |signal| {
+        self.may_access(replica, fact, |signal| {
             let has_left = !tenants.contains(&signal.author.tenant);
-            (has_left || has_helped(replica, signal)) && redact::unfit(signal).is_none()
+            (has_left || has_helped(replica, signal)) && redact::first_redaction(signal).is_none()
         })
     }
 
     /// Whether the audience may store a fact from another node, judging only by the fact itself.
-    pub fn may_take(&self, fact: &Fact) -> bool {
+    pub fn may_accept(&self, fact: &Fact) -> bool {
         let origin = fact.origin();
         if self.serves(origin) {
             return true;
         }
         match fact {
-            Fact::Signal { signal, .. } => self.sees(origin, signal.share) && redact::unfit(signal).is_none(),
-            Fact::Cell { cell, .. } => cell.slow.n >= RUNS_TO_LEAVE,
+            Fact::Signal { signal, .. } => {
+                self.may_see(origin, signal.share) && redact::first_redaction(signal).is_none()
+            }
+            Fact::Cell { cell, .. } => cell.slow.n >= SHARED_RUNS_MIN,
             Fact::Scope { .. } | Fact::ScopeCell { .. } => false,
             Fact::Other { other, .. } => !other.is_evidence(),
             Fact::Alias { .. } | Fact::Tomb { .. } => true,
@@ -83,13 +85,13 @@ impl Audience<'_> {
 
     /// Whether a fact is shared with the audience. `leaves` decides whether a signal that is shared beyond its tenant
     /// may leave it yet.
-    fn has_a_right_to(&self, replica: &Replica, fact: &Fact, leaves: impl Fn(&Signal) -> bool) -> bool {
+    fn may_access(&self, replica: &Replica, fact: &Fact, leaves: impl Fn(&Signal) -> bool) -> bool {
         let origin = fact.origin();
         let reaches =
-            |signal: &Signal| self.sees(origin, signal.share) && (self.serves(origin) || leaves(signal));
+            |signal: &Signal| self.may_see(origin, signal.share) && (self.serves(origin) || leaves(signal));
         let sees = |signal: SignalId| match replica.signal(signal) {
             // Every node has the built-in signals, so only their evidence is replicated.
-            Some(signal) if signal.author == Origin::BUILTIN => self.serves(origin),
+            Some(signal) if signal.author == FactOrigin::BUILTIN => self.serves(origin),
             Some(signal) => reaches(signal),
             // Without the signal, its visibility is unknown, so only the origin's tenant may have the fact.
             None => self.serves(origin),
@@ -97,7 +99,7 @@ impl Audience<'_> {
         match fact {
             Fact::Signal { signal, .. } => reaches(signal),
             Fact::Cell { key, cell, .. } => {
-                sees(key.signal) && (self.serves(origin) || cell.slow.n >= RUNS_TO_LEAVE)
+                sees(key.signal) && (self.serves(origin) || cell.slow.n >= SHARED_RUNS_MIN)
             }
             Fact::Alias { alias, .. } => sees(alias.stands) && sees(alias.follows),
             Fact::Scope { .. } | Fact::ScopeCell { .. } => self.serves(origin),
@@ -123,7 +125,7 @@ fn has_helped(replica: &Replica, signal: &Signal) -> bool {
     let cells = at_home.flat_map(|key| replica.cells(key));
     let inside = cells.filter(|(origin, _)| origin.tenant == tenant);
     let outcomes: u64 = inside.map(|(_, cell)| u64::from(cell.slow.y)).sum();
-    outcomes >= SUCCESSES_TO_LEAVE
+    outcomes >= SHARED_SUCCESSES_MIN
 }
 
 #[cfg(test)]

@@ -5,9 +5,12 @@
 //! large as the replica.
 
 use anthill_contracts::id::ScopePath;
-use anthill_contracts::knowledge::signal::{Origin, Signal};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal};
 
-use crate::facts::fact::{Alias, Cell, CellKey, Fact, Other, ScopeCell, ScopeId, Stamp, Target, Tomb, Why};
+use crate::facts::fact::{
+    Alias, CellKey, EvidenceCell, ExtensionFact, Fact, ScopeCell, ScopeId, Stamp, Tombstone, TombstoneReason,
+    TombstoneTarget,
+};
 use crate::facts::replica::Replica;
 
 /// The low bits of a sequence number, which count the writes since a node started. The higher bits hold the start time.
@@ -18,7 +21,7 @@ const START_BITS: u32 = 20;
 /// Peers may have writes that the node has lost in a crash or by restoring a backup. Continuing from its stored
 /// counter, it would write different values under stamps that they know, which is equivocation. A new incarnation on
 /// each start would also prevent that, but would fill every node's version vector with streams.
-pub const fn count_at_start(now: u64) -> u64 {
+pub const fn seq_at_start(now: u64) -> u64 {
     now.saturating_mul(1 << START_BITS)
 }
 
@@ -41,16 +44,16 @@ pub const fn writes_between(earlier: u64, later: u64) -> u64 {
 
 /// Stamps one origin's facts and inserts them into its replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Writer {
-    pub origin: Origin,
+pub struct FactWriter {
+    pub origin: FactOrigin,
     /// The stamp of the last fact that was written.
     pub stamp: Stamp,
 }
 
-impl Writer {
+impl FactWriter {
     /// Creates a writer that continues after the origin's last fact in `replica`. If the origin's counter may have been
     /// lost, `inc` must exceed every incarnation that it has used. Otherwise `inc` may be unchanged.
-    pub fn resume(replica: &Replica, origin: Origin, inc: u32) -> Self {
+    pub fn resume(replica: &Replica, origin: FactOrigin, inc: u32) -> Self {
         let head = replica.head(origin);
         let stamp = if head.inc >= inc {
             head
@@ -61,35 +64,35 @@ impl Writer {
     }
 
     /// Creates a writer that continues after `stamp`.
-    pub const fn new(origin: Origin, stamp: Stamp) -> Self {
+    pub const fn new(origin: FactOrigin, stamp: Stamp) -> Self {
         Self { origin, stamp }
     }
 
     /// Returns a writer that uses only sequence numbers above `count`.
     #[must_use]
-    pub fn beyond(mut self, count: u64) -> Self {
+    pub fn with_seq_floor(mut self, count: u64) -> Self {
         self.stamp.seq = self.stamp.seq.max(count);
         self
     }
 
     /// Advances the sequence number, and returns the new stamp.
-    fn next(&mut self) -> Stamp {
+    fn next_stamp(&mut self) -> Stamp {
         self.stamp.seq += 1;
         self.stamp
     }
 
     /// Decays this origin's cell at `key` to `now` and applies `change`. Returns the fact to persist and replicate.
-    pub fn cell(
+    pub fn update_cell(
         &mut self,
         replica: &mut Replica,
         key: CellKey,
         now: u64,
-        change: impl FnOnce(&mut Cell),
+        change: impl FnOnce(&mut EvidenceCell),
     ) -> Fact {
         let held = replica.cell(&key, self.origin).unwrap_or_default();
-        let mut cell = held.brought_to(now, replica.params());
+        let mut cell = held.decayed_to(now, replica.params());
         change(&mut cell);
-        cell.stamp = self.next();
+        cell.stamp = self.next_stamp();
         let fact = Fact::Cell {
             origin: self.origin,
             key,
@@ -100,7 +103,7 @@ impl Writer {
     }
 
     /// Decays this origin's cell for `scope` to `now` and applies `change`. Returns the new fact.
-    pub fn scope_cell(
+    pub fn update_scope_cell(
         &mut self,
         replica: &mut Replica,
         scope: ScopeId,
@@ -111,9 +114,9 @@ impl Writer {
             .scope_cell(scope, self.origin)
             .cloned()
             .unwrap_or_default();
-        let mut cell = held.brought_to(now, replica.params());
+        let mut cell = held.decayed_to(now, replica.params());
         change(&mut cell);
-        cell.stamp = self.next();
+        cell.stamp = self.next_stamp();
         let fact = Fact::ScopeCell {
             origin: self.origin,
             scope,
@@ -124,7 +127,7 @@ impl Writer {
     }
 
     /// Claims a signal for this origin, or returns `None` if the replica already has it.
-    pub fn signal(&mut self, replica: &mut Replica, signal: Signal) -> Option<Fact> {
+    pub fn claim_if_new(&mut self, replica: &mut Replica, signal: Signal) -> Option<Fact> {
         let is_held = replica.signal(signal.id).is_some();
         (!is_held).then(|| self.claim(replica, signal))
     }
@@ -134,7 +137,7 @@ impl Writer {
         signal.author = self.origin;
         let now = signal.created.0;
         let fact = Fact::Signal {
-            stamp: self.next(),
+            stamp: self.next_stamp(),
             signal: Box::new(signal),
         };
         replica.write(&fact, now);
@@ -142,16 +145,16 @@ impl Writer {
     }
 
     /// Writes a scope's path, or returns `None` if the replica already has it.
-    pub fn scope(&mut self, replica: &mut Replica, path: &ScopePath) -> Option<Fact> {
+    pub fn write_scope_if_new(&mut self, replica: &mut Replica, path: &ScopePath) -> Option<Fact> {
         let is_known = replica.scope(ScopeId::of(path)).is_some();
-        (!is_known).then(|| self.name_scope(replica, path))
+        (!is_known).then(|| self.write_scope(replica, path))
     }
 
     /// Writes a scope's path, even if other origins have written it.
-    pub fn name_scope(&mut self, replica: &mut Replica, path: &ScopePath) -> Fact {
+    pub fn write_scope(&mut self, replica: &mut Replica, path: &ScopePath) -> Fact {
         let fact = Fact::Scope {
             origin: self.origin,
-            stamp: self.next(),
+            stamp: self.next_stamp(),
             path: path.clone(),
         };
         replica.write(&fact, 0);
@@ -159,13 +162,13 @@ impl Writer {
     }
 
     /// Links two near-duplicate signals, or returns `None` if they are already linked.
-    pub fn alias(&mut self, replica: &mut Replica, alias: Alias) -> Option<Fact> {
+    pub fn write_alias(&mut self, replica: &mut Replica, alias: Alias) -> Option<Fact> {
         if replica.linked(alias.stands).any(|other| other == alias.follows) {
             return None;
         }
         let fact = Fact::Alias {
             origin: self.origin,
-            stamp: self.next(),
+            stamp: self.next_stamp(),
             alias,
         };
         replica.write(&fact, 0);
@@ -174,15 +177,20 @@ impl Writer {
 
     /// Writes an extension fact, or returns `None` if its kind or size is invalid. Its time becomes the later of `now`
     /// and that of the value it replaces, so that no value expires before its predecessor.
-    pub fn other(&mut self, replica: &mut Replica, mut other: Other, now: u64) -> Option<Fact> {
-        if !other.is_sound() {
+    pub fn write_extension(
+        &mut self,
+        replica: &mut Replica,
+        mut other: ExtensionFact,
+        now: u64,
+    ) -> Option<Fact> {
+        if !other.is_well_formed() {
             return None;
         }
-        let held = replica.other(other.id(), self.origin);
+        let held = replica.extension(other.id(), self.origin);
         other.at = held.map_or(now, |held| held.at.max(now));
         let fact = Fact::Other {
             origin: self.origin,
-            stamp: self.next(),
+            stamp: self.next_stamp(),
             other: Box::new(other),
         };
         replica.write(&fact, now);
@@ -190,13 +198,19 @@ impl Writer {
     }
 
     /// Writes a tombstone. Writing it again extends its lifetime, and retains the stronger reason.
-    pub fn tomb(&mut self, replica: &mut Replica, target: Target, why: Why, now: u64) -> Fact {
+    pub fn write_tombstone(
+        &mut self,
+        replica: &mut Replica,
+        target: TombstoneTarget,
+        why: TombstoneReason,
+        now: u64,
+    ) -> Fact {
         // A reason is never weakened, even by the origin that gave it.
-        let held = replica.tomb_by(target, self.origin);
+        let held = replica.tombstone_by(target, self.origin);
         let why = held.map_or(why, |held| held.why.max(why));
         let fact = Fact::Tomb {
-            stamp: self.next(),
-            tomb: Tomb {
+            stamp: self.next_stamp(),
+            tomb: Tombstone {
                 target,
                 why,
                 by: self.origin,

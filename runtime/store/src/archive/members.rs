@@ -9,8 +9,8 @@ use tar::EntryType;
 use zip::unstable::read::ZipIterable;
 use zip::{CompressionMethod, ZipReadOptions};
 
-use super::sparse::Sparse;
-use super::{BLOCK, Kind, invalid, invalid_name, tree};
+use super::sparse::SparseAttributes;
+use super::{MemberKind, TAR_BLOCK_BYTES, invalid, invalid_name, tree};
 
 /// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
@@ -30,37 +30,37 @@ const UNSUPPORTED: [(&[u8], &str); 7] = [
     (b"Rar!\x1a\x07", "RAR"),
 ];
 
-const GZIP: &[u8] = b"\x1f\x8b";
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 const EXPECTED: &str = "expected a tar, tar.gz or zip archive";
 
-pub(super) struct Member<'a> {
+pub(super) struct ArchiveMember<'a> {
     pub(super) name: Vec<u8>,
-    pub(super) kind: Kind,
+    pub(super) kind: MemberKind,
     pub(super) content: &'a mut dyn Read,
 }
 
 /// A callback that receives each member with its index in the archive.
-type Visit<'a> = dyn FnMut(usize, Member<'_>) -> Result<(), StoreError> + 'a;
+type MemberVisitor<'a> = dyn FnMut(usize, ArchiveMember<'_>) -> Result<(), StoreError> + 'a;
 
 /// Calls `visit` for each member. `bytes_max`, the size limit for all files, also limits gzip decompression.
-pub(super) fn each(
+pub(super) fn for_each(
     source: &mut (impl Read + Seek),
     bytes_max: u64,
-    visit: &mut Visit<'_>,
+    visit: &mut MemberVisitor<'_>,
 ) -> Result<(), StoreError> {
     source.rewind().map_err(invalid)?;
-    let head = block(source)?;
+    let head = read_block(source)?;
     if head.is_empty() {
         return Ok(());
     }
     if starts_tar(&head) {
-        return each_in_tar(head, &mut BufReader::new(source), u64::MAX, visit);
+        return for_each_in_tar(head, &mut BufReader::new(source), u64::MAX, visit);
     }
     if head.starts_with(b"PK") {
-        return each_in_zip(source, visit);
+        return for_each_in_zip(source, visit);
     }
-    if !head.starts_with(GZIP) {
+    if !head.starts_with(GZIP_MAGIC) {
         let known = UNSUPPORTED.iter().find(|(start, _)| head.starts_with(start));
         return Err(invalid(match known {
             Some((_, format)) => format!("{format} compression is not supported; {EXPECTED}"),
@@ -70,12 +70,12 @@ pub(super) fn each(
     source.rewind().map_err(invalid)?;
     // Headers and padding also take time to decompress, so allow as many bytes for them as for the files.
     let mut unpacked = Gunzip(Some(GzDecoder::new(BufReader::new(source)))).take(2 * bytes_max);
-    let head = block(&mut unpacked)?;
+    let head = read_block(&mut unpacked)?;
     if !starts_tar(&head) {
         let detail = format!("it is compressed with gzip but contains no tar archive; {EXPECTED}");
         return Err(invalid(detail));
     }
-    let walked = each_in_tar(head, &mut BufReader::new(&mut unpacked), PADDING_BYTES_MAX, visit);
+    let walked = for_each_in_tar(head, &mut BufReader::new(&mut unpacked), PADDING_BYTES_MAX, visit);
     if unpacked.limit() == 0 {
         return Err(invalid(format!(
             "it totals more than {bytes_max} bytes when unpacked"
@@ -85,16 +85,19 @@ pub(super) fn each(
 }
 
 /// Reads one block, or less at the end of the input.
-fn block(source: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
+fn read_block(source: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
     let mut block = Vec::new();
-    source.take(BLOCK).read_to_end(&mut block).map_err(invalid)?;
+    source
+        .take(TAR_BLOCK_BYTES)
+        .read_to_end(&mut block)
+        .map_err(invalid)?;
     Ok(block)
 }
 
 /// Returns whether `block` is a tar header or the end of an empty archive. The oldest tar format can be recognized only
 /// by its checksum.
 fn starts_tar(block: &[u8]) -> bool {
-    if block.len() as u64 != BLOCK {
+    if block.len() as u64 != TAR_BLOCK_BYTES {
         return false;
     }
     let header = tar::Header::from_byte_slice(block);
@@ -108,11 +111,11 @@ fn is_zero(block: &[u8]) -> bool {
 }
 
 /// Visits one tar archive, or several that were concatenated. `head` is the first block.
-fn each_in_tar(
+fn for_each_in_tar(
     mut head: Vec<u8>,
     rest: &mut dyn Read,
     padding_max: u64,
-    visit: &mut Visit<'_>,
+    visit: &mut MemberVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut number = 0;
     let mut padding_left = padding_max;
@@ -123,7 +126,7 @@ fn each_in_tar(
     };
     while starts_tar(&head) {
         let allowed = Cell::new(ATTRIBUTES_BYTES_MAX);
-        let mut archive = tar::Archive::new(Metered {
+        let mut archive = tar::Archive::new(ReadAheadLimiter {
             inner: head.as_slice().chain(&mut *rest),
             allowed: &allowed,
         });
@@ -138,13 +141,13 @@ fn each_in_tar(
             number += 1;
         }
         // An archive ends with two blocks of zeros, and the `tar` crate stops after the first.
-        head = block(rest)?;
+        head = read_block(rest)?;
         if head.is_empty() {
             return Err(invalid("it is truncated"));
         }
         while is_zero(&head) {
-            padding_left = padding_left.checked_sub(BLOCK).ok_or_else(too_padded)?;
-            head = block(rest)?;
+            padding_left = padding_left.checked_sub(TAR_BLOCK_BYTES).ok_or_else(too_padded)?;
+            head = read_block(rest)?;
         }
     }
     // Read to the end, where the checksum of a gzip stream is verified.
@@ -159,34 +162,34 @@ fn each_in_tar(
 fn visit_tar_entry(
     mut entry: tar::Entry<'_, impl Read>,
     number: usize,
-    visit: &mut Visit<'_>,
+    visit: &mut MemberVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut name = entry.path_bytes().into_owned();
     let target = entry.link_name_bytes().unwrap_or_default().into_owned();
     let kind = match entry.header().entry_type() {
-        EntryType::Directory => Kind::Directory,
-        EntryType::Regular if name.ends_with(b"/") => Kind::Directory,
+        EntryType::Directory => MemberKind::Directory,
+        EntryType::Regular if name.ends_with(b"/") => MemberKind::Directory,
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-            if let Some(sparse) = Sparse::of(&mut entry).map_err(invalid)? {
+            if let Some(sparse) = SparseAttributes::from_entry(&mut entry).map_err(invalid)? {
                 name = sparse.name.clone().unwrap_or(name);
-                let kind = Kind::File { bytes: sparse.bytes };
+                let kind = MemberKind::File { bytes: sparse.bytes };
                 let content = &mut sparse.expand(entry);
-                return visit(number, Member { name, kind, content });
+                return visit(number, ArchiveMember { name, kind, content });
             }
-            Kind::File { bytes: entry.size() }
+            MemberKind::File { bytes: entry.size() }
         }
-        EntryType::Link => Kind::HardLink(target),
-        EntryType::Symlink => Kind::SymbolicLink(target),
+        EntryType::Link => MemberKind::HardLink(target),
+        EntryType::Symlink => MemberKind::SymbolicLink(target),
         // Attributes of the whole archive, such as the commit that `git archive` packed.
         EntryType::XGlobalHeader if entry.size() <= ATTRIBUTES_BYTES_MAX => return Ok(()),
-        _ => Kind::Special,
+        _ => MemberKind::Special,
     };
     let content = &mut entry;
-    visit(number, Member { name, kind, content })
+    visit(number, ArchiveMember { name, kind, content })
 }
 
 /// Visits a zip archive without loading its directory, which may be as large as the archive.
-fn each_in_zip(source: &mut (impl Read + Seek), visit: &mut Visit<'_>) -> Result<(), StoreError> {
+fn for_each_in_zip(source: &mut (impl Read + Seek), visit: &mut MemberVisitor<'_>) -> Result<(), StoreError> {
     let mut left = source.seek(SeekFrom::End(0)).map_err(invalid)?;
     let mut archive = ZipIterable::try_new(source, zip::read::Config::default()).map_err(invalid)?;
     let files = archive.files().map_err(invalid)?;
@@ -225,13 +228,13 @@ fn each_in_zip(source: &mut (impl Read + Seek), visit: &mut Visit<'_>) -> Result
                 .take(tree::PATH_BYTES_MAX as u64 + 1)
                 .read_to_end(&mut target);
             read.map_err(invalid)?;
-            Kind::SymbolicLink(target)
+            MemberKind::SymbolicLink(target)
         } else if name.ends_with(b"/") {
-            Kind::Directory
+            MemberKind::Directory
         } else {
-            Kind::File { bytes }
+            MemberKind::File { bytes }
         };
-        visit(number, Member { name, kind, content })?;
+        visit(number, ArchiveMember { name, kind, content })?;
         number += 1;
     }
     Ok(())
@@ -261,7 +264,7 @@ impl<R: BufRead> Read for Gunzip<R> {
             if read > 0 || into.is_empty() {
                 return Ok(read);
             }
-            let has_more = member.get_mut().fill_buf()?.first() == GZIP.first();
+            let has_more = member.get_mut().fill_buf()?.first() == GZIP_MAGIC.first();
             let ended = self.0.take().filter(|_| has_more);
             self.0 = ended.map(|member| GzDecoder::new(member.into_inner()));
         }
@@ -270,12 +273,12 @@ impl<R: BufRead> Read for Gunzip<R> {
 }
 
 /// A reader that limits how far the `tar` crate reads ahead, since the crate would buffer a name of any length.
-struct Metered<'a, R> {
+struct ReadAheadLimiter<'a, R> {
     inner: R,
     allowed: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Metered<'_, R> {
+impl<R: Read> Read for ReadAheadLimiter<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let allowed = self.allowed.get();
         if allowed == 0 && !into.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::ops::Range;
 
-use super::BLOCK;
+use super::TAR_BLOCK_BYTES;
 
 /// Maximum number of stored ranges in one file.
 const RANGES_MAX: u64 = 256 * 1024;
@@ -15,7 +15,7 @@ const RANGES_MAX: u64 = 256 * 1024;
 const LINE_BYTES_MAX: u64 = 21;
 
 /// The attributes of a sparse file.
-pub(super) struct Sparse {
+pub(super) struct SparseAttributes {
     /// The real name, if the header contains a placeholder.
     pub(super) name: Option<Vec<u8>>,
     /// The size including holes.
@@ -25,17 +25,17 @@ pub(super) struct Sparse {
 }
 
 /// A reader for a sparse file that fills its holes with zeros.
-pub(super) struct Expanded<R> {
+pub(super) struct SparseReader<R> {
     stored: BufReader<R>,
-    sparse: Sparse,
+    sparse: SparseAttributes,
     /// The remaining stored ranges, known after the first read.
     ranges: Option<VecDeque<Range<u64>>>,
     position: u64,
 }
 
-impl Sparse {
+impl SparseAttributes {
     /// Parses the sparse attributes of `entry`. Returns `None` for an ordinary file.
-    pub(super) fn of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<Self>> {
+    pub(super) fn from_entry(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<Self>> {
         let mut name = None;
         let mut bytes = None;
         let mut map = Vec::new();
@@ -45,11 +45,11 @@ impl Sparse {
             let value = attribute.value_bytes();
             match attribute.key_bytes().strip_prefix(b"GNU.sparse.") {
                 Some(b"name") => name = Some(value.to_vec()),
-                Some(b"size" | b"realsize") => bytes = Some(number(value)?),
-                Some(b"major") => is_map_in_data = number(value)? > 0,
+                Some(b"size" | b"realsize") => bytes = Some(parse_number(value)?),
+                Some(b"major") => is_map_in_data = parse_number(value)? > 0,
                 Some(b"map" | b"offset" | b"numbytes") => {
                     for part in value.split(|byte| *byte == b',') {
-                        map.push(number(part)?);
+                        map.push(parse_number(part)?);
                     }
                 }
                 _ => {}
@@ -60,8 +60,8 @@ impl Sparse {
     }
 
     /// Returns a reader that expands the file's stored bytes.
-    pub(super) fn expand<R: Read>(self, stored: R) -> Expanded<R> {
-        Expanded {
+    pub(super) fn expand<R: Read>(self, stored: R) -> SparseReader<R> {
+        SparseReader {
             stored: BufReader::new(stored),
             sparse: self,
             ranges: None,
@@ -70,7 +70,7 @@ impl Sparse {
     }
 }
 
-impl<R: Read> Expanded<R> {
+impl<R: Read> SparseReader<R> {
     fn read_ranges(&mut self) -> io::Result<VecDeque<Range<u64>>> {
         let map = match self.sparse.map.take() {
             Some(map) => map,
@@ -97,20 +97,20 @@ impl<R: Read> Expanded<R> {
             let mut line = Vec::new();
             let mut limited = (&mut self.stored).take(LINE_BYTES_MAX);
             used += limited.read_until(b'\n', &mut line)? as u64;
-            number(line.strip_suffix(b"\n").ok_or_else(invalid_map)?)
+            parse_number(line.strip_suffix(b"\n").ok_or_else(invalid_map)?)
         };
         let count = next()?;
         if count > RANGES_MAX {
             return Err(invalid_map());
         }
         let map = (0..2 * count).map(|_| next()).collect::<io::Result<_>>()?;
-        let padding = used.next_multiple_of(BLOCK) - used;
+        let padding = used.next_multiple_of(TAR_BLOCK_BYTES) - used;
         io::copy(&mut (&mut self.stored).take(padding), &mut io::sink())?;
         Ok(map)
     }
 }
 
-impl<R: Read> Read for Expanded<R> {
+impl<R: Read> Read for SparseReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let ranges = match self.ranges.take() {
             Some(ranges) => ranges,
@@ -132,7 +132,7 @@ impl<R: Read> Read for Expanded<R> {
     }
 }
 
-fn number(text: &[u8]) -> io::Result<u64> {
+fn parse_number(text: &[u8]) -> io::Result<u64> {
     let number = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     number.ok_or_else(invalid_map)
 }

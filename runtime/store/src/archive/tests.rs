@@ -59,7 +59,7 @@ fn zip(members: &[(EntryType, &str, &str)]) -> Vec<u8> {
 
 /// Returns the visible files as `NAME=CONTENT`.
 fn unpack(bytes: &[u8]) -> Result<Vec<String>, StoreError> {
-    let mut archive = Archive::new(Cursor::new(bytes), LIMITS);
+    let mut archive = ArchiveReader::new(Cursor::new(bytes), LIMITS);
     let mut entries = archive.list()?;
     entries.retain(|entry| !entry.is_hidden());
     let mut files = Vec::new();
@@ -107,7 +107,7 @@ fn all_formats_yield_the_same_files() {
 }
 
 #[test]
-fn other_formats_are_named() {
+fn unsupported_formats_are_rejected_by_name() {
     check_rejected(b"BZh91AY&SY", "bzip2 compression is not supported");
     check_rejected(b"\xfd7zXZ\0\0", "xz compression");
     check_rejected(
@@ -168,7 +168,7 @@ fn links_inside_the_archive_yield_their_content() {
 }
 
 #[test]
-fn other_links_are_named() {
+fn unsafe_links_are_rejected_with_a_reason() {
     for (kind, target, why) in [
         (SOFT, "/d/a", "`d/link` is a symbolic link to something outside"),
         (SOFT, "../../d/a", "outside the archive"),
@@ -284,8 +284,9 @@ fn limits_count_unpacked_bytes() {
 #[test]
 fn names_are_limited_in_number_and_total_length() {
     let capacity = |width: usize| {
-        let mut tree = Tree::default();
-        let mut add = |number: &usize| tree.insert(format!("{number:0width$}").into(), Kind::Directory, 0);
+        let mut tree = MemberTree::default();
+        let mut add =
+            |number: &usize| tree.insert(format!("{number:0width$}").into(), MemberKind::Directory, 0);
         (0..=ENTRIES_MAX).take_while(|number| add(number).is_ok()).count()
     };
     assert_eq!(capacity(6), ENTRIES_MAX);
@@ -306,7 +307,7 @@ fn links_to_directories_cannot_multiply_without_limit() {
 }
 
 #[test]
-fn a_gzip_stream_is_not_decompressed_far_beyond_its_archive() {
+fn gzip_padding_after_the_archive_is_limited() {
     let limits = ArchiveLimits {
         bytes_max: 1 << 30,
         ..LIMITS
@@ -316,7 +317,7 @@ fn a_gzip_stream_is_not_decompressed_far_beyond_its_archive() {
         let list = |count: u64| {
             let padding = mebibyte.repeat(usize::try_from(count).expect("it is small"));
             let bytes = [gzip(&tar(&[(FILE, "a", "1")])), padding].concat();
-            Archive::new(Cursor::new(bytes), limits).list()
+            ArchiveReader::new(Cursor::new(bytes), limits).list()
         };
         assert_eq!(list(1).expect("a large record").len(), 1);
         let error = list((members::PADDING_BYTES_MAX >> 20) + 1).expect_err("it is too long");

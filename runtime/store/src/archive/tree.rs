@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anthill_contracts::ports::store::StoreError;
 
-use super::{ArchiveEntry, Content, Kind, invalid, invalid_name};
+use super::{ArchiveEntry, MemberKind, MemberRef, invalid, invalid_name};
 
 /// Maximum number of files and directories. Hidden ones are counted separately, and ignored beyond the limit.
 pub(super) const ENTRIES_MAX: usize = 100_000;
@@ -24,46 +24,46 @@ pub(super) const PATH_BYTES_MAX: usize = 1024;
 const LINKS_MAX: usize = 16;
 
 /// Maximum number of lookups for all links of an archive.
-const STEPS_MAX: usize = 2_000_000;
+const LOOKUPS_MAX: usize = 2_000_000;
 
-const LEAVES: &str =
+const LINK_ESCAPES: &str =
     "is a symbolic link to something outside the archive; pack the file itself, with `tar -h`";
-const HIDES: &str = "is a symbolic link to a hidden file; pack the file itself, with `tar -h`";
-const LOOPS: &str = "is a symbolic link that forms a loop; remove it";
-const UNLINKED: &str = "is a hard link to a file that is not in the archive";
+const LINK_TO_HIDDEN: &str = "is a symbolic link to a hidden file; pack the file itself, with `tar -h`";
+const LINK_LOOP: &str = "is a symbolic link that forms a loop; remove it";
+const DANGLING_HARD_LINK: &str = "is a hard link to a file that is not in the archive";
 
 #[derive(Clone)]
-enum Node {
+enum MemberNode {
     Directory,
     /// A file, or the reason why this member cannot be read as one.
-    Leaf(Result<Content, &'static str>),
+    Leaf(Result<MemberRef, &'static str>),
     Link(Vec<u8>),
 }
 
 /// The number and total length of names, for enforcing the limits.
 #[derive(Default)]
-struct Tally {
+struct NameCounter {
     names: usize,
     bytes: usize,
 }
 
 /// The archive members seen so far, by path.
 #[derive(Default)]
-pub(super) struct Tree {
-    nodes: BTreeMap<Vec<u8>, Node>,
-    visible: Tally,
-    hidden: Tally,
+pub(super) struct MemberTree {
+    nodes: BTreeMap<Vec<u8>, MemberNode>,
+    visible: NameCounter,
+    hidden: NameCounter,
 }
 
 /// Flattens a tree into entries by resolving its links.
-struct Resolver<'a> {
-    nodes: &'a BTreeMap<Vec<u8>, Node>,
-    tally: Tally,
-    steps: usize,
+struct LinkResolver<'a> {
+    nodes: &'a BTreeMap<Vec<u8>, MemberNode>,
+    tally: NameCounter,
+    lookups: usize,
     entries: Vec<ArchiveEntry>,
 }
 
-impl Tally {
+impl NameCounter {
     fn add(&mut self, bytes: usize) -> Result<(), StoreError> {
         self.names += 1;
         self.bytes += bytes;
@@ -81,53 +81,58 @@ impl Tally {
     }
 }
 
-impl Tree {
+impl MemberTree {
     /// Adds the member with the index `member`, and its parent directories.
-    pub(super) fn insert(&mut self, name: Vec<u8>, kind: Kind, member: usize) -> Result<(), StoreError> {
+    pub(super) fn insert(
+        &mut self,
+        name: Vec<u8>,
+        kind: MemberKind,
+        member: usize,
+    ) -> Result<(), StoreError> {
         let mut node = match kind {
-            Kind::Directory => Node::Directory,
-            Kind::File { bytes } => Node::Leaf(Ok(Content {
+            MemberKind::Directory => MemberNode::Directory,
+            MemberKind::File { bytes } => MemberNode::Leaf(Ok(MemberRef {
                 member,
                 bytes,
                 is_repeated: false,
             })),
-            Kind::HardLink(target) => {
+            MemberKind::HardLink(target) => {
                 let target = normalized(&target).ok();
                 match target.as_ref().and_then(|target| self.nodes.get(target)) {
                     // `tar` writes a link to itself for a file that its arguments name twice.
                     Some(_) if target.as_ref() == Some(&name) => return Ok(()),
-                    Some(Node::Directory) | None => Node::Leaf(Err(UNLINKED)),
+                    Some(MemberNode::Directory) | None => MemberNode::Leaf(Err(DANGLING_HARD_LINK)),
                     Some(node) => node.clone(),
                 }
             }
-            Kind::SymbolicLink(target) => Node::Link(target),
-            Kind::Special => Node::Leaf(Err("is neither a file nor a directory")),
+            MemberKind::SymbolicLink(target) => MemberNode::Link(target),
+            MemberKind::Special => MemberNode::Leaf(Err("is neither a file nor a directory")),
         };
         let known = self
             .nodes
             .get(&name)
-            .or(name.is_empty().then_some(&Node::Directory));
+            .or(name.is_empty().then_some(&MemberNode::Directory));
         match (known, &mut node) {
             (None, _) => {}
-            (Some(Node::Directory), Node::Directory) => return Ok(()),
-            (Some(Node::Leaf(Ok(_))), Node::Leaf(Ok(content))) => content.is_repeated = true,
+            (Some(MemberNode::Directory), MemberNode::Directory) => return Ok(()),
+            (Some(MemberNode::Leaf(Ok(_))), MemberNode::Leaf(Ok(content))) => content.is_repeated = true,
             _ if is_hidden(&name) => return Ok(()),
             _ => return Err(invalid_name(path(&name), "appears twice")),
         }
         let mut above = parent(&name);
         while !above.is_empty() && !self.nodes.contains_key(above) {
-            self.add(above.to_vec(), Node::Directory)?;
+            self.add(above.to_vec(), MemberNode::Directory)?;
             above = parent(above);
         }
-        if !matches!(self.nodes.get(above), None | Some(Node::Directory)) && !is_hidden(&name) {
+        if !matches!(self.nodes.get(above), None | Some(MemberNode::Directory)) && !is_hidden(&name) {
             return Err(invalid_name(path(above), "appears twice"));
         }
         self.add(name, node)
     }
 
-    fn add(&mut self, name: Vec<u8>, node: Node) -> Result<(), StoreError> {
+    fn add(&mut self, name: Vec<u8>, node: MemberNode) -> Result<(), StoreError> {
         let bytes = match &node {
-            Node::Link(target) => name.len() + target.len(),
+            MemberNode::Link(target) => name.len() + target.len(),
             _ => name.len(),
         };
         if !is_hidden(&name) {
@@ -141,25 +146,25 @@ impl Tree {
 
     /// Returns all files, with links resolved. Hidden links to directories are left out.
     pub(super) fn entries(self) -> Result<Vec<ArchiveEntry>, StoreError> {
-        let mut resolver = Resolver {
+        let mut resolver = LinkResolver {
             nodes: &self.nodes,
             tally: self.visible,
-            steps: 0,
+            lookups: 0,
             entries: Vec::new(),
         };
         for (name, node) in &self.nodes {
             match node {
-                Node::Leaf(content) => resolver.push(name, *content),
-                Node::Link(_) => resolver.follow(name, name, 0)?,
-                Node::Directory => {}
+                MemberNode::Leaf(content) => resolver.push(name, *content),
+                MemberNode::Link(_) => resolver.follow(name, name, 0)?,
+                MemberNode::Directory => {}
             }
         }
         Ok(resolver.entries)
     }
 }
 
-impl Resolver<'_> {
-    fn push(&mut self, name: &[u8], content: Result<Content, &'static str>) {
+impl LinkResolver<'_> {
+    fn push(&mut self, name: &[u8], content: Result<MemberRef, &'static str>) {
         let name = path(name).to_owned();
         self.entries.push(ArchiveEntry { name, content });
     }
@@ -174,7 +179,7 @@ impl Resolver<'_> {
                 return Ok(());
             }
         };
-        if let Some(Node::Leaf(content)) = nodes.get(&target) {
+        if let Some(MemberNode::Leaf(content)) = nodes.get(&target) {
             self.push(name, *content);
             return Ok(());
         }
@@ -182,7 +187,7 @@ impl Resolver<'_> {
             return Ok(());
         }
         if depth == LINKS_MAX || path(link).starts_with(path(&target)) {
-            self.push(name, Err(LOOPS));
+            self.push(name, Err(LINK_LOOP));
             return Ok(());
         }
         let prefix = [&target, &b"/"[..]].concat();
@@ -190,16 +195,16 @@ impl Resolver<'_> {
             let Some(below) = inner.strip_prefix(prefix.as_slice()) else {
                 break;
             };
-            self.step()?;
+            self.count_lookup()?;
             if is_hidden(below) {
                 continue;
             }
             let copy = normalized(&[name, below].join(&b'/'))?;
             self.tally.add(copy.len())?;
             match node {
-                Node::Leaf(content) => self.push(&copy, *content),
-                Node::Link(_) => self.follow(inner, &copy, depth + 1)?,
-                Node::Directory => {}
+                MemberNode::Leaf(content) => self.push(&copy, *content),
+                MemberNode::Link(_) => self.follow(inner, &copy, depth + 1)?,
+                MemberNode::Directory => {}
             }
         }
         Ok(())
@@ -212,10 +217,10 @@ impl Resolver<'_> {
         let mut at = Vec::new();
         let mut links = 0;
         while let Some(part) = pending.pop() {
-            self.step()?;
+            self.count_lookup()?;
             if part == b".." {
                 if at.is_empty() {
-                    return Ok(Err(LEAVES));
+                    return Ok(Err(LINK_ESCAPES));
                 }
                 at.truncate(parent(&at).len());
                 continue;
@@ -225,24 +230,26 @@ impl Resolver<'_> {
             }
             at.extend_from_slice(part);
             match nodes.get(&at) {
-                Some(Node::Link(_)) if links == LINKS_MAX => return Ok(Err(LOOPS)),
-                Some(Node::Link(target)) if !target.starts_with(b"/") && target.len() <= PATH_BYTES_MAX => {
+                Some(MemberNode::Link(_)) if links == LINKS_MAX => return Ok(Err(LINK_LOOP)),
+                Some(MemberNode::Link(target))
+                    if !target.starts_with(b"/") && target.len() <= PATH_BYTES_MAX =>
+                {
                     links += 1;
                     at.truncate(parent(&at).len());
                     pending.extend(parts(target).rev());
                 }
-                Some(Node::Link(_)) | None => return Ok(Err(LEAVES)),
-                Some(Node::Directory | Node::Leaf(_)) => {}
+                Some(MemberNode::Link(_)) | None => return Ok(Err(LINK_ESCAPES)),
+                Some(MemberNode::Directory | MemberNode::Leaf(_)) => {}
             }
         }
         // Kubernetes keeps the files of a mounted volume in a directory whose name starts with two dots.
         let is_private = parts(&at).any(|part| part.starts_with(b".") && !part.starts_with(b".."));
-        Ok(if is_private { Err(HIDES) } else { Ok(at) })
+        Ok(if is_private { Err(LINK_TO_HIDDEN) } else { Ok(at) })
     }
 
-    fn step(&mut self) -> Result<(), StoreError> {
-        self.steps += 1;
-        if self.steps > STEPS_MAX {
+    fn count_lookup(&mut self) -> Result<(), StoreError> {
+        self.lookups += 1;
+        if self.lookups > LOOKUPS_MAX {
             return Err(invalid("it has too many symbolic links; pack it with `tar -h`"));
         }
         Ok(())

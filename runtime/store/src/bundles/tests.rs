@@ -3,15 +3,15 @@
 use super::*;
 
 #[test]
-fn a_body_is_found_by_its_address_and_verified() {
+fn bundle_is_found_by_address_and_verified() {
     let dir = tempfile::tempdir().expect("a folder");
     let bundles = BundleFolder::new(dir.path());
     let tenant: TenantId = "web".parse().expect("a tenant");
     let body = Blob::new(*b"roles");
-    let place = bundles.place(&tenant, body.digest());
+    let place = bundles.path(&tenant, body.digest());
     assert_eq!(BundleFolder::read(&place), None);
     for _ in 0..2 {
-        bundles.keep(&tenant, &body).expect("it is kept");
+        bundles.store(&tenant, &body).expect("it is kept");
     }
     assert_eq!(BundleFolder::read(&place), Some(Ok(body.clone())));
     let files = fs::read_dir(place.parent().expect("a folder")).expect("it is read");

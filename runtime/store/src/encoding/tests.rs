@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anthill_conformance::samples;
-use anthill_contracts::job::artifact::{ArtifactVersion, Change, Review};
+use anthill_contracts::job::artifact::{ArtifactVersion, ProposedChange, Review};
+use anthill_contracts::job::blocker::{Blocker, Shortfall};
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::BASE_FORMAT;
-use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
 use anthill_contracts::job::prompts::{PromptVersion, TaskWarning};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
@@ -19,7 +19,7 @@ use anthill_contracts::ports::operations::Period;
 use proptest::prelude::*;
 
 use super::*;
-use crate::journal::{FrameHeader, GENESIS, chain};
+use crate::journal::{FrameHeader, GENESIS, frame_hash};
 
 fn golden_folder(format: u8) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/golden/frames_v{format}"))
@@ -43,7 +43,7 @@ fn chain_lines(bodies: &[(&'static str, Vec<u8>)]) -> String {
     };
     let lines = bodies
         .iter()
-        .map(|(kind, body)| format!("{kind} {}", chain(GENESIS, &header, body)));
+        .map(|(kind, body)| format!("{kind} {}", frame_hash(GENESIS, &header, body)));
     lines.collect::<Vec<_>>().join("\n") + "\n"
 }
 
@@ -123,7 +123,7 @@ fn an_addition_has_its_own_format_and_golden_frame() {
 
 /// Nodes of the previous version read these frames while an upgrade is open.
 #[test]
-fn events_of_the_base_format_are_written_as_before() {
+fn base_format_events_match_their_golden_bytes() {
     for event in samples::events() {
         let golden = std::fs::read(golden_folder(BASE_FORMAT).join(format!("{}.frame", event.kind())));
         assert_eq!(encode_events(&[event]).ok(), golden.ok());
@@ -207,12 +207,12 @@ fn all_samples_fit_one_frame() {
 
 /// The golden frames have neither: a version and a review say it only where there is something to say.
 #[test]
-fn a_change_and_what_it_was_merged_with_are_kept() {
+fn artifact_change_and_its_merge_round_trip() {
     let owner = samples::reader(0);
     let by = samples::reader(1);
     let mut version = ArtifactVersion::clone(&samples::version(owner, 2));
     let base = version.parent.expect("there is a version before");
-    version.change = Some(Box::new(Change { owner, base, by }));
+    version.change = Some(Box::new(ProposedChange { owner, base, by }));
     let review = Review {
         merged_with: Some(base),
         ..samples::review(by, 1, Vec::new())
@@ -230,7 +230,7 @@ fn a_change_and_what_it_was_merged_with_are_kept() {
 
 /// Fields are found by their places: one that is left out would make the next one take its place.
 #[test]
-fn a_pause_keeps_what_the_job_has_met() {
+fn pause_round_trips_with_its_blocker() {
     let shortfall = Shortfall {
         whose: None,
         period: Period::Day,
@@ -247,7 +247,7 @@ fn a_pause_keeps_what_the_job_has_met() {
             wall_ms: 1,
             detail: shortfall.to_string(),
             until,
-            obstacle: Some(Box::new(Obstacle::Budget(shortfall.clone()))),
+            obstacle: Some(Box::new(Blocker::Budget(shortfall.clone()))),
             provider: None,
         };
         let body = encode_events(std::slice::from_ref(&paused)).expect("it encodes");
@@ -287,7 +287,7 @@ fn only_format_1_has_its_provider_in_the_detail() {
 }
 
 #[test]
-fn a_newer_format_is_told_from_damage() {
+fn newer_format_is_distinguished_from_corruption() {
     let mut body = encode_events(&samples::events()).expect("the samples encode");
     body[0] = EVENT_FORMAT + 1;
     assert!(matches!(decode_events(&body), Err(StoreError::TooNew { .. })));
@@ -308,7 +308,7 @@ fn an_unknown_event_is_newer_unless_it_is_malformed() {
 }
 
 #[test]
-fn bytes_behind_the_events_are_refused() {
+fn trailing_bytes_are_rejected() {
     let mut body = encode_events(&samples::events()).expect("the samples encode");
     body.push(0);
     assert!(matches!(decode_events(&body), Err(StoreError::Corrupt { .. })));
@@ -333,7 +333,7 @@ proptest! {
 }
 
 #[test]
-fn a_frame_holds_events_up_to_the_bound() {
+fn frame_size_is_limited() {
     let encoded = |chars: usize| {
         let event = JobEvent::JobFailed {
             reason: ReasonCode::Poison,

@@ -7,11 +7,11 @@ use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::clock::Timestamp;
 
-use super::{Delta, JobFold};
+use super::{JobFold, ProjectionDelta};
 
 /// The parts of a call's row that its ledger entry lacks.
 #[derive(Debug, Clone)]
-pub(super) struct CallFacts {
+pub(super) struct CallMetadata {
     /// Label and role at the first decision. A later change to the task does not rewrite its calls.
     label: Option<String>,
     role: Option<String>,
@@ -70,11 +70,11 @@ impl JobFold {
     }
 
     /// Records the ledger entries that the last event added or changed.
-    pub(super) fn note_calls(&mut self, at: Timestamp, delta: &mut Delta) {
+    pub(super) fn update_calls(&mut self, at: Timestamp, delta: &mut ProjectionDelta) {
         let entries = self.state.calls.entries();
         for entry in &entries[self.calls.len()..] {
             let task = self.state.tasks.get(&entry.task_id);
-            let facts = CallFacts {
+            let facts = CallMetadata {
                 label: task.and_then(|task| Some(task.item.as_ref()?.label.clone())),
                 role: self.role_of(entry.task_id),
                 at,

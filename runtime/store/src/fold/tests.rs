@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use anthill_conformance::samples;
-use anthill_contracts::job::event::Wording;
-use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
+use anthill_contracts::job::event::RenderedQuestion;
+use anthill_contracts::job::plan::{MapItem, NodeKind, PlanNode};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 
 use super::*;
 
 struct Journal {
     fold: JobFold,
-    delta: Delta,
+    delta: ProjectionDelta,
 }
 
 impl Journal {
     fn new() -> Self {
         Self {
             fold: JobFold::new(samples::job_id()),
-            delta: Delta::default(),
+            delta: ProjectionDelta::default(),
         }
     }
 
@@ -67,13 +67,13 @@ fn succeeded(task_id: TaskId) -> JobEvent {
 }
 
 #[test]
-fn a_question_shows_its_rendered_wording_if_it_has_one() {
+fn question_prefers_its_rendered_wording() {
     let node = PlanNode {
         instructions: Some("Refund {{ order }}?".to_owned()),
         ..PlanNode::new("confirm", NodeKind::Ask)
     };
     let task_id = TaskId::derive(samples::job_id(), "confirm", None);
-    let shown = |wording: Option<Wording>| {
+    let shown = |wording: Option<RenderedQuestion>| {
         let journal = Journal::submitted().with(vec![
             JobEvent::PlanProposed {
                 plan: Plan::from_iter([node.clone()]),
@@ -90,7 +90,7 @@ fn a_question_shows_its_rendered_wording_if_it_has_one() {
         (question.text, question.about)
     };
     assert_eq!(shown(None), ("Refund {{ order }}?".to_owned(), BTreeMap::new()));
-    let wording = Wording {
+    let wording = RenderedQuestion {
         text: "Refund A-1?".to_owned(),
         about: [("order".to_owned(), "A-1".to_owned())].into(),
     };
@@ -111,21 +111,21 @@ fn a_task_ends_once() {
 }
 
 #[test]
-fn a_task_whose_tokens_were_not_all_counted_is_marked() {
+fn task_with_estimated_tokens_is_marked() {
     let counted = samples::reader(0);
     let guessed = samples::reader(1);
     let recorded = |task_id: TaskId, kind: StepKind| JobEvent::StepRecorded {
         task_id,
         step: samples::step(task_id, 0, kind),
     };
-    let asked = |counted: Counted| StepKind::Model {
+    let asked = |counted: TokenCountSource| StepKind::Model {
         model: "a/model".to_owned(),
         counted,
         alias: None,
     };
     let journal = Journal::submitted().with(vec![
-        recorded(counted, asked(Counted::Provider)),
-        recorded(guessed, asked(Counted::Partly)),
+        recorded(counted, asked(TokenCountSource::Provider)),
+        recorded(guessed, asked(TokenCountSource::Partly)),
     ]);
     let marks: Vec<bool> = journal.fold.tasks().iter().map(|task| task.estimated).collect();
     assert_eq!(marks, [false, true]);
@@ -183,7 +183,7 @@ fn a_map_without_a_role_costs_no_agent() {
 }
 
 #[test]
-fn a_task_that_no_plan_announced_is_shown_under_its_id() {
+fn unplanned_task_is_listed_as_undoing() {
     let stray = TaskId::derive(samples::job_id(), "elsewhere", None);
     let started = JobEvent::TaskStarted {
         task_id: stray,
@@ -194,7 +194,7 @@ fn a_task_that_no_plan_announced_is_shown_under_its_id() {
 }
 
 #[test]
-fn each_attempt_has_its_own_beginning() {
+fn each_attempt_has_its_own_start_time() {
     let task_id = samples::reader(0);
     let started = |attempt| vec![JobEvent::TaskStarted { task_id, attempt }];
     let journal = Journal::submitted().with(started(1)).with(started(2));
@@ -204,7 +204,7 @@ fn each_attempt_has_its_own_beginning() {
 }
 
 #[test]
-fn a_plan_that_comes_again_adds_no_task_twice() {
+fn repeated_plan_adds_no_duplicate_tasks() {
     let proposed = || JobEvent::PlanProposed {
         plan: samples::plan(),
         author: "spec".to_owned(),
@@ -231,7 +231,7 @@ fn work_without_an_output_leaves_no_memo() {
 }
 
 #[test]
-fn a_version_that_is_posted_again_is_listed_once() {
+fn reposted_version_is_listed_once() {
     let task_id = samples::reader(0);
     let posted = || JobEvent::ArtifactPosted {
         task_id,
@@ -258,7 +258,7 @@ fn a_journal_that_was_never_submitted_has_no_row() {
 
 #[test]
 #[should_panic(expected = "frame by frame")]
-fn a_gap_is_a_defect_of_the_caller() {
+fn sequence_gap_panics() {
     let frame = Frame {
         job_id: samples::job_id(),
         seq: 2,
@@ -267,12 +267,12 @@ fn a_gap_is_a_defect_of_the_caller() {
         events: Vec::new(),
         hash: Digest::of(b""),
     };
-    JobFold::new(samples::job_id()).apply(frame, &mut Delta::default());
+    JobFold::new(samples::job_id()).apply(frame, &mut ProjectionDelta::default());
 }
 
 /// A task that was read badly, was read again, and whose document had grown a part by then.
 #[test]
-fn a_task_that_begins_anew_has_not_ended() {
+fn reopening_a_task_clears_its_outcome() {
     let task_id = samples::reader(0);
     let proposed = JobEvent::PlanProposed {
         plan: samples::plan(),
@@ -282,7 +282,7 @@ fn a_task_that_begins_anew_has_not_ended() {
         node: "read".to_owned(),
         items: samples::items(),
     };
-    let reopened = |item: Option<Item>| JobEvent::TaskReopened {
+    let reopened = |item: Option<MapItem>| JobEvent::TaskReopened {
         task_id,
         item: item.map(Arc::new),
     };
@@ -300,9 +300,9 @@ fn a_task_that_begins_anew_has_not_ended() {
         (TaskStatus::Failed, Some(ReasonCode::InputChanged))
     );
     assert_eq!(journal.job().tasks_succeeded, 0);
-    let item = Item {
+    let item = MapItem {
         label: "a.md (1 of 2)".to_owned(),
-        ..Item::clone(&samples::items()[0])
+        ..MapItem::clone(&samples::items()[0])
     };
     let grown = JobEvent::NodeGrown {
         node: "read".to_owned(),

@@ -15,7 +15,7 @@ fn header() -> FrameHeader {
     }
 }
 
-fn check(head: JournalHead, epoch: u64, seq: u64, expected: Result<(), Verdict>) {
+fn check(head: JournalHead, epoch: u64, seq: u64, expected: Result<(), AppendRejection>) {
     assert_eq!(
         head.admit(epoch, seq),
         expected,
@@ -31,38 +31,48 @@ fn only_the_next_frame_of_the_owner_is_admitted() {
         head: GENESIS,
     };
     check(head, 3, 8, Ok(()));
-    check(head, 2, 8, Err(Verdict::Fenced { current: 3 }));
-    check(head, 4, 8, Err(Verdict::Fenced { current: 3 }));
-    check(head, 3, 7, Err(Verdict::OutOfOrder { last: 7 }));
-    check(head, 3, 9, Err(Verdict::OutOfOrder { last: 7 }));
-    check(head, 2, 9, Err(Verdict::Fenced { current: 3 }));
+    check(head, 2, 8, Err(AppendRejection::Fenced { current: 3 }));
+    check(head, 4, 8, Err(AppendRejection::Fenced { current: 3 }));
+    check(head, 3, 7, Err(AppendRejection::OutOfOrder { last: 7 }));
+    check(head, 3, 9, Err(AppendRejection::OutOfOrder { last: 7 }));
+    check(head, 2, 9, Err(AppendRejection::Fenced { current: 3 }));
 }
 
 #[test]
 fn an_empty_journal_has_no_owner() {
-    check(JournalHead::EMPTY, 0, 1, Err(Verdict::Fenced { current: 0 }));
+    check(
+        JournalHead::EMPTY,
+        0,
+        1,
+        Err(AppendRejection::Fenced { current: 0 }),
+    );
     let mut head = JournalHead::EMPTY;
     assert_eq!(head.grant(), 1);
     check(head, 1, 1, Ok(()));
 }
 
 #[test]
-fn a_journal_ends_at_its_last_number() {
+fn append_beyond_the_maximum_sequence_is_rejected() {
     let head = JournalHead {
         epoch: 1,
         last_seq: SEQ_MAX,
         head: GENESIS,
     };
-    check(head, 1, SEQ_MAX + 1, Err(Verdict::OutOfOrder { last: SEQ_MAX }));
+    check(
+        head,
+        1,
+        SEQ_MAX + 1,
+        Err(AppendRejection::OutOfOrder { last: SEQ_MAX }),
+    );
 }
 
 #[test]
 fn the_chain_covers_every_part() {
     let base = header();
     let hashes = [
-        chain(GENESIS, &base, b"body"),
-        chain(Digest::of(b"other"), &base, b"body"),
-        chain(
+        frame_hash(GENESIS, &base, b"body"),
+        frame_hash(Digest::of(b"other"), &base, b"body"),
+        frame_hash(
             GENESIS,
             &FrameHeader {
                 job_id: JobId::new(1, 2),
@@ -70,9 +80,9 @@ fn the_chain_covers_every_part() {
             },
             b"body",
         ),
-        chain(GENESIS, &FrameHeader { seq: 2, ..base }, b"body"),
-        chain(GENESIS, &FrameHeader { epoch: 2, ..base }, b"body"),
-        chain(
+        frame_hash(GENESIS, &FrameHeader { seq: 2, ..base }, b"body"),
+        frame_hash(GENESIS, &FrameHeader { epoch: 2, ..base }, b"body"),
+        frame_hash(
             GENESIS,
             &FrameHeader {
                 at: Timestamp(2),
@@ -80,8 +90,8 @@ fn the_chain_covers_every_part() {
             },
             b"body",
         ),
-        chain(GENESIS, &base, b"bodY"),
-        chain(GENESIS, &base, b"body "),
+        frame_hash(GENESIS, &base, b"bodY"),
+        frame_hash(GENESIS, &base, b"body "),
     ];
     let distinct: HashSet<_> = hashes.iter().collect();
     assert_eq!(distinct.len(), hashes.len());
@@ -93,7 +103,7 @@ fn the_chain_covers_every_part() {
 }
 
 #[test]
-fn a_gate_gives_nothing_out_before_the_sync() {
+fn ack_gate_releases_nothing_before_the_sync() {
     let mut gate = AckGate::default();
     gate.hold(1);
     gate.hold(2);

@@ -8,7 +8,7 @@ use anthill_conformance::knowledge;
 use super::*;
 
 #[tokio::test]
-async fn memory_keeps_knowledge() {
+async fn memory_knowledge_store_conforms() {
     knowledge::run(|| knowledge::Subject {
         store: Arc::new(MemoryKnowledge::default()),
         reopen: Box::new(|store| store),

@@ -10,75 +10,78 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
+use anthill_contracts::ports::store::{AuditReport, HashChainViolation, StoreError};
 
 use crate::journal::WalkError;
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::frames;
 use crate::sqlite::leases::{self, LeaseRow};
-use crate::sqlite::readers::{Reader, load_snapshot};
+use crate::sqlite::readers::{StoreReader, load_snapshot};
 use crate::sqlite::schema;
 
 /// Maximum number of blobs remembered as verified, so that shared ones are read only once. Beyond it, some are read
 /// again.
-const KNOWN_SOUND_MAX: usize = 1_000_000;
+const VERIFIED_BLOBS_MAX: usize = 1_000_000;
 
 /// Number of jobs listed per query.
 const PAGE_JOBS: i64 = 1000;
 
 /// Verifies all jobs and returns the violations. To save memory, it may read shared blobs repeatedly.
-pub(crate) fn flaws(reader: &Reader, is_wanted: &dyn Fn() -> bool) -> Result<Vec<AuditFlaw>, StoreError> {
-    let mut audit = Audit {
+pub(crate) fn find_violations(
+    reader: &StoreReader,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<Vec<HashChainViolation>, StoreError> {
+    let mut audit = JournalAuditor {
         reader,
         is_wanted,
-        sound: HashSet::new(),
+        verified_blobs: HashSet::new(),
         report: AuditReport::default(),
     };
-    audit.walk_all(HashSet::clear)?;
+    audit.verify_all(HashSet::clear)?;
     Ok(audit.report.flaws)
 }
 
 /// Verifies one job, or all of them. Stops early once `is_wanted` returns `false`.
 pub(crate) fn verify(
-    reader: &Reader,
+    reader: &StoreReader,
     job_id: Option<JobId>,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<AuditReport, StoreError> {
-    let mut audit = Audit {
+    let mut audit = JournalAuditor {
         reader,
         is_wanted,
-        sound: HashSet::new(),
+        verified_blobs: HashSet::new(),
         report: AuditReport::default(),
     };
     match job_id {
         Some(job_id) => match leases::load(&reader.journal, job_id) {
-            Ok(Some(_)) => audit.walk(job_id)?,
+            Ok(Some(_)) => audit.verify_job(job_id)?,
             Ok(None) => return Err(StoreError::NoJob { job_id }),
-            Err(error) => audit.flaw(job_id, 0, &error),
+            Err(error) => audit.report_violation(job_id, 0, &error),
         },
-        None => audit.walk_all(|_| ())?,
+        None => audit.verify_all(|_| ())?,
     }
     Ok(audit.report)
 }
 
 /// Remembers a blob as verified, first clearing the set if it is full.
-fn remember(sound: &mut HashSet<Digest>, digest: Digest) {
-    if sound.len() >= KNOWN_SOUND_MAX {
+fn mark_verified(sound: &mut HashSet<Digest>, digest: Digest) {
+    if sound.len() >= VERIFIED_BLOBS_MAX {
         sound.clear();
     }
     sound.insert(digest);
 }
 
-struct Audit<'a> {
-    reader: &'a Reader,
+struct JournalAuditor<'a> {
+    reader: &'a StoreReader,
     is_wanted: &'a dyn Fn() -> bool,
-    sound: HashSet<Digest>,
+    verified_blobs: HashSet<Digest>,
     report: AuditReport,
 }
 
-impl Audit<'_> {
+impl JournalAuditor<'_> {
     /// Verifies all jobs. `trim` is called after each page of jobs, and may shrink the set of verified blobs.
-    fn walk_all(&mut self, trim: fn(&mut HashSet<Digest>)) -> Result<(), StoreError> {
+    fn verify_all(&mut self, trim: fn(&mut HashSet<Digest>)) -> Result<(), StoreError> {
         let mut after = i64::MIN;
         loop {
             let (page, last) = leases::load_page(&self.reader.journal, after, PAGE_JOBS)?;
@@ -88,23 +91,23 @@ impl Audit<'_> {
                     return Ok(());
                 }
                 match lease {
-                    Ok(lease) => self.walk_unless_removed(lease.job_id)?,
-                    Err((job_id, error)) => self.flaw(job_id, 0, &error),
+                    Ok(lease) => self.verify_unless_removed(lease.job_id)?,
+                    Err((job_id, error)) => self.report_violation(job_id, 0, &error),
                 }
             }
             if is_last {
-                return self.look_for_strays();
+                return self.check_orphan_frames();
             }
             after = last;
-            trim(&mut self.sound);
+            trim(&mut self.verified_blobs);
         }
     }
 
     /// Verifies a job, and discards its violations if it was removed meanwhile: its blob files can disappear while its
     /// frames are still visible.
-    fn walk_unless_removed(&mut self, job_id: JobId) -> Result<(), StoreError> {
+    fn verify_unless_removed(&mut self, job_id: JobId) -> Result<(), StoreError> {
         let flaws = self.report.flaws.len();
-        self.walk(job_id)?;
+        self.verify_job(job_id)?;
         if self.report.flaws.len() > flaws && matches!(leases::load(&self.reader.journal, job_id), Ok(None)) {
             self.report.flaws.truncate(flaws);
         }
@@ -112,13 +115,13 @@ impl Audit<'_> {
     }
 
     /// Verifies one job in a single read transaction, so that a concurrent writer does not interfere.
-    fn walk(&mut self, job_id: JobId) -> Result<(), StoreError> {
+    fn verify_job(&mut self, job_id: JobId) -> Result<(), StoreError> {
         let tx = self.reader.begin()?;
         let lease = match leases::load(&tx, job_id) {
             Ok(Some(lease)) => lease,
             Ok(None) => return Ok(()),
             Err(error) => {
-                self.flaw(job_id, 0, &error);
+                self.report_violation(job_id, 0, &error);
                 return Ok(());
             }
         };
@@ -130,10 +133,10 @@ impl Audit<'_> {
             self.report.frames += 1;
             self.report.events += frame.events.len() as u64;
             let mut chains = frame.events.iter().flat_map(JobEvent::chains);
-            let mut bodies = frame.events.iter().flat_map(JobEvent::bodies);
+            let mut bodies = frame.events.iter().flat_map(JobEvent::blob_digests);
             broken_body = chains
-                .find_map(|last| self.check_chain(*last).err())
-                .or_else(|| bodies.find_map(|digest| self.check_body(digest).err()));
+                .find_map(|last| self.check_blob_chain(*last).err())
+                .or_else(|| bodies.find_map(|digest| self.check_blob(digest).err()));
             Ok(if broken_body.is_some() || !(self.is_wanted)() {
                 ControlFlow::Break(())
             } else {
@@ -141,57 +144,63 @@ impl Audit<'_> {
             })
         });
         match (walked, broken_body) {
-            (Err(WalkError::Flaw(flaw)), _) => self.flaw(job_id, flaw.seq, &flaw.detail),
+            (Err(WalkError::Corrupt(flaw)), _) => self.report_violation(job_id, flaw.seq, &flaw.detail),
             (Err(WalkError::Store(error @ StoreError::TooNew { .. })), _) => return Err(error),
-            (Err(WalkError::Store(error)), _) | (Ok(()), Some(error)) => self.flaw(job_id, at, &error),
-            (Ok(()), None) => self.check_ends(&tx, &lease)?,
+            (Err(WalkError::Store(error)), _) | (Ok(()), Some(error)) => {
+                self.report_violation(job_id, at, &error);
+            }
+            (Ok(()), None) => self.check_tail_and_snapshot(&tx, &lease)?,
         }
         Ok(())
     }
 
     /// Checks that no frames follow the head, and that the snapshot is intact.
-    fn check_ends(&mut self, tx: &rusqlite::Connection, lease: &LeaseRow) -> Result<(), StoreError> {
-        let last = frames::last_stored(tx, lease)?;
+    fn check_tail_and_snapshot(
+        &mut self,
+        tx: &rusqlite::Connection,
+        lease: &LeaseRow,
+    ) -> Result<(), StoreError> {
+        let last = frames::last_stored_seq(tx, lease)?;
         if last > lease.head.last_seq {
-            self.flaw(
+            self.report_violation(
                 lease.job_id,
                 lease.head.last_seq + 1,
                 &"the frame was never acknowledged",
             );
         } else if let Err(error) = load_snapshot(tx, lease) {
-            self.flaw(lease.job_id, lease.head.last_seq, &error);
+            self.report_violation(lease.job_id, lease.head.last_seq, &error);
         }
         Ok(())
     }
 
     /// Verifies a chain of blobs backwards, up to the first that is already verified.
-    fn check_chain(&mut self, last: Digest) -> Result<(), StoreError> {
+    fn check_blob_chain(&mut self, last: Digest) -> Result<(), StoreError> {
         let mut read = Vec::new();
         let mut link = Some(last);
-        while let Some(digest) = link.filter(|digest| !self.sound.contains(digest)) {
+        while let Some(digest) = link.filter(|digest| !self.verified_blobs.contains(digest)) {
             link = predecessor(&self.reader.blob(digest)?);
             read.push(digest);
         }
         self.report.blobs += read.len() as u64;
         for digest in read {
-            remember(&mut self.sound, digest);
+            mark_verified(&mut self.verified_blobs, digest);
         }
         Ok(())
     }
 
-    fn check_body(&mut self, digest: Digest) -> Result<(), StoreError> {
-        if self.sound.contains(&digest) {
+    fn check_blob(&mut self, digest: Digest) -> Result<(), StoreError> {
+        if self.verified_blobs.contains(&digest) {
             return Ok(());
         }
         self.reader.blob(digest)?;
         self.report.blobs += 1;
-        remember(&mut self.sound, digest);
+        mark_verified(&mut self.verified_blobs, digest);
         Ok(())
     }
 
     /// Reports frames whose job has no lease row and was not removed, which means that the row was deleted. They are
     /// reported under the all-zero job ID.
-    fn look_for_strays(&mut self) -> Result<(), StoreError> {
+    fn check_orphan_frames(&mut self) -> Result<(), StoreError> {
         let journal = &self.reader.journal;
         let removed = match schema::user_version(journal).map_err(read_failure)? {
             1 => "",
@@ -205,13 +214,13 @@ impl Audit<'_> {
         let (count, first): (u64, Option<u64>) = strays.map_err(read_failure)?;
         if count > 0 {
             let detail = format!("{count} frames belong to no job: the lease row is missing");
-            self.flaw(JobId::from_bytes([0; 16]), first.unwrap_or(0), &detail);
+            self.report_violation(JobId::from_bytes([0; 16]), first.unwrap_or(0), &detail);
         }
         Ok(())
     }
 
-    fn flaw(&mut self, job_id: JobId, seq: u64, detail: &dyn std::fmt::Display) {
-        self.report.flaws.push(AuditFlaw {
+    fn report_violation(&mut self, job_id: JobId, seq: u64, detail: &dyn std::fmt::Display) {
+        self.report.flaws.push(HashChainViolation {
             job_id,
             seq,
             detail: detail.to_string(),

@@ -24,26 +24,26 @@ mod restore;
 mod scratch;
 mod snapshot;
 
-pub use archive::Manifest;
+pub use archive::BackupManifest;
 pub use changes::{JobChange, JournalChanges, LostWrite, compare_journals, visit_facts};
-pub use restore::{Restore, Unpacked, current_data};
+pub use restore::{Restore, UnpackedBackup, current_data};
 
-use archive::Archive;
-use files::failure;
-use scratch::Scratch;
+use archive::BackupArchive;
+use files::file_error;
+use scratch::ScratchDir;
 
 /// The policy for a file or data that already exists at the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Existing {
+pub enum OverwritePolicy {
     Refuse,
     Replace,
 }
 
 /// The result of a backup that was written and verified.
 #[derive(Debug, Serialize)]
-pub struct Written {
+pub struct CreatedBackup {
     #[serde(flatten)]
-    pub manifest: Manifest,
+    pub manifest: BackupManifest,
     /// The size of the backup file.
     pub bytes: u64,
     /// Entries of the data directory that anthill did not create, and that the backup leaves out.
@@ -53,14 +53,19 @@ pub struct Written {
 }
 
 /// Writes a consistent backup of `dir` to `file`, which appears only when it is complete, verified and durable.
-pub fn create(dir: &Path, file: &Path, existing: Existing, now: Timestamp) -> Result<Written, UserError> {
-    let dir = source(dir)?;
-    let (parent, target) = target(&dir, file, existing)?;
-    let scratch = Scratch::new(&parent).map_err(|error| unwritable(file, &error))?;
-    let taken = snapshot::take(&dir, &scratch.data())?;
-    check_integrity(&scratch.data())?;
-    let manifest = Manifest {
-        format: Manifest::FORMAT,
+pub fn create(
+    dir: &Path,
+    file: &Path,
+    existing: OverwritePolicy,
+    now: Timestamp,
+) -> Result<CreatedBackup, UserError> {
+    let dir = resolve_source(dir)?;
+    let (parent, target) = resolve_target(&dir, file, existing)?;
+    let scratch = ScratchDir::new(&parent).map_err(|error| unwritable(file, &error))?;
+    let taken = snapshot::copy_data_dir(&dir, &scratch.data_dir())?;
+    check_integrity(&scratch.data_dir())?;
+    let manifest = BackupManifest {
+        format: BackupManifest::FORMAT,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         created_at: now,
         data_dir: dir.display().to_string(),
@@ -68,21 +73,21 @@ pub fn create(dir: &Path, file: &Path, existing: Existing, now: Timestamp) -> Re
         unfinished_jobs: taken.unfinished_jobs,
     };
     let unwritten = |error: io::Error| unwritable(file, &error);
-    let draft = scratch.file().map_err(unwritten)?;
-    let bytes = archive::write(draft.as_file(), &manifest, &scratch.data()).map_err(unwritten)?;
-    Archive::open(draft.path())?;
+    let draft = scratch.temp_file().map_err(unwritten)?;
+    let bytes = archive::write(draft.as_file(), &manifest, &scratch.data_dir()).map_err(unwritten)?;
+    BackupArchive::open(draft.path())?;
     let published = match existing {
-        Existing::Refuse => draft.persist_noclobber(&target),
-        Existing::Replace => draft.persist(&target),
+        OverwritePolicy::Refuse => draft.persist_noclobber(&target),
+        OverwritePolicy::Replace => draft.persist(&target),
     };
     published.map_err(|failed| match failed.error.kind() {
-        io::ErrorKind::AlreadyExists => exists(file),
+        io::ErrorKind::AlreadyExists => already_exists(file),
         _ => unwritten(failed.error),
     })?;
     directory::sync(&parent)?;
     let mut skipped = layout::foreign_entries(&dir);
     skipped.retain(|name| dir.join(name) != target);
-    Ok(Written {
+    Ok(CreatedBackup {
         manifest,
         bytes,
         skipped,
@@ -95,18 +100,22 @@ pub fn create(dir: &Path, file: &Path, existing: Existing, now: Timestamp) -> Re
 }
 
 /// Resolves the data directory. Fails if it has no data or has lost a database.
-fn source(dir: &Path) -> Result<PathBuf, UserError> {
+fn resolve_source(dir: &Path) -> Result<PathBuf, UserError> {
     match directory::find(dir) {
         // A node may have keys or knowledge before it has run a job.
         Err(StoreError::NoData { .. }) if layout::has_data(dir) => {}
         found => drop(found?),
     }
     directory::check_control(dir)?;
-    fs::canonicalize(dir).map_err(|error| failure("read", dir, &error))
+    fs::canonicalize(dir).map_err(|error| file_error("read", dir, &error))
 }
 
 /// Resolves the backup file's parent directory and path. Rejects a path that must not be written.
-fn target(dir: &Path, file: &Path, existing: Existing) -> Result<(PathBuf, PathBuf), UserError> {
+fn resolve_target(
+    dir: &Path,
+    file: &Path,
+    existing: OverwritePolicy,
+) -> Result<(PathBuf, PathBuf), UserError> {
     let refused = |why: &str| {
         let message = format!("invalid backup file `{}`: {why}", file.display());
         UserError::new(&codes::USAGE, message)
@@ -126,24 +135,24 @@ fn target(dir: &Path, file: &Path, existing: Existing) -> Result<(PathBuf, PathB
         .strip_prefix(dir)
         .ok()
         .and_then(|below| below.iter().next());
-    if first.is_some_and(layout::is_own) {
+    if first.is_some_and(layout::is_reserved) {
         return Err(refused("the data directory uses this path"));
     }
-    if existing == Existing::Refuse && fs::symlink_metadata(&target).is_ok() {
-        return Err(exists(file));
+    if existing == OverwritePolicy::Refuse && fs::symlink_metadata(&target).is_ok() {
+        return Err(already_exists(file));
     }
     Ok((parent, target))
 }
 
 fn unwritable(file: &Path, error: &io::Error) -> UserError {
-    let mut problem = failure("write", file, error);
+    let mut problem = file_error("write", file, error);
     if problem.code != &codes::DISK_FULL {
         problem.code = &codes::OUTPUT_NOT_WRITABLE;
     }
     problem
 }
 
-fn exists(file: &Path) -> UserError {
+fn already_exists(file: &Path) -> UserError {
     let message = format!("`{}` already exists", file.display());
     UserError::new(&codes::REPLACE_REQUIRED, message)
 }

@@ -15,7 +15,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::{Connection, OptionalExtension, params};
 
-use crate::packing::{BLOB_BYTES_MAX, Packing, check_length, damaged, pack, restore};
+use crate::blob_codec::{BLOB_BYTES_MAX, BlobEncoding, check_length, compress, corrupt_blob, decode_blob};
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, read_failure, stopped};
 
@@ -30,15 +30,15 @@ const UNFINISHED: &str = "unfinished";
 
 /// The location and encoding of a stored blob. The discriminants are part of the on-disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum BlobFormat {
     Plain = 0,
     Zstd = 1,
     FilePlain = 2,
     FileZstd = 3,
 }
 
-impl Form {
-    fn of(number: i64) -> Option<Self> {
+impl BlobFormat {
+    fn from_number(number: i64) -> Option<Self> {
         [Self::Plain, Self::Zstd, Self::FilePlain, Self::FileZstd]
             .into_iter()
             .find(|form| *form as i64 == number)
@@ -53,20 +53,20 @@ impl Form {
 #[derive(Debug, Clone)]
 pub(crate) struct PreparedBlob {
     digest: Digest,
-    form: Form,
+    form: BlobFormat,
     bytes: usize,
-    body: Body,
+    payload: BlobPayload,
 }
 
 #[derive(Debug, Clone)]
-enum Body {
+enum BlobPayload {
     Plain(Blob),
-    Packed(Vec<u8>),
-    InFile(FileHold),
+    Compressed(Vec<u8>),
+    InFile(BlobFileGuard),
 }
 
 /// A guard that prevents a blob's file from being removed while a clone exists outside the [`BlobFolder`].
-pub(crate) type FileHold = Arc<()>;
+pub(crate) type BlobFileGuard = Arc<()>;
 
 impl PreparedBlob {
     pub(crate) const fn digest(&self) -> Digest {
@@ -74,10 +74,10 @@ impl PreparedBlob {
     }
 
     /// Returns the guard for the blob's file, if it has one. Hold it until the row is durable.
-    pub(crate) fn file(&self) -> Option<FileHold> {
-        match &self.body {
-            Body::InFile(hold) => Some(Arc::clone(hold)),
-            Body::Plain(_) | Body::Packed(_) => None,
+    pub(crate) fn file_guard(&self) -> Option<BlobFileGuard> {
+        match &self.payload {
+            BlobPayload::InFile(hold) => Some(Arc::clone(hold)),
+            BlobPayload::Plain(_) | BlobPayload::Compressed(_) => None,
         }
     }
 
@@ -92,10 +92,10 @@ impl PreparedBlob {
     }
 
     fn inline(&self) -> Option<&[u8]> {
-        match &self.body {
-            Body::Plain(blob) => Some(blob.bytes()),
-            Body::Packed(bytes) => Some(bytes),
-            Body::InFile(_) => None,
+        match &self.payload {
+            BlobPayload::Plain(blob) => Some(blob.bytes()),
+            BlobPayload::Compressed(bytes) => Some(bytes),
+            BlobPayload::InFile(_) => None,
         }
     }
 }
@@ -104,12 +104,12 @@ impl PreparedBlob {
 #[derive(Debug)]
 pub(crate) struct BlobFolder {
     root: PathBuf,
-    unfinished: AtomicU64,
+    next_temp_number: AtomicU64,
     /// Guards for the files that in-flight appends need.
-    held: Mutex<BTreeMap<Digest, FileHold>>,
+    guards: Mutex<BTreeMap<Digest, BlobFileGuard>>,
     /// Cache of compressed blobs that many jobs share.
     shared: Mutex<BTreeMap<Digest, PreparedBlob>>,
-    /// Whether the store is closed, so that another may now own the directory. Changes only while `held` is locked.
+    /// Whether the store is closed, so that another may now own the directory. Changes only while `guards` is locked.
     is_closed: AtomicBool,
 }
 
@@ -118,8 +118,8 @@ impl BlobFolder {
     pub(crate) fn new(dir: &Path) -> Self {
         Self {
             root: dir.join(FOLDER),
-            unfinished: AtomicU64::new(0),
-            held: Mutex::default(),
+            next_temp_number: AtomicU64::new(0),
+            guards: Mutex::default(),
             shared: Mutex::default(),
             is_closed: AtomicBool::new(false),
         }
@@ -127,7 +127,7 @@ impl BlobFolder {
 
     /// Prevents further file removals, because the next store to open the directory may rely on the files.
     pub(crate) fn close(&self) {
-        let _held = self.held();
+        let _held = self.lock_guards();
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
@@ -137,7 +137,7 @@ impl BlobFolder {
 
     /// Removes partial files left by a killed process. Only the process that has locked the data directory may call
     /// this.
-    pub(crate) fn sweep(&self) -> Result<(), StoreError> {
+    pub(crate) fn remove_unfinished(&self) -> Result<(), StoreError> {
         let folder = self.root.join(UNFINISHED);
         match fs::remove_dir_all(&folder) {
             Ok(()) => Ok(()),
@@ -150,36 +150,36 @@ impl BlobFolder {
     pub(crate) fn prepare(&self, blob: &Blob) -> Result<PreparedBlob, StoreError> {
         let bytes = blob.bytes().len();
         check_length(bytes)?;
-        let packed = pack(blob.bytes());
+        let packed = compress(blob.bytes());
         let digest = blob.digest();
         if bytes > INLINE_BYTES_MAX {
             let form = if packed.is_some() {
-                Form::FileZstd
+                BlobFormat::FileZstd
             } else {
-                Form::FilePlain
+                BlobFormat::FilePlain
             };
             // Take the guard before checking for the file, so that the file is either retained or rewritten.
-            let hold = self.hold(digest);
+            let hold = self.guard_file(digest);
             self.write_file(digest, form, packed.as_deref().unwrap_or(blob.bytes()))?;
             return Ok(PreparedBlob {
                 digest,
                 form,
                 bytes,
-                body: Body::InFile(hold),
+                payload: BlobPayload::InFile(hold),
             });
         }
         Ok(match packed {
             Some(packed) => PreparedBlob {
                 digest,
-                form: Form::Zstd,
+                form: BlobFormat::Zstd,
                 bytes,
-                body: Body::Packed(packed),
+                payload: BlobPayload::Compressed(packed),
             },
             None => PreparedBlob {
                 digest,
-                form: Form::Plain,
+                form: BlobFormat::Plain,
                 bytes,
-                body: Body::Plain(blob.clone()),
+                payload: BlobPayload::Plain(blob.clone()),
             },
         })
     }
@@ -191,7 +191,7 @@ impl BlobFolder {
             return Ok(known.clone());
         }
         let prepared = self.prepare(blob)?;
-        if matches!(prepared.body, Body::Packed(_)) {
+        if matches!(prepared.payload, BlobPayload::Compressed(_)) {
             let mut shared = shared();
             if shared.len() >= SHARED_MAX {
                 shared.clear();
@@ -202,7 +202,7 @@ impl BlobFolder {
     }
 
     /// Removes blob files that have no row. They are left by removals, rejected appends and killed processes.
-    pub(crate) fn remove_strays(
+    pub(crate) fn remove_orphans(
         &self,
         has_row: impl Fn(Digest) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
@@ -210,7 +210,7 @@ impl BlobFolder {
             for path in entries(&folder)? {
                 let Some(digest) = digest_of(&path) else { continue };
                 // While this lock is held, no append can start to rely on the file.
-                let held = self.held();
+                let held = self.lock_guards();
                 if self.is_closed.load(Ordering::Relaxed) {
                     return Err(stopped("the store is closed".to_owned()));
                 }
@@ -230,39 +230,39 @@ impl BlobFolder {
         visit: &mut impl FnMut(PathBuf),
     ) -> rusqlite::Result<()> {
         let mut query = conn.prepare("SELECT digest, form FROM blobs WHERE form >= ?1")?;
-        let mut rows = query.query([Form::FilePlain as i64])?;
+        let mut rows = query.query([BlobFormat::FilePlain as i64])?;
         while let Some(row) = rows.next()? {
-            if let Some(form) = Form::of(row.get(1)?) {
+            if let Some(form) = BlobFormat::from_number(row.get(1)?) {
                 visit(self.path(Digest::from_bytes(row.get(0)?), form));
             }
         }
         Ok(())
     }
 
-    fn hold(&self, digest: Digest) -> FileHold {
-        let mut held = self.held();
+    fn guard_file(&self, digest: Digest) -> BlobFileGuard {
+        let mut held = self.lock_guards();
         held.retain(|_, hold| is_held(hold));
         Arc::clone(held.entry(digest).or_default())
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeMap<Digest, FileHold>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_guards(&self) -> MutexGuard<'_, BTreeMap<Digest, BlobFileGuard>> {
+        self.guards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn path(&self, digest: Digest, form: Form) -> PathBuf {
+    fn path(&self, digest: Digest, form: BlobFormat) -> PathBuf {
         let hex = blake3::Hash::from_bytes(*digest.as_bytes()).to_hex();
         let (folder, name) = hex.as_str().split_at(2);
         let extension = if form.is_zstd() { "zst" } else { "raw" };
         self.root.join(folder).join(format!("{name}.{extension}"))
     }
 
-    fn write_file(&self, digest: Digest, form: Form, bytes: &[u8]) -> Result<(), StoreError> {
+    fn write_file(&self, digest: Digest, form: BlobFormat, bytes: &[u8]) -> Result<(), StoreError> {
         let path = self.path(digest, form);
         let folder = path.parent().expect("a body's file lies in a folder");
         directory::create(folder)?;
         let exists = fs::metadata(&path).is_ok_and(|file| file.len() == bytes.len() as u64);
         if !exists {
-            let number = self.unfinished.fetch_add(1, Ordering::Relaxed);
+            let number = self.next_temp_number.fetch_add(1, Ordering::Relaxed);
             let unfinished = self.root.join(UNFINISHED).join(number.to_string());
             directory::create(&self.root.join(UNFINISHED))?;
             directory::write_synced(&unfinished, bytes).map_err(|error| io_failure(&path, &error))?;
@@ -274,7 +274,7 @@ impl BlobFolder {
         directory::sync(&self.root)
     }
 
-    fn read_file(&self, digest: Digest, form: Form) -> Result<Vec<u8>, StoreError> {
+    fn read_file(&self, digest: Digest, form: BlobFormat) -> Result<Vec<u8>, StoreError> {
         let path = self.path(digest, form);
         let mut bytes = Vec::new();
         let read =
@@ -282,13 +282,13 @@ impl BlobFolder {
         match read {
             Ok(_) => Ok(bytes),
             // Omit the path, because this message is journaled and tenants can read it. The digest identifies the file.
-            Err(error) => Err(damaged(digest, &format!("failed to read the file: {error}"))),
+            Err(error) => Err(corrupt_blob(digest, &format!("failed to read the file: {error}"))),
         }
     }
 }
 
 /// Whether an append holds the guard, in addition to the folder's own reference.
-fn is_held(hold: &FileHold) -> bool {
+fn is_held(hold: &BlobFileGuard) -> bool {
     Arc::strong_count(hold) > 1
 }
 
@@ -339,17 +339,17 @@ pub(crate) fn read(conn: &Connection, folder: &BlobFolder, digest: Digest) -> Re
         .optional();
     let (number, bytes, body): (i64, usize, Option<Vec<u8>>) =
         row.map_err(read_failure)?.ok_or(StoreError::NoBlob { digest })?;
-    let form = Form::of(number).ok_or_else(|| damaged(digest, "unknown encoding"))?;
+    let form = BlobFormat::from_number(number).ok_or_else(|| corrupt_blob(digest, "unknown encoding"))?;
     let stored = match body {
         Some(body) => body,
         None => folder.read_file(digest, form)?,
     };
     let packing = if form.is_zstd() {
-        Packing::Zstd
+        BlobEncoding::Zstd
     } else {
-        Packing::Plain
+        BlobEncoding::Plain
     };
-    restore(digest, stored, packing, bytes)
+    decode_blob(digest, stored, packing, bytes)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //!
 //! Every row has a hash. A row that does not match its hash is reported as corrupt, and is listed without its value.
 //! After a failed write, the file is reopened before any other operation. A deleted file is recreated from the open
-//! connection. The [audit log](trail) is stored in the same file.
+//! connection. The [audit log](audit_log) is stored in the same file.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -19,24 +19,24 @@ use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
 };
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{Scrub, StoreError, TrailReport};
+use anthill_contracts::ports::store::{AuditLogReport, Scrub, StoreError};
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
-use crate::control::trail::{Sealed, StoredEntry};
-use crate::control::{StoredRow, hash_of, is_version, successor};
-use crate::sqlite::directory::{self, CONTROL_FILE, OpenFile, open_failure};
-use crate::sqlite::failure::{Health, io_failure, read_failure, stopped, write_failure};
+use crate::control::audit_log::{SealedState, StoredAuditEntry};
+use crate::control::{StoredRow, is_valid_version, row_hash, with_next_version};
+use crate::sqlite::directory::{self, CONTROL_FILE, FileIdentity, open_failure};
+use crate::sqlite::failure::{StoreHealth, io_failure, read_failure, stopped, write_failure};
 use crate::sqlite::{creation, formats, schema};
 
+mod audit_log;
 mod cache;
-mod trail;
 
+pub use audit_log::verify_audit_log;
 use cache::RowCache;
-pub use trail::verify_trail;
 
 /// The schema version.
-const FORMAT: u32 = formats::CONTROL.known;
+const FORMAT: u32 = formats::CONTROL.supported;
 
 const TABLE: &str = "
     -- `version` counts the writes of a row; `hash` is a hash over the rest of it.
@@ -54,7 +54,7 @@ const TABLE: &str = "
 const CACHE_KIB: i64 = 1024;
 
 /// Bytes that a write adds to the write-ahead log in addition to its value: two pages.
-const WRITE_BYTES: u64 = 8192;
+const WRITE_OVERHEAD_BYTES: u64 = 8192;
 
 /// Size of the write-ahead log that triggers a checkpoint.
 const CHECKPOINT_BYTES: u64 = 4 * 1024 * 1024;
@@ -63,20 +63,20 @@ const CHECKPOINT_BYTES: u64 = 4 * 1024 * 1024;
 const ADMIN_KEY_FILE: &str = "admin.key";
 
 /// The name of the admin key file while it is being written.
-const ADMIN_KEY_DRAFT: &str = "admin.key.new";
+const ADMIN_KEY_TEMP_FILE: &str = "admin.key.new";
 
 /// The control database of a data directory. Several processes may have it open.
 pub struct ControlDb {
     dir: PathBuf,
-    open: Arc<Mutex<Open>>,
+    connection: Arc<Mutex<ControlConnection>>,
     cache: Arc<RowCache>,
 }
 
 /// A connection to the control database, with its health and cache.
-struct Open {
+struct ControlConnection {
     conn: Connection,
-    file: OpenFile,
-    health: Health,
+    file: FileIdentity,
+    health: StoreHealth,
     cache: Arc<RowCache>,
     /// Approximate number of bytes that this process has added to the write-ahead log since the last checkpoint.
     log_bytes: u64,
@@ -85,13 +85,17 @@ struct Open {
 impl ControlDb {
     /// Opens the control database, creating it and the data directory if necessary. Blocks on disk I/O.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        let dir = directory::share(dir, |dir| {
+        let dir = directory::init_control(dir, |dir| {
             directory::check_control(dir)?;
-            creation::create(dir, CONTROL_FILE, make_tables)
+            creation::create(dir, CONTROL_FILE, create_tables)
         })?;
         let cache = Arc::default();
-        let open = Arc::new(Mutex::new(Open::at(&dir, &cache)?));
-        Ok(Self { dir, open, cache })
+        let connection = Arc::new(Mutex::new(ControlConnection::open(&dir, &cache)?));
+        Ok(Self {
+            dir,
+            connection,
+            cache,
+        })
     }
 
     /// Opens the control database for a brief inspection, without changing or migrating it. Returns `None` if there is
@@ -105,9 +109,13 @@ impl ControlDb {
         let conn = schema::open_to_inspect(&path).map_err(refused)?;
         formats::CONTROL.check(schema::user_version(&conn).map_err(refused)?)?;
         let cache = Arc::default();
-        let open = Arc::new(Mutex::new(Open::of(conn, dir, &cache)?));
+        let connection = Arc::new(Mutex::new(ControlConnection::new(conn, dir, &cache)?));
         let dir = dir.to_owned();
-        Ok(Some(Self { dir, open, cache }))
+        Ok(Some(Self {
+            dir,
+            connection,
+            cache,
+        }))
     }
 
     /// Saves the first admin's key in a file that only the data directory's owner can read, and returns its path.
@@ -115,7 +123,7 @@ impl ControlDb {
     pub fn keep_admin_key(dir: &Path, text: &str) -> Result<PathBuf, StoreError> {
         let dir = dir.canonicalize().map_err(|error| io_failure(dir, &error))?;
         let file = dir.join(ADMIN_KEY_FILE);
-        let kept = write_key(&dir.join(ADMIN_KEY_DRAFT), &file, text);
+        let kept = write_key(&dir.join(ADMIN_KEY_TEMP_FILE), &file, text);
         kept.map_err(|error| io_failure(&file, &error))?;
         directory::sync(&dir)?;
         Ok(file)
@@ -130,7 +138,7 @@ impl ControlDb {
         rows_max: usize,
     ) -> Result<Vec<AuditEntry>, StoreError> {
         let reading = self.run(move |open| {
-            let read = trail::list(&open.conn, tenant.as_ref(), before, rows_max);
+            let read = audit_log::list(&open.conn, tenant.as_ref(), before, rows_max);
             read.map_err(read_failure)
         });
         reading.await
@@ -138,19 +146,25 @@ impl ControlDb {
 
     /// Removes the audit log entries older than `before`.
     pub async fn forget_trail(&self, before: Timestamp) -> Result<(), StoreError> {
-        let forgetting = self.run(move |open| open.write(0, None, |conn| trail::forget(conn, before)));
+        let forgetting =
+            self.run(move |open| open.write(0, None, |conn| audit_log::remove_before(conn, before)));
         forgetting.await.map(drop)
     }
 
     /// Returns the stored states of the audit log's chains, for copying to another store.
-    pub async fn export_chains(&self) -> Result<Vec<Sealed>, StoreError> {
-        self.run(|open| trail::sealed(&open.conn).map_err(read_failure))
+    pub async fn export_chains(&self) -> Result<Vec<SealedState>, StoreError> {
+        self.run(|open| audit_log::load_chains(&open.conn).map_err(read_failure))
             .await
     }
 
     /// Returns at most `rows_max` audit entries as they are stored, in order, with numbers above `after`.
-    pub async fn export_entries(&self, after: i64, rows_max: u32) -> Result<Vec<StoredEntry>, StoreError> {
-        let reading = self.run(move |open| trail::page(&open.conn, after, rows_max).map_err(read_failure));
+    pub async fn export_entries(
+        &self,
+        after: i64,
+        rows_max: u32,
+    ) -> Result<Vec<StoredAuditEntry>, StoreError> {
+        let reading =
+            self.run(move |open| audit_log::page(&open.conn, after, rows_max).map_err(read_failure));
         reading.await
     }
 
@@ -160,17 +174,17 @@ impl ControlDb {
     /// daemon must recover from a full disk.
     async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Open) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&mut ControlConnection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let dir = self.dir.clone();
-        let open = Arc::clone(&self.open);
+        let open = Arc::clone(&self.connection);
         let working = tokio::task::spawn_blocking(move || {
             let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
             if open.file.is_gone() {
-                open.restore(&dir)?;
+                open.reopen(&dir)?;
             }
             if open.health.check().is_err()
-                && let Ok(anew) = Open::at(&dir, &open.cache)
+                && let Ok(anew) = ControlConnection::open(&dir, &open.cache)
             {
                 // Close the old connection only after opening the new one, because closing the last connection would
                 // checkpoint the log.
@@ -185,7 +199,9 @@ impl ControlDb {
 
 impl AuditedControl for ControlDb {
     fn scrub(&self, depth: Scrub) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.run(move |open| schema::scrub(&open.conn, depth).map_err(|error| open.failed(&error))?))
+        Box::pin(self.run(move |open| {
+            schema::scrub(&open.conn, depth).map_err(|error| open.handle_write_error(&error))?
+        }))
     }
 
     fn trail(
@@ -252,22 +268,22 @@ impl ControlStore for ControlDb {
         }))
     }
 
-    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
+    fn verify_trail(&self) -> BoxFuture<'_, Result<AuditLogReport, StoreError>> {
         Box::pin(async move {
             // Restore the file if it was deleted. Verification then uses its own connection, so that it delays no key
             // lookup.
             self.run(|_| Ok(())).await?;
             let dir = self.dir.clone();
-            let verified = tokio::task::spawn_blocking(move || verify_trail(&dir)).await;
+            let verified = tokio::task::spawn_blocking(move || verify_audit_log(&dir)).await;
             let report = verified.unwrap_or_else(|error| Err(stopped(error.to_string())))?;
             Ok(report.unwrap_or_default())
         })
     }
 }
 
-impl Open {
+impl ControlConnection {
     /// Opens the existing control database in `dir`, and creates any missing tables.
-    fn at(dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
+    fn open(dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
         let refused = |error: rusqlite::Error| open_failure(dir, &error);
         let mut conn =
             Connection::open_with_flags(dir.join(CONTROL_FILE), schema::writer_flags()).map_err(refused)?;
@@ -276,41 +292,41 @@ impl Open {
         formats::CONTROL.check(found)?;
         schema::set_up_durable(&conn).map_err(refused)?;
         if found < FORMAT {
-            make_tables(&mut conn).map_err(refused)?;
+            create_tables(&mut conn).map_err(refused)?;
         }
-        Self::of(conn, dir, cache)
+        Self::new(conn, dir, cache)
     }
 
-    fn of(conn: Connection, dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
+    fn new(conn: Connection, dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
         cache.clear();
         Ok(Self {
             cache: Arc::clone(cache),
             conn,
-            file: OpenFile::of(dir, CONTROL_FILE)?,
-            health: Health::default(),
+            file: FileIdentity::in_dir(dir, CONTROL_FILE)?,
+            health: StoreHealth::default(),
             log_bytes: 0,
         })
     }
 
     /// Reopens the database after its file was deleted or replaced. If there is no file, first recreates it from this
     /// connection. Fails if the whole data directory is gone.
-    fn restore(&mut self, dir: &Path) -> Result<(), StoreError> {
+    fn reopen(&mut self, dir: &Path) -> Result<(), StoreError> {
         fs::metadata(dir).map_err(|error| io_failure(dir, &error))?;
         tracing::warn!("`{CONTROL_FILE}` was deleted or replaced; recreating it unless a replacement exists");
         let copy = |to: &mut Connection| creation::copy(&self.conn, to);
-        directory::share(dir, |dir| creation::create(dir, CONTROL_FILE, copy))?;
-        *self = Self::at(dir, &self.cache)?;
+        directory::init_control(dir, |dir| creation::create(dir, CONTROL_FILE, copy))?;
+        *self = Self::open(dir, &self.cache)?;
         Ok(())
     }
 
     fn get(&self, space: ControlSpace, name: &str) -> Result<Option<ControlRow>, StoreError> {
         let sql = "SELECT name, version, value, hash FROM facts WHERE space = ?1 AND name = ?2";
         let mut query = self.conn.prepare_cached(sql).map_err(read_failure)?;
-        let found = query.query_row(params![space.as_str(), name], stored).optional();
+        let found = query
+            .query_row(params![space.as_str(), name], parse_row)
+            .optional();
         let found = found.map_err(read_failure)?;
-        let row = found
-            .map(|found| found.checked(space, CONTROL_FILE))
-            .transpose()?;
+        let row = found.map(|found| found.verify(space, CONTROL_FILE)).transpose()?;
         self.cache.put(space, name, row.as_ref());
         Ok(row)
     }
@@ -319,9 +335,9 @@ impl Open {
         let sql = "SELECT name, version, value, hash FROM facts WHERE space = ?1 AND name > ?2 ORDER BY name LIMIT ?3";
         let mut query = self.conn.prepare_cached(sql).map_err(read_failure)?;
         let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
-        let rows = query.query_map(params![space.as_str(), after, rows_max], stored);
+        let rows = query.query_map(params![space.as_str(), after, rows_max], parse_row);
         rows.map_err(read_failure)?
-            .map(|row| Ok(row.map_err(read_failure)?.listed(space)))
+            .map(|row| Ok(row.map_err(read_failure)?.into_listed(space)))
             .collect()
     }
 
@@ -331,7 +347,7 @@ impl Open {
         row: ControlRow,
         entry: Option<&AuditEntry>,
     ) -> Result<bool, StoreError> {
-        let Some(row) = successor(row)? else {
+        let Some(row) = with_next_version(row)? else {
             return Ok(false);
         };
         // Both statements write the same values. Version 1 has no previous row to compare with.
@@ -340,9 +356,9 @@ impl Open {
         } else {
             "UPDATE facts SET version = ?3, value = ?4, hash = ?5 WHERE space = ?1 AND name = ?2 AND version = ?3 - 1"
         };
-        self.cache.forget(space, &row.name);
+        self.cache.invalidate(space, &row.name);
         let is_written = self.write(row.value.len(), entry, |conn| {
-            let hash = hash_of(space, &row);
+            let hash = row_hash(space, &row);
             conn.prepare_cached(sql)?
                 .execute(params![space.as_str(), row.name, row.version, row.value, hash])
         })?;
@@ -359,10 +375,10 @@ impl Open {
         version: u64,
         entry: Option<&AuditEntry>,
     ) -> Result<bool, StoreError> {
-        if !is_version(version) {
+        if !is_valid_version(version) {
             return Ok(false);
         }
-        self.cache.forget(space, name);
+        self.cache.invalidate(space, name);
         self.write(0, entry, |conn| {
             let sql = "DELETE FROM facts WHERE space = ?1 AND name = ?2 AND version = ?3";
             conn.prepare_cached(sql)?
@@ -378,19 +394,19 @@ impl Open {
         statement: impl FnOnce(&Connection) -> rusqlite::Result<usize>,
     ) -> Result<bool, StoreError> {
         self.health.check()?;
-        let written = trail::with_entry(&self.conn, entry, statement).and_then(|rows| {
+        let written = audit_log::with_entry(&self.conn, entry, statement).and_then(|rows| {
             if rows > 0 {
-                self.log_bytes += bytes as u64 + WRITE_BYTES;
+                self.log_bytes += bytes as u64 + WRITE_OVERHEAD_BYTES;
             }
             if self.log_bytes >= CHECKPOINT_BYTES && schema::checkpoint(&self.conn, "PASSIVE")? {
                 self.log_bytes = 0;
             }
             Ok(rows > 0)
         });
-        written.map_err(|error| self.failed(&error))
+        written.map_err(|error| self.handle_write_error(&error))
     }
 
-    fn failed(&self, error: &rusqlite::Error) -> StoreError {
+    fn handle_write_error(&self, error: &rusqlite::Error) -> StoreError {
         if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) {
             // Another process held the write lock beyond the busy timeout. Nothing has been written.
             return StoreError::Busy { queue_max: 1 };
@@ -402,15 +418,15 @@ impl Open {
 }
 
 /// Creates the missing tables. Another process may be doing so concurrently, in a file from an older version.
-fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
+fn create_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     tx.execute_batch(TABLE)?;
-    trail::set_up(&tx)?;
+    audit_log::set_up(&tx)?;
     tx.pragma_update(None, "user_version", FORMAT)?;
     tx.commit()
 }
 
-fn stored(row: &Row<'_>) -> rusqlite::Result<StoredRow> {
+fn parse_row(row: &Row<'_>) -> rusqlite::Result<StoredRow> {
     Ok(StoredRow {
         row: ControlRow {
             name: row.get(0)?,
@@ -423,8 +439,8 @@ fn stored(row: &Row<'_>) -> rusqlite::Result<StoredRow> {
 
 /// Writes a key to `draft`, then atomically renames it to `file`.
 fn write_key(draft: &Path, file: &Path, text: &str) -> io::Result<()> {
-    directory::remove(draft)?;
-    let mut out = directory::private().create_new(true).open(draft)?;
+    directory::remove_if_exists(draft)?;
+    let mut out = directory::private_file_options().create_new(true).open(draft)?;
     writeln!(out, "{text}")?;
     out.sync_all()?;
     fs::rename(draft, file)

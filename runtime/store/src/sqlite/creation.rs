@@ -18,7 +18,7 @@ use crate::sqlite::failure::io_failure;
 use crate::sqlite::schema;
 
 /// Suffixes of a database's log files, which `SQLite` uses for recovery.
-const LOGS: [&str; 3] = ["-wal", "-shm", "-journal"];
+const LOG_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 
 /// Creates the database `file` in `dir` unless it exists, and initializes it with `set_up`. Its content is durable on
 /// return, and its name once the directory is synced. No other process may create the same database concurrently.
@@ -34,15 +34,15 @@ pub(crate) fn create(
     if fs::symlink_metadata(&path).is_ok() {
         return Ok(());
     }
-    directory::remove(&draft).map_err(failed)?;
-    for log in LOGS {
+    directory::remove_if_exists(&draft).map_err(failed)?;
+    for log in LOG_SUFFIXES {
         // A log left by a manually deleted database would be applied to the new one.
-        directory::remove(&dir.join(format!("{file}{log}"))).map_err(failed)?;
+        directory::remove_if_exists(&dir.join(format!("{file}{log}"))).map_err(failed)?;
     }
     // `SQLite` would create the file world-readable. Its companion files inherit its mode.
-    let made = directory::private().create_new(true).open(&draft);
+    let made = directory::private_file_options().create_new(true).open(&draft);
     made.map_err(failed)?;
-    fill(&draft, set_up).map_err(|error| open_failure(dir, &error))?;
+    initialize(&draft, set_up).map_err(|error| open_failure(dir, &error))?;
     let synced = File::open(&draft).and_then(|written| written.sync_all());
     synced.and_then(|()| fs::rename(&draft, &path)).map_err(failed)
 }
@@ -59,7 +59,10 @@ pub(crate) fn copy(from: &Connection, to: &mut Connection) -> rusqlite::Result<(
 }
 
 /// Initializes the database at `draft`, without syncing or using a log file.
-fn fill(draft: &Path, set_up: impl FnOnce(&mut Connection) -> rusqlite::Result<()>) -> rusqlite::Result<()> {
+fn initialize(
+    draft: &Path,
+    set_up: impl FnOnce(&mut Connection) -> rusqlite::Result<()>,
+) -> rusqlite::Result<()> {
     let mut conn = Connection::open_with_flags(draft, schema::writer_flags())?;
     conn.pragma_update(None, "synchronous", "OFF")?;
     conn.pragma_update_and_check(None, "journal_mode", "MEMORY", |_| Ok(()))?;

@@ -4,7 +4,7 @@
 //! file names the holder, for the error message of a second process.
 //!
 //! `SQLite` keeps writing to a deleted file, and creates an empty one if a file is missing. The store therefore
-//! [checks](OpenFile) that the journal still exists, and never creates a new one in a directory that once had one.
+//! [checks](FileIdentity) that the journal still exists, and never creates a new one in a directory that once had one.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::ErrorCode;
 
-use crate::sqlite::failure::{cannot_open, corrupt, exhausted, io_failure};
+use crate::sqlite::failure::{corrupt, descriptors_exhausted, io_failure, lacks_descriptors};
 
 /// The journal, its leases and the smaller blobs.
 pub(crate) const JOURNAL_FILE: &str = "journal.db";
@@ -43,47 +43,47 @@ pub(crate) const NODE_MARKER: &str = "cluster";
 
 /// A lock on a data directory, released on drop.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct DirectoryLock {
     /// The canonical path of the directory.
     pub(crate) path: PathBuf,
-    lock: File,
+    file: File,
 }
 
-impl Claim {
+impl DirectoryLock {
     /// Writes this process's identity to the lock file. A non-empty lock file also records that its database has
     /// existed, so call this only after creating the database.
-    pub(crate) fn sign(&mut self) -> Result<(), StoreError> {
-        write_holder(&mut self.lock).map_err(|error| io_failure(&self.path, &error))
+    pub(crate) fn record_holder(&mut self) -> Result<(), StoreError> {
+        write_holder(&mut self.file).map_err(|error| io_failure(&self.path, &error))
     }
 }
 
-impl Drop for Claim {
+impl Drop for DirectoryLock {
     fn drop(&mut self) {
         // Closing the file is not enough: a child process being spawned holds a copy of the descriptor until it execs.
         // If unlocking fails, the lock is released when the process exits.
-        let _ = self.lock.unlock();
+        let _ = self.file.unlock();
     }
 }
 
 /// All locks of a data directory, released on drop.
 pub(crate) struct AllLocks {
-    journal: Claim,
-    _knowledge: Claim,
-    control: Claim,
+    journal: DirectoryLock,
+    _knowledge: DirectoryLock,
+    control: DirectoryLock,
 }
 
 impl AllLocks {
     /// Acquires all locks, regardless of the directory's state.
-    pub(crate) fn take(dir: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn acquire(dir: &Path) -> Result<Self, StoreError> {
         let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
-        let claim = |lock: File| Claim {
+        let claim = |file: File| DirectoryLock {
             path: path.clone(),
-            lock,
+            file,
         };
         let journal = claim(take_journal_lock(&path)?);
         let knowledge = claim(take_lock(&path, KNOWLEDGE_LOCK_FILE)?);
         let control = claim(open_lock(&path, CONTROL_LOCK_FILE)?);
-        control.lock.lock().map_err(|error| io_failure(&path, &error))?;
+        control.file.lock().map_err(|error| io_failure(&path, &error))?;
         Ok(Self {
             journal,
             _knowledge: knowledge,
@@ -92,17 +92,17 @@ impl AllLocks {
     }
 
     /// Durably records in the lock files which databases exist now, so that only these can later be reported as lost.
-    pub(crate) fn sign_for_contents(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn record_databases(&mut self) -> Result<(), StoreError> {
         for (claim, file) in [
             (&mut self.journal, JOURNAL_FILE),
             (&mut self.control, CONTROL_FILE),
         ] {
             let written = if claim.path.join(file).exists() {
-                write_holder(&mut claim.lock)
+                write_holder(&mut claim.file)
             } else {
-                claim.lock.set_len(0)
+                claim.file.set_len(0)
             };
-            let synced = written.and_then(|()| claim.lock.sync_all());
+            let synced = written.and_then(|()| claim.file.sync_all());
             synced.map_err(|error| io_failure(&claim.path, &error))?;
         }
         Ok(())
@@ -110,61 +110,61 @@ impl AllLocks {
 }
 
 /// Creates the directory if needed and acquires the journal's lock.
-pub(crate) fn claim(dir: &Path) -> Result<Claim, StoreError> {
+pub(crate) fn lock_journal(dir: &Path) -> Result<DirectoryLock, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
-    let lock = take_journal_lock(&path)?;
+    let file = take_journal_lock(&path)?;
     check_journal(&path)?;
     if let Some(parent) = path.parent() {
         // Make the new directory's entry durable too. Ignore errors, because the parent may belong to someone else and
         // be unreadable.
         let _ = sync(parent);
     }
-    Ok(Claim { path, lock })
+    Ok(DirectoryLock { path, file })
 }
 
 /// Creates the directory if needed and acquires the knowledge database's lock. This lock is separate, so that a command
 /// can add knowledge without opening the journal. A node holds both.
-pub(crate) fn claim_knowledge(dir: &Path) -> Result<Claim, StoreError> {
+pub(crate) fn lock_knowledge(dir: &Path) -> Result<DirectoryLock, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
-    let mut lock = take_lock(&path, KNOWLEDGE_LOCK_FILE)?;
-    check_restored(&path)?;
-    write_holder(&mut lock).map_err(|error| io_failure(&path, &error))?;
-    Ok(Claim { path, lock })
+    let mut file = take_lock(&path, KNOWLEDGE_LOCK_FILE)?;
+    check_no_restore_pending(&path)?;
+    write_holder(&mut file).map_err(|error| io_failure(&path, &error))?;
+    Ok(DirectoryLock { path, file })
 }
 
 /// Creates the directory if needed, and runs `make` under the control lock to create the control database. The lock is
 /// released afterwards, because commands write to that database alongside the daemon. Also records that the database
 /// has existed.
-pub(crate) fn share(
+pub(crate) fn init_control(
     dir: &Path,
     make: impl FnOnce(&Path) -> Result<(), StoreError>,
 ) -> Result<PathBuf, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
-    let lock = open_lock(&path, CONTROL_LOCK_FILE)?;
-    lock.lock().map_err(|error| io_failure(&path, &error))?;
-    let mut claim = Claim { path, lock };
-    check_restored(&claim.path)?;
+    let file = open_lock(&path, CONTROL_LOCK_FILE)?;
+    file.lock().map_err(|error| io_failure(&path, &error))?;
+    let mut claim = DirectoryLock { path, file };
+    check_no_restore_pending(&claim.path)?;
     make(&claim.path)?;
     sync(&claim.path)?;
-    if !is_signed(&claim.path, CONTROL_LOCK_FILE) {
+    if !has_had_holder(&claim.path, CONTROL_LOCK_FILE) {
         // A full disk must not block readers. The next process will try again.
-        let _ = claim.sign();
+        let _ = claim.record_holder();
     }
     Ok(claim.path.clone())
 }
 
 /// Whether a process has written to this lock file, which shows that its database has existed.
-fn is_signed(dir: &Path, lock: &str) -> bool {
+fn has_had_holder(dir: &Path, lock: &str) -> bool {
     fs::metadata(dir.join(lock)).is_ok_and(|lock| lock.len() > 0)
 }
 
 /// Fails if the control database has been lost. Starting with an empty one would resume held work and remove jobs under
 /// a legal hold.
 pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
-    if is_signed(dir, CONTROL_LOCK_FILE) && is_missing(&fs::metadata(dir.join(CONTROL_FILE))) {
+    if has_had_holder(dir, CONTROL_LOCK_FILE) && is_missing(&fs::metadata(dir.join(CONTROL_FILE))) {
         let detail = format!(
             "`{CONTROL_FILE}` is missing (API keys, holds and the audit trail): restore it, or remove `{CONTROL_LOCK_FILE}` to start \
              without them"
@@ -177,7 +177,7 @@ pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
 /// Fails if a database was truncated to zero bytes, which `SQLite` would treat as a new one.
 fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreError> {
     let is_empty = fs::metadata(dir.join(file)).is_ok_and(|about| about.is_file() && about.len() == 0);
-    if is_empty && is_signed(dir, lock) {
+    if is_empty && has_had_holder(dir, lock) {
         let detail = format!("`{file}` is empty");
         return Err(StoreError::Corrupt { detail });
     }
@@ -185,7 +185,7 @@ fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreErro
 }
 
 /// Fails if a restore is running or was interrupted, so that the directory may have only some of its files.
-fn check_restored(dir: &Path) -> Result<(), StoreError> {
+fn check_no_restore_pending(dir: &Path) -> Result<(), StoreError> {
     if dir.join(RESTORE_MARKER).exists() {
         let detail =
             "a restore is running or was interrupted; no data is lost, and running it again completes it";
@@ -218,13 +218,13 @@ pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
 
 /// Fails if the directory once had a journal that is now missing or empty.
 pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
-    check_restored(dir)?;
+    check_no_restore_pending(dir)?;
     if dir.join(NODE_MARKER).is_file() {
         return Ok(());
     }
     let journal = dir.join(JOURNAL_FILE);
-    if is_signed(dir, LOCK_FILE) && is_missing(&fs::metadata(&journal)) {
-        return Err(gone(&journal));
+    if has_had_holder(dir, LOCK_FILE) && is_missing(&fs::metadata(&journal)) {
+        return Err(journal_gone(&journal));
     }
     check_not_emptied(dir, LOCK_FILE, JOURNAL_FILE)
 }
@@ -235,7 +235,7 @@ pub(crate) fn open_failure(dir: &Path, error: &rusqlite::Error) -> StoreError {
         return gone;
     }
     match error.sqlite_error_code() {
-        Some(ErrorCode::CannotOpen) if cannot_open(dir) => exhausted(dir),
+        Some(ErrorCode::CannotOpen) if lacks_descriptors(dir) => descriptors_exhausted(dir),
         Some(ErrorCode::DiskFull) => StoreError::DiskFull {
             detail: error.to_string(),
         },
@@ -247,7 +247,7 @@ pub(crate) fn open_failure(dir: &Path, error: &rusqlite::Error) -> StoreError {
     }
 }
 
-fn gone(journal: &Path) -> StoreError {
+fn journal_gone(journal: &Path) -> StoreError {
     StoreError::JournalGone {
         path: journal.display().to_string(),
     }
@@ -265,19 +265,19 @@ fn is_missing(looked: &io::Result<fs::Metadata>) -> bool {
 
 /// The path and inode of an open file, for detecting that it was deleted or replaced.
 #[derive(Debug)]
-pub(crate) struct OpenFile {
+pub(crate) struct FileIdentity {
     path: PathBuf,
     identity: [u64; 2],
 }
 
-impl OpenFile {
+impl FileIdentity {
     /// Captures the identity of `file` in `dir`. Call this right after opening the file.
-    pub(crate) fn of(dir: &Path, file: &str) -> Result<Self, StoreError> {
-        Self::at(dir.join(file))
+    pub(crate) fn in_dir(dir: &Path, file: &str) -> Result<Self, StoreError> {
+        Self::from_path(dir.join(file))
     }
 
     /// Captures the identity of the file currently at `path`.
-    pub(crate) fn at(path: PathBuf) -> Result<Self, StoreError> {
+    pub(crate) fn from_path(path: PathBuf) -> Result<Self, StoreError> {
         let about = fs::metadata(&path).map_err(|error| io_failure(directory_of(&path), &error))?;
         Ok(Self {
             identity: identity(&about),
@@ -306,7 +306,7 @@ impl OpenFile {
     /// Fails with [`StoreError::JournalGone`] if the file was deleted or replaced.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         if self.is_gone() {
-            return Err(gone(&self.path));
+            return Err(journal_gone(&self.path));
         }
         Ok(())
     }
@@ -334,13 +334,13 @@ pub(crate) fn sync(dir: &Path) -> Result<(), StoreError> {
 
 /// Creates a directory and its missing parents, accessible only to the owner.
 pub(crate) fn create(dir: &Path) -> Result<(), StoreError> {
-    let mut builder = private_folders();
+    let mut builder = private_dir_builder();
     builder.recursive(true);
     builder.create(dir).map_err(|error| io_failure(dir, &error))
 }
 
 /// Returns a builder for directories that only the owner can access.
-pub(crate) fn private_folders() -> fs::DirBuilder {
+pub(crate) fn private_dir_builder() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -348,7 +348,7 @@ pub(crate) fn private_folders() -> fs::DirBuilder {
 }
 
 /// Returns open options for a file that only the owner can access.
-pub(crate) fn private() -> OpenOptions {
+pub(crate) fn private_file_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
     #[cfg(unix)]
@@ -358,13 +358,13 @@ pub(crate) fn private() -> OpenOptions {
 
 /// Writes and syncs a file that only the owner can access. Its directory entry is not synced.
 pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = private().create(true).truncate(true).open(path)?;
+    let mut file = private_file_options().create(true).truncate(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
 /// Removes a file if it exists.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -372,7 +372,10 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 fn open_lock(dir: &Path, file: &str) -> Result<File, StoreError> {
-    let opened = private().create(true).truncate(false).open(dir.join(file));
+    let opened = private_file_options()
+        .create(true)
+        .truncate(false)
+        .open(dir.join(file));
     opened.map_err(|error| io_failure(dir, &error))
 }
 

@@ -11,9 +11,9 @@ use anthill_contracts::ports::store::{Costs, StoreError};
 
 use super::SqliteStore;
 use super::failure::read_failure;
-use super::readers::Reader;
-use super::sweep::Reading;
-use super::{frames, leases, removed};
+use super::readers::StoreReader;
+use super::sweep::BlobRefScanner;
+use super::{frames, leases, removed_costs};
 use crate::journal::{JournalHead, RawFrame};
 
 /// A page ends once its frames and blobs reach this size.
@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// One page of an exported journal.
 #[derive(Debug)]
-pub struct Exported {
+pub struct ExportedPage {
     /// The head of the whole journal.
     pub head: JournalHead,
     /// Consecutive frames, verified against the hash chain. Empty past the end of the journal.
@@ -39,30 +39,30 @@ pub struct ExportedFrame {
 
 impl SqliteStore {
     /// Returns the page of a journal that starts at frame `from_seq`.
-    pub async fn export(&self, job_id: JobId, from_seq: u64) -> Result<Exported, StoreError> {
+    pub async fn export(&self, job_id: JobId, from_seq: u64) -> Result<ExportedPage, StoreError> {
         self.readers
-            .run(move |reader| page(reader, job_id, from_seq.max(1)))
+            .run(move |reader| read_page(reader, job_id, from_seq.max(1)))
             .await
     }
 
     /// Returns the spending of removed jobs by hour and tenant.
     pub async fn removed_costs(&self) -> Result<Vec<(Timestamp, TenantId, Costs)>, StoreError> {
         self.readers
-            .run(|reader| removed::all(&reader.journal).map_err(read_failure))
+            .run(|reader| removed_costs::all(&reader.journal).map_err(read_failure))
             .await
     }
 }
 
-fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, StoreError> {
+fn read_page(reader: &StoreReader, job_id: JobId, from_seq: u64) -> Result<ExportedPage, StoreError> {
     let tx = reader.begin()?;
     let lease = leases::load(&tx, job_id)?.ok_or(StoreError::NoJob { job_id })?;
-    let mut reading = Reading::new(Arc::clone(&reader.folder));
+    let mut reading = BlobRefScanner::new(Arc::clone(&reader.folder));
     let mut frames = Vec::new();
     let mut bytes = 0;
     let walked = frames::walk_raw(&tx, &lease, from_seq, |frame, raw| {
         let mut blobs = Vec::new();
-        reading.forget_links();
-        for digest in reading.named_by(&frame.events, &tx)? {
+        reading.clear_visited();
+        for digest in reading.referenced_blobs(&frame.events, &tx)? {
             match reader.blob(digest) {
                 Ok(blob) => blobs.push(blob),
                 // The copy lacks the same blob as the original, and an audit reports it in both.
@@ -82,8 +82,8 @@ fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, Store
             ControlFlow::Break(())
         })
     });
-    walked.map_err(|error| error.of(job_id))?;
-    Ok(Exported {
+    walked.map_err(|error| error.into_store_error(job_id))?;
+    Ok(ExportedPage {
         head: lease.head,
         frames,
     })

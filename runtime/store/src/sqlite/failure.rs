@@ -14,11 +14,11 @@ use rusqlite::ErrorCode;
 /// After a failed sync the operating system may drop the dirty pages and report success from then on. Later writes
 /// cannot be trusted until the store has been reopened and has read the journal back.
 #[derive(Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct StoreHealth {
     first_failure: OnceLock<StoreError>,
 }
 
-impl Health {
+impl StoreHealth {
     /// Stops the store. Only the first failure is retained, because later ones are its consequences.
     pub(crate) fn stop(&self, failure: StoreError) {
         let detail = failure.to_string();
@@ -36,25 +36,25 @@ impl Health {
     /// Fails if the store has stopped.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         match self.first_failure.get() {
-            Some(failure) => Err(after(failure)),
+            Some(failure) => Err(error_after(failure)),
             None => Ok(()),
         }
     }
 
     /// Like [`Self::check`], but returns the original failure instead of a generic `Stopped` error.
-    pub(crate) fn verdict(&self) -> Result<(), StoreError> {
+    pub(crate) fn outcome(&self) -> Result<(), StoreError> {
         self.first_failure.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Returns the error for waiting callers once the writer has exited.
-    pub(crate) fn gone(&self) -> StoreError {
+    pub(crate) fn closed_error(&self) -> StoreError {
         let closed = || stopped("the store is closed".to_owned());
-        self.first_failure.get().map_or_else(closed, after)
+        self.first_failure.get().map_or_else(closed, error_after)
     }
 }
 
 /// Returns the error for calls made after `failure` has stopped the store.
-fn after(failure: &StoreError) -> StoreError {
+fn error_after(failure: &StoreError) -> StoreError {
     match failure {
         StoreError::Stopped { .. } | StoreError::JournalGone { .. } => failure.clone(),
         _ => stopped(failure.to_string()),
@@ -85,18 +85,18 @@ pub(crate) fn write_failure(error: &rusqlite::Error) -> StoreError {
 pub(crate) fn read_failure(error: rusqlite::Error) -> StoreError {
     let anywhere = Path::new("/");
     match error.sqlite_error_code() {
-        Some(ErrorCode::CannotOpen) if cannot_open(anywhere) => exhausted(anywhere),
+        Some(ErrorCode::CannotOpen) if lacks_descriptors(anywhere) => descriptors_exhausted(anywhere),
         _ => corrupt(&error),
     }
 }
 
 /// Whether this process is out of file descriptors. `SQLite` does not report why it could not open a file, so this
 /// probes by opening `path`.
-pub(crate) fn cannot_open(path: &Path) -> bool {
+pub(crate) fn lacks_descriptors(path: &Path) -> bool {
     File::open(path).is_err_and(|error| is_out_of_descriptors(&error))
 }
 
-pub(crate) fn exhausted(path: &Path) -> StoreError {
+pub(crate) fn descriptors_exhausted(path: &Path) -> StoreError {
     StoreError::DescriptorsExhausted {
         path: path.display().to_string(),
     }
@@ -105,7 +105,7 @@ pub(crate) fn exhausted(path: &Path) -> StoreError {
 /// Classifies an I/O error in the data directory.
 pub(crate) fn io_failure(path: &Path, error: &io::Error) -> StoreError {
     if is_out_of_descriptors(error) {
-        return exhausted(path);
+        return descriptors_exhausted(path);
     }
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {

@@ -6,24 +6,27 @@ use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, VIEWS
 
 /// A database of the data directory, and its newest format that this version supports.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Format {
+pub(crate) struct DatabaseFormat {
     pub(crate) file: &'static str,
-    pub(crate) known: u32,
+    pub(crate) supported: u32,
 }
 
-pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 21);
-pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 17);
-pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 3);
-pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 4);
+pub(crate) const JOURNAL: DatabaseFormat = DatabaseFormat::new(JOURNAL_FILE, 21);
+pub(crate) const VIEWS: DatabaseFormat = DatabaseFormat::new(VIEWS_FILE, 17);
+pub(crate) const CONTROL: DatabaseFormat = DatabaseFormat::new(CONTROL_FILE, 3);
+pub(crate) const KNOWLEDGE: DatabaseFormat = DatabaseFormat::new(KNOWLEDGE_FILE, 4);
 
-impl Format {
-    const fn new(file: &'static str, known: u32) -> Self {
-        Self { file, known }
+impl DatabaseFormat {
+    const fn new(file: &'static str, supported: u32) -> Self {
+        Self { file, supported }
     }
 
     /// Fails if the format `found` is newer than the supported one.
     pub(crate) fn check(self, found: u32) -> Result<(), StoreError> {
-        let Self { file, known } = self;
+        let Self {
+            file,
+            supported: known,
+        } = self;
         if found <= known {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use crate::journal::{Flaw, FrameHeader, GENESIS, Link, RawFrame, WalkError};
+use crate::journal::{ChainCorruption, ChainCursor, FrameHeader, GENESIS, RawFrame, WalkError};
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::leases::LeaseRow;
 
@@ -35,7 +35,7 @@ pub(crate) fn walk_raw(
     if from > lease.head.last_seq {
         return Ok(());
     }
-    let mut link = Link::new(from, previous_hash(conn, lease, from)?);
+    let mut link = ChainCursor::new(from, previous_hash(conn, lease, from)?);
     let sql = "SELECT id, epoch, at, body, hash FROM frames WHERE id BETWEEN ?1 AND ?2 ORDER BY id";
     let mut statement = conn.prepare_cached(sql).map_err(unreadable)?;
     let keys = [lease.frame_key(from), lease.frame_key(lease.head.last_seq)];
@@ -43,14 +43,15 @@ pub(crate) fn walk_raw(
         .query_map(keys, |row| decode(lease, row))
         .map_err(unreadable)?;
     for row in rows {
-        let raw = row.map_err(|error| WalkError::Flaw(Flaw::new(link.seq, &error.to_string())))?;
+        let raw =
+            row.map_err(|error| WalkError::Corrupt(ChainCorruption::new(link.seq, &error.to_string())))?;
         let frame = link.check(&raw, &lease.head)?;
         if visit(frame, raw).map_err(WalkError::Store)?.is_break() {
             return Ok(());
         }
     }
     if link.seq <= lease.head.last_seq {
-        return Err(WalkError::Flaw(Flaw::new(
+        return Err(WalkError::Corrupt(ChainCorruption::new(
             link.seq,
             "the frame was acknowledged but is missing",
         )));
@@ -67,7 +68,7 @@ pub(crate) fn check_not_newer(conn: &Connection, lease: &LeaseRow) -> Result<(),
 }
 
 /// Returns the sequence number of the job's last frame in the table, regardless of the head in the lease row.
-pub(crate) fn last_stored(conn: &Connection, lease: &LeaseRow) -> Result<u64, StoreError> {
+pub(crate) fn last_stored_seq(conn: &Connection, lease: &LeaseRow) -> Result<u64, StoreError> {
     let sql = "SELECT max(id) FROM frames WHERE id BETWEEN ?1 AND ?2";
     let keys = [lease.frame_key(0), lease.frame_key(u64::from(u32::MAX))];
     let last: Option<i64> = conn
@@ -87,7 +88,10 @@ fn previous_hash(conn: &Connection, lease: &LeaseRow, from: u64) -> Result<Diges
         .optional();
     match hash.map_err(unreadable)? {
         Some(bytes) => Ok(Digest::from_bytes(bytes)),
-        None => Err(WalkError::Flaw(Flaw::new(from - 1, "the frame is missing"))),
+        None => Err(WalkError::Corrupt(ChainCorruption::new(
+            from - 1,
+            "the frame is missing",
+        ))),
     }
 }
 

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::store::{AuditFlaw, StoreError};
+use anthill_contracts::ports::store::{HashChainViolation, StoreError};
 use rusqlite::{Connection, ErrorCode, InterruptHandle};
 
 use crate::sqlite::blobs::{self, BlobFolder};
 use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, open_failure};
-use crate::sqlite::failure::{cannot_open, exhausted, read_failure, stopped};
-use crate::sqlite::readers::Reader;
+use crate::sqlite::failure::{descriptors_exhausted, lacks_descriptors, read_failure, stopped};
+use crate::sqlite::readers::StoreReader;
 use crate::sqlite::{audit, schema};
 
 /// The databases that cannot be rebuilt.
@@ -47,12 +47,12 @@ impl From<Damage> for StoreError {
 
 /// Runs integrity checks, and can be cancelled from another thread.
 #[derive(Default)]
-pub(crate) struct Checker {
+pub(crate) struct IntegrityChecker {
     is_cancelled: AtomicBool,
     running: Mutex<Option<InterruptHandle>>,
 }
 
-impl Checker {
+impl IntegrityChecker {
     /// Makes the running check and all later ones fail.
     pub(crate) fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::SeqCst);
@@ -65,27 +65,27 @@ impl Checker {
     pub(crate) fn check(&self, dir: &Path, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
         let found = match stage {
             CheckStage::Pages => {
-                let mut found = DATABASES.iter().map(|file| self.pages(dir, file));
+                let mut found = DATABASES.iter().map(|file| self.check_pages(dir, file));
                 found.find_map(Result::transpose).transpose()
             }
-            CheckStage::Contents => self.contents(dir),
+            CheckStage::Contents => self.check_contents(dir),
         };
         // Cancellation and a lack of file descriptors both make reads fail on an intact store.
-        self.check_wanted()?;
-        if cannot_open(dir) {
-            return Err(exhausted(dir));
+        self.check_not_cancelled()?;
+        if lacks_descriptors(dir) {
+            return Err(descriptors_exhausted(dir));
         }
         found
     }
 
     /// Checks the pages of one database, if it exists.
-    pub(crate) fn pages(&self, dir: &Path, file: &str) -> Result<Option<Damage>, StoreError> {
-        self.check_wanted()?;
+    pub(crate) fn check_pages(&self, dir: &Path, file: &str) -> Result<Option<Damage>, StoreError> {
+        self.check_not_cancelled()?;
         let path = dir.join(file);
         if !path.exists() {
             return Ok(None);
         }
-        let verdict = schema::open_to_read(&path).and_then(|conn| {
+        let verdict = schema::open_read_only(&path).and_then(|conn| {
             self.register(&conn);
             schema::first_corrupt_page(&conn)
         });
@@ -101,11 +101,11 @@ impl Checker {
         Ok(Some(Damage { summary, detail }))
     }
 
-    fn contents(&self, dir: &Path) -> Result<Option<Damage>, StoreError> {
+    fn check_contents(&self, dir: &Path) -> Result<Option<Damage>, StoreError> {
         if !dir.join(JOURNAL_FILE).exists() {
             return Ok(None);
         }
-        let detail = match self.first_flaw(dir) {
+        let detail = match self.first_violation(dir) {
             Err(StoreError::Corrupt { detail }) => Some(detail),
             flaw => flaw?,
         };
@@ -115,11 +115,11 @@ impl Checker {
         }))
     }
 
-    fn first_flaw(&self, dir: &Path) -> Result<Option<String>, StoreError> {
-        let reader = Reader::open(dir, Arc::new(BlobFolder::new(dir)))?;
+    fn first_violation(&self, dir: &Path) -> Result<Option<String>, StoreError> {
+        let reader = StoreReader::open(dir, Arc::new(BlobFolder::new(dir)))?;
         self.register(&reader.journal);
-        let flaws = audit::flaws(&reader, &|| self.check_wanted().is_ok())?;
-        if let Some(flaw) = flaws.iter().find(|flaw| self.persists(&reader, flaw)) {
+        let flaws = audit::find_violations(&reader, &|| self.check_not_cancelled().is_ok())?;
+        if let Some(flaw) = flaws.iter().find(|flaw| self.is_reproducible(&reader, flaw)) {
             return Ok(Some(format!(
                 "job {}, frame {}: {}",
                 flaw.job_id, flaw.seq, flaw.detail
@@ -130,13 +130,13 @@ impl Checker {
 
     /// Whether a second audit of the job also fails. The first may have hit a transient error, such as a lack of file
     /// descriptors.
-    pub(crate) fn persists(&self, reader: &Reader, flaw: &AuditFlaw) -> bool {
-        let again = audit::verify(reader, Some(flaw.job_id), &|| self.check_wanted().is_ok());
+    pub(crate) fn is_reproducible(&self, reader: &StoreReader, flaw: &HashChainViolation) -> bool {
+        let again = audit::verify(reader, Some(flaw.job_id), &|| self.check_not_cancelled().is_ok());
         !again.is_ok_and(|report| report.flaws.is_empty())
     }
 
     /// Reads every blob. The audit covers only blobs that events reference, which excludes the files of bundles.
-    fn read_blobs(&self, reader: &Reader) -> Result<(), StoreError> {
+    fn read_blobs(&self, reader: &StoreReader) -> Result<(), StoreError> {
         let mut after = 0;
         loop {
             let page = blobs_after(&reader.journal, after).map_err(read_failure)?;
@@ -145,7 +145,7 @@ impl Checker {
             };
             after = last;
             for (_, digest) in page {
-                self.check_wanted()?;
+                self.check_not_cancelled()?;
                 // A sweep may remove the row and its file during the read.
                 if reader.blob(digest).is_err()
                     && blobs::exists(&reader.journal, digest).map_err(read_failure)?
@@ -160,7 +160,7 @@ impl Checker {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(conn.get_interrupt_handle());
     }
 
-    fn check_wanted(&self) -> Result<(), StoreError> {
+    fn check_not_cancelled(&self) -> Result<(), StoreError> {
         if self.is_cancelled.load(Ordering::SeqCst) {
             return Err(stopped("the store is closed".to_owned()));
         }
@@ -178,7 +178,7 @@ fn blobs_after(conn: &Connection, after: i64) -> rusqlite::Result<Vec<(i64, Dige
 /// Runs both stages, and fails with the first damage found. Blocks on disk I/O.
 pub fn check_integrity(dir: &Path) -> Result<(), StoreError> {
     schema::check_formats(dir)?;
-    let checker = Checker::default();
+    let checker = IntegrityChecker::default();
     for stage in [CheckStage::Pages, CheckStage::Contents] {
         if let Some(damage) = checker.check(dir, stage)? {
             return Err(damage.into());

@@ -20,10 +20,10 @@ use anthill_contracts::ports::knowledge::{
 use anthill_contracts::ports::store::StoreError;
 use futures::future::BoxFuture;
 use rusqlite::Connection;
-use writer::{Writer, WriterHandle};
+use writer::{KnowledgeWriter, KnowledgeWriterHandle};
 
-use crate::sqlite::directory::{self, Claim, KNOWLEDGE_FILE, OpenFile};
-use crate::sqlite::failure::{Health, io_failure, read_failure};
+use crate::sqlite::directory::{self, DirectoryLock, FileIdentity, KNOWLEDGE_FILE};
+use crate::sqlite::failure::{StoreHealth, io_failure, read_failure};
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::schema;
 
@@ -33,35 +33,35 @@ mod writer;
 /// The database of one node's facts and receipts.
 pub struct KnowledgeDb {
     path: PathBuf,
-    reader: Arc<Mutex<Option<(Connection, OpenFile)>>>,
-    owner: Option<Owner>,
+    reader: Arc<Mutex<Option<(Connection, FileIdentity)>>>,
+    writable: Option<WritableKnowledgeDb>,
 }
 
 /// The state that only a writable knowledge database has.
-struct Owner {
-    writer: WriterHandle,
-    health: Arc<Health>,
-    thread: Mutex<Option<(JoinHandle<()>, Claim)>>,
+struct WritableKnowledgeDb {
+    writer: KnowledgeWriterHandle,
+    health: Arc<StoreHealth>,
+    thread: Mutex<Option<(JoinHandle<()>, DirectoryLock)>>,
 }
 
 impl KnowledgeDb {
     /// Opens the knowledge database with an exclusive lock, creating it if necessary. Only the queue, batch, checkpoint
     /// and size options apply.
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Self, KnowledgeError> {
-        let claim = directory::claim_knowledge(dir).map_err(meaning)?;
-        let conn = tables::open(&claim.path, &options).map_err(meaning)?;
-        let health = Arc::new(Health::default());
-        let file = OpenFile::of(&claim.path, KNOWLEDGE_FILE).map_err(meaning)?;
-        let (writer, handle) = Writer::new(conn, file, options, Arc::clone(&health));
+        let claim = directory::lock_knowledge(dir).map_err(knowledge_error)?;
+        let conn = tables::open(&claim.path, &options).map_err(knowledge_error)?;
+        let health = Arc::new(StoreHealth::default());
+        let file = FileIdentity::in_dir(&claim.path, KNOWLEDGE_FILE).map_err(knowledge_error)?;
+        let (writer, handle) = KnowledgeWriter::new(conn, file, options, Arc::clone(&health));
         let path = claim.path.join(KNOWLEDGE_FILE);
         let thread = std::thread::Builder::new()
             .name("anthill-knowledge-writer".to_owned())
             .spawn(move || writer.run())
-            .map_err(|error| meaning(io_failure(&path, &error)))?;
+            .map_err(|error| knowledge_error(io_failure(&path, &error)))?;
         Ok(Self {
             path,
             reader: Arc::default(),
-            owner: Some(Owner {
+            writable: Some(WritableKnowledgeDb {
                 writer: handle,
                 health,
                 thread: Mutex::new(Some((thread, claim))),
@@ -76,22 +76,27 @@ impl KnowledgeDb {
         match std::fs::metadata(&path) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(meaning(io_failure(&path, &error))),
+            Err(error) => return Err(knowledge_error(io_failure(&path, &error))),
         }
-        let Some(conn) = tables::open_to_read(&path).map_err(meaning)? else {
+        let Some(conn) = tables::open_read_only(&path).map_err(knowledge_error)? else {
             return Ok(None);
         };
-        let file = OpenFile::of(dir, KNOWLEDGE_FILE).map_err(meaning)?;
+        let file = FileIdentity::in_dir(dir, KNOWLEDGE_FILE).map_err(knowledge_error)?;
         Ok(Some(Self {
             path,
             reader: Arc::new(Mutex::new(Some((conn, file)))),
-            owner: None,
+            writable: None,
         }))
     }
 
     /// Returns the error that stopped the database from accepting writes, if any.
     pub fn failure(&self) -> Option<KnowledgeError> {
-        self.owner.as_ref()?.health.verdict().err().map(meaning)
+        self.writable
+            .as_ref()?
+            .health
+            .outcome()
+            .err()
+            .map(knowledge_error)
     }
 
     /// Returns the bytes that the database uses, which [`StoreOptions::database_bytes_max`] limits.
@@ -120,7 +125,7 @@ impl KnowledgeDb {
                 detail: error.to_string(),
             })
         });
-        read.map_err(meaning)
+        read.map_err(knowledge_error)
     }
 }
 
@@ -157,22 +162,24 @@ impl KnowledgeStore for KnowledgeDb {
     }
 
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
-        let Some(owner) = &self.owner else {
+        let Some(owner) = &self.writable else {
             let detail = "it was opened read-only".to_owned();
             return Box::pin(async { Err(KnowledgeError::NotKept { detail }) });
         };
-        let queued = owner.writer.queue(batch);
+        let queued = owner.writer.enqueue_batch(batch);
         Box::pin(async move {
             let answer = queued?;
             match answer.await {
                 Ok(outcome) => outcome,
-                Err(_) => Err(meaning(owner.health.gone())),
+                Err(_) => Err(knowledge_error(owner.health.closed_error())),
             }
         })
     }
 
     fn close(&self) -> Result<(), KnowledgeError> {
-        let Some(owner) = &self.owner else { return Ok(()) };
+        let Some(owner) = &self.writable else {
+            return Ok(());
+        };
         owner.writer.close();
         self.reader.lock().unwrap_or_else(PoisonError::into_inner).take();
         let thread = owner.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -184,20 +191,20 @@ impl KnowledgeStore for KnowledgeDb {
             }
             drop(claim);
         }
-        owner.health.verdict().map_err(meaning)
+        owner.health.outcome().map_err(knowledge_error)
     }
 }
 
 /// Opens a read-only connection to the file currently at `path`.
-fn open_reader(path: &Path) -> Result<(Connection, OpenFile), StoreError> {
-    let file = OpenFile::at(path.to_owned())?;
-    let conn = tables::open_to_read(path)?.ok_or_else(|| StoreError::NoData {
+fn open_reader(path: &Path) -> Result<(Connection, FileIdentity), StoreError> {
+    let file = FileIdentity::from_path(path.to_owned())?;
+    let conn = tables::open_read_only(path)?.ok_or_else(|| StoreError::NoData {
         path: path.display().to_string(),
     })?;
     Ok((conn, file))
 }
 
-fn meaning(error: StoreError) -> KnowledgeError {
+fn knowledge_error(error: StoreError) -> KnowledgeError {
     let detail = error.to_string();
     match error {
         StoreError::Busy { .. } => KnowledgeError::Busy,

@@ -56,7 +56,7 @@ pub(crate) fn load(conn: &Connection, job_id: JobId) -> Result<Option<LeaseRow>,
         .map_err(read_failure)?
         .query_row([job_id.as_bytes()], decode)
         .optional();
-    row.map_err(read_failure)?.map(check).transpose()
+    row.map_err(read_failure)?.map(verify_seal).transpose()
 }
 
 /// A row, or the job ID and error of a corrupt one.
@@ -83,13 +83,13 @@ pub(crate) fn load_page(
         let sealed = row.map_err(read_failure)?;
         let job_id = sealed.0.job_id;
         after = sealed.0.job_no;
-        leases.push(check(sealed).map_err(|error| (job_id, error)));
+        leases.push(verify_seal(sealed).map_err(|error| (job_id, error)));
     }
     Ok((leases, after))
 }
 
 /// Returns the jobs whose last frame was appended at `since` or later.
-pub(crate) fn grown_since(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec<JobId>> {
+pub(crate) fn changed_since(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec<JobId>> {
     let sql = format!(
         "SELECT job_id FROM leases JOIN frames ON id = (job_no << {SEQ_BITS} | last_seq) WHERE at >= ?1"
     );
@@ -130,7 +130,7 @@ pub(crate) fn insert(
 }
 
 /// Returns the approximate size of a job, in bytes.
-pub(crate) fn bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64> {
+pub(crate) fn job_bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64> {
     let sql = "SELECT bytes FROM leases WHERE job_no = ?1";
     conn.prepare_cached(sql)?.query_row([job_no], |row| row.get(0))
 }
@@ -187,7 +187,7 @@ fn decode(row: &Row<'_>) -> rusqlite::Result<(LeaseRow, Digest)> {
     Ok((lease, Digest::from_bytes(row.get(6)?)))
 }
 
-fn check((lease, seal): (LeaseRow, Digest)) -> Result<LeaseRow, StoreError> {
+fn verify_seal((lease, seal): (LeaseRow, Digest)) -> Result<LeaseRow, StoreError> {
     if lease.seal() == seal {
         return Ok(lease);
     }

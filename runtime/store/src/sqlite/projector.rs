@@ -22,13 +22,13 @@ use anthill_contracts::ports::store::{Scrub, StoreError};
 use rusqlite::{Connection, ffi};
 use tokio::sync::oneshot;
 
-use crate::fold::{Delta, JobFold};
-use crate::growth::Growth;
+use crate::change_feed::ChangeFeed;
+use crate::fold::{JobFold, ProjectionDelta};
 use crate::metrics;
 use crate::sqlite::directory::VIEWS_FILE;
 use crate::sqlite::leases::{self, LeaseRow, ListedLease};
-use crate::sqlite::{closing, frames, schema, views};
-use crate::tail::{Appended, Tails};
+use crate::sqlite::{clean_shutdown, frames, schema, views};
+use crate::tail::{AppendedFrame, TailCache};
 
 /// Number of frames after which a transaction is committed. Also the maximum number of frames of one job in a
 /// transaction.
@@ -39,21 +39,21 @@ const EAGER_FRAMES: u64 = 10_000;
 
 /// Memory use of the buffered frames at which buffering stops, so one frame may exceed it. At half of this, the
 /// projector stops lingering.
-const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
+const BUFFERED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum total number of tasks in the folds cached between rounds. An evicted job is folded again from its first
 /// frame.
-const KEPT_TASKS_MAX: usize = 100_000;
+const CACHED_TASKS_MAX: usize = 100_000;
 
 /// Maximum number of folds cached between rounds.
-const KEPT_JOBS_MAX: usize = 1_024;
+const CACHED_JOBS_MAX: usize = 1_024;
 
 /// Minimum time for which an unused fold stays cached.
-const KEPT_IDLE_MIN: Duration = Duration::from_secs(5);
+const CACHE_IDLE_MIN: Duration = Duration::from_secs(5);
 
 /// Time per task for which an unused fold stays cached, so that refolding a large job takes only a small share of the
 /// time.
-const KEPT_IDLE_PER_TASK: Duration = Duration::from_millis(1);
+const CACHE_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
 /// Delay before a failed round is retried.
 const RETRY_WAIT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ const CHECKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// The projected rows that a reader needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ReadScope {
     Job(JobId),
     All,
     /// The memos under `key`, from every job except `asker`.
@@ -73,8 +73,8 @@ pub(crate) enum Wanted {
     },
 }
 
-impl Wanted {
-    fn is_of(self, job_id: JobId) -> bool {
+impl ReadScope {
+    fn includes(self, job_id: JobId) -> bool {
         match self {
             Self::Job(wanted) => job_id == wanted,
             Self::All => true,
@@ -85,30 +85,30 @@ impl Wanted {
 
 /// The projector's work queue, shared with the writer and the readers.
 #[derive(Debug)]
-pub(crate) struct Inbox {
-    state: Mutex<InboxState>,
+pub(crate) struct ProjectorQueue {
+    state: Mutex<ProjectorQueueState>,
     changed: Condvar,
     linger: Duration,
-    pub(crate) growth: Growth,
+    pub(crate) change_feed: ChangeFeed,
     /// The newest frames of jobs that have readers.
-    pub(crate) tails: Tails,
+    pub(crate) tails: TailCache,
 }
 
 type ScrubRequest = (Scrub, oneshot::Sender<Result<(), StoreError>>);
 
 #[derive(Debug, Default)]
-struct InboxState {
+struct ProjectorQueueState {
     pending: BTreeSet<JobId>,
     frames: u64,
     /// New frames of the pending jobs, up to the memory limit.
-    fresh: HashMap<JobId, Vec<Appended>>,
-    fresh_bytes: usize,
+    buffered: HashMap<JobId, Vec<AppendedFrame>>,
+    buffered_bytes: usize,
     /// The jobs of the current round.
     working: Vec<JobId>,
     /// The memos changed by the jobs in `pending` and in `working`, in that order.
     memos: [ChangedMemos; 2],
     /// Jobs that could not be projected. Their readers fold the journal instead.
-    given_up: BTreeSet<JobId>,
+    failed_jobs: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
     scrubs: Vec<ScrubRequest>,
     /// Scrubs requested before the current round started. The round deletes the rows that they have to erase.
@@ -127,7 +127,7 @@ struct ChangedMemos {
     is_incomplete: bool,
 }
 
-impl InboxState {
+impl ProjectorQueueState {
     fn has_work(&self) -> bool {
         !(self.pending.is_empty() && self.waiters.is_empty() && self.scrubs.is_empty())
     }
@@ -137,25 +137,25 @@ impl InboxState {
     }
 
     const fn is_filling_up(&self) -> bool {
-        self.frames >= EAGER_FRAMES || self.fresh_bytes >= FRESH_BYTES_MAX / 2
+        self.frames >= EAGER_FRAMES || self.buffered_bytes >= BUFFERED_BYTES_MAX / 2
     }
 
-    fn take_in(&mut self, frame: &Appended) {
+    fn buffer_frame(&mut self, frame: &AppendedFrame) {
         let keys = frame.events.iter().flat_map(JobEvent::memo_keys);
         self.memos[0].keys.extend(keys);
         // Buffer even the frame that crosses the limit. It shares its items with the lead, and decoding it again would
         // copy them.
-        if self.fresh_bytes < FRESH_BYTES_MAX {
-            self.fresh
+        if self.buffered_bytes < BUFFERED_BYTES_MAX {
+            self.buffered
                 .entry(frame.header.job_id)
                 .or_default()
                 .push(frame.clone());
         }
-        self.fresh_bytes += frame.weight();
+        self.buffered_bytes += frame.memory_bytes();
     }
 
-    fn is_caught_up(&self, wanted: Wanted) -> bool {
-        if let Wanted::Memo { key, .. } = wanted
+    fn is_caught_up(&self, wanted: ReadScope) -> bool {
+        if let ReadScope::Memo { key, .. } = wanted
             && !self
                 .memos
                 .iter()
@@ -164,18 +164,18 @@ impl InboxState {
             return true;
         }
         let mut open = self.pending.iter().chain(&self.working);
-        !open.any(|job_id| wanted.is_of(*job_id))
+        !open.any(|job_id| wanted.includes(*job_id))
     }
 }
 
-impl Inbox {
+impl ProjectorQueue {
     pub(crate) fn new(linger: Duration) -> Self {
         Self {
             state: Mutex::default(),
             changed: Condvar::new(),
             linger,
-            growth: Growth::default(),
-            tails: Tails::default(),
+            change_feed: ChangeFeed::default(),
+            tails: TailCache::default(),
         }
     }
 
@@ -185,7 +185,7 @@ impl Inbox {
         &self,
         jobs: impl IntoIterator<Item = JobId>,
         frames: u64,
-        appended: Option<&[Appended]>,
+        appended: Option<&[AppendedFrame]>,
     ) {
         let mut state = self.lock();
         if state.dead {
@@ -193,11 +193,11 @@ impl Inbox {
         }
         if let Some(appended) = appended {
             for frame in appended {
-                state.take_in(frame);
+                state.buffer_frame(frame);
             }
         } else {
             state.memos[0].is_incomplete = true;
-            state.fresh.clear();
+            state.buffered.clear();
         }
         let was_idle = state.pending.is_empty();
         state.pending.extend(jobs);
@@ -209,21 +209,21 @@ impl Inbox {
 
     /// Waits until all frames announced so far that affect `wanted` are projected. Returns `false` if the tables cannot
     /// be trusted for these rows, so that the journal must be read instead.
-    pub(crate) async fn caught_up(&self, wanted: Wanted) -> bool {
-        let Some(waiting) = self.wait(wanted) else {
-            return self.is_sound(wanted);
+    pub(crate) async fn wait_until_current(&self, wanted: ReadScope) -> bool {
+        let Some(waiting) = self.subscribe_if_behind(wanted) else {
+            return self.is_reliable(wanted);
         };
-        waiting.await.is_ok() && self.is_sound(wanted)
+        waiting.await.is_ok() && self.is_reliable(wanted)
     }
 
     /// Waits until the projector has completed a round. Returns `false` if rounds are failing or its thread has exited.
-    pub(crate) async fn works(&self) -> bool {
+    pub(crate) async fn wait_for_round(&self) -> bool {
         let round = {
             let mut state = self.lock();
             if state.dead {
                 return false;
             }
-            self.next_answer(&mut state)
+            self.subscribe(&mut state)
         };
         round.await.is_ok()
     }
@@ -235,7 +235,7 @@ impl Inbox {
         };
         let (reply, scrubbed) = oneshot::channel();
         self.lock().scrubs.push((depth, reply));
-        if !self.works().await {
+        if !self.wait_for_round().await {
             return Err(stopped());
         }
         scrubbed.await.map_err(|_| stopped())?
@@ -247,16 +247,16 @@ impl Inbox {
         self.changed.notify_all();
     }
 
-    fn wait(&self, wanted: Wanted) -> Option<oneshot::Receiver<()>> {
+    fn subscribe_if_behind(&self, wanted: ReadScope) -> Option<oneshot::Receiver<()>> {
         let mut state = self.lock();
         if state.is_caught_up(wanted) || state.dead {
             return None;
         }
-        Some(self.next_answer(&mut state))
+        Some(self.subscribe(&mut state))
     }
 
     /// Returns a receiver that resolves after the next round. It fails if rounds fail or the thread ends.
-    fn next_answer(&self, state: &mut InboxState) -> oneshot::Receiver<()> {
+    fn subscribe(&self, state: &mut ProjectorQueueState) -> oneshot::Receiver<()> {
         let (tx, rx) = oneshot::channel();
         if !state.is_failing {
             state.waiters.push(tx);
@@ -265,9 +265,9 @@ impl Inbox {
         rx
     }
 
-    fn is_sound(&self, wanted: Wanted) -> bool {
+    fn is_reliable(&self, wanted: ReadScope) -> bool {
         let state = self.lock();
-        let is_given_up = state.given_up.iter().any(|job_id| wanted.is_of(*job_id));
+        let is_given_up = state.failed_jobs.iter().any(|job_id| wanted.includes(*job_id));
         !is_given_up && !state.dead
     }
 
@@ -286,8 +286,9 @@ impl Inbox {
         while state.is_idle() {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        let in_no_hurry =
-            |state: &mut InboxState| state.waiters.is_empty() && !state.closing && !state.is_filling_up();
+        let in_no_hurry = |state: &mut ProjectorQueueState| {
+            state.waiters.is_empty() && !state.closing && !state.is_filling_up()
+        };
         let lingered = self.changed.wait_timeout_while(state, self.linger, in_no_hurry);
         let (mut state, _) = lingered.unwrap_or_else(PoisonError::into_inner);
         if state.closing && !state.has_work() {
@@ -302,10 +303,10 @@ impl Inbox {
         Some((jobs, std::mem::take(&mut state.waiters)))
     }
 
-    fn take_fresh(&self) -> HashMap<JobId, Vec<Appended>> {
+    fn take_buffered(&self) -> HashMap<JobId, Vec<AppendedFrame>> {
         let mut state = self.lock();
-        state.fresh_bytes = 0;
-        std::mem::take(&mut state.fresh)
+        state.buffered_bytes = 0;
+        std::mem::take(&mut state.buffered)
     }
 
     fn end_round(&self, given_up: &[JobId], waiters: Vec<oneshot::Sender<()>>) {
@@ -313,7 +314,7 @@ impl Inbox {
         state.is_failing = false;
         state.working.clear();
         state.memos[1] = ChangedMemos::default();
-        state.given_up.extend(given_up);
+        state.failed_jobs.extend(given_up);
         drop(state);
         for waiter in waiters {
             // Ignore readers that have stopped waiting.
@@ -340,7 +341,7 @@ impl Inbox {
         state.closing
     }
 
-    fn die(&self) {
+    fn mark_dead(&self) {
         let mut state = self.lock();
         state.dead = true;
         state.waiters.clear();
@@ -348,7 +349,7 @@ impl Inbox {
         state.due_scrubs.clear();
     }
 
-    fn lock(&self) -> MutexGuard<'_, InboxState> {
+    fn lock(&self) -> MutexGuard<'_, ProjectorQueueState> {
         // Each state change is a single assignment, so a panic cannot leave one half done.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -356,12 +357,12 @@ impl Inbox {
 
 /// The state of the projector thread.
 pub(crate) struct Projector {
-    inbox: Arc<Inbox>,
+    inbox: Arc<ProjectorQueue>,
     journal: Connection,
     views: Connection,
     clock: Arc<dyn Clock>,
     /// Cached folds, each with the time of its last use.
-    kept: HashMap<JobId, (JobFold, Duration)>,
+    folds: HashMap<JobId, (JobFold, Duration)>,
     /// Whether `views.db` had a valid clean-shutdown marker.
     pub(super) was_clean: bool,
 }
@@ -371,11 +372,11 @@ impl Projector {
     pub(crate) fn open(
         dir: &Path,
         stamp: Option<&str>,
-        inbox: Arc<Inbox>,
+        inbox: Arc<ProjectorQueue>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StoreError> {
-        let journal = schema::open_journal_to_read(dir)?;
-        let tables = open_tables(dir).and_then(|views| Ok((closing::take(&views, stamp)?, views)));
+        let journal = schema::open_journal_read_only(dir)?;
+        let tables = open_tables(dir).and_then(|views| Ok((clean_shutdown::take(&views, stamp)?, views)));
         let was_clean = matches!(tables, Ok((true, _)));
         let leases = if was_clean {
             None
@@ -401,7 +402,7 @@ impl Projector {
             journal,
             views,
             clock,
-            kept: HashMap::new(),
+            folds: HashMap::new(),
             was_clean,
         })
     }
@@ -409,7 +410,7 @@ impl Projector {
     /// Runs until the queue is closed. Returns the connection if the tables are complete and too large to be checked at
     /// each start.
     pub(crate) fn run(mut self) -> Option<Connection> {
-        let _ending = Ending(Arc::clone(&self.inbox));
+        let _ending = ProjectorExitGuard(Arc::clone(&self.inbox));
         while let Some((jobs, waiters)) = self.inbox.next_round() {
             match self.project(&jobs) {
                 Ok(given_up) => self.inbox.end_round(&given_up, waiters),
@@ -419,7 +420,7 @@ impl Projector {
                     }
                     drop(waiters);
                     // The folds are ahead of the transaction that was rolled back.
-                    self.kept.clear();
+                    self.folds.clear();
                     if self.inbox.closes_within(RETRY_WAIT) {
                         return None;
                     }
@@ -427,8 +428,8 @@ impl Projector {
                 }
             }
             self.scrub();
-            while !self.kept.is_empty() && !self.inbox.has_work_within(KEPT_IDLE_MIN / 5) {
-                self.forget_surplus();
+            while !self.folds.is_empty() && !self.inbox.has_work_within(CACHE_IDLE_MIN / 5) {
+                self.evict_folds();
             }
         }
         if let Err(error) = schema::checkpoint(&self.views, "TRUNCATE") {
@@ -436,7 +437,7 @@ impl Projector {
             return None;
         }
         let is_large = schema::database_bytes(&self.views).is_ok_and(|bytes| bytes > CHECKED_BYTES_MAX);
-        (is_large && self.inbox.is_sound(Wanted::All)).then_some(self.views)
+        (is_large && self.inbox.is_reliable(ReadScope::All)).then_some(self.views)
     }
 
     /// Scrubs the file once for all requests that are due.
@@ -461,16 +462,16 @@ impl Projector {
     fn project(&mut self, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
         let mut given_up = Vec::new();
         let mut left = jobs;
-        let mut fresh = self.inbox.take_fresh();
+        let mut fresh = self.inbox.take_buffered();
         while !left.is_empty() {
             let journal = self.journal.unchecked_transaction()?;
             let views = self.views.unchecked_transaction()?;
             let mut frames = 0;
             while let Some((&job_id, rest)) = left.split_first().filter(|_| frames < ROUND_FRAMES_MAX) {
                 let appended = fresh.remove(&job_id).unwrap_or_default();
-                let mut fold = self.kept.remove(&job_id).map(|(fold, _)| fold);
+                let mut fold = self.folds.remove(&job_id).map(|(fold, _)| fold);
                 let projected = project_job(&journal, &views, job_id, appended, &mut fold, &mut frames)?;
-                self.kept
+                self.folds
                     .extend(fold.map(|fold| (job_id, (fold, self.clock.mono()))));
                 match projected {
                     Ok(true) => continue,
@@ -485,17 +486,17 @@ impl Projector {
             drop(journal);
             views.commit()?;
         }
-        self.forget_surplus();
+        self.evict_folds();
         Ok(given_up)
     }
 
-    fn forget_surplus(&mut self) {
+    fn evict_folds(&mut self) {
         let now = self.clock.mono();
-        self.kept
-            .retain(|_, (fold, used)| !is_unused(fold.task_count(), now.saturating_sub(*used)));
-        let tasks: usize = self.kept.values().map(|(fold, _)| fold.task_count()).sum();
-        if is_surplus(self.kept.len(), tasks) {
-            self.kept.clear();
+        self.folds
+            .retain(|_, (fold, used)| !is_idle_too_long(fold.task_count(), now.saturating_sub(*used)));
+        let tasks: usize = self.folds.values().map(|(fold, _)| fold.task_count()).sum();
+        if exceeds_cache_limits(self.folds.len(), tasks) {
+            self.folds.clear();
         }
     }
 }
@@ -505,7 +506,7 @@ fn project_job(
     journal: &Connection,
     views: &Connection,
     job_id: JobId,
-    fresh: Vec<Appended>,
+    fresh: Vec<AppendedFrame>,
     fold: &mut Option<JobFold>,
     frames: &mut u64,
 ) -> rusqlite::Result<Result<bool, StoreError>> {
@@ -513,7 +514,7 @@ fn project_job(
     let lease = match leases::load(journal, job_id) {
         Ok(Some(lease)) => lease,
         // The job was removed.
-        Ok(None) => return views::forget(views, job_id).map(|()| Ok(false)),
+        Ok(None) => return views::delete_job(views, job_id).map(|()| Ok(false)),
         Err(error) => return Ok(Err(error)),
     };
     let cursor = views::cursor(views, job_id)?;
@@ -522,27 +523,27 @@ fn project_job(
         *fold = kept;
         return Ok(Ok(false));
     }
-    let mut round = Round::new(kept, cursor, &lease);
+    let mut round = JobProjection::new(kept, cursor, &lease);
     let first_seq = round.fold.seq();
     for frame in fresh {
         if frame.header.seq == round.fold.seq() + 1 && !round.diverged {
             // These frames are already in memory, so the frame limit does not apply.
-            let _ = round.take(frame.frame());
+            let _ = round.apply(frame.to_frame());
         }
     }
     let walked = frames::walk(journal, &lease, round.fold.seq() + 1, |frame| {
-        Ok(round.take(frame))
+        Ok(round.apply(frame))
     });
     if let Err(error) = walked {
-        return Ok(Err(error.of(job_id)));
+        return Ok(Err(error.into_store_error(job_id)));
     }
     if round.diverged {
-        views::forget(views, job_id)?;
+        views::delete_job(views, job_id)?;
         return Ok(Ok(true));
     }
     if round.frames > 0 {
         // The seal does not cover the size, and a corrupt value must not prevent the job from being projected.
-        let bytes = leases::bytes(journal, lease.job_no).unwrap_or_default();
+        let bytes = leases::job_bytes(journal, lease.job_no).unwrap_or_default();
         views::write(views, job_id, bytes, &round.fold, &round.delta)?;
         ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
     }
@@ -555,57 +556,57 @@ fn project_job(
 }
 
 /// Whether the fold of a job with this many tasks has been idle long enough to be evicted.
-fn is_unused(tasks: usize, idle: Duration) -> bool {
-    idle >= KEPT_IDLE_MIN.max(KEPT_IDLE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
+fn is_idle_too_long(tasks: usize, idle: Duration) -> bool {
+    idle >= CACHE_IDLE_MIN.max(CACHE_IDLE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
 /// Whether this many folds, with this many tasks in total, exceed the cache limits. A single job may be of any size.
-const fn is_surplus(jobs: usize, tasks: usize) -> bool {
-    jobs > KEPT_JOBS_MAX || (jobs > 1 && tasks > KEPT_TASKS_MAX)
+const fn exceeds_cache_limits(jobs: usize, tasks: usize) -> bool {
+    jobs > CACHED_JOBS_MAX || (jobs > 1 && tasks > CACHED_TASKS_MAX)
 }
 
 /// A guard that releases all waiting callers when the thread exits, even by a panic.
-struct Ending(Arc<Inbox>);
+struct ProjectorExitGuard(Arc<ProjectorQueue>);
 
-impl Drop for Ending {
+impl Drop for ProjectorExitGuard {
     fn drop(&mut self) {
-        self.0.die();
+        self.0.mark_dead();
     }
 }
 
 /// The projection of one job's frames within one transaction.
-struct Round {
+struct JobProjection {
     fold: JobFold,
-    delta: Delta,
+    delta: ProjectionDelta,
     /// The last frame already in the tables. Frames up to it only rebuild the fold.
-    cursor: Option<views::Cursor>,
+    cursor: Option<views::ProjectionCursor>,
     frames: u64,
     diverged: bool,
 }
 
-impl Round {
-    fn new(kept: Option<JobFold>, cursor: Option<views::Cursor>, lease: &LeaseRow) -> Self {
+impl JobProjection {
+    fn new(kept: Option<JobFold>, cursor: Option<views::ProjectionCursor>, lease: &LeaseRow) -> Self {
         let seq = cursor.map_or(0, |cursor| cursor.seq);
         let fold = kept
             .filter(|fold| fold.seq() == seq)
             .unwrap_or_else(|| JobFold::new(lease.job_id));
         Self {
             fold,
-            delta: Delta::default(),
+            delta: ProjectionDelta::default(),
             cursor,
             frames: 0,
             diverged: seq > lease.head.last_seq,
         }
     }
 
-    fn take(&mut self, frame: anthill_contracts::job::event::Frame) -> ControlFlow<()> {
+    fn apply(&mut self, frame: anthill_contracts::job::event::Frame) -> ControlFlow<()> {
         let seq = frame.seq;
         let hash = frame.hash;
         self.fold.apply(frame, &mut self.delta);
         match self.cursor {
-            Some(cursor) if seq < cursor.seq => self.delta = Delta::default(),
+            Some(cursor) if seq < cursor.seq => self.delta = ProjectionDelta::default(),
             Some(cursor) if seq == cursor.seq => {
-                self.delta = Delta::default();
+                self.delta = ProjectionDelta::default();
                 self.diverged |= hash != cursor.head;
             }
             _ => self.frames += 1,
@@ -621,7 +622,11 @@ impl Round {
 
 /// Queues every job whose cursor differs from its journal head, and deletes the rows of unknown jobs. This also
 /// reconciles the tables with a journal that was copied from elsewhere.
-fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -> rusqlite::Result<()> {
+fn announce_backlog(
+    views: &Connection,
+    leases: &[ListedLease],
+    inbox: &ProjectorQueue,
+) -> rusqlite::Result<()> {
     let mut cursors: HashMap<_, _> = views::cursors(views)?.into_iter().collect();
     let mut lagging = Vec::new();
     // A corrupt lease row is reported when its job is read.
@@ -641,7 +646,7 @@ fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -
     }
     let tx = views.unchecked_transaction()?;
     for unknown in cursors.into_keys() {
-        views::forget(&tx, unknown)?;
+        views::delete_job(&tx, unknown)?;
     }
     tx.commit()?;
     if !lagging.is_empty() {

@@ -17,44 +17,44 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
-    ArtifactRow, Costs, JobFilter, JobRow, Memo, OpenJobs, Snapshot, StepRow, StoreError, TaskRow,
+    ArtifactRow, Costs, JobFilter, JobRow, JournalSnapshot, Memo, OpenJobs, StepRow, StoreError, TaskRow,
 };
 use rusqlite::{Connection, OptionalExtension};
 use tokio::sync::Semaphore;
 
-use crate::fold::{Delta, JobFold, MemoEntry, join_reviews};
+use crate::fold::{JobFold, MemoEntry, ProjectionDelta, join_reviews};
 use crate::journal::snapshot_hash;
 use crate::listing::jobs_max;
 use crate::sqlite::blobs::{self, BlobFolder};
 use crate::sqlite::failure::{read_failure, stopped};
 use crate::sqlite::leases::{self, LeaseRow};
-use crate::sqlite::removed;
-use crate::sqlite::views::{HourlyCosts, Part};
+use crate::sqlite::removed_costs;
+use crate::sqlite::views::{HourlyCosts, RowRange};
 use crate::sqlite::{frames, schema, views};
 
 mod calls;
 
 /// Whether the projections are known to contain everything that a read must see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tables {
+pub(crate) enum ProjectionStatus {
     CaughtUp,
     /// The projections may be stale, corrupt or missing.
-    Doubtful,
+    MaybeStale,
 }
 
 /// A pool of read-only connections.
 #[derive(Debug)]
-pub(crate) struct Readers {
+pub(crate) struct ReaderPool {
     dir: PathBuf,
     permits: Semaphore,
-    idle: Mutex<Vec<Reader>>,
+    idle: Mutex<Vec<StoreReader>>,
     closed: AtomicBool,
     folder: Arc<BlobFolder>,
     /// Set when a read fails in a way that suggests damage.
     pub(crate) is_suspect: AtomicBool,
 }
 
-impl Readers {
+impl ReaderPool {
     pub(crate) fn new(dir: PathBuf, readers_max: usize, folder: Arc<BlobFolder>) -> Self {
         let permits = Semaphore::new(readers_max.max(1));
         Self {
@@ -74,7 +74,7 @@ impl Readers {
     /// Runs a read on the blocking pool.
     pub(crate) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        read: impl FnOnce(&Reader) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&StoreReader) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let _permit = self.permits.acquire().await.map_err(|_| closed())?;
         let pool = Arc::clone(self);
@@ -108,22 +108,22 @@ impl Readers {
         Ok(())
     }
 
-    fn take(&self) -> Result<Reader, StoreError> {
+    fn take(&self) -> Result<StoreReader, StoreError> {
         let idle = self.lock().pop();
         match idle {
             Some(reader) => Ok(reader),
-            None => Reader::open(&self.dir, Arc::clone(&self.folder)),
+            None => StoreReader::open(&self.dir, Arc::clone(&self.folder)),
         }
     }
 
-    fn put_back(&self, reader: Reader) {
+    fn put_back(&self, reader: StoreReader) {
         let mut idle = self.lock();
         if !self.closed.load(Ordering::SeqCst) {
             idle.push(reader);
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Reader>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<StoreReader>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -136,22 +136,24 @@ fn closed() -> StoreError {
 
 /// A pair of read-only connections, to the journal and the projections.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct StoreReader {
     pub(crate) journal: Connection,
     pub(crate) folder: Arc<BlobFolder>,
     views: Option<Connection>,
 }
 
 /// A whole journal, folded in memory.
-struct Folded {
+struct FoldedJournal {
     fold: JobFold,
-    delta: Delta,
+    delta: ProjectionDelta,
 }
 
-impl Reader {
+impl StoreReader {
     pub(crate) fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
-        let journal = schema::open_journal_to_read(dir)?;
-        let views = schema::open_views_to_read(dir).ok().filter(views::are_known);
+        let journal = schema::open_journal_read_only(dir)?;
+        let views = schema::open_views_read_only(dir)
+            .ok()
+            .filter(views::has_current_schema);
         Ok(Self {
             journal,
             folder,
@@ -182,12 +184,12 @@ impl Reader {
                 ControlFlow::Break(())
             })
         });
-        walked.map_err(|error| error.of(job_id))?;
+        walked.map_err(|error| error.into_store_error(job_id))?;
         Ok(found)
     }
 
     /// Returns the newest snapshot. A corrupt one is ignored, because the journal contains everything that was in it.
-    pub(crate) fn snapshot(&self, job_id: JobId) -> Result<Option<Snapshot>, StoreError> {
+    pub(crate) fn snapshot(&self, job_id: JobId) -> Result<Option<JournalSnapshot>, StoreError> {
         let tx = self.begin()?;
         let Some(lease) = leases::load(&tx, job_id)? else {
             return Ok(None);
@@ -205,8 +207,8 @@ impl Reader {
         blobs::read(&self.journal, &self.folder, digest)
     }
 
-    pub(crate) fn job(&self, job_id: JobId, tables: Tables) -> Result<Option<JobRow>, StoreError> {
-        self.of_job(
+    pub(crate) fn job(&self, job_id: JobId, tables: ProjectionStatus) -> Result<Option<JobRow>, StoreError> {
+        self.query_or_fold(
             job_id,
             tables,
             |views| views::job(views, job_id),
@@ -214,8 +216,8 @@ impl Reader {
         )
     }
 
-    pub(crate) fn plan(&self, job_id: JobId, tables: Tables) -> Result<Plan, StoreError> {
-        self.of_job(
+    pub(crate) fn plan(&self, job_id: JobId, tables: ProjectionStatus) -> Result<Plan, StoreError> {
+        self.query_or_fold(
             job_id,
             tables,
             |views| views::plan(views, job_id),
@@ -223,19 +225,31 @@ impl Reader {
         )
     }
 
-    pub(crate) fn tasks(&self, part: Part<'_>, tables: Tables) -> Result<Vec<TaskRow>, StoreError> {
-        let folded = |folded: Folded| rows_at((0..).zip(folded.fold.tasks()), part.1);
-        self.of_job(part.0, tables, |views| views::tasks(views, part), folded)
+    pub(crate) fn tasks(
+        &self,
+        part: RowRange<'_>,
+        tables: ProjectionStatus,
+    ) -> Result<Vec<TaskRow>, StoreError> {
+        let folded = |folded: FoldedJournal| rows_at((0..).zip(folded.fold.tasks()), part.1);
+        self.query_or_fold(part.0, tables, |views| views::tasks(views, part), folded)
     }
 
-    pub(crate) fn steps(&self, part: Part<'_>, tables: Tables) -> Result<Vec<StepRow>, StoreError> {
-        let folded = |folded: Folded| rows_at(folded.delta.steps, part.1);
-        self.of_job(part.0, tables, |views| views::steps(views, part), folded)
+    pub(crate) fn steps(
+        &self,
+        part: RowRange<'_>,
+        tables: ProjectionStatus,
+    ) -> Result<Vec<StepRow>, StoreError> {
+        let folded = |folded: FoldedJournal| rows_at(folded.delta.steps, part.1);
+        self.query_or_fold(part.0, tables, |views| views::steps(views, part), folded)
     }
 
-    pub(crate) fn artifacts(&self, part: Part<'_>, tables: Tables) -> Result<Vec<ArtifactRow>, StoreError> {
-        let folded = |folded: Folded| {
-            let Delta {
+    pub(crate) fn artifacts(
+        &self,
+        part: RowRange<'_>,
+        tables: ProjectionStatus,
+    ) -> Result<Vec<ArtifactRow>, StoreError> {
+        let folded = |folded: FoldedJournal| {
+            let ProjectionDelta {
                 mut artifacts,
                 reviews,
                 ..
@@ -243,33 +257,37 @@ impl Reader {
             artifacts.retain(|(position, _)| part.1.contains(position));
             join_reviews(artifacts, reviews)
         };
-        self.of_job(part.0, tables, |views| views::artifacts(views, part), folded)
+        self.query_or_fold(part.0, tables, |views| views::artifacts(views, part), folded)
     }
 
     /// Returns the jobs that match `filter`, newest first.
-    pub(crate) fn jobs(&self, filter: &JobFilter, tables: Tables) -> Result<Vec<JobRow>, StoreError> {
+    pub(crate) fn jobs(
+        &self,
+        filter: &JobFilter,
+        tables: ProjectionStatus,
+    ) -> Result<Vec<JobRow>, StoreError> {
         let rows_max = jobs_max(filter);
-        if tables == Tables::CaughtUp
-            && let Some(rows) = self.look(|views| views::jobs(views, filter, rows_max))
+        if tables == ProjectionStatus::CaughtUp
+            && let Some(rows) = self.query_views(|views| views::jobs(views, filter, rows_max))
         {
             return Ok(rows);
         }
-        let lagging = self.lagging()?;
-        let listed = self.look(|views| views::jobs(views, filter, rows_max + lagging.len()));
+        let lagging = self.lagging_leases()?;
+        let listed = self.query_views(|views| views::jobs(views, filter, rows_max + lagging.len()));
         let to_fold = if listed.is_some() {
             lagging
         } else {
-            self.with_frames()?
+            self.leases_with_frames()?
         };
         let is_folded = |row: &JobRow| to_fold.iter().any(|lease| lease.job_id == row.job_id);
         let mut rows = listed.unwrap_or_default();
-        rows.retain(|row| !is_folded(row) && !self.is_gone(row.job_id));
+        rows.retain(|row| !is_folded(row) && !self.is_removed(row.job_id));
         for lease in &to_fold {
             // One corrupt journal must not hide all the others. Reading that job directly reports the error.
             let Some(folded) = self.fold_unless_damaged(lease.job_id)? else {
                 continue;
             };
-            rows.extend(folded.fold.job().filter(|row| passes(filter, row)));
+            rows.extend(folded.fold.job().filter(|row| matches_filter(filter, row)));
         }
         rows.sort_by_key(|row| std::cmp::Reverse(row.job_id));
         rows.truncate(rows_max);
@@ -281,24 +299,24 @@ impl Reader {
         &self,
         tenant: &TenantId,
         key: Digest,
-        tables: Tables,
+        tables: ProjectionStatus,
     ) -> Result<Option<Memo>, StoreError> {
         let find = |views: &Connection| views::memo(views, tenant, key);
-        if tables == Tables::CaughtUp
-            && let Some(entry) = self.look(find)
+        if tables == ProjectionStatus::CaughtUp
+            && let Some(entry) = self.query_views(find)
         {
             return Ok(entry.map(|entry| entry.memo));
         }
         // Do this before querying the tables, so that anything projected in between is found in one or the other.
-        let lagging = self.lagging()?;
-        let listed = self.look(find);
+        let lagging = self.lagging_leases()?;
+        let listed = self.query_views(find);
         let to_fold = if listed.is_some() {
             lagging
         } else {
-            self.with_frames()?
+            self.leases_with_frames()?
         };
         let mut found: Vec<MemoEntry> = listed.flatten().into_iter().collect();
-        found.retain(|entry| !self.is_gone(entry.memo.job_id));
+        found.retain(|entry| !self.is_removed(entry.memo.job_id));
         for lease in to_fold {
             let Ok(Some(folded)) = self.fold(lease.job_id) else {
                 continue;
@@ -316,30 +334,30 @@ impl Reader {
     pub(crate) fn spent(
         &self,
         since: Timestamp,
-        tables: Tables,
+        tables: ProjectionStatus,
     ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
         // Do this before querying the tables, so that anything projected in between is counted once.
         let lagging = match tables {
-            Tables::CaughtUp => Vec::new(),
-            Tables::Doubtful => self.lagging()?,
+            ProjectionStatus::CaughtUp => Vec::new(),
+            ProjectionStatus::MaybeStale => self.lagging_leases()?,
         };
         let mut without: BTreeSet<JobId> = lagging.iter().map(|lease| lease.job_id).collect();
-        if tables == Tables::Doubtful {
+        if tables == ProjectionStatus::MaybeStale {
             // The spending of a removed job is added below, and the tables may still have it.
-            let listed = self.look(views::cursors).unwrap_or_default().into_iter();
+            let listed = self.query_views(views::cursors).unwrap_or_default().into_iter();
             without.extend(
                 listed
                     .map(|(job_id, _)| job_id)
-                    .filter(|job_id| self.is_gone(*job_id)),
+                    .filter(|job_id| self.is_removed(*job_id)),
             );
         }
-        let (mut spent, to_fold) = match self.look(|views| views::spent(views, since, &without)) {
+        let (mut spent, to_fold) = match self.query_views(|views| views::spent(views, since, &without)) {
             Some(spent) => (spent, lagging),
-            None => (BTreeMap::new(), self.with_frames()?),
+            None => (BTreeMap::new(), self.leases_with_frames()?),
         };
         for lease in to_fold {
             // One corrupt journal must not block the jobs of all tenants.
-            let Some(Folded { fold, .. }) = self.fold_unless_damaged(lease.job_id)? else {
+            let Some(FoldedJournal { fold, .. }) = self.fold_unless_damaged(lease.job_id)? else {
                 continue;
             };
             let costs = fold.costs(since..);
@@ -348,7 +366,7 @@ impl Reader {
                 *sum = sum.plus(costs);
             }
         }
-        for (tenant, costs) in removed::spent(&self.journal, since).map_err(read_failure)? {
+        for (tenant, costs) in removed_costs::spent(&self.journal, since).map_err(read_failure)? {
             let sum = spent.entry(tenant).or_default();
             *sum = sum.plus(costs);
         }
@@ -358,11 +376,11 @@ impl Reader {
     /// Returns a job's hourly costs since `since`, which is the start of an hour. Returns none if its journal is
     /// corrupt, so that the job can still be removed.
     pub(crate) fn costs(&self, job_id: JobId, since: Timestamp) -> Vec<HourlyCosts> {
-        let listed = self.of_job(
+        let listed = self.query_or_fold(
             job_id,
-            Tables::Doubtful,
+            ProjectionStatus::MaybeStale,
             |views| views::costs(views, job_id, since),
-            |Folded { fold, delta }| {
+            |FoldedJournal { fold, delta }| {
                 let hours = delta.hours.range(since..);
                 let costs =
                     |hour: &Timestamp| Some((*hour, fold.tenant()?.clone(), fold.costs(*hour..=*hour)));
@@ -411,15 +429,15 @@ impl Reader {
         self.journal.unchecked_transaction().map_err(read_failure)
     }
 
-    fn of_job<T: Default>(
+    fn query_or_fold<T: Default>(
         &self,
         job_id: JobId,
-        tables: Tables,
+        tables: ProjectionStatus,
         listed: impl Fn(&Connection) -> rusqlite::Result<T>,
-        folded: impl Fn(Folded) -> T,
+        folded: impl Fn(FoldedJournal) -> T,
     ) -> Result<T, StoreError> {
-        if (tables == Tables::CaughtUp || self.is_even(job_id)?)
-            && let Some(rows) = self.look(listed)
+        if (tables == ProjectionStatus::CaughtUp || self.is_projected(job_id)?)
+            && let Some(rows) = self.query_views(listed)
         {
             return Ok(rows);
         }
@@ -427,7 +445,7 @@ impl Reader {
     }
 
     /// Runs a query on the projections. Returns `None` if they cannot be read.
-    fn look<T>(&self, listed: impl Fn(&Connection) -> rusqlite::Result<T>) -> Option<T> {
+    fn query_views<T>(&self, listed: impl Fn(&Connection) -> rusqlite::Result<T>) -> Option<T> {
         match listed(self.views.as_ref()?) {
             Ok(rows) => Some(rows),
             Err(error) => {
@@ -438,27 +456,27 @@ impl Reader {
     }
 
     /// Whether a job was removed, even if the projections still contain it.
-    fn is_gone(&self, job_id: JobId) -> bool {
+    fn is_removed(&self, job_id: JobId) -> bool {
         matches!(leases::load(&self.journal, job_id), Ok(None))
     }
 
-    fn is_even(&self, job_id: JobId) -> Result<bool, StoreError> {
+    fn is_projected(&self, job_id: JobId) -> Result<bool, StoreError> {
         let Some(lease) = leases::load(&self.journal, job_id)? else {
             // The projections may still contain a removed job, so use the journal.
             return Ok(false);
         };
-        let cursor = self.look(|views| views::cursor(views, job_id)).flatten();
+        let cursor = self.query_views(|views| views::cursor(views, job_id)).flatten();
         Ok(cursor.is_some_and(|cursor| (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)))
     }
 
     /// Returns the leases of the jobs whose projections are out of date.
-    fn lagging(&self) -> Result<Vec<LeaseRow>, StoreError> {
+    fn lagging_leases(&self) -> Result<Vec<LeaseRow>, StoreError> {
         let cursors: HashMap<_, _> = self
-            .look(views::cursors)
+            .query_views(views::cursors)
             .unwrap_or_default()
             .into_iter()
             .collect();
-        let mut leases = self.with_frames()?;
+        let mut leases = self.leases_with_frames()?;
         leases.retain(|lease| {
             let cursor = cursors.get(&lease.job_id).map(|cursor| (cursor.seq, cursor.head));
             cursor != Some((lease.head.last_seq, lease.head.head))
@@ -468,7 +486,7 @@ impl Reader {
 
     /// Returns the leases of the jobs that have a journal. Skips corrupt lease rows, which are reported when their job
     /// is read directly.
-    pub(crate) fn with_frames(&self) -> Result<Vec<LeaseRow>, StoreError> {
+    pub(crate) fn leases_with_frames(&self) -> Result<Vec<LeaseRow>, StoreError> {
         let leases = leases::load_all(&self.journal)?
             .into_iter()
             .filter_map(Result::ok);
@@ -477,27 +495,27 @@ impl Reader {
 
     /// Folds a journal, or returns `None` for a corrupt one. A journal from a newer version is an error, because it is
     /// intact and must not be omitted.
-    fn fold_unless_damaged(&self, job_id: JobId) -> Result<Option<Folded>, StoreError> {
+    fn fold_unless_damaged(&self, job_id: JobId) -> Result<Option<FoldedJournal>, StoreError> {
         match self.fold(job_id) {
             Err(error @ StoreError::TooNew { .. }) => Err(error),
             folded => Ok(folded.ok().flatten()),
         }
     }
 
-    fn fold(&self, job_id: JobId) -> Result<Option<Folded>, StoreError> {
+    fn fold(&self, job_id: JobId) -> Result<Option<FoldedJournal>, StoreError> {
         let tx = self.begin()?;
         let Some(lease) = leases::load(&tx, job_id)? else {
             return Ok(None);
         };
-        let mut folded = Folded {
+        let mut folded = FoldedJournal {
             fold: JobFold::new(job_id),
-            delta: Delta::default(),
+            delta: ProjectionDelta::default(),
         };
         let walked = frames::walk(&tx, &lease, 1, |frame| {
             folded.fold.apply(frame, &mut folded.delta);
             Ok(ControlFlow::Continue(()))
         });
-        walked.map_err(|error| error.of(job_id))?;
+        walked.map_err(|error| error.into_store_error(job_id))?;
         Ok(Some(folded))
     }
 }
@@ -511,7 +529,10 @@ fn rows_at<T>(rows: impl IntoIterator<Item = (u64, T)>, positions: &Range<u64>) 
 }
 
 /// Loads a job's snapshot and verifies its checksum.
-pub(crate) fn load_snapshot(conn: &Connection, lease: &LeaseRow) -> Result<Option<Snapshot>, StoreError> {
+pub(crate) fn load_snapshot(
+    conn: &Connection,
+    lease: &LeaseRow,
+) -> Result<Option<JournalSnapshot>, StoreError> {
     let sql = "SELECT seq, state, hash FROM snapshots WHERE job_no = ?1";
     let mut statement = conn.prepare_cached(sql).map_err(read_failure)?;
     let row = statement
@@ -521,13 +542,13 @@ pub(crate) fn load_snapshot(conn: &Connection, lease: &LeaseRow) -> Result<Optio
         return Ok(None);
     };
     if Digest::from_bytes(hash) == snapshot_hash(lease.job_id, seq, &state) && seq <= lease.head.last_seq {
-        return Ok(Some(Snapshot { seq, state }));
+        return Ok(Some(JournalSnapshot { seq, state }));
     }
     let detail = format!("checksum mismatch in the snapshot of job {}", lease.job_id);
     Err(StoreError::Corrupt { detail })
 }
 
-fn passes(filter: &JobFilter, row: &JobRow) -> bool {
+fn matches_filter(filter: &JobFilter, row: &JobRow) -> bool {
     filter.tenant.as_ref().is_none_or(|tenant| *tenant == row.tenant)
         && filter.state.is_none_or(|state| state == row.status)
         && filter.before.is_none_or(|before| row.job_id < before)

@@ -18,7 +18,7 @@ use crate::sqlite::formats;
 use crate::sqlite::options::StoreOptions;
 
 /// The journal's schema version.
-pub(crate) const JOURNAL_FORMAT: u32 = formats::JOURNAL.known;
+pub(crate) const JOURNAL_FORMAT: u32 = formats::JOURNAL.supported;
 
 /// Number of low bits of a frame's key that hold its sequence number. The higher bits hold the job number.
 pub(crate) const SEQ_BITS: u32 = 32;
@@ -156,7 +156,7 @@ pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connect
     migrate(&mut conn, found).map_err(refused)?;
     // Set the limit last: a journal that an older version has filled must still open, or nothing could be removed from
     // it.
-    set_limit(&conn, options).map_err(refused)?;
+    set_size_limit(&conn, options).map_err(refused)?;
     Ok(conn)
 }
 
@@ -169,8 +169,8 @@ pub(crate) fn open_views(dir: &Path) -> rusqlite::Result<Connection> {
     Ok(conn)
 }
 
-pub(crate) fn open_journal_to_read(dir: &Path) -> Result<Connection, StoreError> {
-    let conn = open_to_read(&dir.join(JOURNAL_FILE)).map_err(|error| open_failure(dir, &error))?;
+pub(crate) fn open_journal_read_only(dir: &Path) -> Result<Connection, StoreError> {
+    let conn = open_read_only(&dir.join(JOURNAL_FILE)).map_err(|error| open_failure(dir, &error))?;
     match user_version(&conn).map_err(read_failure)? {
         0 => Err(StoreError::NoData {
             path: dir.display().to_string(),
@@ -180,8 +180,8 @@ pub(crate) fn open_journal_to_read(dir: &Path) -> Result<Connection, StoreError>
     }
 }
 
-pub(crate) fn open_views_to_read(dir: &Path) -> rusqlite::Result<Connection> {
-    open_to_read(&dir.join(VIEWS_FILE))
+pub(crate) fn open_views_read_only(dir: &Path) -> rusqlite::Result<Connection> {
+    open_read_only(&dir.join(VIEWS_FILE))
 }
 
 /// Copies the write-ahead log into the database, and returns whether all of it was copied. A reader of an older
@@ -217,22 +217,22 @@ pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<
     Ok(scrubbed)
 }
 
-pub(crate) fn open_to_read(path: &Path) -> rusqlite::Result<Connection> {
+pub(crate) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
     let mut conn = Connection::open_with_flags(path, READER_FLAGS)?;
     // The first read shows whether the write-ahead log can be shared. It cannot in a read-only directory, but then no
     // process writes either, so the file can be opened as immutable unless a log was left behind.
-    if user_version(&conn).is_err() && !has_log(path) {
+    if user_version(&conn).is_err() && !has_wal(path) {
         conn = open_immutable(path)?;
     }
     configure(&conn, CACHE_KIB)?;
     Ok(conn)
 }
 
-/// Like [`open_to_read`], but creates no companion files for a database that no process has open. Reads may fail if a
+/// Like [`open_read_only`], but creates no companion files for a database that no process has open. Reads may fail if a
 /// process then starts writing.
 pub(crate) fn open_to_inspect(path: &Path) -> rusqlite::Result<Connection> {
     if path.with_extension("db-wal").exists() {
-        return open_to_read(path);
+        return open_read_only(path);
     }
     let conn = open_immutable(path)?;
     configure(&conn, CACHE_KIB).map(|()| conn)
@@ -243,7 +243,7 @@ fn open_immutable(path: &Path) -> rusqlite::Result<Connection> {
     Connection::open_with_flags(uri, READER_FLAGS | OpenFlags::SQLITE_OPEN_URI)
 }
 
-pub(super) fn has_log(path: &Path) -> bool {
+pub(super) fn has_wal(path: &Path) -> bool {
     let mut log = path.as_os_str().to_owned();
     log.push("-wal");
     std::fs::metadata(log).is_ok_and(|log| log.len() > 0)
@@ -280,7 +280,7 @@ pub(crate) fn set_up_durable(conn: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Applies the size limit from `options`. A file that is already larger keeps its size.
-pub(crate) fn set_limit(conn: &Connection, options: &StoreOptions) -> rusqlite::Result<()> {
+pub(crate) fn set_size_limit(conn: &Connection, options: &StoreOptions) -> rusqlite::Result<()> {
     let Some(bytes_max) = options.database_bytes_max else {
         return Ok(());
     };
@@ -330,8 +330,8 @@ pub(crate) fn user_version(conn: &Connection) -> rusqlite::Result<u32> {
 
 /// Fails if this database in `dir` has a newer format. A missing or unreadable file is reported by the code that opens
 /// it.
-pub(crate) fn check_format(format: formats::Format, dir: &Path) -> Result<(), StoreError> {
-    let found = open_to_read(&dir.join(format.file)).and_then(|conn| user_version(&conn));
+pub(crate) fn check_format(format: formats::DatabaseFormat, dir: &Path) -> Result<(), StoreError> {
+    let found = open_read_only(&dir.join(format.file)).and_then(|conn| user_version(&conn));
     format.check(found.unwrap_or(0))
 }
 

@@ -18,7 +18,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::store::{Freed, StoreError};
+use anthill_contracts::ports::store::{ReclaimedStorage, StoreError};
 use anthill_contracts::stored;
 use rusqlite::{Connection, ErrorCode};
 
@@ -29,48 +29,52 @@ use crate::sqlite::schema::{self, SEQ_BITS};
 use crate::sqlite::{frames, leases};
 
 /// Maximum number of frames or blobs in one batch.
-const PIECE_ROWS: usize = 256;
+const BATCH_ROWS: usize = 256;
 
 /// A batch ends once its frames or blobs reach this size.
-const PIECE_BYTES: u64 = 1024 * 1024;
+const BATCH_BYTES: u64 = 1024 * 1024;
 
 /// Maximum number of bundles whose file lists are cached.
-const BUNDLES_KEPT: usize = 1024;
+const CACHED_BUNDLES_MAX: usize = 1024;
 
 /// Maximum number of visited blob chain links that are remembered.
-const LINKS_KEPT: usize = 200_000;
+const VISITED_LINKS_MAX: usize = 200_000;
 
 /// Bytes that deleting a row adds to the write-ahead log: one page of a table or an index.
 const ROW_LOG_BYTES: u64 = 4096;
 
 /// A batch of rows that the writer deletes in one transaction.
 #[derive(Debug, Clone)]
-pub(crate) enum Piece {
+pub(crate) enum SweepBatch {
     Frames {
         keys: Range<i64>,
-        named: Vec<Digest>,
+        referenced: Vec<Digest>,
         /// The job number, if these are the job's last frames.
-        ended: Option<i64>,
+        completed_job: Option<i64>,
     },
     /// Blobs that removed jobs referenced, each with whether another journal still references it.
-    Bodies(Vec<(Digest, bool)>),
+    Blobs(Vec<(Digest, bool)>),
 }
 
-impl Piece {
+impl SweepBatch {
     /// Estimates the bytes that deleting this batch adds to the write-ahead log.
     pub(crate) const fn log_bytes(&self) -> u64 {
         let rows = match self {
-            Self::Frames { named, .. } => named.len(),
-            Self::Bodies(bodies) => 2 * bodies.len(),
+            Self::Frames { referenced, .. } => referenced.len(),
+            Self::Blobs(bodies) => 2 * bodies.len(),
         };
         rows as u64 * ROW_LOG_BYTES
     }
 }
 
 /// Deletes a batch within the writer's transaction.
-pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
+pub(crate) fn remove(conn: &Connection, piece: &SweepBatch) -> rusqlite::Result<()> {
     match piece {
-        Piece::Frames { keys, named, ended } => {
+        SweepBatch::Frames {
+            keys,
+            referenced,
+            completed_job,
+        } => {
             // A cancelled sweep may have submitted the same batch. After the job's last batch, its number may belong to
             // a new job.
             let job_no = keys.start >> SEQ_BITS;
@@ -85,19 +89,19 @@ pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
             conn.prepare_cached("DELETE FROM frames WHERE id >= ?1 AND id < ?2")?
                 .execute([keys.start, keys.end])?;
             let mut release = conn.prepare_cached("INSERT OR IGNORE INTO released (digest) VALUES (?1)")?;
-            for digest in named {
+            for digest in referenced {
                 release.execute([digest.as_bytes()])?;
             }
-            if let Some(job_no) = ended {
+            if let Some(job_no) = completed_job {
                 conn.prepare_cached("DELETE FROM removed WHERE job_no = ?1")?
                     .execute([job_no])?;
             }
         }
-        Piece::Bodies(bodies) => {
+        SweepBatch::Blobs(bodies) => {
             let mut remove = conn.prepare_cached("DELETE FROM blobs WHERE digest = ?1")?;
             for (digest, is_named) in bodies {
                 // A blob that an append has referenced since the scan is no longer listed.
-                if keep(conn, *digest)? && !is_named {
+                if unrelease(conn, *digest)? && !is_named {
                     remove.execute([digest.as_bytes()])?;
                 }
             }
@@ -107,7 +111,7 @@ pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
 }
 
 /// Removes a blob from the deletion candidates in `released`, and returns whether it was listed.
-pub(crate) fn keep(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
+pub(crate) fn unrelease(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
     let removed = conn
         .prepare_cached("DELETE FROM released WHERE digest = ?1")?
         .execute([digest.as_bytes()])?;
@@ -115,7 +119,7 @@ pub(crate) fn keep(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> 
 }
 
 /// Whether an earlier process has left frames or blobs to be swept.
-pub(crate) fn is_open(conn: &Connection) -> rusqlite::Result<bool> {
+pub(crate) fn has_pending_work(conn: &Connection) -> rusqlite::Result<bool> {
     let sql = "SELECT EXISTS (SELECT 1 FROM removed) OR EXISTS (SELECT 1 FROM released)";
     conn.query_row(sql, [], |row| row.get(0))
 }
@@ -123,18 +127,18 @@ pub(crate) fn is_open(conn: &Connection) -> rusqlite::Result<bool> {
 /// One garbage collection pass. It has a dedicated connection, because it may take minutes.
 pub(crate) struct Sweep {
     conn: Connection,
-    reading: Reading,
+    scanner: BlobRefScanner,
     /// Numbers of the removed jobs whose frames still exist. Jobs removed after the sweep has started are left for the
     /// next one.
     removed: Vec<i64>,
-    has_looked: bool,
-    freed: Freed,
+    has_scanned: bool,
+    freed: ReclaimedStorage,
 }
 
 /// A run of consecutive frames.
-struct Page {
+struct SweepPage {
     keys: Range<i64>,
-    named: Vec<Digest>,
+    referenced: Vec<Digest>,
     bytes: u64,
     is_last: bool,
     /// The error, if the references of one of the frames could not be determined.
@@ -144,26 +148,26 @@ struct Page {
 impl Sweep {
     /// Starts a sweep of the journals in a data directory.
     pub(crate) fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
-        let conn = schema::open_journal_to_read(dir)?;
+        let conn = schema::open_journal_read_only(dir)?;
         // Blobs for which no reference has been found so far. The table may exceed memory and spill to a temporary
         // file. It is dropped with the connection.
         let table = "CREATE TEMP TABLE unnamed (digest BLOB PRIMARY KEY) WITHOUT ROWID";
-        conn.execute_batch(table).map_err(own_failure)?;
-        let removed = numbers_of_removed(&conn).map_err(read_failure)?;
-        let reading = Reading::new(folder);
+        conn.execute_batch(table).map_err(temp_table_failure)?;
+        let removed = removed_job_numbers(&conn).map_err(read_failure)?;
+        let scanner = BlobRefScanner::new(folder);
         Ok(Self {
             conn,
-            reading,
+            scanner,
             removed,
-            has_looked: false,
-            freed: Freed::default(),
+            has_scanned: false,
+            freed: ReclaimedStorage::default(),
         })
     }
 
     /// Returns the next batch to delete, or `None` at the end. The previous batch must already be durable.
-    pub(crate) fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
+    pub(crate) fn next_batch(&mut self) -> Result<Option<SweepBatch>, StoreError> {
         if let Some(job_no) = self.removed.last().copied() {
-            let page = self.page(keys_of(job_no), &BTreeSet::new())?;
+            let page = self.read_page(frame_keys(job_no), &BTreeSet::new())?;
             if let Some(error) = page.damage {
                 tracing::warn!(%error, "a removed journal is damaged; the blobs it references may never be freed");
             }
@@ -171,28 +175,28 @@ impl Sweep {
                 self.removed.pop();
             }
             self.freed.bytes += page.bytes;
-            return Ok(Some(Piece::Frames {
+            return Ok(Some(SweepBatch::Frames {
                 keys: page.keys,
-                named: page.named,
-                ended: page.is_last.then_some(job_no),
+                referenced: page.referenced,
+                completed_job: page.is_last.then_some(job_no),
             }));
         }
-        if !self.has_looked {
-            self.look_through(&BTreeSet::new())?;
-            self.has_looked = true;
+        if !self.has_scanned {
+            self.find_unreferenced(&BTreeSet::new())?;
+            self.has_scanned = true;
         }
-        self.next_bodies().map_err(read_failure)
+        self.next_blob_batch().map_err(read_failure)
     }
 
     /// Removes the files of blobs whose rows were deleted, and returns the total that was freed.
-    pub(crate) fn finish(self) -> Result<Freed, StoreError> {
+    pub(crate) fn finish(self) -> Result<ReclaimedStorage, StoreError> {
         let has_row = |digest| blobs::exists(&self.conn, digest).map_err(read_failure);
-        self.reading.folder.remove_strays(has_row)?;
+        self.scanner.folder.remove_orphans(has_row)?;
         Ok(self.freed)
     }
 
     /// Computes how much a sweep would free if `jobs` were also removed.
-    pub(crate) fn weigh(mut self, jobs: &[JobId]) -> Result<Freed, StoreError> {
+    pub(crate) fn would_free(mut self, jobs: &[JobId]) -> Result<ReclaimedStorage, StoreError> {
         let mut without: BTreeSet<i64> = self.removed.iter().copied().collect();
         let jobs: BTreeSet<&JobId> = jobs.iter().collect();
         if !jobs.is_empty() {
@@ -207,34 +211,34 @@ impl Sweep {
         // Old jobs have consecutive numbers, so their frames can be read in one pass.
         let numbers: Vec<i64> = without.iter().copied().collect();
         for run in numbers.chunk_by(|one, next| one + 1 == *next) {
-            let mut keys = keys_of(run[0]).start..keys_of(run[run.len() - 1]).end;
+            let mut keys = frame_keys(run[0]).start..frame_keys(run[run.len() - 1]).end;
             loop {
-                let page = self.page(keys.clone(), &BTreeSet::new())?;
+                let page = self.read_page(keys.clone(), &BTreeSet::new())?;
                 self.freed.bytes += page.bytes;
-                self.change("INSERT OR IGNORE INTO unnamed VALUES (?1)", &page.named)?;
+                self.execute_for_each("INSERT OR IGNORE INTO unnamed VALUES (?1)", &page.referenced)?;
                 if page.is_last {
                     break;
                 }
                 keys.start = page.keys.end;
             }
         }
-        self.look_through(&without)?;
+        self.find_unreferenced(&without)?;
         Ok(self.freed)
     }
 
     /// Finds the candidate blobs that no journal outside `without` references, and sums their sizes. Fails if a journal
     /// cannot be read completely, so that no blob is deleted.
-    fn look_through(&mut self, without: &BTreeSet<i64>) -> Result<(), StoreError> {
+    fn find_unreferenced(&mut self, without: &BTreeSet<i64>) -> Result<(), StoreError> {
         let released = "INSERT OR IGNORE INTO unnamed SELECT digest FROM released";
-        self.conn.execute(released, []).map_err(own_failure)?;
-        self.reading.forget_links();
+        self.conn.execute(released, []).map_err(temp_table_failure)?;
+        self.scanner.clear_visited();
         let mut keys = 0..i64::MAX;
-        while self.has_unnamed().map_err(read_failure)? {
-            let page = self.page(keys.clone(), without)?;
+        while self.has_unreferenced().map_err(read_failure)? {
+            let page = self.read_page(keys.clone(), without)?;
             if let Some(damage) = page.damage {
                 return Err(damage);
             }
-            self.change("DELETE FROM unnamed WHERE digest = ?1", &page.named)?;
+            self.execute_for_each("DELETE FROM unnamed WHERE digest = ?1", &page.referenced)?;
             if page.is_last {
                 break;
             }
@@ -252,42 +256,42 @@ impl Sweep {
         Ok(())
     }
 
-    fn has_unnamed(&self) -> rusqlite::Result<bool> {
+    fn has_unreferenced(&self) -> rusqlite::Result<bool> {
         let sql = "SELECT EXISTS (SELECT 1 FROM unnamed)";
         self.conn.prepare_cached(sql)?.query_row([], |row| row.get(0))
     }
 
     /// Executes `sql` for each digest, in one transaction.
-    fn change(&self, sql: &str, bodies: &[Digest]) -> Result<(), StoreError> {
+    fn execute_for_each(&self, sql: &str, bodies: &[Digest]) -> Result<(), StoreError> {
         let changed = self.conn.unchecked_transaction().and_then(|tx| {
             for digest in bodies {
                 tx.prepare_cached(sql)?.execute([digest.as_bytes()])?;
             }
             tx.commit()
         });
-        changed.map_err(own_failure)
+        changed.map_err(temp_table_failure)
     }
 
     /// Reads one batch of frames, skipping the jobs in `without`.
-    fn page(&mut self, keys: Range<i64>, without: &BTreeSet<i64>) -> Result<Page, StoreError> {
+    fn read_page(&mut self, keys: Range<i64>, without: &BTreeSet<i64>) -> Result<SweepPage, StoreError> {
         // Scanning all journals may take minutes, and must not delay process exit.
-        if self.reading.folder.is_closed() {
+        if self.scanner.folder.is_closed() {
             return Err(stopped("the store is closed".to_owned()));
         }
         let sql = "SELECT id, body FROM frames WHERE id >= ?1 AND id < ?2 ORDER BY id";
         let mut statement = self.conn.prepare_cached(sql).map_err(read_failure)?;
         let mut rows = statement.query([keys.start, keys.end]).map_err(read_failure)?;
         let mut count = 0;
-        let mut page = Page {
+        let mut page = SweepPage {
             keys,
-            named: Vec::new(),
+            referenced: Vec::new(),
             bytes: 0,
             is_last: true,
             damage: None,
         };
         while let Some(row) = rows.next().map_err(read_failure)? {
             let key: i64 = row.get(0).map_err(read_failure)?;
-            if count == PIECE_ROWS || page.bytes >= PIECE_BYTES {
+            if count == BATCH_ROWS || page.bytes >= BATCH_BYTES {
                 page.keys.end = key;
                 page.is_last = false;
                 break;
@@ -298,9 +302,10 @@ impl Sweep {
             }
             let frame: Vec<u8> = row.get(1).map_err(read_failure)?;
             page.bytes += frame.len() as u64;
-            let events = decode_events(&frame).map_err(|error| confirm(&self.conn, key >> SEQ_BITS, error));
-            match events.and_then(|events| self.reading.named_by(&events, &self.conn)) {
-                Ok(named) => page.named.extend(named),
+            let events =
+                decode_events(&frame).map_err(|error| confirm_too_new(&self.conn, key >> SEQ_BITS, error));
+            match events.and_then(|events| self.scanner.referenced_blobs(&events, &self.conn)) {
+                Ok(named) => page.referenced.extend(named),
                 Err(error @ StoreError::Corrupt { .. }) => page.damage = Some(error),
                 Err(error) => return Err(error),
             }
@@ -310,7 +315,7 @@ impl Sweep {
 
     /// Returns the first batch of blobs in `released`. Processing a batch removes its blobs from that table, whether
     /// they are deleted or retained.
-    fn next_bodies(&self) -> rusqlite::Result<Option<Piece>> {
+    fn next_blob_batch(&self) -> rusqlite::Result<Option<SweepBatch>> {
         let sql = "SELECT released.digest, unnamed.digest IS NULL, coalesce(length(body), 0) FROM released
                    LEFT JOIN unnamed ON unnamed.digest = released.digest
                    LEFT JOIN blobs ON blobs.digest = released.digest ORDER BY released.digest";
@@ -321,45 +326,45 @@ impl Sweep {
         while let Some(row) = rows.next()? {
             bodies.push((Digest::from_bytes(row.get(0)?), row.get(1)?));
             bytes += row.get::<_, u64>(2)?;
-            if bodies.len() == PIECE_ROWS || bytes >= PIECE_BYTES {
+            if bodies.len() == BATCH_ROWS || bytes >= BATCH_BYTES {
                 break;
             }
         }
-        Ok((!bodies.is_empty()).then_some(Piece::Bodies(bodies)))
+        Ok((!bodies.is_empty()).then_some(SweepBatch::Blobs(bodies)))
     }
 }
 
 /// Finds the blobs that frames reference.
-pub(crate) struct Reading {
+pub(crate) struct BlobRefScanner {
     folder: Arc<BlobFolder>,
     /// The digests of each bundle's files, by the bundle's digest.
     bundles: BTreeMap<Digest, Vec<Digest>>,
     /// Chain links already returned with all their predecessors, which are not followed again.
-    links: HashSet<Digest>,
+    visited_links: HashSet<Digest>,
 }
 
-impl Reading {
+impl BlobRefScanner {
     pub(crate) fn new(folder: Arc<BlobFolder>) -> Self {
         Self {
             folder,
             bundles: BTreeMap::new(),
-            links: HashSet::new(),
+            visited_links: HashSet::new(),
         }
     }
 
     /// Clears the visited links, so that whole chains are returned again.
-    pub(crate) fn forget_links(&mut self) {
-        self.links.clear();
+    pub(crate) fn clear_visited(&mut self) {
+        self.visited_links.clear();
     }
 
     /// Returns the blobs that a frame references: its events' blobs, the unvisited links of their chains, and a
     /// submitted job's bundle with its files.
-    pub(crate) fn named_by(
+    pub(crate) fn referenced_blobs(
         &mut self,
         events: &[JobEvent],
         conn: &Connection,
     ) -> Result<Vec<Digest>, StoreError> {
-        let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::bodies).collect();
+        let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::blob_digests).collect();
         for event in events {
             for last in event.chains() {
                 named.extend(self.new_links(*last, conn)?);
@@ -368,7 +373,7 @@ impl Reading {
                 && let Some(BundleRef::Kept { address, .. }) = &spec.bundle
             {
                 named.push(*address);
-                named.extend(self.files_of(*address, conn)?);
+                named.extend(self.bundle_files(*address, conn)?);
             }
         }
         Ok(named)
@@ -376,12 +381,12 @@ impl Reading {
 
     /// Returns the predecessors of a chain link, up to the first one already visited.
     fn new_links(&mut self, last: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
-        if self.links.len() >= LINKS_KEPT {
-            self.forget_links();
+        if self.visited_links.len() >= VISITED_LINKS_MAX {
+            self.clear_visited();
         }
         let mut found = Vec::new();
         let mut link = Some(last);
-        while let Some(address) = link.filter(|address| self.links.insert(*address)) {
+        while let Some(address) = link.filter(|address| self.visited_links.insert(*address)) {
             link = match blobs::read(conn, &self.folder, address) {
                 Ok(body) => predecessor(&body),
                 // No other reader can follow the chain past this link either.
@@ -393,7 +398,7 @@ impl Reading {
         Ok(found)
     }
 
-    fn files_of(&mut self, address: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
+    fn bundle_files(&mut self, address: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
         if let Some(files) = self.bundles.get(&address) {
             return Ok(files.clone());
         }
@@ -407,7 +412,7 @@ impl Reading {
             Err(error) => return Err(error),
         };
         let files: Vec<Digest> = bundle.files.into_values().collect();
-        if self.bundles.len() >= BUNDLES_KEPT {
+        if self.bundles.len() >= CACHED_BUNDLES_MAX {
             self.bundles.clear();
         }
         self.bundles.insert(address, files.clone());
@@ -417,7 +422,7 @@ impl Reading {
 
 /// Turns a `TooNew` error into `Corrupt` unless the job's hash chain confirms it. A sweep checks no hashes, and a
 /// flipped bit can look like a new event type.
-fn confirm(conn: &Connection, job_no: i64, error: StoreError) -> StoreError {
+fn confirm_too_new(conn: &Connection, job_no: i64, error: StoreError) -> StoreError {
     if !matches!(error, StoreError::TooNew { .. }) {
         return error;
     }
@@ -429,18 +434,18 @@ fn confirm(conn: &Connection, job_no: i64, error: StoreError) -> StoreError {
     })
 }
 
-fn numbers_of_removed(conn: &Connection) -> rusqlite::Result<Vec<i64>> {
+fn removed_job_numbers(conn: &Connection) -> rusqlite::Result<Vec<i64>> {
     let mut statement = conn.prepare("SELECT job_no FROM removed")?;
     statement.query_map([], |row| row.get(0))?.collect()
 }
 
 /// Returns the key range of a job's frames.
-const fn keys_of(job_no: i64) -> Range<i64> {
+const fn frame_keys(job_no: i64) -> Range<i64> {
     job_no << SEQ_BITS..(job_no + 1) << SEQ_BITS
 }
 
 /// Classifies a failure of the temporary table. A full disk is not reported as journal corruption.
-fn own_failure(error: rusqlite::Error) -> StoreError {
+fn temp_table_failure(error: rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => write_failure(&error),
         _ => read_failure(error),

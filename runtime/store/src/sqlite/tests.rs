@@ -14,15 +14,15 @@ use rusqlite::Connection;
 use super::{PREPARE_INLINE_BYTES_MAX, SqliteStore, is_prepared_inline};
 use crate::sqlite::options::StoreOptions;
 
+mod change_feed;
 mod damage;
 mod death;
-mod failing;
-mod growing;
 mod model;
-mod newer;
-mod projecting;
+mod newer_formats;
+mod projections;
 mod rates;
 mod read_only;
+mod write_failures;
 
 /// Opens a store on the system's clock.
 fn open(dir: &Path) -> SqliteStore {
@@ -70,7 +70,7 @@ fn result_frame(job_id: JobId, epoch: u64, seq: u64) -> Append {
 }
 
 #[tokio::test]
-async fn it_passes_the_suite() {
+async fn sqlite_store_conforms() {
     anthill_conformance::run(|| {
         let folder = Arc::new(tempfile::tempdir().expect("a folder"));
         let store = Arc::new(open(folder.path()));
@@ -105,7 +105,7 @@ fn tamper(dir: &Path, file: &str) -> Connection {
 }
 
 #[test]
-fn bodies_above_the_bound_together_leave_the_callers_thread() {
+fn large_blob_batches_are_prepared_off_thread() {
     let mut blobs = vec![
         Blob::new(vec![0_u8; PREPARE_INLINE_BYTES_MAX - 1]),
         Blob::new(vec![0_u8]),

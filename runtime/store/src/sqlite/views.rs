@@ -20,7 +20,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::fold::{Delta, JobFold, MemoEntry, ReviewEntry, join_reviews};
+use crate::fold::{JobFold, MemoEntry, ProjectionDelta, ReviewEntry, join_reviews};
 use crate::sqlite::formats;
 use crate::sqlite::schema::user_version;
 
@@ -30,10 +30,10 @@ pub(crate) mod calls;
 pub(crate) type HourlyCosts = (Timestamp, TenantId, Costs);
 
 /// The version of the schema and of the JSON rows.
-pub(crate) const VIEWS_FORMAT: u32 = formats::VIEWS.known;
+pub(crate) const VIEWS_FORMAT: u32 = formats::VIEWS.supported;
 
 /// A key that sorts after every job ID, since IDs have 16 bytes.
-const BEHIND_ALL: &[u8] = &[u8::MAX; 17];
+const AFTER_ALL_JOB_IDS: &[u8] = &[u8::MAX; 17];
 
 /// The tables whose rows belong to a job.
 const TABLES: [&str; 10] = [
@@ -105,7 +105,7 @@ const SCHEMA: &str = "
 
 /// The last projected frame of a job's journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub(crate) struct ProjectionCursor {
     pub(crate) seq: u64,
     /// The frame's hash, which reveals a journal that was restored from a backup.
     pub(crate) head: Digest,
@@ -126,13 +126,13 @@ pub(crate) fn set_up(conn: &mut Connection) -> rusqlite::Result<()> {
 }
 
 /// Whether the tables exist and have the current version.
-pub(crate) fn are_known(conn: &Connection) -> bool {
+pub(crate) fn has_current_schema(conn: &Connection) -> bool {
     user_version(conn).is_ok_and(|format| format == VIEWS_FORMAT)
 }
 
 /// Deletes a job's rows. The caller must hold a transaction, because rows left without their cursor would never be
 /// found again.
-pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
+pub(crate) fn delete_job(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
     for (hour, tenant, old) in costs(conn, job_id, Timestamp(0))? {
         change_total(conn, hour, &tenant, old, Costs::default())?;
     }
@@ -143,10 +143,10 @@ pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
     Ok(())
 }
 
-pub(crate) fn cursors(conn: &Connection) -> rusqlite::Result<Vec<(JobId, Cursor)>> {
+pub(crate) fn cursors(conn: &Connection) -> rusqlite::Result<Vec<(JobId, ProjectionCursor)>> {
     let mut statement = conn.prepare_cached("SELECT job_id, seq, head FROM cursors")?;
     let rows = statement.query_map([], |row| {
-        let cursor = Cursor {
+        let cursor = ProjectionCursor {
             seq: row.get(1)?,
             head: Digest::from_bytes(row.get(2)?),
         };
@@ -155,10 +155,10 @@ pub(crate) fn cursors(conn: &Connection) -> rusqlite::Result<Vec<(JobId, Cursor)
     rows.collect()
 }
 
-pub(crate) fn cursor(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<Cursor>> {
+pub(crate) fn cursor(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<ProjectionCursor>> {
     let mut statement = conn.prepare_cached("SELECT seq, head FROM cursors WHERE job_id = ?1")?;
     let cursor = |row: &rusqlite::Row<'_>| {
-        Ok(Cursor {
+        Ok(ProjectionCursor {
             seq: row.get(0)?,
             head: Digest::from_bytes(row.get(1)?),
         })
@@ -172,15 +172,15 @@ pub(crate) fn write(
     job_id: JobId,
     bytes: u64,
     fold: &JobFold,
-    delta: &Delta,
+    delta: &ProjectionDelta,
 ) -> rusqlite::Result<()> {
     write_job(conn, job_id, bytes, fold)?;
     if delta.has_new_plan {
         let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO plans VALUES (?1, ?2)")?;
-        statement.execute(params![job_id.as_bytes(), json(&fold.plan())?])?;
+        statement.execute(params![job_id.as_bytes(), to_json(&fold.plan())?])?;
     }
     for position in &delta.tasks {
-        let row = json(&fold.task(*position))?;
+        let row = to_json(&fold.task(*position))?;
         put(
             conn,
             "INSERT OR REPLACE INTO tasks VALUES (?1, ?2, ?3)",
@@ -195,7 +195,7 @@ pub(crate) fn write(
             "INSERT OR REPLACE INTO steps VALUES (?1, ?2, ?3)",
             job_id,
             *position,
-            &json(step)?,
+            &to_json(step)?,
         )?;
     }
     for (position, artifact) in &delta.artifacts {
@@ -204,7 +204,7 @@ pub(crate) fn write(
             "INSERT OR REPLACE INTO artifacts VALUES (?1, ?2, ?3)",
             job_id,
             *position,
-            &json(artifact)?,
+            &to_json(artifact)?,
         )?;
     }
     for entry in &delta.reviews {
@@ -213,7 +213,7 @@ pub(crate) fn write(
             job_id.as_bytes(),
             entry.artifact,
             entry.number,
-            json(&entry.review)?
+            to_json(&entry.review)?
         ])?;
     }
     for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
@@ -239,7 +239,7 @@ fn write_job(conn: &Connection, job_id: JobId, bytes: u64, fold: &JobFold) -> ru
         job.status.as_str(),
         job.reason.map(|reason| reason.to_string()),
         bytes,
-        json(&job)?
+        to_json(&job)?
     ])?;
     Ok(())
 }
@@ -254,8 +254,8 @@ fn write_memo(conn: &Connection, entry: &MemoEntry) -> rusqlite::Result<()> {
         entry.key.as_bytes(),
         entry.at.0,
         entry.memo.output.as_bytes(),
-        json(&entry.memo.cost)?,
-        json(&entry.memo.score)?
+        to_json(&entry.memo.cost)?,
+        to_json(&entry.memo.score)?
     ])?;
     Ok(())
 }
@@ -270,7 +270,7 @@ fn write_spending(conn: &Connection, job_id: JobId, hour: Timestamp, fold: &JobF
         .query_row(params![job_id.as_bytes(), hour.0], |row| parse(row, 0))
         .optional()?;
     change_total(conn, hour, tenant, old.unwrap_or_default(), new)?;
-    let costs = json(&new)?;
+    let costs = to_json(&new)?;
     let mut statement = conn.prepare_cached("INSERT OR REPLACE INTO spending VALUES (?1, ?2, ?3, ?4)")?;
     statement.execute(params![job_id.as_bytes(), hour.0, tenant.as_str(), costs])?;
     Ok(())
@@ -298,7 +298,7 @@ fn change_total(
             .execute(params![hour.0, tenant.as_str()])?;
     } else {
         conn.prepare_cached("INSERT OR REPLACE INTO totals VALUES (?1, ?2, ?3)")?
-            .execute(params![hour.0, tenant.as_str(), json(&total)?])?;
+            .execute(params![hour.0, tenant.as_str(), to_json(&total)?])?;
     }
     Ok(())
 }
@@ -335,7 +335,7 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
     );
     let mut statement = conn.prepare_cached(&sql)?;
     let before = filter.before.as_ref();
-    let before = before.map_or(BEHIND_ALL, |job_id| job_id.as_bytes().as_slice());
+    let before = before.map_or(AFTER_ALL_JOB_IDS, |job_id| job_id.as_bytes().as_slice());
     let status = filter.state.map(JobStatus::as_str);
     let wanted = params![
         filter.tenant.as_ref().map(TenantId::as_str),
@@ -357,20 +357,20 @@ pub(crate) fn plan(conn: &Connection, job_id: JobId) -> rusqlite::Result<Plan> {
 }
 
 /// A job and a range of positions in one of its lists.
-pub(crate) type Part<'a> = (JobId, &'a Range<u64>);
+pub(crate) type RowRange<'a> = (JobId, &'a Range<u64>);
 
 /// Converts a range to `SQLite`'s signed integers, saturating at their maximum.
 fn bounds(positions: &Range<u64>) -> [i64; 2] {
     [positions.start, positions.end].map(|position| i64::try_from(position).unwrap_or(i64::MAX))
 }
 
-pub(crate) fn tasks(conn: &Connection, part: Part<'_>) -> rusqlite::Result<Vec<TaskRow>> {
+pub(crate) fn tasks(conn: &Connection, part: RowRange<'_>) -> rusqlite::Result<Vec<TaskRow>> {
     let sql =
         "SELECT row FROM tasks WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
     rows_at(conn, sql, part)
 }
 
-pub(crate) fn steps(conn: &Connection, part: Part<'_>) -> rusqlite::Result<Vec<StepRow>> {
+pub(crate) fn steps(conn: &Connection, part: RowRange<'_>) -> rusqlite::Result<Vec<StepRow>> {
     let sql =
         "SELECT row FROM steps WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
     rows_at(conn, sql, part)
@@ -379,7 +379,7 @@ pub(crate) fn steps(conn: &Connection, part: Part<'_>) -> rusqlite::Result<Vec<S
 fn rows_at<T: DeserializeOwned>(
     conn: &Connection,
     sql: &str,
-    (job_id, positions): Part<'_>,
+    (job_id, positions): RowRange<'_>,
 ) -> rusqlite::Result<Vec<T>> {
     let [from, to] = bounds(positions);
     let mut statement = conn.prepare_cached(sql)?;
@@ -390,7 +390,7 @@ fn rows_at<T: DeserializeOwned>(
 /// Returns the artifact versions in a range of positions, with their reviews.
 pub(crate) fn artifacts(
     conn: &Connection,
-    (job_id, positions): Part<'_>,
+    (job_id, positions): RowRange<'_>,
 ) -> rusqlite::Result<Vec<ArtifactRow>> {
     let [from, to] = bounds(positions);
     let part = params![job_id.as_bytes(), from, to];
@@ -527,7 +527,7 @@ pub(crate) fn tenants(conn: &Connection) -> rusqlite::Result<BTreeSet<TenantId>>
 }
 
 /// Serializes a value for a JSON column.
-pub(crate) fn json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
+pub(crate) fn to_json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }
 

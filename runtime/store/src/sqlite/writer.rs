@@ -20,33 +20,33 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::store::{Lease, Scrub, Snapshot, StoreError};
+use anthill_contracts::ports::store::{JournalSnapshot, Lease, Scrub, StoreError};
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
 use crate::journal::{AckGate, FrameHeader};
 use crate::metrics;
-use crate::sqlite::blobs::{FileHold, PreparedBlob};
-use crate::sqlite::directory::{JOURNAL_FILE, OpenFile};
-use crate::sqlite::failure::{Health, read_failure, write_failure};
+use crate::sqlite::blobs::{BlobFileGuard, PreparedBlob};
+use crate::sqlite::directory::{FileIdentity, JOURNAL_FILE};
+use crate::sqlite::failure::{StoreHealth, read_failure, write_failure};
 use crate::sqlite::leases::LeaseRow;
 use crate::sqlite::options::StoreOptions;
-use crate::sqlite::projector::Inbox;
+use crate::sqlite::projector::ProjectorQueue;
 use crate::sqlite::schema;
-use crate::sqlite::sweep::{self, Piece};
+use crate::sqlite::sweep::{self, SweepBatch};
 use crate::sqlite::views::HourlyCosts;
-use crate::tail::Appended;
+use crate::tail::AppendedFrame;
 
 mod group;
 
 /// Idle time after which the writer checkpoints its log.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of consecutive yields while the writer expects more appends. They take some tens of microseconds.
-const GATHER_TURNS_MAX: u32 = 64;
+const GATHER_YIELDS_MAX: u32 = 64;
 
 /// Maximum number of cached journal heads.
-const KEPT_HEADS_MAX: usize = 4_096;
+const CACHED_HEADS_MAX: usize = 4_096;
 
 /// Bytes that a commit writes in addition to its rows: the pages of the lease rows, and interior B-tree pages.
 const COMMIT_OVERHEAD_BYTES: u64 = 4 * 4096;
@@ -65,12 +65,12 @@ pub(crate) struct PreparedAppend {
     /// Blobs that become durable with the frame.
     pub(crate) blobs: Vec<PreparedBlob>,
     /// Outputs of other jobs that the append reuses, and whose blobs must exist.
-    pub(crate) taken_over: Vec<Digest>,
+    pub(crate) reused_outputs: Vec<Digest>,
 }
 
 /// An operation for the writer thread.
 #[derive(Debug)]
-pub(crate) enum Work {
+pub(crate) enum WriteOp {
     Append(PreparedAppend),
     TakeLease {
         job_id: JobId,
@@ -78,7 +78,7 @@ pub(crate) enum Work {
     },
     PutSnapshot {
         job_id: JobId,
-        snapshot: Snapshot,
+        snapshot: JournalSnapshot,
     },
     /// Removes a job, which hides it from all readers.
     Remove {
@@ -89,16 +89,16 @@ pub(crate) enum Work {
         costs: Vec<HourlyCosts>,
     },
     /// Records costs that belong to no job.
-    Book(HourlyCosts),
+    AddCosts(HourlyCosts),
     /// Deletes one batch of the data of removed jobs.
-    Sweep(Piece),
+    Sweep(SweepBatch),
     /// Writes nothing. Its completion shows that all earlier operations are done.
     Probe,
     /// Erases deleted data from the file, after the commit.
     Scrub(Scrub),
 }
 
-impl Work {
+impl WriteOp {
     fn bytes(&self) -> usize {
         match self {
             Self::Append(append) => {
@@ -106,7 +106,7 @@ impl Work {
             }
             Self::TakeLease { .. }
             | Self::Remove { .. }
-            | Self::Book(_)
+            | Self::AddCosts(_)
             | Self::Sweep(_)
             | Self::Probe
             | Self::Scrub(_) => 0,
@@ -117,24 +117,24 @@ impl Work {
 
 /// The result of a write that has become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum WriteAck {
     Done,
     Leased(Lease),
 }
 
-type Answer = Result<Written, StoreError>;
+type WriteResult = Result<WriteAck, StoreError>;
 
-struct Command {
-    work: Work,
+struct WriteCommand {
+    op: WriteOp,
     bytes: usize,
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<WriteResult>,
 }
 
 /// The sending side of the writer's queue.
 pub(crate) struct WriterHandle {
-    queue: RwLock<Option<SyncSender<Command>>>,
+    queue: RwLock<Option<SyncSender<WriteCommand>>>,
     gauge: Arc<QueueGauge>,
-    health: Arc<Health>,
+    health: Arc<StoreHealth>,
     queue_max: usize,
     queue_bytes_max: usize,
 }
@@ -164,7 +164,7 @@ impl QueueGauge {
 
 impl WriterHandle {
     /// Queues an operation and waits until it is durable or rejected. Fails immediately if the queue is full.
-    pub(crate) async fn submit(&self, work: Work) -> Answer {
+    pub(crate) async fn submit(&self, work: WriteOp) -> WriteResult {
         self.enqueue(work)?.await
     }
 
@@ -172,11 +172,11 @@ impl WriterHandle {
     /// queue is full.
     pub(crate) fn enqueue(
         &self,
-        work: Work,
-    ) -> Result<impl Future<Output = Answer> + Send + 'static, StoreError> {
-        let reply = self.queue(work)?;
+        work: WriteOp,
+    ) -> Result<impl Future<Output = WriteResult> + Send + 'static, StoreError> {
+        let reply = self.try_push(work)?;
         let health = Arc::clone(&self.health);
-        Ok(async move { reply.await.unwrap_or_else(|_| Err(health.gone())) })
+        Ok(async move { reply.await.unwrap_or_else(|_| Err(health.closed_error())) })
     }
 
     /// Closes the queue. The writer finishes the queued operations and exits.
@@ -184,19 +184,19 @@ impl WriterHandle {
         self.queue.write().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    fn queue(&self, work: Work) -> Result<oneshot::Receiver<Answer>, StoreError> {
+    fn try_push(&self, op: WriteOp) -> Result<oneshot::Receiver<WriteResult>, StoreError> {
         self.health.check()?;
         let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner);
-        let queue = queue.as_ref().ok_or_else(|| self.health.gone())?;
+        let queue = queue.as_ref().ok_or_else(|| self.health.closed_error())?;
         let (reply, answer) = oneshot::channel();
-        let bytes = work.bytes();
+        let bytes = op.bytes();
         let waiting = self.gauge.enter(bytes);
         // An empty queue accepts even an append above the limit, which could otherwise never be written.
         let is_full = waiting > 0 && waiting + bytes > self.queue_bytes_max;
         let sent = if is_full {
             Err(self.busy())
         } else {
-            self.send(queue, Command { work, bytes, reply })
+            self.send(queue, WriteCommand { op, bytes, reply })
         };
         if sent.is_err() {
             self.gauge.leave(bytes);
@@ -204,11 +204,11 @@ impl WriterHandle {
         sent.map(|()| answer)
     }
 
-    fn send(&self, queue: &SyncSender<Command>, command: Command) -> Result<(), StoreError> {
+    fn send(&self, queue: &SyncSender<WriteCommand>, command: WriteCommand) -> Result<(), StoreError> {
         match queue.try_send(command) {
             Ok(()) => Ok(()),
             Err(TrySendError::Full(_)) => Err(self.busy()),
-            Err(TrySendError::Disconnected(_)) => Err(self.health.gone()),
+            Err(TrySendError::Disconnected(_)) => Err(self.health.closed_error()),
         }
     }
 
@@ -221,33 +221,33 @@ impl WriterHandle {
 }
 
 /// The state of the writer thread.
-pub(crate) struct Writer {
+pub(crate) struct JournalWriter {
     conn: Connection,
-    journal: OpenFile,
-    queue: Receiver<Command>,
+    journal: FileIdentity,
+    queue: Receiver<WriteCommand>,
     gauge: Arc<QueueGauge>,
-    health: Arc<Health>,
-    inbox: Arc<Inbox>,
+    health: Arc<StoreHealth>,
+    projector: Arc<ProjectorQueue>,
     clock: Arc<dyn Clock>,
     options: StoreOptions,
     heads: HashMap<JobId, LeaseRow>,
     /// Whether blobs may be deleted, because this process has removed a job or an earlier removal is not fully swept.
     has_removed: bool,
     /// A command that did not fit in the previous group.
-    next: Option<Command>,
-    last_group: usize,
+    next: Option<WriteCommand>,
+    last_group_size: usize,
     log_bytes: u64,
 }
 
 /// The writer's dependencies, shared with the rest of the store.
 pub(crate) struct WriterPorts {
-    pub(crate) health: Arc<Health>,
+    pub(crate) health: Arc<StoreHealth>,
     /// Notified of durable frames.
-    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) projector: Arc<ProjectorQueue>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-impl Writer {
+impl JournalWriter {
     /// Opens the journal, and creates or migrates its tables if necessary.
     pub(crate) fn open(
         dir: &Path,
@@ -255,8 +255,8 @@ impl Writer {
         ports: WriterPorts,
     ) -> Result<(Self, WriterHandle), StoreError> {
         let conn = schema::open_journal(dir, &options)?;
-        let journal = OpenFile::of(dir, JOURNAL_FILE)?;
-        let has_removed = sweep::is_open(&conn).map_err(read_failure)?;
+        let journal = FileIdentity::in_dir(dir, JOURNAL_FILE)?;
+        let has_removed = sweep::has_pending_work(&conn).map_err(read_failure)?;
         let (sender, queue) = sync_channel(options.queue_max);
         let gauge = Arc::new(QueueGauge::default());
         let handle = WriterHandle {
@@ -266,7 +266,11 @@ impl Writer {
             queue_max: options.queue_max,
             queue_bytes_max: options.queue_bytes_max,
         };
-        let WriterPorts { health, inbox, clock } = ports;
+        let WriterPorts {
+            health,
+            projector,
+            clock,
+        } = ports;
         let heads = HashMap::new();
         let writer = Self {
             conn,
@@ -274,13 +278,13 @@ impl Writer {
             queue,
             gauge,
             health,
-            inbox,
+            projector,
             clock,
             options,
             heads,
             has_removed,
             next: None,
-            last_group: 0,
+            last_group_size: 0,
             log_bytes: 0,
         };
         Ok((writer, handle))
@@ -289,8 +293,8 @@ impl Writer {
     /// Runs until the queue is closed or a write fails. Returns the connection so that it can be closed after all
     /// others, because the last one to close deletes the log file.
     pub(crate) fn run(mut self) -> Connection {
-        let ended = self.work();
-        self.inbox.close();
+        let ended = self.run_loop();
+        self.projector.close();
         if ended.is_err() {
             // Closing would checkpoint onto a disk that has just failed, and delete the log that still holds every
             // acknowledged frame.
@@ -300,10 +304,10 @@ impl Writer {
         self.conn
     }
 
-    fn work(&mut self) -> Result<(), Stopped> {
+    fn run_loop(&mut self) -> Result<(), WriterStopped> {
         while let Some(group) = self.next_group()? {
             // The store may also have been stopped by another thread that failed to sync a blob.
-            self.health.check().map_err(|_| Stopped)?;
+            self.health.check().map_err(|_| WriterStopped)?;
             self.write(group)?;
             if self.log_bytes >= self.options.checkpoint_bytes {
                 self.checkpoint("PASSIVE")?;
@@ -313,7 +317,7 @@ impl Writer {
     }
 
     /// Waits for a command, and groups it with other queued ones up to the limits of one commit.
-    fn next_group(&mut self) -> Result<Option<Vec<Command>>, Stopped> {
+    fn next_group(&mut self) -> Result<Option<Vec<WriteCommand>>, WriterStopped> {
         let first = match self.next.take() {
             Some(command) => command,
             None => match self.wait()? {
@@ -335,7 +339,7 @@ impl Writer {
     /// than the previous one, the writer waits briefly without a timer: as long as commands keep arriving, and for a
     /// few more yields. Otherwise the first caller to return would be synced alone, and all others would wait for that
     /// sync.
-    fn gather(&mut self, first: Command) -> Vec<Command> {
+    fn gather(&mut self, first: WriteCommand) -> Vec<WriteCommand> {
         let mut bytes = first.bytes;
         let mut group = vec![first];
         let mut turns = 0;
@@ -350,32 +354,32 @@ impl Writer {
                     group.push(command);
                     turns = 0;
                 }
-                Err(_) if expects_more(group.len(), self.last_group, turns) => {
+                Err(_) if expects_more(group.len(), self.last_group_size, turns) => {
                     std::thread::yield_now();
                     turns += 1;
                 }
                 Err(_) => break,
             }
         }
-        self.last_group = group.len();
+        self.last_group_size = group.len();
         group
     }
 
-    fn wait(&mut self) -> Result<Option<Command>, Stopped> {
+    fn wait(&mut self) -> Result<Option<WriteCommand>, WriterStopped> {
         loop {
-            match self.queue.recv_timeout(IDLE) {
+            match self.queue.recv_timeout(IDLE_TIMEOUT) {
                 Ok(command) => return Ok(Some(command)),
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
-                Err(RecvTimeoutError::Timeout) => self.rest()?,
+                Err(RecvTimeoutError::Timeout) => self.on_idle()?,
             }
         }
     }
 
     /// Checks that the journal still exists, and checkpoints the log if it has grown.
-    fn rest(&mut self) -> Result<(), Stopped> {
+    fn on_idle(&mut self) -> Result<(), WriterStopped> {
         self.journal.check().map_err(|failure| {
             self.health.stop(failure);
-            Stopped
+            WriterStopped
         })?;
         match self.log_bytes {
             0 => Ok(()),
@@ -384,25 +388,25 @@ impl Writer {
     }
 
     /// Writes a group in one transaction, and replies once it is durable.
-    fn write(&mut self, group: Vec<Command>) -> Result<(), Stopped> {
+    fn write(&mut self, group: Vec<WriteCommand>) -> Result<(), WriterStopped> {
         let size = group.len();
         let mut replies = Vec::with_capacity(size);
         let mut works = Vec::with_capacity(size);
         for command in group {
-            let scrub = if let Work::Scrub(depth) = command.work {
+            let scrub = if let WriteOp::Scrub(depth) = command.op {
                 Some(depth)
             } else {
                 None
             };
             replies.push((command.reply, scrub));
-            works.push(command.work);
+            works.push(command.op);
         }
         match self.commit(works) {
             Ok((answers, report)) => {
                 self.log_bytes += report.log_bytes();
                 // Publish before replying, so that a caller also finds its acknowledged frame in the projections.
                 self.publish(&report);
-                report.count(size);
+                report.record_metrics(size);
                 for ((reply, scrub), answer) in replies.into_iter().zip(answers) {
                     let answer = match scrub {
                         Some(depth) => self.scrub(depth)?.and(answer),
@@ -419,26 +423,26 @@ impl Writer {
                 for (reply, _) in replies {
                     let _ = reply.send(Err(failure.clone()));
                 }
-                Err(Stopped)
+                Err(WriterStopped)
             }
         }
     }
 
     /// Notifies the projector and the readers of this process of durable frames.
-    fn publish(&self, report: &Report) {
+    fn publish(&self, report: &GroupCommitReport) {
         let jobs = report.jobs.iter().copied();
         if report.has_removed {
-            self.inbox.tails.clear();
+            self.projector.tails.clear();
         } else {
-            self.inbox.tails.keep(&report.appended);
+            self.projector.tails.insert(&report.appended);
         }
         let appended = (!report.has_removed).then_some(&*report.appended);
-        self.inbox.announce(jobs.clone(), report.frames, appended);
-        self.inbox.growth.note(jobs, &report.appended);
+        self.projector.announce(jobs.clone(), report.frames, appended);
+        self.projector.change_feed.publish(jobs, &report.appended);
     }
 
-    fn commit(&mut self, works: Vec<Work>) -> Result<(Vec<Answer>, Report), StoreError> {
-        if self.heads.len() > KEPT_HEADS_MAX {
+    fn commit(&mut self, works: Vec<WriteOp>) -> Result<(Vec<WriteResult>, GroupCommitReport), StoreError> {
+        if self.heads.len() > CACHED_HEADS_MAX {
             self.heads.clear();
         }
         let behavior = TransactionBehavior::Immediate;
@@ -447,9 +451,9 @@ impl Writer {
             .transaction_with_behavior(behavior)
             .map_err(|error| write_failure(&error))?;
         let mut gate = AckGate::default();
-        let mut group = group::Group::new(&tx, &mut self.heads, &mut self.has_removed);
+        let mut group = group::WriteGroup::new(&tx, &mut self.heads, &mut self.has_removed);
         for work in works {
-            gate.hold(group.take(work)?);
+            gate.hold(group.apply(work)?);
         }
         let report = group.finish()?;
         let began = self.clock.mono();
@@ -460,21 +464,21 @@ impl Writer {
         Ok((gate.synced(), report))
     }
 
-    fn scrub(&self, depth: Scrub) -> Result<Result<(), StoreError>, Stopped> {
+    fn scrub(&self, depth: Scrub) -> Result<Result<(), StoreError>, WriterStopped> {
         schema::scrub(&self.conn, depth).map_err(|error| {
             self.health.stop(write_failure(&error));
-            Stopped
+            WriterStopped
         })
     }
 
-    fn checkpoint(&mut self, mode: &str) -> Result<(), Stopped> {
+    fn checkpoint(&mut self, mode: &str) -> Result<(), WriterStopped> {
         let began = self.clock.mono();
         let done = schema::checkpoint(&self.conn, mode);
         ::metrics::histogram!(metrics::CHECKPOINT)
             .record(self.clock.mono().saturating_sub(began).as_secs_f64());
         let is_whole = done.map_err(|error| {
             self.health.stop(write_failure(&error));
-            Stopped
+            WriterStopped
         })?;
         // If a reader blocked part of the checkpoint, retry after a quarter of the normal interval.
         self.log_bytes = if is_whole {
@@ -488,39 +492,39 @@ impl Writer {
 
 /// Whether a group of this size should wait for more commands, after `turns` yields without any.
 const fn expects_more(size: usize, last_size: usize, turns: u32) -> bool {
-    size < last_size && turns < GATHER_TURNS_MAX
+    size < last_size && turns < GATHER_YIELDS_MAX
 }
 
 /// The writer has stopped. The cause is recorded in the store's health.
-struct Stopped;
+struct WriterStopped;
 
 /// A summary of the writes of one group.
 #[derive(Debug, Default)]
-struct Report {
+struct GroupCommitReport {
     jobs: Vec<JobId>,
-    appended: Vec<Appended>,
+    appended: Vec<AppendedFrame>,
     has_removed: bool,
     frames: u64,
-    refused: u64,
+    rejected: u64,
     frame_bytes: u64,
     blob_bytes: u64,
     /// Bytes that sweeping added to the write-ahead log.
     removal_bytes: u64,
     /// Guards for the files of new blobs. They are dropped with the report, once the rows are durable.
-    files: Vec<FileHold>,
+    file_guards: Vec<BlobFileGuard>,
 }
 
-impl Report {
+impl GroupCommitReport {
     /// Estimates the bytes that the group added to the write-ahead log.
     fn log_bytes(&self) -> u64 {
         let jobs = self.jobs.len() as u64 * JOB_OVERHEAD_BYTES;
         self.frame_bytes + self.blob_bytes + self.removal_bytes + jobs + COMMIT_OVERHEAD_BYTES
     }
 
-    fn count(&self, size: usize) {
+    fn record_metrics(&self, size: usize) {
         ::metrics::histogram!(metrics::BATCH).record(size as f64);
         ::metrics::counter!(metrics::APPENDS, "outcome" => "committed").increment(self.frames);
-        ::metrics::counter!(metrics::APPENDS, "outcome" => "refused").increment(self.refused);
+        ::metrics::counter!(metrics::APPENDS, "outcome" => "refused").increment(self.rejected);
         ::metrics::counter!(metrics::FRAMES).increment(self.frames);
         ::metrics::counter!(metrics::BYTES, "kind" => "frame").increment(self.frame_bytes);
         ::metrics::counter!(metrics::BYTES, "kind" => "blob").increment(self.blob_bytes);

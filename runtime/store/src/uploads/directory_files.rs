@@ -9,13 +9,13 @@ use std::time::{Duration, SystemTime};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
-use anthill_contracts::ports::cluster::Stored;
-use anthill_contracts::ports::colony::Upload;
+use anthill_contracts::ports::cluster::StoreFuture;
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
+use anthill_contracts::ports::services::Upload;
 use anthill_contracts::ports::store::StoreError;
 
-use super::{Draft, FINDING, UploadFolder, bytes_of, touch};
-use crate::bundles::DRAFT_ENDING;
+use super::{DraftDir, LAST_USE_LOCK, UploadFolder, total_bytes, touch};
+use crate::bundles::PARTIAL_EXTENSION;
 use crate::sqlite::failure::{io_failure, stopped};
 
 /// The file store of a single daemon, and the cache of a node in a cluster.
@@ -28,10 +28,10 @@ impl DirectoryFiles {
     }
 
     /// Runs work on the blocking pool.
-    pub fn on_disk<T: Send + 'static>(
+    pub fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&UploadFolder) -> Result<T, StoreError> + Send + 'static,
-    ) -> Stored<'static, T> {
+    ) -> StoreFuture<'static, T> {
         let folder = Arc::clone(&self.0);
         Box::pin(async move {
             let worked = tokio::task::spawn_blocking(move || work(&folder)).await;
@@ -46,21 +46,26 @@ impl DirectoryFiles {
 }
 
 impl FileStore for DirectoryFiles {
-    fn put_upload(&self, tenant: TenantId, mut archive: File, bytes_max: Option<u64>) -> Stored<'_, Upload> {
-        self.on_disk(move |folder| folder.take(&tenant, &mut archive, bytes_max))
+    fn put_upload(
+        &self,
+        tenant: TenantId,
+        mut archive: File,
+        bytes_max: Option<u64>,
+    ) -> StoreFuture<'_, Upload> {
+        self.run_blocking(move |folder| folder.store_archive(&tenant, &mut archive, bytes_max))
     }
 
-    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()> {
-        self.on_disk(move |folder| {
-            let place = folder.bundles.place(&tenant, body.digest());
-            let put = || folder.bundles.keep(&tenant, &body);
-            folder.keep(&tenant, &place, body.bytes().len() as u64, bytes_max, put)
+    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> StoreFuture<'_, ()> {
+        self.run_blocking(move |folder| {
+            let place = folder.bundles.path(&tenant, body.digest());
+            let put = || folder.bundles.store(&tenant, &body);
+            folder.put_within_quota(&tenant, &place, body.bytes().len() as u64, bytes_max, put)
         })
     }
 
-    fn fetch(&self, key: FileKey) -> Stored<'_, Option<PathBuf>> {
+    fn fetch(&self, key: FileKey) -> StoreFuture<'_, Option<PathBuf>> {
         let path = self.path(&key);
-        self.on_disk(move |_| {
+        self.run_blocking(move |_| {
             let exists = match key.kind {
                 FileKind::Upload => touch(&path),
                 FileKind::Bundle => touch_file(&path),
@@ -69,20 +74,20 @@ impl FileStore for DirectoryFiles {
         })
     }
 
-    fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>> {
-        self.on_disk(move |folder| folder.list(&filter))
+    fn list(&self, filter: FileFilter) -> StoreFuture<'_, Vec<StoredFile>> {
+        self.run_blocking(move |folder| folder.list(&filter))
     }
 
-    fn remove(&self, file: StoredFile) -> Stored<'_, bool> {
-        self.on_disk(move |folder| folder.remove_unused(&file))
+    fn remove(&self, file: StoredFile) -> StoreFuture<'_, bool> {
+        self.run_blocking(move |folder| folder.remove_unused(&file))
     }
 
-    fn trim(&self, before: Timestamp) -> Stored<'_, ()> {
+    fn trim(&self, before: Timestamp) -> StoreFuture<'_, ()> {
         // Drafts of uploads are removed when the directory is opened.
-        self.on_disk(move |folder| {
+        self.run_blocking(move |folder| {
             for home in entries(&folder.bundles.root())? {
                 for path in entries(&home)? {
-                    let is_draft = path.extension().is_some_and(|ending| ending == DRAFT_ENDING);
+                    let is_draft = path.extension().is_some_and(|ending| ending == PARTIAL_EXTENSION);
                     if is_draft && used_at(&path).is_some_and(|used| used < before) {
                         fs::remove_file(&path).map_err(|error| io_failure(&path, &error))?;
                     }
@@ -96,8 +101,8 @@ impl FileStore for DirectoryFiles {
 impl UploadFolder {
     fn path(&self, key: &FileKey) -> PathBuf {
         match key.kind {
-            FileKind::Upload => self.place(&key.tenant, key.digest),
-            FileKind::Bundle => self.bundles.place(&key.tenant, key.digest),
+            FileKind::Upload => self.upload_path(&key.tenant, key.digest),
+            FileKind::Bundle => self.bundles.path(&key.tenant, key.digest),
         }
     }
 
@@ -119,7 +124,7 @@ impl UploadFolder {
             let used_at = used_at(&path).filter(|used| filter.used_before.is_none_or(|time| *used < time))?;
             (self.path(&key) == path).then(|| StoredFile {
                 key,
-                bytes: bytes_of(&path),
+                bytes: total_bytes(&path),
                 used_at,
             })
         };
@@ -133,8 +138,8 @@ impl UploadFolder {
 
     fn remove_unused(&self, file: &StoredFile) -> Result<bool, StoreError> {
         let path = self.path(&file.key);
-        let draft = Draft(self.next_unfinished()?);
-        let finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let draft = DraftDir(self.next_temp_path()?);
+        let finding = LAST_USE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         if used_at(&path) != Some(file.used_at) {
             return Ok(false);
         }
@@ -158,7 +163,7 @@ impl UploadFolder {
 
 /// Marks a file as used, and returns whether it exists.
 fn touch_file(path: &Path) -> bool {
-    let _finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _finding = LAST_USE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock::new().now().0);
     // If the time cannot be set, the previous time of use remains.
     let _ = File::open(path).and_then(|file| file.set_modified(now));

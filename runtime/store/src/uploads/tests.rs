@@ -29,7 +29,7 @@ impl Bed {
     }
 
     fn take_from(&self, mut archive: impl Read + Seek) -> Result<Upload, StoreError> {
-        self.uploads.take(&tenant("web"), &mut archive, None)
+        self.uploads.store_archive(&tenant("web"), &mut archive, None)
     }
 
     #[track_caller]
@@ -49,7 +49,7 @@ impl Bed {
 
     fn place(&self, upload: &Upload) -> PathBuf {
         let key = anthill_conformance::files::key_of(&tenant("web"), upload);
-        self.uploads.place(&key.tenant, key.digest)
+        self.uploads.upload_path(&key.tenant, key.digest)
     }
 
     /// Every file below the data directory.
@@ -121,7 +121,7 @@ fn visible_documents_are_unpacked() {
 
 #[cfg(unix)]
 #[test]
-fn no_mode_of_an_archive_counts() {
+fn archive_file_modes_are_ignored() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let bed = bed();
@@ -145,7 +145,7 @@ fn the_same_documents_have_the_same_name() {
     let different = bed.take(&archive(&[(FILE, "a", b"2"), (FILE, "b/c", b"1")]));
     assert_ne!(different.expect("it is taken in").path, first.path);
     // A restart finds them, and removes what was not whole.
-    let unfinished = bed.uploads.next_unfinished().expect("a path");
+    let unfinished = bed.uploads.next_temp_path().expect("a path");
     fs::write(unfinished, "half").expect("it is written");
     UploadFolder::open(bed.folder.path()).expect("it opens");
     assert!(bed.place(&first).is_dir());
@@ -159,7 +159,7 @@ fn reading_a_document_marks_its_upload_as_used() {
     let place = bed.place(&upload).canonicalize().expect("a folder");
     let aged = File::open(&place).and_then(|folder| folder.set_modified(SystemTime::UNIX_EPOCH));
     aged.expect("its owner may");
-    UploadFolder::mark(
+    UploadFolder::mark_used(
         bed.folder.path(),
         [place.join("a").as_path(), Path::new("/elsewhere")],
     );
@@ -195,7 +195,7 @@ fn a_hostile_archive_leaves_nothing_behind() {
 }
 
 #[test]
-fn what_is_cut_off_is_refused_wherever_that_is() {
+fn archive_truncated_anywhere_is_rejected() {
     let bed = bed();
     let whole = archive(&[(FILE, "a", &[1; 600]), (FILE, "b", b"2")]);
     for length in (0..=whole.len() - 512).step_by(64) {
@@ -206,7 +206,7 @@ fn what_is_cut_off_is_refused_wherever_that_is() {
 
 /// A reader of archives makes of 512 bytes a file of any length, and holds names of any length in memory.
 #[test]
-fn a_bomb_does_not_go_off() {
+fn archive_bombs_are_rejected_early() {
     let bed = bed();
     let mut sparse = header((EntryType::GNUSparse, "sparse", 0));
     let parts = sparse.as_gnu_mut().expect("it is of this kind");
@@ -225,7 +225,7 @@ fn a_bomb_does_not_go_off() {
 }
 
 #[test]
-fn long_names_are_taken_up_to_their_bound() {
+fn path_length_is_limited() {
     let bed = bed();
     let named = |length: usize| {
         let folders = format!("{}/", "n".repeat(99)).repeat(10);
@@ -261,7 +261,7 @@ fn zeros(members: &[(EntryType, &str, u64)]) -> File {
 }
 
 #[test]
-fn there_is_a_bound_on_the_bytes_of_a_file_and_of_all_together() {
+fn file_size_and_total_size_are_limited() {
     let bed = bed();
     let large = zeros(&[(FILE, "a", FILE_BYTES_MAX + 1)]);
     bed.refuse_from(large, "`a` has more than 67108864 bytes");
@@ -274,13 +274,13 @@ fn there_is_a_bound_on_the_bytes_of_a_file_and_of_all_together() {
 }
 
 #[test]
-fn a_tenant_keeps_documents_up_to_its_bound() {
+fn tenant_storage_quota_is_enforced() {
     let bed = bed();
     let take = |name: &str, text: &[u8], bytes_max: u64| {
         let bytes = archive(&[(FILE, "a", text)]);
         let taken = bed
             .uploads
-            .take(&tenant(name), &mut Cursor::new(bytes), Some(bytes_max));
+            .store_archive(&tenant(name), &mut Cursor::new(bytes), Some(bytes_max));
         taken.map(|upload| upload.bytes)
     };
     assert_eq!(take("web", b"ten bytes.", 10), Ok(10));
@@ -293,18 +293,21 @@ fn a_tenant_keeps_documents_up_to_its_bound() {
 }
 
 #[test]
-fn there_is_room_for_some_uploads_at_once_and_for_those_of_each_tenant() {
+fn concurrent_uploads_are_limited_overall_and_per_tenant() {
     let bed = bed();
-    let room = |number: usize| bed.uploads.room(&tenant(&format!("tenant-{number}")));
-    let mut rooms: Vec<_> = (0..UPLOADS_OF_TENANT_MAX).map(|_| room(0)).collect();
+    let room = |number: usize| {
+        bed.uploads
+            .try_acquire_permits(&tenant(&format!("tenant-{number}")))
+    };
+    let mut rooms: Vec<_> = (0..UPLOADS_PER_TENANT_MAX).map(|_| room(0)).collect();
     assert!(rooms.iter().all(Option::is_some));
     assert!(room(0).is_none(), "the rest is for others");
-    rooms.extend((UPLOADS_OF_TENANT_MAX..UPLOADS_MAX).map(room));
+    rooms.extend((UPLOADS_PER_TENANT_MAX..UPLOADS_MAX).map(room));
     assert!(rooms.iter().all(Option::is_some));
     assert!(room(UPLOADS_MAX).is_none());
     rooms.remove(0);
     assert!(room(0).is_some());
-    let mut draft = bed.uploads.draft().expect("a file");
+    let mut draft = bed.uploads.temp_file().expect("a file");
     draft.write_all(b"archive").expect("it is written");
     assert_eq!(bed.left(), [""; 0], "it has no name");
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_encoding_has_one_name_and_keeps_plain_letters() {
+fn encodings_have_unique_names_and_round_trip_ascii() {
     let mut names: Vec<&str> = Encoding::ALL.iter().map(|encoding| encoding.name()).collect();
     names.sort_unstable();
     names.dedup();
@@ -15,8 +15,11 @@ fn every_encoding_has_one_name_and_keeps_plain_letters() {
             Some("Ants."),
             "{encoding:?}"
         );
-        let decoded = Decoded::new(bytes.clone(), *encoding).expect("it is text");
-        assert_eq!((decoded.start(1), decoded.end(5)), (bytes.len() / 5, bytes.len()));
+        let decoded = DecodedText::new(bytes.clone(), *encoding).expect("it is text");
+        assert_eq!(
+            (decoded.source_start(1), decoded.source_end(5)),
+            (bytes.len() / 5, bytes.len())
+        );
         assert_eq!(
             serde_name(*encoding),
             encoding.name(),
@@ -33,20 +36,20 @@ fn serde_name(encoding: Encoding) -> String {
 }
 
 #[test]
-fn labels_of_the_web_are_known() {
-    assert_eq!(by_label("GBK"), Some(Encoding::Gb18030));
-    assert_eq!(by_label("sjis"), Some(Encoding::ShiftJis));
-    assert_eq!(by_label("iso-8859-1"), Some(Encoding::Windows1252));
-    assert_eq!(by_label("utf8"), Some(Encoding::Utf8));
-    assert_eq!(by_label("klingon"), None);
+fn web_encoding_labels_are_recognized() {
+    assert_eq!(from_label("GBK"), Some(Encoding::Gb18030));
+    assert_eq!(from_label("sjis"), Some(Encoding::ShiftJis));
+    assert_eq!(from_label("iso-8859-1"), Some(Encoding::Windows1252));
+    assert_eq!(from_label("utf8"), Some(Encoding::Utf8));
+    assert_eq!(from_label("klingon"), None);
 }
 
 #[test]
-fn bytes_that_are_no_text_are_refused() {
+fn invalid_byte_sequences_are_rejected() {
     assert_eq!(decode(b"\xff", Encoding::Utf8), None);
     assert_eq!(decode(b"\x81", Encoding::ShiftJis), None);
     assert_eq!(decode(b"\x00\xd8", Encoding::Utf16Le), None);
     assert_eq!(encode("\u{20ac}", Encoding::Latin1), None);
-    assert!(says(b"\xe4", "\u{e4}", &[Encoding::Utf8, Encoding::Latin1]));
-    assert!(!says(b"\xe4", "\u{e5}", Encoding::ALL));
+    assert!(decodes_to(b"\xe4", "\u{e4}", &[Encoding::Utf8, Encoding::Latin1]));
+    assert!(!decodes_to(b"\xe4", "\u{e5}", Encoding::ALL));
 }

@@ -3,11 +3,11 @@
 use super::*;
 
 fn check(text: &str, expected: &str) {
-    assert_eq!(Folded::of(text).text(), expected, "{text:?}");
+    assert_eq!(FoldedText::new(text).text(), expected, "{text:?}");
 }
 
 #[test]
-fn forms_fold_together() {
+fn equivalent_forms_fold_to_the_same_text() {
     check(
         "\u{fb01}ne \u{201c}words\u{201d}\u{a0}\u{2014} here\u{2026}",
         "fine \"words\" - here...",
@@ -25,22 +25,22 @@ fn forms_fold_together() {
 }
 
 #[test]
-fn accents_are_put_in_order_within_a_bound() {
-    let one = Folded::of("a\u{323}\u{302}");
-    let other = Folded::of("a\u{302}\u{323}");
+fn combining_marks_are_canonically_ordered() {
+    let one = FoldedText::new("a\u{323}\u{302}");
+    let other = FoldedText::new("a\u{302}\u{323}");
     assert_eq!(one.text(), other.text());
     let many = format!("a{}", "\u{302}\u{323}".repeat(10_000));
-    assert_eq!(Folded::of(&many).len(), 20_001);
+    assert_eq!(FoldedText::new(&many).len(), 20_001);
 }
 
 #[test]
-fn signs_lead_back_to_their_places() {
+fn folded_characters_map_to_source_offsets() {
     let text = "e\u{fb03}x -- y";
-    let folded = Folded::of(text);
+    let folded = FoldedText::new(text);
     let places: Vec<(char, u32, u32)> = folded
-        .signs()
+        .chars()
         .iter()
-        .map(|sign| (sign.letter, sign.first, sign.last))
+        .map(|sign| (sign.character, sign.first, sign.last))
         .collect();
     assert_eq!(
         places,
@@ -59,9 +59,9 @@ fn signs_lead_back_to_their_places() {
 }
 
 #[test]
-fn an_accent_moves_before_others_up_to_the_bound() {
+fn combining_mark_reordering_distance_is_limited() {
     let place = |others: usize| {
-        let text = Folded::of(&format!("a{}\u{323}", "\u{302}".repeat(others))).text();
+        let text = FoldedText::new(&format!("a{}\u{323}", "\u{302}".repeat(others))).text();
         text.chars().position(|letter| letter == '\u{323}')
     };
     assert_eq!(place(ACCENTS_MAX), Some(1));

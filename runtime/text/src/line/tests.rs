@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_text_is_cut_at_its_bound() {
+fn text_is_truncated_at_its_limit() {
     let check = |text: &str, expected: &str| assert_eq!(shortened(text, 3), expected, "{text:?}");
     check("", "");
     check(" äöü\n", "äöü");

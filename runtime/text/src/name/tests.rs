@@ -19,7 +19,7 @@ fn check(given: &str, expected: Option<&str>) {
 }
 
 #[test]
-fn other_forms_of_a_name_lead_to_it() {
+fn variant_spellings_resolve_to_the_name() {
     check("\u{dc}berblick.md", Some("U\u{308}berblick.md"));
     check("\u{fc}BERBLICK.MD", Some("U\u{308}berblick.md"));
     check("./notes/a.md", Some("notes/a.md"));
@@ -33,7 +33,7 @@ fn other_forms_of_a_name_lead_to_it() {
 }
 
 #[test]
-fn the_nearest_form_wins_and_two_are_none() {
+fn closest_match_wins_and_ambiguity_resolves_to_none() {
     check(" led.md", Some(" led.md"));
     check("led.md", Some("led.md"));
     check("case.md", Some("case.md"));
@@ -44,16 +44,16 @@ fn the_nearest_form_wins_and_two_are_none() {
 }
 
 #[test]
-fn names_that_could_not_be_seen_are_shown_in_quotation_marks() {
-    assert_eq!(shown("plain name.md"), "plain name.md");
-    assert_eq!(shown(" led.md"), "\" led.md\"");
+fn names_with_invisible_characters_are_quoted() {
+    assert_eq!(for_display("plain name.md"), "plain name.md");
+    assert_eq!(for_display(" led.md"), "\" led.md\"");
     for name in KNOWN {
-        assert_eq!(resolve(KNOWN, &shown(name)), Some(*name));
+        assert_eq!(resolve(KNOWN, &for_display(name)), Some(*name));
     }
 }
 
 #[test]
-fn a_name_above_the_bound_is_looked_for_in_no_other_form() {
+fn overlong_name_is_not_normalized() {
     let is_found = |bytes: usize| {
         let name = "x".repeat(bytes - "./".len());
         resolve(&[name.as_str()], &format!("./{name}")).is_some()

@@ -17,7 +17,7 @@ fn rules() -> NetworkRules {
 }
 
 #[test]
-fn a_private_address_needs_a_listed_name_or_range_and_metadata_stays_closed() {
+fn private_addresses_need_listing_and_metadata_stays_blocked() {
     for (name, address, is_admitted) in [
         ("crm.corp", "192.168.0.1", true),
         ("a.b.svc.cluster.local.", "172.16.0.1", true),
@@ -39,7 +39,7 @@ fn a_private_address_needs_a_listed_name_or_range_and_metadata_stays_closed() {
 }
 
 #[test]
-fn a_listed_name_is_requested_directly_and_may_use_plain_http_on_the_port_of_its_tool() {
+fn listed_name_is_direct_and_allows_http_on_its_port() {
     let hosts = ["crm.corp:80", "other.corp:80"].map(str::to_owned);
     for (url, expected) in [
         ("http://crm.corp/", [true, true]),

@@ -7,7 +7,7 @@ use super::*;
 #[track_caller]
 fn check_filled(template: &str, arguments: &Value, expected: Result<&str, &str>) {
     let arguments = arguments.as_object().cloned().unwrap_or_default();
-    let found = filled(template, &arguments);
+    let found = expand(template, &arguments);
     match expected {
         Ok(url) => assert_eq!(found.map(String::from), Ok(url.to_owned())),
         Err(part) => {
@@ -18,7 +18,7 @@ fn check_filled(template: &str, arguments: &Value, expected: Result<&str, &str>)
 }
 
 #[test]
-fn arguments_stay_in_their_places() {
+fn arguments_are_confined_to_their_placeholders() {
     let template = "https://a.b/rates/{currency}?day={day}";
     let names: Vec<&str> = placeholders(template).collect();
     assert_eq!(names, ["currency", "day"]);
@@ -62,7 +62,7 @@ fn an_omitted_argument_is_left_out_of_the_query() {
 
 /// `https://a.b/public/{name}` once led to `/admin/users`: servers decode `%2F`.
 #[test]
-fn an_argument_leads_to_no_other_folder() {
+fn argument_cannot_traverse_directories() {
     for name in [
         "..",
         ".",
@@ -108,7 +108,7 @@ fn an_argument_leads_to_no_other_folder() {
 
 /// `http://127.0.0.1{name}:18099/` once had the header of a tool sent to 127.0.0.11.
 #[test]
-fn no_argument_says_who_is_asked() {
+fn argument_cannot_choose_the_server() {
     for template in [
         "http://127.0.0.1{name}:18099/",
         "https://{name}/x",
@@ -133,9 +133,9 @@ fn no_argument_says_who_is_asked() {
 }
 
 #[test]
-fn no_header_says_who_is_asked_or_where_a_request_ends() {
+fn routing_and_framing_headers_are_rejected() {
     for name in ["authorization", "X-Api-Key", "cookie"] {
-        assert!(is_header(name), "{name}");
+        assert!(is_allowed_header(name), "{name}");
     }
     for name in [
         "Host",
@@ -145,7 +145,7 @@ fn no_header_says_who_is_asked_or_where_a_request_ends() {
         "x:y",
         "",
     ] {
-        assert!(!is_header(name), "{name}");
+        assert!(!is_allowed_header(name), "{name}");
     }
 }
 
@@ -169,7 +169,7 @@ fn check(url: &str, expected: Option<&str>) {
 }
 
 #[test]
-fn only_listed_hosts_are_asked() {
+fn only_listed_hosts_are_allowed() {
     check("https://api.example.org/x", None);
     check("https://API.example.org:443/x", None);
     check("https://files.example.org:8443/x", None);
@@ -193,7 +193,7 @@ fn only_listed_hosts_are_asked() {
 }
 
 #[test]
-fn private_addresses_are_known_in_every_form() {
+fn private_addresses_are_recognized_in_every_form() {
     let table = [
         ("93.184.216.34", true),
         ("2606:2800:220:1::1", true),
@@ -230,7 +230,7 @@ fn private_addresses_are_known_in_every_form() {
 fn an_argument_cannot_change_the_path_of_a_write() {
     let url = |id: Value| {
         let arguments = Map::from_iter([("id".to_owned(), id)]);
-        let url = filled_for_write("https://api.example.org/orders/{id}?note={note}", &arguments);
+        let url = expand_for_write("https://api.example.org/orders/{id}?note={note}", &arguments);
         url.map(String::from)
     };
     for id in ["", ".", "..", "%2e%2e", "1/cancel", "1\\cancel", "1%2Fcancel"] {

@@ -6,7 +6,7 @@ use super::*;
 
 fn find<'a>(text: &'a str, quote: &str) -> Option<&'a str> {
     let wanted = Quotation::new(quote).unwrap_or_else(|| panic!("{quote:?} is worth looking for"));
-    let found = Haystack::new(&Folded::of(text)).find(&wanted)?;
+    let found = Haystack::new(&FoldedText::new(text)).find(&wanted)?;
     let length = text[found.last..].chars().next().map_or(0, char::len_utf8);
     Some(&text[found.first..found.last + length])
 }
@@ -53,7 +53,7 @@ fn composed_and_decomposed_letters_are_the_same() {
 }
 
 #[test]
-fn accents_and_letters_that_differ_are_other_words() {
+fn differing_accents_or_letters_do_not_match() {
     says_not("le passé composé", "le passe compose");
     says_not("le passe compose", "le passé composé");
     // The base letter alone is not the letter with its accent, whichever way the file writes it.
@@ -94,7 +94,7 @@ fn only_the_first_letter_may_differ_in_case() {
 }
 
 #[test]
-fn compatibility_forms_are_the_same_where_they_say_the_same() {
+fn compatibility_forms_match_unless_meaning_changes() {
     says(
         "an e\u{fb03}cient \u{fb01}nder",
         "an efficient finder",
@@ -111,7 +111,7 @@ fn compatibility_forms_are_the_same_where_they_say_the_same() {
 }
 
 #[test]
-fn words_that_a_line_end_parts_are_whole() {
+fn words_hyphenated_across_lines_match() {
     says(
         "trails of phero-\n  mone on the",
         "trails of pheromone on",
@@ -151,7 +151,7 @@ fn words_that_a_line_end_parts_are_whole() {
 }
 
 #[test]
-fn hyphens_that_mean_something_stay() {
+fn meaningful_hyphens_are_preserved() {
     says_not("in the years 2019-2020 it", "in the years 20192020 it");
     says_not("in the years 2019-\n2020 it", "in the years 20192020 it");
     says(
@@ -172,7 +172,7 @@ fn hyphens_that_mean_something_stay() {
 }
 
 #[test]
-fn signs_of_typography_and_direction_are_the_same() {
+fn typography_and_direction_marks_are_normalized() {
     says(
         "It\u{2019}s a \u{201e}short\u{201c} way\u{2014}really\u{2026}",
         "It's a \"short\" way-really...",
@@ -207,7 +207,7 @@ fn signs_of_typography_and_direction_are_the_same() {
 }
 
 #[test]
-fn lines_of_scripts_without_spaces_go_on() {
+fn line_breaks_are_ignored_in_scripts_without_spaces() {
     says(
         "蚂蚁沿着信息素\n寻找食物。",
         "沿着信息素寻找食物",
@@ -219,7 +219,7 @@ fn lines_of_scripts_without_spaces_go_on() {
 
 /// Half a number is another number, and half a word may say the opposite.
 #[test]
-fn quotations_take_whole_words_and_numbers() {
+fn quotations_match_only_whole_words_and_numbers() {
     let long = " because of what other ants have left on the ground before them, as was seen in every nest of the forest";
     for (text, quote) in [
         ("the ants do note the trail", "the ants do not"),
@@ -264,7 +264,7 @@ fn quotations_take_whole_words_and_numbers() {
 
 /// Models copy so many characters and stop, within a word. What is cited has the whole word.
 #[test]
-fn a_long_quotation_that_was_cut_off_ends_with_its_word() {
+fn long_truncated_quotation_extends_to_the_word_end() {
     let long = "safe for ants because of what other ants have left on the ground before them, as was seen in every nest";
     let text = format!("It is {long} of forests. So it is.");
     says(&text, &format!("{long} of fore"), &format!("{long} of forests"));
@@ -273,15 +273,15 @@ fn a_long_quotation_that_was_cut_off_ends_with_its_word() {
 }
 
 #[test]
-fn a_word_that_was_cut_off_is_made_whole_up_to_the_bound() {
-    let quote = format!("{}f", "ants follow trails ".repeat(CUT_OFF_MIN / 10));
+fn completion_of_a_truncated_word_is_limited() {
+    let quote = format!("{}f", "ants follow trails ".repeat(TRUNCATED_CHARS_MIN / 10));
     let text = |rest: usize| format!("{quote}{}", "o".repeat(rest));
-    says(&text(REST_MAX), &quote, &text(REST_MAX));
-    says_not(&text(REST_MAX + 1), &quote);
+    says(&text(COMPLETION_CHARS_MAX), &quote, &text(COMPLETION_CHARS_MAX));
+    says_not(&text(COMPLETION_CHARS_MAX + 1), &quote);
 }
 
 #[test]
-fn what_stands_around_words_and_numbers_is_left_out() {
+fn surrounding_punctuation_is_excluded_from_the_match() {
     for (text, quote) in [
         ("The ants carried 12. Then they slept.", "The ants carried 12"),
         ("The ants carried 12, then they slept.", "The ants carried 12"),
@@ -304,7 +304,7 @@ fn what_stands_around_words_and_numbers_is_left_out() {
 }
 
 #[test]
-fn quotations_are_long_enough_to_prove_something() {
+fn quotation_length_has_a_minimum_and_maximum() {
     assert!(Quotation::new("  eight888  ").is_some());
     assert!(Quotation::new("  seven77  ").is_none());
     assert!(Quotation::new("蚂蚁寻找").is_some());
@@ -317,14 +317,14 @@ fn quotations_are_long_enough_to_prove_something() {
 /// The work of a search through `times` repeats that ends in vain.
 fn work(repeated: &str, quote: &str, times: usize) -> u64 {
     let wanted = Quotation::new(quote).expect("the quotation is worth looking for");
-    let haystack = Haystack::new(&Folded::of(&repeated.repeat(times)));
+    let haystack = Haystack::new(&FoldedText::new(&repeated.repeat(times)));
     let (found, work) = haystack.find_where(&wanted, &|_| true);
     assert_eq!(found, None, "{quote:?}");
     work
 }
 
 #[test]
-fn work_grows_with_the_text() {
+fn search_cost_is_linear_in_text_length() {
     let many = "a ".repeat(400);
     let hostile = [
         ("a", format!("{}b", "a".repeat(1500))),
@@ -364,7 +364,7 @@ proptest! {
     #[test]
     fn nothing_panics(text in ".{0,200}", quote in ".{0,60}") {
         if let Some(wanted) = Quotation::new(&quote) {
-            let _ = Haystack::new(&Folded::of(&text)).find(&wanted);
+            let _ = Haystack::new(&FoldedText::new(&text)).find(&wanted);
         }
     }
 }

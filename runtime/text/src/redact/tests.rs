@@ -9,7 +9,7 @@ fn redactor() -> Redactor {
 }
 
 #[test]
-fn a_secret_is_hidden_in_every_form() {
+fn secret_is_redacted_in_every_form() {
     let bytes = SECRET.as_bytes();
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let hex = hex.concat();
@@ -29,17 +29,17 @@ fn a_secret_is_hidden_in_every_form() {
         }
     }
     for text in said {
-        let told = redactor().text(&text).into_owned();
+        let told = redactor().redact(&text).into_owned();
         assert!(told.contains("[API_KEY]"), "{text} is told as {told}");
-        assert_eq!(redactor().bytes(text.as_bytes()), told.as_bytes());
+        assert_eq!(redactor().redact_bytes(text.as_bytes()), told.as_bytes());
     }
 }
 
 #[test]
-fn what_is_no_secret_stays_as_it_is() {
+fn text_without_secrets_is_unchanged() {
     let text = "The answer is 42, and s3cr3t alone says nothing.";
-    assert!(matches!(redactor().text(text), Cow::Borrowed(same) if same == text));
-    assert_eq!(Redactor::new([("PIN", "42")]).longest(), 0);
+    assert!(matches!(redactor().redact(text), Cow::Borrowed(same) if same == text));
+    assert_eq!(Redactor::new([("PIN", "42")]).match_bytes_max(), 0);
 }
 
 /// A key as it stands in a file, with ends of lines as on another system.
@@ -55,7 +55,7 @@ fn base64_lines(columns: usize) -> Vec<String> {
 
 /// Programs are heard line by line, and no line held the whole of it.
 #[test]
-fn a_secret_of_several_lines_is_hidden_in_each() {
+fn each_line_of_a_multiline_secret_is_redacted() {
     let redactor = Redactor::new([("CERT", KEY)]);
     let own = KEY
         .lines()
@@ -70,29 +70,29 @@ fn a_secret_of_several_lines_is_hidden_in_each() {
         .collect();
     assert_eq!(told.len(), 12, "only the last line of one form is shorter");
     for line in told {
-        let left = redactor.text(&line).replacen("[CERT]", "", 1);
+        let left = redactor.redact(&line).replacen("[CERT]", "", 1);
         // The last letter of base64 depends on what follows.
         assert!(left.len() < 4, "{line} is told as {left}");
     }
     let frame = "-----BEGIN KEY-----";
-    assert_eq!(redactor.text(frame), frame, "it is the same for all keys");
+    assert_eq!(redactor.redact(frame), frame, "it is the same for all keys");
 }
 
 /// Services hand out a file of JSON, and programs use the key that they find in it.
 #[test]
-fn the_key_within_a_secret_is_hidden_and_its_settings_are_not() {
+fn json_secret_redacts_its_keys_but_not_its_settings() {
     let file = serde_json::json!({
         "type": "service_account",
         "auth": [{ "private_key": KEY, "client_secret": "s3cr3t-2" }],
     });
     let redactor = Redactor::new([("ACCOUNT", file.to_string().as_str())]);
-    let told = redactor.text("a service_account with s3cr3t-2 and MIIEvQIBADANBgkqhkiG9w0BAQEFAASC");
+    let told = redactor.redact("a service_account with s3cr3t-2 and MIIEvQIBADANBgkqhkiG9w0BAQEFAASC");
     assert_eq!(told, "a service_account with [ACCOUNT] and [ACCOUNT]");
 }
 
 /// JSON writes a letter in many ways, and a program chooses one.
 #[test]
-fn a_secret_is_hidden_whatever_letters_are_escaped() {
+fn partly_escaped_secret_is_redacted() {
     let redactor = Redactor::new([("KEY", "schön/&geheim"), ("PIN", "271828")]);
     let table = [
         (r#"{"a": "sch\u00f6n/&geheim"}"#, r#"{"a":"[KEY]"}"#),
@@ -110,15 +110,15 @@ fn a_secret_is_hidden_whatever_letters_are_escaped() {
         (r"it is \ 271828", r"it is \ [PIN]"),
     ];
     for (text, expected) in table {
-        assert_eq!(redactor.text(text), expected);
-        assert_eq!(redactor.bytes(text.as_bytes()), expected.as_bytes());
+        assert_eq!(redactor.redact(text), expected);
+        assert_eq!(redactor.redact_bytes(text.as_bytes()), expected.as_bytes());
     }
 }
 
 #[test]
-fn switches_are_no_secrets() {
+fn boolean_and_null_values_are_not_secrets() {
     let redactor = Redactor::new([("USE_KEYS", "true"), ("PASS", "false"), ("TOKEN", "null")]);
-    assert_eq!(redactor.longest(), 0);
+    assert_eq!(redactor.match_bytes_max(), 0);
     for (name, value, expected) in [
         ("api_key", "x", true),
         ("DB_PASSWORD", "x", true),
@@ -133,7 +133,7 @@ fn switches_are_no_secrets() {
 
 /// Each encoder chooses by itself which letters it leaves as they are, so a list of forms had always one too few.
 #[test]
-fn a_secret_is_hidden_whatever_an_encoder_does_to_it() {
+fn encoded_secret_is_redacted() {
     let redactor = Redactor::new([("KEY", "s3cr3t/\"kéy\"+42")]);
     let table = [
         // Addresses: every letter, as little as possible, and twice.
@@ -158,8 +158,8 @@ fn a_secret_is_hidden_whatever_an_encoder_does_to_it() {
         ("dXNlcjpzM2\nNyM3QvImvD\nqXkiKzQy\n", "dXNlcjp[KEY]\n"),
     ];
     for (text, expected) in table {
-        assert_eq!(redactor.text(text), expected);
-        let longest = redactor.longest();
+        assert_eq!(redactor.redact(text), expected);
+        let longest = redactor.match_bytes_max();
         assert!(
             text.len() - expected.len() <= longest,
             "{text} is longer than {longest}"
@@ -169,14 +169,14 @@ fn a_secret_is_hidden_whatever_an_encoder_does_to_it() {
 
 /// Of two secrets that share letters the first was hidden, and what was left of the second one told the rest.
 #[test]
-fn secrets_that_share_letters_are_hidden_together() {
+fn overlapping_secrets_are_redacted_together() {
     let redactor = Redactor::new([("ONE", "s3cr3t-one"), ("OTHER", "one-and-the-other")]);
-    assert_eq!(redactor.text("<s3cr3t-one-and-the-other>"), "<[OTHER]>");
-    assert_eq!(redactor.text("s3cr3t-one s3cr3t-one"), "[ONE] [ONE]");
+    assert_eq!(redactor.redact("<s3cr3t-one-and-the-other>"), "<[OTHER]>");
+    assert_eq!(redactor.redact("s3cr3t-one s3cr3t-one"), "[ONE] [ONE]");
 }
 
 #[test]
-fn json_stays_json_also_line_by_line() {
+fn redacted_json_and_json_lines_stay_valid() {
     let document = r#"{"user": "me", "n": [1]}"#;
     let redactor = Redactor::new([("DOC", document), ("PIN", "271828")]);
     let table = [
@@ -191,12 +191,12 @@ fn json_stays_json_also_line_by_line() {
         ),
     ];
     for (text, expected) in table {
-        assert_eq!(redactor.text(&text), expected);
+        assert_eq!(redactor.redact(&text), expected);
     }
 }
 
 #[test]
-fn a_text_that_only_looks_like_a_secret_stays_as_it_is() {
+fn text_resembling_a_secret_is_unchanged() {
     let redactor = Redactor::new([("PIN", "271828"), ("PASS", "new table")]);
     for text in [
         "2, 7, 1, 8, 2, 8",
@@ -205,7 +205,7 @@ fn a_text_that_only_looks_like_a_secret_stays_as_it_is() {
         r#"{"a":  "\u00f6"}"#,
     ] {
         assert!(
-            matches!(redactor.text(text), Cow::Borrowed(same) if same == text),
+            matches!(redactor.redact(text), Cow::Borrowed(same) if same == text),
             "{text}"
         );
     }

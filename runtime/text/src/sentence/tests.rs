@@ -32,7 +32,7 @@ fn full_stops_of_many_scripts_end_sentences() {
 }
 
 #[test]
-fn abbreviations_and_numbers_end_none() {
+fn abbreviations_and_numbers_do_not_end_sentences() {
     check(
         "Use it, e.g. Cargo, as Dr. Smith did. See J. Doe.",
         &["Use it, e.g. Cargo, as Dr. Smith did.", "See J. Doe."],
@@ -55,7 +55,7 @@ fn a_space_ends_long_sentences_of_thai() {
 }
 
 #[test]
-fn the_end_of_a_sentence_is_known_and_added() {
+fn sentence_terminator_is_detected_and_chosen_by_script() {
     for ended in [
         "It is.",
         "「はい。」",
@@ -65,21 +65,21 @@ fn the_end_of_a_sentence_is_known_and_added() {
         "\"So.\"",
         "(so!)",
     ] {
-        assert!(is_ended(ended), "{ended}");
+        assert!(has_terminator(ended), "{ended}");
     }
-    assert!(!is_ended("no end"));
+    assert!(!has_terminator("no end"));
     assert_eq!((full_stop("end"), full_stop("蚂蚁")), ('.', '\u{3002}'));
 }
 
 #[test]
-fn a_row_of_signs_ends_a_sentence_up_to_the_bound() {
+fn terminating_punctuation_run_is_limited() {
     // The full stop and the space belong to the row.
     let sentences = |signs: usize| split(&format!("One.{} Two.", ")".repeat(signs - 2))).len();
-    assert_eq!([SIGNS_MAX, SIGNS_MAX + 1].map(sentences), [2, 1]);
+    assert_eq!([SYMBOL_RUN_MAX, SYMBOL_RUN_MAX + 1].map(sentences), [2, 1]);
 }
 
 #[test]
-fn an_abbreviation_is_known_up_to_the_bound() {
+fn abbreviation_length_is_limited() {
     let is_known = |bytes: usize| ends_in_abbreviation(&format!("{}dr.", "(".repeat(bytes - 3)));
     assert_eq!(
         [ABBREVIATION_BYTES_MAX, ABBREVIATION_BYTES_MAX + 1].map(is_known),
@@ -88,7 +88,7 @@ fn an_abbreviation_is_known_up_to_the_bound() {
 }
 
 #[test]
-fn the_end_of_a_sentence_is_looked_for_up_to_the_bound() {
-    let is_found = |signs: usize| is_ended(&format!("One.{}", ")".repeat(signs)));
+fn closing_punctuation_after_a_terminator_is_limited() {
+    let is_found = |signs: usize| has_terminator(&format!("One.{}", ")".repeat(signs)));
     assert_eq!([CLOSING_MAX, CLOSING_MAX + 1].map(is_found), [true, false]);
 }

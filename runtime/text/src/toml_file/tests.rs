@@ -21,7 +21,7 @@ fn dates_and_times_become_text_at_any_depth() {
 }
 
 #[test]
-fn a_number_that_json_lacks_is_an_error_at_its_position() {
+fn non_finite_number_is_an_error_with_a_span() {
     for number in ["inf", "-inf", "+nan", "nan"] {
         let text = format!("[limits]\nsteps = [1.5, {number}]\n");
         let error = parse::<Value>(&text).expect_err("not finite");

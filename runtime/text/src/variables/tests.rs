@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn variables_are_expanded_once_and_the_rest_stays() {
+fn variables_expand_once_and_other_text_is_unchanged() {
     let value = |name: &str, default: Option<&str>| match name {
         "A" => Ok("${B}".to_owned()),
         _ => default.map(str::to_owned).ok_or_else(|| name.to_owned()),

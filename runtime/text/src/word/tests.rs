@@ -3,11 +3,11 @@
 use super::*;
 
 fn terms(text: &str) -> Vec<String> {
-    Language::of(text).terms(text)
+    Language::detect(text).terms(text)
 }
 
 #[test]
-fn terms_are_what_a_text_is_about() {
+fn terms_are_stemmed_content_words() {
     assert_eq!(terms("How are the errors handled?"), ["error", "handl"]);
     assert_eq!(terms("Bee's dances, DANCING!"), ["bee", "danc", "danc"]);
     assert_eq!(
@@ -35,20 +35,20 @@ fn forms_of_a_word_are_one_term() {
 }
 
 #[test]
-fn a_language_is_told_by_its_function_words() {
-    let german = Language::of("Wie finden die Ameisen ihr Futter, und warum gehen sie nicht allein?");
-    assert!(german.is_stop("nicht") && !german.is_stop("the"));
+fn language_is_detected_by_stop_words() {
+    let german = Language::detect("Wie finden die Ameisen ihr Futter, und warum gehen sie nicht allein?");
+    assert!(german.is_stop_word("nicht") && !german.is_stop_word("the"));
     assert_eq!(german.terms("Ameisen"), german.terms("Ameise"));
-    let french = Language::of("Comment les fourmis trouvent-elles leur nourriture dans la nature ?");
-    assert!(french.is_stop("leur"));
+    let french = Language::detect("Comment les fourmis trouvent-elles leur nourriture dans la nature ?");
+    assert!(french.is_stop_word("leur"));
     assert!(
-        Language::of("Käfer Größe").is_stop("the"),
+        Language::detect("Käfer Größe").is_stop_word("the"),
         "nothing speaks for another language"
     );
 }
 
 #[test]
-fn scripts_without_spaces_are_taken_in_groups() {
+fn scripts_without_spaces_are_split_into_ngrams() {
     assert_eq!(terms("蚂蚁如何找到食物？"), ["蚂蚁", "找到", "到食", "食物"]);
     assert_eq!(
         terms("アリはどのように食物を見つけますか"),
@@ -68,7 +68,7 @@ fn words_are_counted_in_every_script() {
 }
 
 #[test]
-fn a_word_above_the_bound_is_data() {
+fn overlong_word_is_not_a_term() {
     assert_eq!(terms(&"x".repeat(WORD_BYTES_MAX)).len(), 1);
     assert_eq!(terms(&"x".repeat(WORD_BYTES_MAX + 1)), Vec::<String>::new());
 }

@@ -9,18 +9,18 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Maximum number of violations that are reported at once. More would bury the first.
-const FLAWS_MAX: usize = 4;
+const VIOLATIONS_MAX: usize = 4;
 
 /// Each violation's message is truncated to this length, because the validator includes the rejected value.
-const FLAW_CHARS_MAX: usize = 200;
+const VIOLATION_CHARS_MAX: usize = 200;
 
 /// The schema of a tool's arguments, compiled on first use.
-pub(super) struct Arguments {
+pub(super) struct ArgumentSchema {
     schema: Value,
     validator: OnceLock<Validator>,
 }
 
-impl Arguments {
+impl ArgumentSchema {
     /// Generates the schema for `T`.
     pub(super) fn of<T: JsonSchema>() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|settings| {
@@ -42,27 +42,27 @@ impl Arguments {
     }
 
     /// Validates and deserializes a model's arguments.
-    pub(super) fn take<T: DeserializeOwned>(&self, given: &Value) -> Result<T, String> {
+    pub(super) fn parse<T: DeserializeOwned>(&self, given: &Value) -> Result<T, String> {
         let compile =
             || jsonschema::validator_for(&self.schema).expect("a generated schema is a valid schema");
-        if let Some(flaws) = flaws(self.validator.get_or_init(compile), given) {
+        if let Some(flaws) = describe_violations(self.validator.get_or_init(compile), given) {
             return Err(format!("the arguments do not match the schema: {flaws}"));
         }
-        serde_json::from_value(given.clone()).map_err(|error| flaw("", &error.to_string()))
+        serde_json::from_value(given.clone()).map_err(|error| format_violation("", &error.to_string()))
     }
 }
 
 /// Describes the schema violations of a value, or returns `None` if it is valid.
-pub(super) fn flaws(validator: &Validator, given: &Value) -> Option<String> {
-    let errors = validator.iter_errors(given).take(FLAWS_MAX);
+pub(super) fn describe_violations(validator: &Validator, given: &Value) -> Option<String> {
+    let errors = validator.iter_errors(given).take(VIOLATIONS_MAX);
     let flaws: Vec<String> = errors
-        .map(|error| flaw(&error.instance_path().to_string(), &error.to_string()))
+        .map(|error| format_violation(&error.instance_path().to_string(), &error.to_string()))
         .collect();
     (!flaws.is_empty()).then(|| flaws.join("; "))
 }
 
-fn flaw(place: &str, detail: &str) -> String {
-    let detail: String = detail.chars().take(FLAW_CHARS_MAX).collect();
+fn format_violation(place: &str, detail: &str) -> String {
+    let detail: String = detail.chars().take(VIOLATION_CHARS_MAX).collect();
     match place.trim_start_matches('/') {
         "" => detail,
         name => format!("`{name}`: {detail}"),

@@ -6,35 +6,35 @@ use anthill_contracts::job::conversation::{
 };
 use anthill_contracts::ports::tool::ToolOutput;
 
-use super::Work;
-use super::views::View;
+use super::RunBuiltinTool;
+use super::input_cache::InputView;
 
-impl Work for Remember {
+impl RunBuiltinTool for Remember {
     const NAME: &'static str = REMEMBER;
     const DESCRIPTION: &'static str =
         "Saves a note that you will see in all conversations with this user. You can have 32 notes.";
 
-    fn work(self, _: &View) -> Result<ToolOutput, String> {
+    fn run(self, _: &InputView) -> Result<ToolOutput, String> {
         Ok(ToolOutput::success(DEFERRED.to_owned()))
     }
 }
 
-impl Work for Remind {
+impl RunBuiltinTool for Remind {
     const NAME: &'static str = REMIND;
     const DESCRIPTION: &'static str =
         "Schedules a message to yourself in this conversation. You can have 32 reminders.";
 
-    fn work(self, _: &View) -> Result<ToolOutput, String> {
+    fn run(self, _: &InputView) -> Result<ToolOutput, String> {
         Ok(ToolOutput::success(DEFERRED.to_owned()))
     }
 }
 
-impl Work for SendMessage {
+impl RunBuiltinTool for SendMessage {
     const NAME: &'static str = SEND_MESSAGE;
     const DESCRIPTION: &'static str =
         "Sends a message to the agent of a listed peer. Its reply is not returned to you.";
 
-    fn work(self, _: &View) -> Result<ToolOutput, String> {
+    fn run(self, _: &InputView) -> Result<ToolOutput, String> {
         Ok(ToolOutput::success(DEFERRED.to_owned()))
     }
 }

@@ -7,9 +7,9 @@ use anthill_text::{encoding, name};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::Work;
-use super::output::{Capped, Room};
-use super::views::View;
+use super::RunBuiltinTool;
+use super::input_cache::InputView;
+use super::output::{CappedToolOutput, PushOutcome};
 
 /// Maximum number of bytes that one `read_file` call returns.
 pub const READ_BYTES_MAX: u64 = 16 * 1024;
@@ -28,26 +28,26 @@ pub(super) struct ListFiles {
     after: String,
 }
 
-impl Work for ListFiles {
+impl RunBuiltinTool for ListFiles {
     const NAME: &'static str = "list_files";
     const DESCRIPTION: &'static str =
         "Lists the documents that you can read, with their type and size, and any files that cannot be read.";
 
-    fn work(self, view: &View) -> Result<ToolOutput, String> {
+    fn run(self, view: &InputView) -> Result<ToolOutput, String> {
         let listing = view.listing().map_err(|error| error.to_string())?;
         let wanted = |path: &str| path.starts_with(&self.prefix) && path > self.after.as_str();
-        let mut output = Capped::default();
+        let mut output = CappedToolOutput::default();
         let mut last_shown = "";
         let mut found = 0;
         for document in listing.documents.iter().filter(|document| wanted(&document.path)) {
             found += 1;
             let line = format!(
                 "{} ({}, {} bytes)\n",
-                name::shown(&document.path),
-                kind_word(document.kind),
+                name::for_display(&document.path),
+                kind_label(document.kind),
                 document.bytes
             );
-            if output.push(&line) == Room::Shown {
+            if output.push(&line) == PushOutcome::Included {
                 last_shown = &document.path;
             }
         }
@@ -57,15 +57,15 @@ impl Work for ListFiles {
         for skipped in listing.skipped.iter().filter(|skipped| wanted(&skipped.path)) {
             output.push(&format!(
                 "not readable: {} ({})\n",
-                name::shown(&skipped.path),
-                skipped.reason.words()
+                name::for_display(&skipped.path),
+                skipped.reason.description()
             ));
         }
         Ok(output.finish(&format!("continue with after=\"{last_shown}\", or give a prefix")))
     }
 }
 
-const fn kind_word(kind: DocumentKind) -> &'static str {
+const fn kind_label(kind: DocumentKind) -> &'static str {
     match kind {
         DocumentKind::Markdown => "markdown",
         DocumentKind::Html => "html",
@@ -94,13 +94,13 @@ const fn bytes_default() -> u64 {
     8 * 1024
 }
 
-impl Work for ReadFile {
+impl RunBuiltinTool for ReadFile {
     const NAME: &'static str = "read_file";
     const DESCRIPTION: &'static str = "Reads a document, or a byte range of it, with its markup. Copy quotations exactly from this or `search`.";
 
-    fn work(self, view: &View) -> Result<ToolOutput, String> {
+    fn run(self, view: &InputView) -> Result<ToolOutput, String> {
         let document = view.document(&self.path)?;
-        let path = name::shown(&document.path);
+        let path = name::for_display(&document.path);
         if self.start >= document.bytes.max(1) {
             return Err(format!(
                 "`{path}` has only {} bytes; use a smaller `start`",
@@ -115,12 +115,12 @@ impl Work for ReadFile {
         let shown = decode(&bytes, self.start, document.encoding)
             .ok_or_else(|| format!("`{path}` has changed since the job listed it"))?;
         let passages = passages(view, &document, &shown)?;
-        Ok(self.show(&document, &shown, passages))
+        Ok(self.format_output(&document, &shown, passages))
     }
 }
 
 impl ReadFile {
-    fn show(&self, document: &Document, shown: &Shown, passages: Vec<Passage>) -> ToolOutput {
+    fn format_output(&self, document: &Document, shown: &FileExcerpt, passages: Vec<Passage>) -> ToolOutput {
         let start = shown.start;
         let end = shown.end;
         let all = document.bytes;
@@ -129,7 +129,7 @@ impl ReadFile {
         let header = header.map_or_else(String::new, |header| format!("[table header: {header}]\n"));
         let mut text = format!(
             "{}, bytes {start} to {end} of {all}:\n{header}{}\n",
-            name::shown(&document.path),
+            name::for_display(&document.path),
             shown.text
         );
         if end < all {
@@ -157,15 +157,15 @@ impl ReadFile {
 
 /// The text of a file range, narrowed to character boundaries.
 #[derive(Debug, PartialEq, Eq)]
-struct Shown {
+struct FileExcerpt {
     text: String,
     start: u64,
     end: u64,
 }
 
-fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
+fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<FileExcerpt> {
     if encoding != Encoding::Utf8 {
-        return decode_other(bytes, start, encoding);
+        return decode_non_utf8(bytes, start, encoding);
     }
     let is_tail = |byte: &u8| byte & 0xc0 == 0x80;
     let skipped = bytes.iter().take(3).take_while(|byte| is_tail(byte)).count();
@@ -179,7 +179,7 @@ fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
         Err(_) => return None,
     };
     let start = start + skipped as u64;
-    Some(Shown {
+    Some(FileExcerpt {
         text: text.to_owned(),
         start,
         end: start + text.len() as u64,
@@ -192,14 +192,14 @@ pub(super) const CHARACTER_BYTES_MAX: usize = 4;
 /// Decodes a range in an encoding that is not self-synchronizing, dropping the fewest bytes at each end that leave
 /// valid text. Offsets from earlier calls are character boundaries, so a range that starts at one loses nothing at its
 /// start.
-fn decode_other(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
+fn decode_non_utf8(bytes: &[u8], start: u64, encoding: Encoding) -> Option<FileExcerpt> {
     let cuts =
         (0..CHARACTER_BYTES_MAX).flat_map(|head| (0..CHARACTER_BYTES_MAX).map(move |tail| (head, tail)));
     for (head, tail) in cuts {
         let whole = bytes.get(head..bytes.len().checked_sub(tail)?)?;
         if let Some(text) = encoding::decode(whole, encoding) {
             let start = start + head as u64;
-            return Some(Shown {
+            return Some(FileExcerpt {
                 text,
                 start,
                 end: start + whole.len() as u64,
@@ -210,7 +210,7 @@ fn decode_other(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
 }
 
 /// Returns the passages that are entirely within the range.
-fn passages(view: &View, document: &Document, shown: &Shown) -> Result<Vec<Passage>, String> {
+fn passages(view: &InputView, document: &Document, shown: &FileExcerpt) -> Result<Vec<Passage>, String> {
     let slice = DocumentSlice {
         path: document.path.clone(),
         digest: document.digest,

@@ -1,15 +1,15 @@
 //! The `glob` tool, which lists the job's documents whose paths match a pattern.
 
-use anthill_contracts::ports::sources::{Document, Listing};
+use anthill_contracts::ports::sources::{Document, DocumentListing};
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_text::name;
 use ignore::gitignore::GitignoreBuilder;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::Work;
-use super::output::Capped;
-use super::views::View;
+use super::RunBuiltinTool;
+use super::input_cache::InputView;
+use super::output::CappedToolOutput;
 
 /// Arguments of `glob`.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -24,19 +24,19 @@ pub(super) struct Glob {
     path: String,
 }
 
-impl Work for Glob {
+impl RunBuiltinTool for Glob {
     const NAME: &'static str = "glob";
     const DESCRIPTION: &'static str = "Lists the paths of the job's documents that match a glob pattern.";
 
-    fn work(self, view: &View) -> Result<ToolOutput, String> {
+    fn run(self, view: &InputView) -> Result<ToolOutput, String> {
         let listing = view.listing().map_err(|error| error.to_string())?;
         let documents = select(&listing, &self.path, &self.pattern)?;
-        let mut output = Capped::default();
+        let mut output = CappedToolOutput::default();
         let found = documents.len();
         let all = listing.documents.len();
         output.push(&format!("{found} of {all} documents match\n"));
         for document in documents {
-            output.push(&format!("{}\n", name::shown(&document.path)));
+            output.push(&format!("{}\n", name::for_display(&document.path)));
         }
         Ok(output.finish("use a narrower `pattern` or `path`"))
     }
@@ -44,7 +44,7 @@ impl Work for Glob {
 
 /// Returns the documents at or below `path` that match `pattern`. An empty path or pattern selects all.
 pub(super) fn select<'a>(
-    listing: &'a Listing,
+    listing: &'a DocumentListing,
     path: &str,
     pattern: &str,
 ) -> Result<Vec<&'a Document>, String> {
@@ -61,12 +61,12 @@ pub(super) fn select<'a>(
     let root = path.trim_start_matches("./").trim_matches('/');
     let documents = listing.documents.iter();
     let inside: Vec<(&Document, &str)> = documents
-        .filter_map(|document| Some((document, below(&document.path, root)?)))
+        .filter_map(|document| Some((document, relative_to(&document.path, root)?)))
         .collect();
     if inside.is_empty() && !listing.documents.is_empty() {
         return Err(format!(
             "no document is at or below `{}`; paths are relative to the job's inputs, so omit `path` to see them",
-            name::shown(path)
+            name::for_display(path)
         ));
     }
     let selected = inside.into_iter().filter(|(document, relative)| {
@@ -76,7 +76,7 @@ pub(super) fn select<'a>(
 }
 
 /// Returns `path` relative to `root`, or unchanged if it equals `root`.
-fn below<'a>(path: &'a str, root: &str) -> Option<&'a str> {
+fn relative_to<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     if matches!(root, "" | ".") || path == root {
         return Some(path);
     }

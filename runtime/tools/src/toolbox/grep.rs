@@ -6,17 +6,17 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use anthill_contracts::ports::sources::{Document, Sources};
+use anthill_contracts::ports::sources::{Document, InputSources};
 use anthill_contracts::ports::tool::ToolOutput;
-use anthill_text::encoding::Decoded;
+use anthill_text::encoding::DecodedText;
 use anthill_text::name;
 use regex::{Regex, RegexBuilder};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::output::{Capped, Room};
-use super::views::View;
-use super::{Work, glob};
+use super::input_cache::InputView;
+use super::output::{CappedToolOutput, PushOutcome};
+use super::{RunBuiltinTool, glob};
 
 /// Maximum number of bytes that one call searches.
 const GREP_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -56,7 +56,7 @@ pub(super) struct Grep {
 }
 
 /// One line of a document, without its line ending.
-struct Line<'a> {
+struct GrepLine<'a> {
     number: u64,
     /// The file offset of the line's first byte.
     start: u64,
@@ -64,10 +64,10 @@ struct Line<'a> {
 }
 
 /// The state and output of a `grep` call in progress.
-struct Matches<'a> {
+struct GrepSearch<'a> {
     arguments: &'a Grep,
     regex: Regex,
-    output: Capped,
+    output: CappedToolOutput,
     count: usize,
 }
 
@@ -75,13 +75,13 @@ const fn limit_default() -> usize {
     100
 }
 
-impl Work for Grep {
+impl RunBuiltinTool for Grep {
     const NAME: &'static str = "grep";
     const DESCRIPTION: &'static str = "Finds the lines of the job's documents, including source code, that match a \
         regular expression. Returns `PATH:LINE: TEXT [byte N]`, where N is the `start` at which `read_file` reads \
         that line.";
 
-    fn work(self, view: &View) -> Result<ToolOutput, String> {
+    fn run(self, view: &InputView) -> Result<ToolOutput, String> {
         let listing = view.listing().map_err(|error| error.to_string())?;
         let documents = glob::select(&listing, &self.path, &self.glob)?;
         if documents.iter().map(|document| document.bytes).sum::<u64>() > GREP_BYTES_MAX {
@@ -89,9 +89,9 @@ impl Work for Grep {
                 "the selected documents exceed {GREP_BYTES_MAX} bytes; select fewer with `path` or `glob`"
             ));
         }
-        let mut output = Capped::default();
+        let mut output = CappedToolOutput::default();
         let regex = self.compile(&mut output)?;
-        let mut matches = Matches {
+        let mut matches = GrepSearch {
             arguments: &self,
             regex,
             output,
@@ -108,7 +108,7 @@ impl Work for Grep {
 
 impl Grep {
     /// Compiles the pattern. An invalid regular expression, such as `total(`, is searched for literally.
-    fn compile(&self, output: &mut Capped) -> Result<Regex, String> {
+    fn compile(&self, output: &mut CappedToolOutput) -> Result<Regex, String> {
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)
                 .case_insensitive(self.ignore_case)
@@ -132,15 +132,15 @@ impl Grep {
     }
 }
 
-impl Matches<'_> {
+impl GrepSearch<'_> {
     /// Adds the matches in a document. Breaks once the limit is exceeded or the output is full.
-    fn search(&mut self, sources: &dyn Sources, document: &Document) -> Result<ControlFlow<()>, String> {
-        let path = name::shown(&document.path);
+    fn search(&mut self, sources: &dyn InputSources, document: &Document) -> Result<ControlFlow<()>, String> {
+        let path = name::for_display(&document.path);
         let context = self.arguments.context;
         let mut before = VecDeque::new();
         let mut after = 0;
         each_line(sources, document, |line| {
-            let Line { number, start, text } = line;
+            let GrepLine { number, start, text } = line;
             let shown = if let Some(found) = self.regex.find(text) {
                 self.count += 1;
                 if self.count > self.arguments.limit {
@@ -163,8 +163,8 @@ impl Matches<'_> {
                 shown
             };
             match self.output.push(&shown) {
-                Room::Shown => ControlFlow::Continue(()),
-                Room::Full => ControlFlow::Break(()),
+                PushOutcome::Included => ControlFlow::Continue(()),
+                PushOutcome::Full => ControlFlow::Break(()),
             }
         })
     }
@@ -185,9 +185,9 @@ impl Matches<'_> {
 
 /// Visits the lines of a document until the visitor breaks.
 fn each_line(
-    sources: &dyn Sources,
+    sources: &dyn InputSources,
     document: &Document,
-    mut visit: impl FnMut(Line<'_>) -> ControlFlow<()>,
+    mut visit: impl FnMut(GrepLine<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, String> {
     let mut offset = 0;
     let mut number = 1;
@@ -202,9 +202,9 @@ fn each_line(
             .map_or(text.len(), |at| at + 1);
         let mut at = 0;
         for piece in text[..end].split_inclusive('\n') {
-            let line = Line {
+            let line = GrepLine {
                 number,
-                start: offset + block.start(at) as u64,
+                start: offset + block.source_start(at) as u64,
                 text: piece
                     .trim_end_matches(['\n', '\r'])
                     .trim_start_matches('\u{feff}'),
@@ -215,21 +215,21 @@ fn each_line(
             at += piece.len();
             number += u64::from(piece.ends_with('\n'));
         }
-        offset += block.end(end) as u64;
+        offset += block.source_end(end) as u64;
     }
     Ok(ControlFlow::Continue(()))
 }
 
 /// Reads a non-empty block, dropping an incomplete character at its end.
-fn read_block(sources: &dyn Sources, document: &Document, start: u64) -> Result<Decoded, String> {
+fn read_block(sources: &dyn InputSources, document: &Document, start: u64) -> Result<DecodedText, String> {
     let bytes = sources.bytes(&document.path, start, BLOCK_BYTES.min(document.bytes - start));
     let bytes = bytes.map_err(|error| error.to_string())?;
     let mut ends = (1..=bytes.len()).rev().take(super::files::CHARACTER_BYTES_MAX);
-    let block = ends.find_map(|end| Decoded::new(bytes[..end].to_vec(), document.encoding));
+    let block = ends.find_map(|end| DecodedText::new(bytes[..end].to_vec(), document.encoding));
     block.ok_or_else(|| {
         format!(
             "`{}` has changed since the job listed it",
-            name::shown(&document.path)
+            name::for_display(&document.path)
         )
     })
 }

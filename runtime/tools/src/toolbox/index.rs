@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use anthill_contracts::job::document::{DocumentSlice, Passage};
-use anthill_contracts::ports::sources::{Document, Listing, SourceError, Sources};
+use anthill_contracts::ports::sources::{Document, DocumentListing, InputSources, SourceError};
 use anthill_text::word::Language;
 use bm25::{Embedder, EmbedderBuilder, Embedding, Scorer, Tokenizer};
 
@@ -20,10 +20,10 @@ const SAMPLE_PASSAGE_BYTES: usize = 400;
 const SAMPLE_BYTES: usize = 16 * 1024;
 
 /// A BM25 index of one job's inputs.
-pub(super) struct Index {
-    listing: Arc<Listing>,
-    places: Vec<IndexedPassage>,
-    embedder: Embedder<u32, Words>,
+pub(super) struct InputSearchIndex {
+    listing: Arc<DocumentListing>,
+    locations: Vec<IndexedPassage>,
+    embedder: Embedder<u32, LanguageTokenizer>,
     scorer: Scorer<u32>,
     /// Number of documents that are fully indexed.
     documents_covered: usize,
@@ -35,29 +35,32 @@ struct IndexedPassage {
     start: u64,
 }
 
-impl Index {
+impl InputSearchIndex {
     /// Reads the inputs and indexes their passages.
-    pub(super) fn build(sources: &dyn Sources, listing: Arc<Listing>) -> Result<Self, SourceError> {
-        let mut gathered = Gathered::default();
+    pub(super) fn build(
+        sources: &dyn InputSources,
+        listing: Arc<DocumentListing>,
+    ) -> Result<Self, SourceError> {
+        let mut gathered = IndexCorpus::default();
         let mut documents_covered = 0;
         for (position, document) in listing.documents.iter().enumerate() {
-            if !gathered.take(sources, position, document)? {
+            if !gathered.add_document(sources, position, document)? {
                 break;
             }
             documents_covered += 1;
         }
         let corpus: Vec<&str> = gathered.texts.iter().map(String::as_str).collect();
-        let language = Words(Language::of(&sample(&gathered.texts)));
-        let embedder: Embedder<u32, Words> =
+        let language = LanguageTokenizer(Language::detect(&language_sample(&gathered.texts)));
+        let embedder: Embedder<u32, LanguageTokenizer> =
             EmbedderBuilder::with_tokenizer_and_fit_to_corpus(language, &corpus).build();
         let mut scorer = Scorer::new();
         for (number, text) in (0..).zip(&gathered.texts) {
-            scorer.upsert(&number, once_each(embedder.embed(text)));
+            scorer.upsert(&number, dedup_terms(embedder.embed(text)));
         }
         metrics::counter!(crate::metrics::INDEXES).increment(1);
         Ok(Self {
             listing,
-            places: gathered.places,
+            locations: gathered.locations,
             embedder,
             scorer,
             documents_covered,
@@ -66,14 +69,14 @@ impl Index {
 
     /// Returns the ids of the best passages, best first. Ties are in listing order.
     pub(super) fn search(&self, query: &str, limit: usize) -> Vec<u32> {
-        let mut found = self.scorer.matches(&once_each(self.embedder.embed(query)));
+        let mut found = self.scorer.matches(&dedup_terms(self.embedder.embed(query)));
         found.sort_by(|one, other| other.score.total_cmp(&one.score).then(one.id.cmp(&other.id)));
         found.into_iter().take(limit).map(|hit| hit.id).collect()
     }
 
     /// Rereads an indexed passage from its file.
-    pub(super) fn passage(&self, sources: &dyn Sources, number: u32) -> Result<Passage, SourceError> {
-        let place = &self.places[number as usize];
+    pub(super) fn passage(&self, sources: &dyn InputSources, number: u32) -> Result<Passage, SourceError> {
+        let place = &self.locations[number as usize];
         let document = &self.listing.documents[place.document];
         let slice = DocumentSlice {
             path: document.path.clone(),
@@ -91,7 +94,7 @@ impl Index {
         let all = self.listing.documents.len();
         let mut text = format!(
             "{found} passages of {} in {} documents\n",
-            self.places.len(),
+            self.locations.len(),
             self.documents_covered
         );
         if self.documents_covered < all {
@@ -108,17 +111,17 @@ impl Index {
 
 /// The passages to index, each with its heading and table header.
 #[derive(Default)]
-struct Gathered {
-    places: Vec<IndexedPassage>,
+struct IndexCorpus {
+    locations: Vec<IndexedPassage>,
     texts: Vec<String>,
     bytes: usize,
 }
 
-impl Gathered {
+impl IndexCorpus {
     /// Adds a document's passages, chunk by chunk. Returns `false` if the size limit was reached before its end.
-    fn take(
+    fn add_document(
         &mut self,
-        sources: &dyn Sources,
+        sources: &dyn InputSources,
         position: usize,
         document: &Document,
     ) -> Result<bool, SourceError> {
@@ -139,7 +142,7 @@ impl Gathered {
                 }
                 self.bytes += text.len();
                 self.texts.push(text);
-                self.places.push(IndexedPassage {
+                self.locations.push(IndexedPassage {
                     document: position,
                     start: passage.start,
                 });
@@ -151,7 +154,7 @@ impl Gathered {
 }
 
 /// Removes duplicate terms. The library emits one entry per occurrence, all with the same weight.
-fn once_each(mut embedding: Embedding) -> Embedding {
+fn dedup_terms(mut embedding: Embedding) -> Embedding {
     embedding.0.sort_unstable_by_key(|token| token.index);
     embedding.0.dedup_by_key(|token| token.index);
     embedding.0.shrink_to_fit();
@@ -159,16 +162,16 @@ fn once_each(mut embedding: Embedding) -> Embedding {
 }
 
 /// Splits text into terms for the corpus's language, normalized as for quotation matching.
-struct Words(&'static Language);
+struct LanguageTokenizer(&'static Language);
 
-impl Tokenizer for Words {
+impl Tokenizer for LanguageTokenizer {
     fn tokenize(&self, text: &str) -> Vec<String> {
         self.0.terms(text)
     }
 }
 
 /// Joins the starts of passages until there is enough text to detect the language.
-fn sample(texts: &[String]) -> String {
+fn language_sample(texts: &[String]) -> String {
     let mut sample = String::new();
     for text in texts {
         let head = &text[..text.floor_char_boundary(SAMPLE_PASSAGE_BYTES)];

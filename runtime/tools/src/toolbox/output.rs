@@ -10,8 +10,8 @@ pub const OUTPUT_BYTES_MAX: usize = 24 * 1024;
 
 /// Whether a part fit into the output.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Room {
-    Shown,
+pub(super) enum PushOutcome {
+    Included,
     /// The part was dropped, and all later parts will be too.
     Full,
 }
@@ -19,20 +19,20 @@ pub(super) enum Room {
 /// Builds a size-limited output. Each part is included whole or not at all. After one part does not fit, all later ones
 /// are dropped, so only the end is ever missing.
 #[derive(Default)]
-pub(super) struct Capped {
+pub(super) struct CappedToolOutput {
     text: String,
     passages: Vec<Passage>,
-    bytes_left_out: usize,
+    omitted_bytes: usize,
 }
 
-impl Capped {
-    pub(super) fn push(&mut self, part: &str) -> Room {
-        if self.bytes_left_out > 0 || self.text.len() + part.len() > OUTPUT_BYTES_MAX {
-            self.bytes_left_out += part.len();
-            return Room::Full;
+impl CappedToolOutput {
+    pub(super) fn push(&mut self, part: &str) -> PushOutcome {
+        if self.omitted_bytes > 0 || self.text.len() + part.len() > OUTPUT_BYTES_MAX {
+            self.omitted_bytes += part.len();
+            return PushOutcome::Full;
         }
         self.text.push_str(part);
-        Room::Shown
+        PushOutcome::Included
     }
 
     /// Attaches a passage as structured data. Call this only if its text was included.
@@ -42,10 +42,10 @@ impl Capped {
 
     /// Finishes the output. If it is truncated, the marker includes `hint`, which explains how to get the rest.
     pub(super) fn finish(mut self, hint: &str) -> ToolOutput {
-        let truncated = self.bytes_left_out > 0;
+        let truncated = self.omitted_bytes > 0;
         if truncated {
             let shown = self.text.len();
-            let all = shown + self.bytes_left_out;
+            let all = shown + self.omitted_bytes;
             // Writing to a string cannot fail.
             let _ = writeln!(self.text, "[cut: {shown} of {all} bytes shown; {hint}]");
         }

@@ -8,14 +8,15 @@ use anthill_text::name;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::Work;
-use super::output::{Capped, Room};
-use super::views::View;
+use super::RunBuiltinTool;
+use super::input_cache::InputView;
+use super::output::{CappedToolOutput, PushOutcome};
 
 /// Arguments of `search`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Search {
+#[schemars(rename = "Search")]
+pub(super) struct SearchPassages {
     /// Keywords to search for.
     #[schemars(length(min = 1, max = 400))]
     query: String,
@@ -29,21 +30,21 @@ const fn limit_default() -> usize {
     8
 }
 
-impl Work for Search {
+impl RunBuiltinTool for SearchPassages {
     const NAME: &'static str = "search";
     const DESCRIPTION: &'static str =
         "Searches the documents by keywords, and returns the best passages with their paths.";
 
-    fn work(self, view: &View) -> Result<ToolOutput, String> {
+    fn run(self, view: &InputView) -> Result<ToolOutput, String> {
         let index = view.index().map_err(|error| error.to_string())?;
         let hits = index.search(&self.query, self.limit);
-        let mut output = Capped::default();
+        let mut output = CappedToolOutput::default();
         output.push(&index.summary(hits.len()));
         for (position, hit) in hits.into_iter().enumerate() {
             let passage = index
                 .passage(view.sources(), hit)
                 .map_err(|error| error.to_string())?;
-            if output.push(&shown(position + 1, &passage)) == Room::Shown {
+            if output.push(&format_hit(position + 1, &passage)) == PushOutcome::Included {
                 output.push_passage(passage);
             }
         }
@@ -51,10 +52,10 @@ impl Work for Search {
     }
 }
 
-fn shown(number: usize, passage: &Passage) -> String {
+fn format_hit(number: usize, passage: &Passage) -> String {
     let mut text = format!(
         "[{number}] {}, bytes {} to {}",
-        name::shown(&passage.path),
+        name::for_display(&passage.path),
         passage.start,
         passage.end
     );

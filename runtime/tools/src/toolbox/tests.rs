@@ -78,14 +78,14 @@ pub(super) fn call(tool: &str, args: &Value) -> ToolCall {
 }
 
 #[test]
-fn a_tool_that_is_not_there_is_refused() {
+fn unknown_tool_is_rejected() {
     let output = Bench::new(&[]).run("write_file", &json!({}));
     assert!(!output.ok);
     assert_eq!(output.text, "there is no tool `write_file`");
 }
 
 #[test]
-fn wrong_arguments_are_answered_with_what_to_mend() {
+fn invalid_arguments_get_an_actionable_error() {
     let bench = Bench::new(&[("a.txt", b"Some words.")]);
     let output = bench.run("read_file", &json!({"file": "a.txt"}));
     assert!(!output.ok);
@@ -145,11 +145,13 @@ fn every_tool_describes_itself_and_its_arguments() {
 #[test]
 fn a_panic_in_a_tool_is_an_output() {
     struct Broken;
-    impl anthill_contracts::ports::sources::Sources for Broken {
+    impl anthill_contracts::ports::sources::InputSources for Broken {
         fn list(
             &self,
-        ) -> Result<anthill_contracts::ports::sources::Listing, anthill_contracts::ports::sources::SourceError>
-        {
+        ) -> Result<
+            anthill_contracts::ports::sources::DocumentListing,
+            anthill_contracts::ports::sources::SourceError,
+        > {
             panic!("a defect")
         }
         fn read(

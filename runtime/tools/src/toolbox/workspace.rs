@@ -11,23 +11,24 @@ use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variable
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use anthill_contracts::ports::workspace::{
-    Called, Commands, NotApplied, Rebased, Workspace, WorkspacePrograms,
+    ApplyPatchError, RebaseOutcome, Workspace, WorkspaceCallOutcome, WorkspaceCommandConfig,
+    WorkspacePrograms,
 };
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use self::bash::{Bash, Shell};
+use self::bash::{Bash, WorkspaceShell};
 use self::edits::{EditFile, ShowChanges, WriteFile};
-use super::arguments::Arguments;
-use anthill_documents::workspace::mask::Project;
-use anthill_documents::workspace::tree::{Changes, Tree, encode};
+use super::arguments::ArgumentSchema;
+use anthill_documents::workspace::mask::WorkspaceProject;
+use anthill_documents::workspace::tree::{FileChanges, FileTree, encode};
 use anthill_documents::workspace::{apply, merge, patch};
 
 mod bash;
 mod edits;
-mod site;
+mod environment;
 
 /// Extra time for writing the files before a command and reading them afterwards.
 const OVERHEAD: Duration = Duration::from_mins(2);
@@ -35,13 +36,13 @@ const OVERHEAD: Duration = Duration::from_mins(2);
 /// A copy of a job's files.
 struct WorkingCopy {
     /// The files at the start of the job.
-    base: Arc<Tree>,
-    files: Mutex<Arc<Tree>>,
-    shell: Shell,
+    base: Arc<FileTree>,
+    files: Mutex<Arc<FileTree>>,
+    shell: WorkspaceShell,
 }
 
 /// The text for the agent, and the file changes to apply.
-type Outcome = (Result<String, String>, Changes);
+type WorkspaceToolOutcome = (Result<String, String>, FileChanges);
 
 /// Returns the specs of the workspace tools. They only change the task's copy, so an unrecorded call can simply be
 /// repeated.
@@ -50,7 +51,7 @@ pub(super) fn specs() -> [ToolSpec; 4] {
         ToolSpec {
             name: name.to_owned(),
             description: description.to_owned(),
-            schema: Arc::new(Arguments::of::<T>().schema().clone()),
+            schema: Arc::new(ArgumentSchema::of::<T>().schema().clone()),
             effect: EffectClass::IdempotentWrite,
         }
     }
@@ -65,51 +66,51 @@ pub(super) fn specs() -> [ToolSpec; 4] {
 /// Opens the stored copy of a job's files.
 pub(super) fn open(
     packs: &[Blob],
-    commands: Commands,
+    commands: WorkspaceCommandConfig,
     programs: Arc<dyn WorkspacePrograms>,
 ) -> Result<Arc<dyn Workspace>, AgentFailure> {
-    let base = Arc::new(Tree::default().with(packs)?);
+    let base = Arc::new(FileTree::default().with_stored_changes(packs)?);
     Ok(Arc::new(WorkingCopy {
         files: Mutex::new(Arc::clone(&base)),
-        shell: Shell::new(Project::new(commands, Arc::clone(&base)), programs),
+        shell: WorkspaceShell::new(WorkspaceProject::new(commands, Arc::clone(&base)), programs),
         base,
     }))
 }
 
 impl WorkingCopy {
-    fn lock(&self) -> MutexGuard<'_, Arc<Tree>> {
+    fn lock(&self) -> MutexGuard<'_, Arc<FileTree>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn files(&self) -> Arc<Tree> {
+    fn files(&self) -> Arc<FileTree> {
         Arc::clone(&self.lock())
     }
 
-    async fn run(&self, tool: String, arguments: Value) -> Result<Outcome, String> {
+    async fn run(&self, tool: String, arguments: Value) -> Result<WorkspaceToolOutcome, String> {
         let base = Arc::clone(&self.base);
         let files = self.files();
         if tool == BASH {
-            return self.shell.run(take(&arguments)?, files).await;
+            return self.shell.run(parse_arguments(&arguments)?, files).await;
         }
         let project = Arc::clone(&self.shell.project);
         let (text, changes) = bash::blocking(move || match tool.as_str() {
-            EditFile::NAME => take::<EditFile>(&arguments)?.work(&files),
-            WriteFile::NAME => take::<WriteFile>(&arguments)?.work(&files, &project.rules),
+            EditFile::NAME => parse_arguments::<EditFile>(&arguments)?.run(&files),
+            WriteFile::NAME => parse_arguments::<WriteFile>(&arguments)?.run(&files, &project.rules),
             _ => Ok((
-                take::<ShowChanges>(&arguments)?.work(&base, &files),
-                Changes::new(),
+                parse_arguments::<ShowChanges>(&arguments)?.run(&base, &files),
+                FileChanges::new(),
             )),
         })
         .await?;
         Ok((Ok(text), changes))
     }
 
-    async fn call_tool(&self, tool: String, arguments: Value) -> Result<Called, String> {
+    async fn call_tool(&self, tool: String, arguments: Value) -> Result<WorkspaceCallOutcome, String> {
         let (text, changes) = self.run(tool, arguments).await?;
         let before = self.files();
         let (after, edit) = bash::blocking(move || {
-            let mut after = Tree::clone(&before);
-            after.change(changes);
+            let mut after = FileTree::clone(&before);
+            after.apply_changes(changes);
             after.check_size()?;
             let edit = encode(&before.changes_to(&after));
             Ok((after, edit))
@@ -118,7 +119,7 @@ impl WorkingCopy {
         if edit.is_some() {
             *self.lock() = Arc::new(after);
         }
-        Ok(Called { text, edit })
+        Ok(WorkspaceCallOutcome { text, edit })
     }
 }
 
@@ -126,25 +127,29 @@ impl Workspace for WorkingCopy {
     fn branch(&self, changes: &[Blob]) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let files = match changes {
             [] => self.files(),
-            _ => Arc::new(self.files().with(changes)?),
+            _ => Arc::new(self.files().with_stored_changes(changes)?),
         };
         Ok(Arc::new(Self {
             base: Arc::clone(&self.base),
             files: Mutex::new(files),
-            shell: self.shell.another(!changes.is_empty()),
+            shell: self.shell.fork(!changes.is_empty()),
         }))
     }
 
-    fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<Rebased, AgentFailure> {
+    fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<RebaseOutcome, AgentFailure> {
         let files = self.files();
-        Ok(merge::rebase(&files, &files.with(own)?, &files.with(others)?))
+        Ok(merge::rebase(
+            &files,
+            &files.with_stored_changes(own)?,
+            &files.with_stored_changes(others)?,
+        ))
     }
 
     fn patch(&self) -> Blob {
         Blob::new(patch::patch(&self.base, &self.base.changes_to(&self.files())))
     }
 
-    fn apply(&self, directory: &Path) -> Result<String, NotApplied> {
+    fn apply(&self, directory: &Path) -> Result<String, ApplyPatchError> {
         let files = apply::apply(directory, &self.base, self.base.changes_to(&self.files()))?;
         Ok(format!("files changed: {files}"))
     }
@@ -153,10 +158,10 @@ impl Workspace for WorkingCopy {
         self.files()
     }
 
-    fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, Called> {
+    fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, WorkspaceCallOutcome> {
         Box::pin(async move {
             let called = self.call_tool(tool, arguments).await;
-            called.unwrap_or_else(|problem| Called {
+            called.unwrap_or_else(|problem| WorkspaceCallOutcome {
                 text: Err(problem),
                 edit: None,
             })
@@ -177,7 +182,7 @@ impl Workspace for WorkingCopy {
     }
 }
 
-fn take<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {
+fn parse_arguments<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {
     T::deserialize(arguments).map_err(|error| {
         // Truncate the error, because it may include a whole file.
         let flaw: String = error.to_string().chars().take(300).collect();

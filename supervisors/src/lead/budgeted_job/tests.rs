@@ -33,7 +33,7 @@ fn taken_over(epoch: u64) -> JobEvent {
 }
 
 #[test]
-fn a_snapshot_keeps_what_is_set_aside() {
+fn snapshot_preserves_reservations() {
     let mut job = submitted();
     let task_id = TaskId::derive(job.job_id, "answer", None);
     job.apply(&JobEvent::TaskStarted { task_id, attempt: 1 });

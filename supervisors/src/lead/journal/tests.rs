@@ -5,11 +5,11 @@ use std::cell::Cell;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_store_is_tried_again_up_to_the_bound() {
+async fn busy_store_is_retried_up_to_the_limit() {
     let busy = || StoreError::Busy { queue_max: 1 };
     for refusals in [TRIES_MAX - 1, TRIES_MAX] {
         let tries = Cell::new(0);
-        let outcome = patiently(|| {
+        let outcome = retry_transient(|| {
             tries.set(tries.get() + 1);
             let is_refused = tries.get() <= refusals;
             let answer = if is_refused { Err(busy()) } else { Ok(()) };

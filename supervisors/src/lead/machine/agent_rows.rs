@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use anthill_actors::agent::AgentKey;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::trouble::Trouble;
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorState};
 
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Returns the agent that is working on a task, if any.
     pub(crate) fn agent_of(&self, task_id: TaskId) -> Option<AgentKey> {
-        match self.phases.of(task_id)? {
+        match self.phases.get(task_id)? {
             TaskPhase::Working(key) => Some(key),
             _ => None,
         }
@@ -22,7 +22,7 @@ impl<B: Bugs> Lead<B> {
     /// Returns up to `rows_max` open tasks, each after the task that delegated it, and the number omitted. A plan's
     /// tasks are listed only once they have started, because a table may queue thousands.
     pub(crate) fn agent_rows(&self, rows_max: usize) -> (Vec<ActorRow>, usize) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let mut below: BTreeMap<Option<TaskId>, Vec<TaskId>> = BTreeMap::new();
         let mut count = 0;
         for (task_id, task) in job.tasks.iter().filter(|(_, task)| !task.status.is_terminal()) {
@@ -52,7 +52,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn agent_row(&self, depth: usize, task_id: TaskId) -> ActorRow {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let task = &job.tasks[&task_id];
         let node = job.node_of(task_id).map(|(_, node)| node);
         let name = node.map_or_else(
@@ -63,7 +63,10 @@ impl<B: Bugs> Lead<B> {
         row.id = Some(format!("{}/{}", job.job_id, row.name));
         row.task_id = Some(task_id);
         row.role = node.and_then(|node| node.role.clone());
-        let item = task.item.as_ref().map(|item| Trouble::message(&item.label));
+        let item = task
+            .item
+            .as_ref()
+            .map(|item| FailureSummary::message(&item.label));
         row.assignment = item.or_else(|| node?.assignment());
         if row
             .role
@@ -72,7 +75,7 @@ impl<B: Bugs> Lead<B> {
         {
             row.strategy = Some(self.supervision_by(task_id).unwrap_or_default().strategy);
         }
-        row.state = match self.phases.of(task_id) {
+        row.state = match self.phases.get(task_id) {
             Some(TaskPhase::Working(_)) => ActorState::Running,
             Some(TaskPhase::BackingOff) => ActorState::Restarting,
             _ if self.awaits_group(task_id) => ActorState::Restarting,

@@ -3,38 +3,38 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::job::event::{JobEvent, Wording};
-use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
+use anthill_contracts::job::event::{JobEvent, RenderedQuestion};
+use anthill_contracts::job::plan::{MapItem, NodeKind, PlanNode};
 use anthill_contracts::job::task::ReasonCode;
 
-use super::bugs::LeadBugs;
 use super::changes::outputs_for;
+use super::journal_buffer::JournalBuffer;
+use super::mutants::LeadMutants;
+use super::plan_progress::{NodePhase, PlanProgress};
 use super::questions;
-use super::record::Record;
-use super::standing::{NodePhase, Standing};
 
 /// Runs plan nodes that need no agent.
 #[derive(Debug)]
 pub(super) struct AgentlessNodes<'a> {
-    pub(super) record: &'a mut Record,
+    pub(super) journal: &'a mut JournalBuffer,
     /// The phase of each plan node that this lead has started, by index.
     pub(super) nodes: &'a mut BTreeMap<usize, NodePhase>,
-    pub(super) planted: LeadBugs,
+    pub(super) mutants: LeadMutants,
 }
 
 impl AgentlessNodes<'_> {
-    fn standing(&self) -> Standing<'_> {
-        Standing {
-            job: &self.record.job,
+    fn progress(&self) -> PlanProgress<'_> {
+        PlanProgress {
+            job: &self.journal.job,
             nodes: self.nodes,
-            planted: self.planted,
+            mutants: self.mutants,
         }
     }
 
     pub(super) fn skip(&mut self, index: usize, node: &PlanNode, detail: String) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
-        self.record.release_node(index);
-        self.record.emit(JobEvent::NodeSkipped {
+        self.journal.release_node(index);
+        self.journal.emit(JobEvent::NodeSkipped {
             node: node.id.clone(),
             detail,
         });
@@ -42,21 +42,21 @@ impl AgentlessNodes<'_> {
     }
 
     /// Fails the tasks of a node that can never start, because a dependency did not succeed.
-    pub(super) fn break_node(&mut self, index: usize, node: &PlanNode) {
-        self.nodes.insert(index, NodePhase::Broken);
-        let state = &self.record.job.nodes[index];
+    pub(super) fn fail_for_dependency(&mut self, index: usize, node: &PlanNode) {
+        self.nodes.insert(index, NodePhase::DependencyFailed);
+        let state = &self.journal.job.nodes[index];
         if !state.expanded || state.stale {
             // Keep the existing items, in case the dependencies succeed later.
-            let items = self.standing().items_before(index);
-            self.record.emit(JobEvent::NodeExpanded {
+            let items = self.progress().existing_items(index);
+            self.journal.emit(JobEvent::NodeExpanded {
                 node: node.id.clone(),
                 items,
             });
         }
-        for task_id in self.standing().open_tasks(index) {
+        for task_id in self.progress().open_tasks(index) {
             // An agent that crashed before the dependency failed may have left a reservation.
-            self.record.release_all(task_id);
-            self.record.emit(JobEvent::TaskFailed {
+            self.journal.release_task(task_id);
+            self.journal.emit(JobEvent::TaskFailed {
                 task_id,
                 reason: ReasonCode::DependencyFailed,
                 detail: format!("a task that `{}` depends on did not succeed", node.id),
@@ -65,14 +65,14 @@ impl AgentlessNodes<'_> {
     }
 
     /// Fails a `map` node that has no input list, by giving it a single failed task.
-    pub(super) fn launch_without_list(&mut self, index: usize, node: &PlanNode, detail: &str) -> bool {
+    pub(super) fn fail_without_list(&mut self, index: usize, node: &PlanNode, detail: &str) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
-        self.record.emit(JobEvent::NodeExpanded {
+        self.journal.emit(JobEvent::NodeExpanded {
             node: node.id.clone(),
-            items: vec![Arc::new(Item::written("its list"))],
+            items: vec![Arc::new(MapItem::inline("its list"))],
         });
-        for task_id in self.standing().open_tasks(index) {
-            self.record.emit(JobEvent::TaskFailed {
+        for task_id in self.progress().open_tasks(index) {
+            self.journal.emit(JobEvent::TaskFailed {
                 task_id,
                 reason: ReasonCode::ContractViolation,
                 detail: detail.to_owned(),
@@ -82,10 +82,15 @@ impl AgentlessNodes<'_> {
     }
 
     /// Launches an `ask` node, whose task puts a question to a person.
-    pub(super) fn ask(&mut self, index: usize, node: &PlanNode, wording: Option<&Wording>) -> bool {
+    pub(super) fn launch_question(
+        &mut self,
+        index: usize,
+        node: &PlanNode,
+        wording: Option<&RenderedQuestion>,
+    ) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
-        for task_id in self.standing().open_tasks(index) {
-            questions::ask(self.record, task_id, node, wording.cloned().map(Box::new));
+        for task_id in self.progress().open_tasks(index) {
+            questions::ask_person(self.journal, task_id, node, wording.cloned().map(Box::new));
         }
         true
     }
@@ -93,13 +98,13 @@ impl AgentlessNodes<'_> {
     /// Completes a node that needs no agent. A subplan's output is that of its last dependency. A join has an output
     /// only if its dependencies produced exactly one.
     pub(super) fn launch_join(&mut self, index: usize, node: &PlanNode) -> bool {
-        let deps = self.standing().dep_indexes(index).into_iter();
+        let deps = self.progress().dep_indexes(index).into_iter();
         let mut makers = deps.filter(|dep| {
-            self.standing()
+            self.progress()
                 .plan_node(*dep)
                 .is_some_and(|dep| dep.kind != NodeKind::List && !node.after.contains(&dep.id))
         });
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let output = match node.kind {
             NodeKind::Subplan => outputs_for(job, node, makers.next_back()).pop(),
             NodeKind::Join => match *outputs_for(job, node, makers) {
@@ -109,9 +114,9 @@ impl AgentlessNodes<'_> {
             _ => None,
         };
         self.nodes.insert(index, NodePhase::Launched);
-        for task_id in self.standing().open_tasks(index) {
-            self.record.emit(JobEvent::TaskStarted { task_id, attempt: 1 });
-            self.record.emit(JobEvent::TaskSucceeded {
+        for task_id in self.progress().open_tasks(index) {
+            self.journal.emit(JobEvent::TaskStarted { task_id, attempt: 1 });
+            self.journal.emit(JobEvent::TaskSucceeded {
                 task_id,
                 output,
                 reused: None,

@@ -6,37 +6,37 @@ use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 
-use super::assignment::{AgentPlan, AgentTask, author_of, level_of, routed, usual_model};
-use super::crashes::Crashes;
-use super::ending::LeadState;
-use super::messages::Cx;
+use super::assignment::{AgentAssignment, AgentTask, author_of, default_model, degradation_of, routed_model};
+use super::crashes::CrashHandler;
+use super::journal_buffer::DeferredAction;
+use super::lifecycle::LeadState;
+use super::messages::LeadContext;
 use super::parts::branches;
 use super::phases::TaskPhase;
-use super::record::Held;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     pub(super) fn start_agent(&mut self, key: AgentKey) {
         let reviews = key.kind == AgentKind::Critic && self.reviews_while_closing();
         if self.state == LeadState::Working || reviews {
-            self.release_beside(key.task_id);
+            self.release_concurrent_reservations(key.task_id);
             self.workspace.stale_copies.remove(&key.task_id);
             self.phases.enter(key.task_id, TaskPhase::Working(key));
             // A worker that reads no recorded data can start at once: its first step waits for a reservation, which is
             // journaled after everything that it starts with.
-            let reads_nothing = self.standing().builds_on_nothing(key.task_id)
+            let reads_nothing = self.progress().needs_no_recorded_blobs(key.task_id)
                 && !self.owners.contains_key(&key.task_id)
-                && !self.record.job.has_workspace();
+                && !self.journal.job.has_workspace();
             if key.kind == AgentKind::Worker && reads_nothing {
-                self.record.at_once(Held::Start(key));
+                self.journal.issue_now(DeferredAction::Start(key));
             } else {
-                self.record.hold(Held::Start(key));
+                self.journal.defer(DeferredAction::Start(key));
             }
         }
     }
@@ -45,9 +45,9 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn fall_back(&mut self, key: AgentKey, from: ModelName, to: ModelName) {
         let task_id = key.task_id;
         let critic = key.kind == AgentKind::Critic;
-        self.phases.let_go(key);
-        self.record.release_all(task_id);
-        self.record.emit(JobEvent::ModelFellBack {
+        self.phases.remove_agent(key);
+        self.journal.release_task(task_id);
+        self.journal.emit(JobEvent::ModelFellBack {
             task_id,
             from,
             to,
@@ -58,7 +58,11 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn start_critic(&mut self, key: AgentKey) {
         let starts = self.state == LeadState::Working || self.reviews_while_closing();
-        if starts && self.material().wants_recall(key, self.record.has_asked(key)) {
+        if starts
+            && self
+                .task_context()
+                .wants_recall(key, self.journal.has_requested_recall(key))
+        {
             self.recall(key);
         } else {
             self.start_agent(key);
@@ -66,36 +70,36 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Builds everything needed to start an agent. Returns `None` if a worker's or critic's task has no plan node.
-    pub(super) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentPlan> {
+    pub(super) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentAssignment> {
         let spec = self.spec_of(key)?;
         let model = self.model_of(key)?;
-        let task = self.record.job.tasks.get(&key.task_id)?;
+        let task = self.journal.job.tasks.get(&key.task_id)?;
         let part = self
-            .record
+            .journal
             .job
             .node_of(key.task_id)
             .and_then(|(_, node)| node.part.as_deref());
         let round = match key.kind {
-            AgentKind::Planner => u32::try_from(self.record.job.refused.len()).unwrap_or(u32::MAX),
+            AgentKind::Planner => u32::try_from(self.journal.job.refused.len()).unwrap_or(u32::MAX),
             AgentKind::Worker | AgentKind::Critic => task.round(),
         };
-        Some(AgentPlan {
+        Some(AgentAssignment {
             key,
             next_seq: u32::try_from(task.steps.len()).unwrap_or(u32::MAX),
             round,
-            rounds_max: self.material().rounds_max(key.task_id),
+            rounds_max: self.task_context().rounds_max(key.task_id),
             is_fallback: task.fell_back_to(&model),
             needs_full_limit: task.needs_full_limit(),
-            sample: u64::from(task.base().times) << 16 | u64::from(part.map_or(0, Part::sample)),
-            branches: branches(&self.record.job, key.task_id),
-            setting: Arc::new(self.material().setting(key)),
+            sample: u64::from(task.base().times) << 16 | u64::from(part.map_or(0, NodePurpose::sample)),
+            branches: branches(&self.journal.job, key.task_id),
+            setting: Arc::new(self.task_context().setting(key)),
             task: match key.kind {
-                AgentKind::Planner => {
-                    AgentTask::Plan(Box::new(self.material().planner_task(key, task, &spec, round)))
-                }
-                AgentKind::Critic => {
-                    AgentTask::Review(Box::new(self.material().critic_task(key, task, &spec, round)?))
-                }
+                AgentKind::Planner => AgentTask::Plan(Box::new(
+                    self.task_context().planner_task(key, task, &spec, round),
+                )),
+                AgentKind::Critic => AgentTask::Review(Box::new(
+                    self.task_context().critic_task(key, task, &spec, round)?,
+                )),
                 AgentKind::Worker => AgentTask::Work(Box::new(self.worker_task(key, task, &spec)?)),
             },
             spec,
@@ -103,19 +107,19 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn worker_task(&self, key: AgentKey, task: &TaskState, spec: &Arc<JobSpec>) -> Option<WorkerTask> {
-        if let Some((node, made)) = self
+        if let Some((node, node_outputs)) = self
             .undo_node(key.task_id)
             .or_else(|| self.apply_node(key.task_id))
         {
-            let task = self.material().worker_task(key, task, spec, &node);
-            return Some(WorkerTask { made, ..task });
+            let task = self.task_context().worker_task(key, task, spec, &node);
+            return Some(WorkerTask { node_outputs, ..task });
         }
-        let (_, node) = self.record.job.node_of(key.task_id)?;
+        let (_, node) = self.journal.job.node_of(key.task_id)?;
         Some(WorkerTask {
             effects: self.done_writes(key.task_id),
             writes: self.writes_of_run(key.task_id),
             open_calls: self.open_calls_of_run(key.task_id),
-            ..self.material().worker_task(key, task, spec, node)
+            ..self.task_context().worker_task(key, task, spec, node)
         })
     }
 
@@ -124,9 +128,9 @@ impl<B: Bugs> Lead<B> {
     fn spec_of(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let mut spec = match key.kind {
             AgentKind::Worker => self.spec_of_worker(key)?,
-            AgentKind::Critic | AgentKind::Planner => self.record.job.spec.clone()?,
+            AgentKind::Critic | AgentKind::Planner => self.journal.job.spec.clone()?,
         };
-        let task = self.record.job.tasks.get(&key.task_id);
+        let task = self.journal.job.tasks.get(&key.task_id);
         if let Some(task) = task.filter(|task| task.is_impaired()) {
             let spec = Arc::make_mut(&mut spec);
             for model in spec.review.model.iter_mut().chain([&mut spec.model]) {
@@ -139,18 +143,19 @@ impl<B: Bugs> Lead<B> {
     /// Returns the spec that a worker runs with. Its model is the one chosen for the task, or else the default for the
     /// role.
     fn spec_of_worker(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
-        let spec = self.record.job.spec.as_ref()?;
-        let role = author_of(&self.record.job, key.task_id).and_then(|name| self.roles.get(name));
-        let level = level_of(&self.record.job, key.task_id);
-        let usual = || usual_model(spec, role.map(|role| &*role.spec), level);
-        let chosen = routed(&self.record.job, key).filter(|_| !self.bugs.planted().steps_down);
+        let spec = self.journal.job.spec.as_ref()?;
+        let role = author_of(&self.journal.job, key.task_id).and_then(|name| self.roles.get(name));
+        let level = degradation_of(&self.journal.job, key.task_id);
+        let usual = || default_model(spec, role.map(|role| &*role.spec), level);
+        let chosen =
+            routed_model(&self.journal.job, key).filter(|_| !self.mutants.enabled().forgets_escalation);
         let model = chosen.unwrap_or_else(usual);
         if *model == spec.model {
             return Some(Arc::clone(spec));
         }
         let of_model = || Arc::new(spec.with_model(model.clone()));
         Some(Arc::clone(
-            self.routed.entry(model.clone()).or_insert_with(of_model),
+            self.specs_by_model.entry(model.clone()).or_insert_with(of_model),
         ))
     }
 
@@ -163,38 +168,38 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    pub(super) fn on_crashed(&mut self, cx: Cx, agent: AgentKey, detail: &str) {
+    pub(super) fn on_crashed(&mut self, cx: LeadContext, agent: AgentKey, detail: &str) {
         self.effects.after_stops.remove(&agent);
-        if self.leftovers.contains(&agent.task_id) && self.phases.works(agent) {
-            return self.dismiss(agent.task_id);
+        if self.draining_tasks.contains(&agent.task_id) && self.phases.is_running(agent) {
+            return self.stop_cancelled_task(agent.task_id);
         }
         let task_id = agent.task_id;
-        if !self.crashes().take_in(agent) {
+        if !self.crashes().handle_crash(agent) {
             return;
         }
         let is_supervised = self.supervisor_of(task_id).is_some();
         // If the agent had a write in flight, it must resume first to settle that write.
         if (is_supervised || self.is_supervised_by_parent_job(task_id)) && !self.has_open_write(task_id) {
-            return self.fail(task_id, ReasonCode::Poison, detail.to_owned());
+            return self.fail_task(task_id, ReasonCode::Poison, detail.to_owned());
         }
         match self.crashes().retry(cx, agent, detail) {
             None if is_supervised => self.report_fault(task_id, ReasonCode::Poison, detail.to_owned()),
             None => {}
             Some(_) if self.has_failing_step(task_id) && !self.handles_failure(task_id) => {
-                self.record.release_all(task_id);
+                self.journal.release_task(task_id);
                 let detail =
                     format!("a step keeps failing; resume the job when its cause is fixed: {detail}");
                 self.pause(ReasonCode::ProgramFailed, detail);
             }
-            Some(detail) => self.fail(task_id, ReasonCode::Poison, detail),
+            Some(detail) => self.fail_task(task_id, ReasonCode::Poison, detail),
         }
     }
 
     /// Whether a program's latest step failed, was run again and failed again, as in an outage. A failure that is only
     /// replayed does not count, because it would never clear.
     fn has_failing_step(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
-        let steps = job.tasks.get(&task_id).map_or(&[][..], TaskState::own_steps);
+        let job = &self.journal.job;
+        let steps = job.tasks.get(&task_id).map_or(&[][..], TaskState::current_steps);
         let failed_tool = |step: &StepRecord| match &step.kind {
             StepKind::Tool { tool, .. } => step.details.as_ref()?.failure.as_ref().map(|_| tool.clone()),
             StepKind::Model { .. } => None,
@@ -204,15 +209,15 @@ impl<B: Bugs> Lead<B> {
             .next()
             .flatten()
             .is_some_and(|tool| latest.next().flatten() == Some(tool));
-        has_failed_again && !self.is_model(task_id) && job.table().is_none()
+        has_failed_again && !self.runs_model(task_id) && job.table().is_none()
     }
 
-    pub(super) fn crashes(&mut self) -> Crashes<'_> {
-        Crashes {
-            record: &mut self.record,
+    pub(super) fn crashes(&mut self) -> CrashHandler<'_> {
+        CrashHandler {
+            journal: &mut self.journal,
             phases: &mut self.phases,
             starts_agents: self.state == LeadState::Working,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         }
     }
 
@@ -220,7 +225,7 @@ impl<B: Bugs> Lead<B> {
     /// stop.
     pub(super) fn on_agents_stopped(&mut self) {
         if matches!(self.state, LeadState::Closing(_)) {
-            self.record.book_lost(None);
+            self.journal.charge_lost_calls(None);
             self.phases.retain(|_| false);
         }
     }

@@ -15,24 +15,24 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use super::call_answer::CallAnswer;
 use super::dispatch::AfterStop;
-use super::ending::LeadState;
-use super::messages::LeadStep;
+use super::lifecycle::LeadState;
+use super::messages::LeadAction;
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Orders an agent to stop. Once it has stopped, `after` applies, or its task is parked if `after` is `None`.
-    pub(super) fn stop(&mut self, from: AgentKey, after: Option<AfterStop>) {
+    pub(super) fn order_stop(&mut self, from: AgentKey, after: Option<AfterStop>) {
         self.effects.after_stops.extend(after.map(|after| (from, after)));
-        self.order(from, CallOrder::Stop);
+        self.send_order(from, CallOrder::Stop);
     }
 
     pub(super) fn on_stopped(&mut self, from: AgentKey) {
         match self.effects.after_stops.remove(&from) {
             Some(AfterStop::Fail(failure)) => self.on_failed(from, failure),
-            Some(AfterStop::Hold(obstacle)) => self.on_held(from, obstacle),
+            Some(AfterStop::Hold(obstacle)) => self.on_blocked(from, obstacle),
             None => {
-                self.phases.let_go(from);
+                self.phases.remove_agent(from);
                 self.park(from.task_id);
                 // The answer may have arrived while the agent was stopping.
                 self.wake(from.task_id);
@@ -41,41 +41,41 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn park(&mut self, task_id: TaskId) {
-        self.record.release_all(task_id);
+        self.journal.release_task(task_id);
         if self
-            .record
+            .journal
             .job
             .tasks
             .get(&task_id)
             .is_some_and(|task| task.status == TaskStatus::Running)
         {
-            self.record.emit(JobEvent::TaskParked { task_id });
+            self.journal.emit(JobEvent::TaskParked { task_id });
         }
     }
 
     /// Queues a task that is no longer waiting for a person. If its plan node has not been launched yet, the launch
     /// queues it instead.
     pub(super) fn wake(&mut self, task_id: TaskId) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let is_open = job
             .tasks
             .get(&task_id)
             .is_some_and(|task| !task.status.is_terminal() && !task.outdated);
         let is_launched = job
             .node_of(task_id)
-            .is_some_and(|(node, _)| self.standing().has_launched(node));
-        let is_idle = self.state == LeadState::Working && self.phases.of(task_id).is_none();
+            .is_some_and(|(node, _)| self.progress().has_launched(node));
+        let is_idle = self.state == LeadState::Working && self.phases.get(task_id).is_none();
         if is_open && is_launched && is_idle && !job.is_blocked(task_id) {
             self.phases.enter(task_id, TaskPhase::Queued);
         }
     }
 
     pub(super) fn on_call_answer(&mut self, answer: &CallAnswer) -> Result<(), UserError> {
-        let (event, blob) = answer.record(&self.record.job, self.record.now)?;
-        self.record.outbox.blobs.extend(blob);
-        self.record.emit(event);
+        let (event, blob) = answer.to_event(&self.journal.job, self.journal.now)?;
+        self.journal.outbox.blobs.extend(blob);
+        self.journal.emit(event);
         if let Some(task_id) = self
-            .record
+            .journal
             .job
             .calls
             .get(answer.call_id)
@@ -89,13 +89,13 @@ impl<B: Bugs> Lead<B> {
     /// Expires overdue approval requests, and arms the timer for the next deadline.
     pub(super) fn expire_approvals(&mut self) {
         loop {
-            let next = self.record.job.calls.waiting().next();
+            let next = self.journal.job.calls.waiting().next();
             let Some((at, call_id, task_id)) = next.map(|(at, entry)| (at, entry.call_id, entry.task_id))
             else {
                 return;
             };
-            if at <= self.record.now {
-                self.settle(call_id, CallState::Expired, "nobody approved it in time");
+            if at <= self.journal.now {
+                self.settle_call(call_id, CallState::Expired, "nobody approved it in time");
                 self.wake(task_id);
                 continue;
             }
@@ -107,8 +107,8 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn arm_expiry(&mut self, at: Timestamp) {
         if self.expiry_timer.is_none_or(|armed| at < armed) {
             self.expiry_timer = Some(at);
-            let wait_ms = at.0 - self.record.now.0;
-            self.record.at_once(LeadStep::ArmExpiry { wait_ms });
+            let wait_ms = at.0 - self.journal.now.0;
+            self.journal.issue_now(LeadAction::ArmExpiry { wait_ms });
         }
     }
 }

@@ -9,19 +9,19 @@ use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_actors::lead_tools::LeadCall;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId, is_name};
-use anthill_contracts::job::artifact::{ArtifactVersion, Change, Splice, Trust};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, ProposedChange, Splice};
 use anthill_contracts::job::bundle::TEXT;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::state::{JobState, SharedArtifacts};
-use anthill_contracts::job::wait::{WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{WaitOutcome, WaitRequest};
 use serde_json::json;
 
-use super::coordination::{followed, shared};
-use super::messages::LeadStep;
+use super::coordination::{shared_artifact, subscription_target};
+use super::messages::LeadAction;
 use super::parts::{lineage, root_of};
-use super::relays::callers;
-use super::{Bugs, Lead};
+use super::relays::relay_callers;
+use super::{Lead, MutantConfig};
 
 /// Maximum number of shared artifacts per job.
 const SHARED_MAX: usize = 64;
@@ -29,9 +29,9 @@ const SHARED_MAX: usize = 64;
 const REPEATED: &str = "An earlier attempt has already made this change, so it was not made again.";
 
 /// Resolves `name` to the task whose output it refers to, or to `None` for a shared artifact.
-fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
+fn resolve_owner(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
     let root = job.node_of(root_of(job, by)).zip(job.plan.as_ref());
-    let named = followed(job, by, name, None)
+    let named = subscription_target(job, by, name, None)
         .ok()
         .and_then(|owner| Some((owner, job.node_of(owner)?.1)));
     match named.zip(root) {
@@ -39,7 +39,10 @@ fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>,
         Some(((owner, node), ((_, own), plan)))
             if node.kind != NodeKind::Map
                 && job.tasks[&owner].output.is_some()
-                && plan.before(own).iter().any(|before| before.id == node.id) =>
+                && plan
+                    .transitive_deps(own)
+                    .iter()
+                    .any(|before| before.id == node.id) =>
         {
             Ok(Some(owner))
         }
@@ -54,12 +57,12 @@ fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>,
 }
 
 /// Builds the wait request for a call that waits for a new version of an artifact.
-pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Wanted, String> {
+pub(super) fn version_wait(job: &JobState, by: TaskId, call: LeadCall) -> Result<WaitRequest, String> {
     Ok(match call {
         LeadCall::Subscribe {
             node, item, after, ..
-        } => Wanted::Version {
-            of: followed(job, by, &node, item.as_deref())?,
+        } => WaitRequest::Version {
+            of: subscription_target(job, by, &node, item.as_deref())?,
             after: after.unwrap_or(0),
         },
         LeadCall::ReadArtifact {
@@ -67,9 +70,9 @@ pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Want
             after: Some(after),
             offset,
             ..
-        } => match owner_named(job, by, &name.0)? {
-            Some(of) => Wanted::Version { of, after },
-            None => Wanted::Artifact {
+        } => match resolve_owner(job, by, &name.0)? {
+            Some(of) => WaitRequest::Version { of, after },
+            None => WaitRequest::Artifact {
                 name: name.0,
                 after,
                 offset: offset.unwrap_or(0),
@@ -80,7 +83,7 @@ pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Want
 }
 
 /// Evaluates a call on an artifact. Returns the new text, if the call changes it, and the result for the agent.
-fn applied(
+fn evaluate_call(
     job: &JobState,
     artifact: ArtifactText<'_>,
     call: &LeadCall,
@@ -104,14 +107,14 @@ fn applied(
             None,
             format!(
                 "`{name}` is empty, at version 0.{} The artifacts with content are: {:?}",
-                artifact.contract(),
+                artifact.schema_hint(),
                 job.shared.named.keys()
             ),
         ),
     })
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Executes a non-waiting artifact call, and returns the order for the calling agent.
     pub(super) fn use_artifact(
         &mut self,
@@ -120,24 +123,24 @@ impl<B: Bugs> Lead<B> {
         name: &str,
         call: &LeadCall,
     ) -> Result<CallOrder, String> {
-        let job = &self.record.job;
-        let owner = owner_named(job, by, name)?;
+        let job = &self.journal.job;
+        let owner = resolve_owner(job, by, name)?;
         let contracts = &self.roles.bundle().contracts;
         let any = Arc::new(json!({}));
         let mut artifact = ArtifactText {
             schema: contracts.get(name),
-            ..shared(job, name)
+            ..shared_artifact(job, name)
         };
         let mut contract = if artifact.schema.is_some() { name } else { TEXT };
         if let Some(owner) = owner {
             let task = &job.tasks[&owner];
             let digest = task
-                .own_versions()
+                .current_versions()
                 .last()
                 .map(|newest| newest.body)
                 .or(task.output)
                 .ok_or("it has no output")?;
-            let mut bodies = self.newest_body.iter().chain(&intent.loaded);
+            let mut bodies = self.last_edited_output.iter().chain(&intent.loaded);
             let Some(body) = bodies.find(|body| body.digest() == digest) else {
                 return Ok(CallOrder::Load(digest));
             };
@@ -157,13 +160,13 @@ impl<B: Bugs> Lead<B> {
                 schema: contracts.get(contract).or((contract != TEXT).then_some(&any)),
             };
         }
-        let key = key_of(job, name, owner, call);
+        let key = change_key(job, name, owner, call);
         let earlier = earlier_change(job, by, key)
-            .filter(|_| is_still_made(artifact, call))
-            .map(|position| Wanted::EarlierChange { key, position });
+            .filter(|_| is_change_present(artifact, call))
+            .map(|position| WaitRequest::EarlierChange { key, position });
         let (changed, text) = match earlier {
             Some(_) => (None, REPEATED.to_owned()),
-            None => applied(job, artifact, call)?,
+            None => evaluate_call(job, artifact, call)?,
         };
         if let Some(changed) = changed {
             if owner.is_none() && artifact.version == 0 && job.shared.named.len() >= SHARED_MAX {
@@ -174,7 +177,7 @@ impl<B: Bugs> Lead<B> {
             let contract = contract.to_owned();
             self.record_change(by, key, name, owner, contract, changed);
         }
-        let at_once = Wanted::Artifact {
+        let at_once = WaitRequest::Artifact {
             name: name.to_owned(),
             after: 0,
             offset: 0,
@@ -188,7 +191,7 @@ impl<B: Bugs> Lead<B> {
                 ..WaitOutcome::default()
             },
         );
-        Ok(self.order_of_wait(by))
+        Ok(self.order_for_wait(by))
     }
 
     fn record_change(
@@ -200,7 +203,7 @@ impl<B: Bugs> Lead<B> {
         contract: String,
         text: String,
     ) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let owner = node.unwrap_or_else(|| SharedArtifacts::owner(job.job_id));
         let (name, newest, first) = match node.map(|owner| &job.tasks[&owner]) {
             Some(task) => (contract.as_str(), task.versions.last(), task.output),
@@ -225,33 +228,33 @@ impl<B: Bugs> Lead<B> {
             key,
             contract,
             model: "none".to_owned(),
-            trust: Trust::External,
-            change: Some(Box::new(Change {
+            trust: ContentTrust::External,
+            change: Some(Box::new(ProposedChange {
                 owner,
                 base: parent.or(first).unwrap_or_else(|| Digest::of(&[])),
                 by,
             })),
         });
-        let shown = LeadStep::ShowVersion(Arc::clone(&version));
+        let shown = LeadAction::ShowVersion(Arc::clone(&version));
         if node.is_some() {
-            let body = self.newest_body.insert(Blob::new(text.into_bytes()));
-            self.record.outbox.blobs.push(body.clone());
-            self.record.emit(JobEvent::ArtifactPosted {
+            let body = self.last_edited_output.insert(Blob::new(text.into_bytes()));
+            self.journal.outbox.blobs.push(body.clone());
+            self.journal.emit(JobEvent::ArtifactPosted {
                 task_id: owner,
                 version,
             });
         } else {
-            let splice = Box::new(Splice::between(shared(job, &version.name).text, &text));
-            self.record
+            let splice = Box::new(Splice::between(shared_artifact(job, &version.name).text, &text));
+            self.journal
                 .emit(JobEvent::SharedArtifactChanged { version, splice });
         }
-        self.record.hold(shown);
+        self.journal.defer(shown);
     }
 }
 
 /// Returns a key that is equal for identical changes. The key differs after the owner has rewritten its output, which
 /// discards earlier changes.
-fn key_of(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) -> ToolCallId {
+fn change_key(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) -> ToolCallId {
     let change = match call {
         LeadCall::AppendArtifact { text, list, .. } => json!([text, list]).to_string(),
         LeadCall::EditArtifact { old, new, .. } => json!({ old: new }).to_string(),
@@ -265,7 +268,7 @@ fn key_of(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) ->
     )
 }
 
-fn is_still_made(artifact: ArtifactText<'_>, call: &LeadCall) -> bool {
+fn is_change_present(artifact: ArtifactText<'_>, call: &LeadCall) -> bool {
     match call {
         LeadCall::EditArtifact { old, new, .. } => artifact.has_edit(old, new),
         LeadCall::AppendArtifact { text, .. } => {
@@ -281,7 +284,8 @@ fn earlier_change(job: &JobState, by: TaskId, key: ToolCallId) -> Option<usize> 
     job.shared.authors(key).iter().position(|(author, since)| {
         lineage(job, by).any(|above| {
             job.shared.has_restarted(above, *since) && lineage(job, *author).any(|other| other == above)
-        }) || callers(job, by)
-            .any(|(above, run)| callers(job, *author).any(|(other, then)| other == above && then != run))
+        }) || relay_callers(job, by).any(|(above, run)| {
+            relay_callers(job, *author).any(|(other, then)| other == above && then != run)
+        })
     })
 }

@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::planning::PlannerTask;
-use anthill_actors::review::{CriticTask, Subject, Work};
-use anthill_actors::worker::{Covered, WorkerTask};
+use anthill_actors::review::{CriticTask, ReviewSubject, WorkSource};
+use anthill_actors::worker::{StoredCoverage, WorkerTask};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ArtifactId, ModelName, ReceiptId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::bundle::RoleSpec;
-use anthill_contracts::job::document::{SkipReason, Skipped};
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
+use anthill_contracts::job::document::{SkipReason, SkippedFile};
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, ReceiptState};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::knowledge::signal::worker_receipt;
-use anthill_contracts::ports::tool::Setting;
+use anthill_contracts::ports::tool::TaskProperties;
 
 use super::changes::outputs_for;
 use super::parts::pinned_model;
 
 /// Everything needed to start an agent.
 #[derive(Debug, Clone)]
-pub struct AgentPlan {
+pub struct AgentAssignment {
     pub key: AgentKey,
     /// The job's spec as this agent sees it. For a worker, it names the chosen model.
     pub spec: Arc<JobSpec>,
@@ -44,7 +44,7 @@ pub struct AgentPlan {
     /// The branch supervisors that the agent runs under, outermost first.
     pub branches: Vec<String>,
     /// The task's scope and attributes, used to match guards against its tool calls.
-    pub setting: Arc<Setting>,
+    pub setting: Arc<TaskProperties>,
     pub task: AgentTask,
 }
 
@@ -71,15 +71,15 @@ impl AgentTask {
 }
 
 /// Returns the ID of an agent's receipt. After an escalation, the new model's worker has a separate receipt.
-pub(super) fn receipt_of(job: &JobState, key: AgentKey) -> ReceiptId {
+pub(super) fn receipt_id_of(job: &JobState, key: AgentKey) -> ReceiptId {
     match key.kind {
-        AgentKind::Worker => worker_of(job, key.task_id),
+        AgentKind::Worker => worker_receipt_id(job, key.task_id),
         AgentKind::Critic | AgentKind::Planner => ReceiptId::derive(key.task_id, key.kind.as_str()),
     }
 }
 
 /// Returns the receipt ID of a task's current worker.
-pub(super) fn worker_of(job: &JobState, task_id: TaskId) -> ReceiptId {
+pub(super) fn worker_receipt_id(job: &JobState, task_id: TaskId) -> ReceiptId {
     let task = job.tasks.get(&task_id);
     worker_receipt(task_id, task.map_or(0, |task| task.refused_tiers.len()))
 }
@@ -90,12 +90,12 @@ pub(super) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
     if job.receipts.is_empty() {
         return None;
     }
-    job.receipts.get(&receipt_of(job, key))
+    job.receipts.get(&receipt_id_of(job, key))
 }
 
 /// Returns the model chosen for a worker: its node's pinned model, else the one in its receipt, else the one that the
 /// task escalated to.
-pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
+pub(super) fn routed_model(job: &JobState, key: AgentKey) -> Option<&ModelName> {
     if job.rows.has_other_model {
         return None;
     }
@@ -109,25 +109,33 @@ pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
 }
 
 /// Returns a task's degradation level.
-pub(super) fn level_of(job: &JobState, task_id: TaskId) -> Level {
+pub(super) fn degradation_of(job: &JobState, task_id: TaskId) -> DegradationLevel {
     let task = job.tasks.get(&task_id);
-    task.map_or(Level::Usual, |task| task.level)
+    task.map_or(DegradationLevel::Usual, |task| task.level)
 }
 
-/// Returns the models that a worker may be routed to. From `Level::SmallModels` on, that is only the smallest one.
-pub(super) fn models_of<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, level: Level) -> &'a [ModelName] {
+/// Returns the models that a worker may be routed to. From `DegradationLevel::SmallModels` on, that is only the smallest one.
+pub(super) fn routable_models<'a>(
+    spec: &'a JobSpec,
+    role: Option<&'a RoleSpec>,
+    level: DegradationLevel,
+) -> &'a [ModelName] {
     let models = spec.models_of(role);
-    if level >= Level::SmallModels {
+    if level >= DegradationLevel::SmallModels {
         return models.get(..1).unwrap_or_default();
     }
     models
 }
 
 /// Returns the model that a worker uses at this degradation level if none was chosen.
-pub(super) fn usual_model<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, level: Level) -> &'a ModelName {
-    match models_of(spec, role, level) {
+pub(super) fn default_model<'a>(
+    spec: &'a JobSpec,
+    role: Option<&'a RoleSpec>,
+    level: DegradationLevel,
+) -> &'a ModelName {
+    match routable_models(spec, role, level) {
         [smallest] => smallest,
-        _ => spec.usual_model(role),
+        _ => spec.default_model(role),
     }
 }
 
@@ -151,7 +159,7 @@ pub(super) fn author_of(job: &JobState, task_id: TaskId) -> Option<&str> {
 }
 
 /// Returns the work that a `check` node verifies: the output of its dependency, whichever role produced it.
-pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> Option<Subject> {
+pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> Option<ReviewSubject> {
     let dep = verified_node(job, index)?;
     let role = job.plan.as_ref()?.nodes[dep].role.as_ref()?;
     let contract = &roles.get(role)?.spec.output;
@@ -161,34 +169,34 @@ pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> O
     // A version merged from a proposal does not count as one of the task's own.
     let is_own = |version: &&Arc<ArtifactVersion>| version.body == output && version.change.is_none();
     let posted = task.versions.last().filter(is_own);
-    Some(Subject {
+    Some(ReviewSubject {
         artifact_id: posted.map_or_else(
             || ArtifactId::derive(task_id, contract),
             |version| version.artifact_id,
         ),
         role: role.clone(),
         work: match posted {
-            Some(version) => Work::Posted(version.version),
-            None => Work::Reused(output, contract.clone()),
+            Some(version) => WorkSource::Posted(version.version),
+            None => WorkSource::Reused(output, contract.clone()),
         },
         document: None,
     })
 }
 
 /// Returns the outputs that a node receives from its dependencies, including all changes made before that node.
-pub(super) fn inputs(job: &JobState, node: &PlanNode) -> Vec<Digest> {
+pub(super) fn input_digests(job: &JobState, node: &PlanNode) -> Vec<Digest> {
     let deps = node.deps.iter().filter_map(|dep| job.node_index(dep));
     let makers = deps.filter(|index| {
         let plan = job.plan.as_ref();
-        plan.is_some_and(|plan| node.is_given(&plan.nodes[*index]))
+        plan.is_some_and(|plan| node.receives_output_of(&plan.nodes[*index]))
     });
     outputs_for(job, node, makers)
 }
 
 /// Returns the job's document coverage so far, as relevant to the node `asking`. Other subplans are excluded, because
 /// they read separately.
-pub(super) fn covered(job: &JobState, asking: Option<&PlanNode>) -> Covered {
-    let mut covered = Covered::default();
+pub(super) fn coverage(job: &JobState, asking: Option<&PlanNode>) -> StoredCoverage {
+    let mut covered = StoredCoverage::default();
     let Some(plan) = job.plan.as_ref() else {
         return covered;
     };
@@ -216,12 +224,12 @@ pub(super) fn covered(job: &JobState, asking: Option<&PlanNode>) -> Covered {
         }
     }
     for (path, reason) in job.unread() {
-        covered.failed.push(Skipped {
+        covered.failed.push(SkippedFile {
             path: path.to_owned(),
             reason: SkipReason::of_failure(reason),
         });
     }
-    covered.set_aside.clone_from(&job.set_aside);
+    covered.changed.clone_from(&job.set_aside);
     covered.unread.sort();
     covered.unread.dedup();
     covered

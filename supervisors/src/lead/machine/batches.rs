@@ -16,7 +16,7 @@ const CHILDREN_MAX: u32 = 16;
 const FAILURES_MAX: usize = 10;
 
 /// Returns the number of child jobs that run concurrently. They share `work.workers_max`.
-pub(super) fn children_at_once(spec: &JobSpec) -> u32 {
+pub(super) fn concurrent_children(spec: &JobSpec) -> u32 {
     let batches = spec
         .table()
         .and_then(|table| u32::try_from(table.batches.len()).ok())
@@ -42,8 +42,8 @@ pub(super) fn failures_max(job: &JobState) -> usize {
 }
 
 /// Narrows a copy of a job's spec to the batch of one task.
-pub(super) fn narrow(spec: &mut JobSpec, job: &JobState, task_id: TaskId) -> Option<()> {
-    spec.work.workers_max /= children_at_once(spec);
+pub(super) fn narrow_to_batch(spec: &mut JobSpec, job: &JobState, task_id: TaskId) -> Option<()> {
+    spec.work.workers_max /= concurrent_children(spec);
     let table = Arc::make_mut(spec.rows.as_mut()?.table.as_mut()?);
     table.batches = vec![*table.batches.get(job.tasks.position(&task_id)?)?];
     table.placement = RowPlacement::Batch {

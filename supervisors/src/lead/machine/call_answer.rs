@@ -5,8 +5,8 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, ToolCallId};
 use anthill_contracts::job::call::{
-    ARGUMENTS_BYTES_MAX, CallState, Finding, NOTE_CHARS_MAX, Resolution, Verdict, arguments_blob,
-    excessive_nesting,
+    ARGUMENTS_BYTES_MAX, ApprovalVerdict, CallState, EffectFinding, NOTE_CHARS_MAX, Resolution,
+    arguments_blob, excessive_nesting,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
@@ -15,7 +15,7 @@ use anthill_contracts::ports::identity::caller_id;
 use serde::{Deserialize, Serialize};
 
 /// The result recorded for a write that a person confirms without supplying a result.
-const CONFIRMED: &str = r#"{"confirmed":true}"#;
+const DEFAULT_CONFIRMED_RESULT: &str = r#"{"confirmed":true}"#;
 
 /// A person's answer about a tool call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub enum CallAnswerKind {
     Approval {
         /// The request that the approver saw.
         approval_id: ApprovalId,
-        verdict: Verdict,
+        verdict: ApprovalVerdict,
         /// Whether the operator allows the job's submitter to approve its calls.
         allows_self_approval: bool,
     },
@@ -43,7 +43,7 @@ pub enum CallAnswerKind {
 
 impl CallAnswer {
     /// Validates the answer against the job. Returns the event that records it and any blob that the event refers to.
-    pub fn record(&self, job: &JobState, now: Timestamp) -> Result<(JobEvent, Option<Blob>), UserError> {
+    pub fn to_event(&self, job: &JobState, now: Timestamp) -> Result<(JobEvent, Option<Blob>), UserError> {
         let call_id = self.call_id;
         let entry = job.calls.get(call_id);
         let entry =
@@ -59,15 +59,15 @@ impl CallAnswer {
                 let barred = submitter.filter(|_| !allows_self_approval);
                 self.check_approver(entry, *approval_id, verdict, barred, now)?;
                 let edit = match verdict {
-                    Verdict::Edit(arguments) if !arguments.is_object() => {
+                    ApprovalVerdict::Edit(arguments) if !arguments.is_object() => {
                         return Err(invalid("the arguments must be an object"));
                     }
-                    Verdict::Edit(arguments) => match excessive_nesting(arguments) {
+                    ApprovalVerdict::Edit(arguments) => match excessive_nesting(arguments) {
                         Some(problem) => return Err(invalid(&problem)),
-                        None => Some(limited(arguments_blob(arguments))?),
+                        None => Some(check_size(arguments_blob(arguments))?),
                     },
-                    Verdict::Deny(because) => check_note(because).map(|()| None)?,
-                    Verdict::Approve => None,
+                    ApprovalVerdict::Deny(because) => check_note(because).map(|()| None)?,
+                    ApprovalVerdict::Approve => None,
                 };
                 let event = JobEvent::ApprovalAnswered {
                     task_id: entry.task_id,
@@ -85,7 +85,7 @@ impl CallAnswer {
         &self,
         entry: &LedgerEntry,
         approval_id: ApprovalId,
-        verdict: &Verdict,
+        verdict: &ApprovalVerdict,
         barred: Option<&str>,
         now: Timestamp,
     ) -> Result<(), UserError> {
@@ -108,7 +108,7 @@ impl CallAnswer {
         };
         // Any approver may deny, so that a request can still be closed if its named approvers are gone.
         let approvers = &approval.terms.approvers;
-        let is_denial = matches!(verdict, Verdict::Deny(_));
+        let is_denial = matches!(verdict, ApprovalVerdict::Deny(_));
         if entry.state != CallState::Waiting {
             closed(&format!("is closed: the call's state is `{}`", entry.state))
         } else if now >= approval.terms.expires_at {
@@ -123,7 +123,7 @@ impl CallAnswer {
                 "{by} submitted the job and cannot approve its calls: ask another approver, or have the operator set \
                  `policy.self_approval`"
             ))
-        } else if *verdict == Verdict::Approve && is_among(&approval.approved_by) {
+        } else if *verdict == ApprovalVerdict::Approve && is_among(&approval.approved_by) {
             closed(&format!(
                 "was already approved by {by}, and needs a different approver"
             ))
@@ -151,18 +151,21 @@ impl CallAnswer {
         }
         check_note(because)?;
         let (state, result) = match (finding, result) {
-            (Finding::Done, result) => (CallState::Done, Some(result.as_deref().unwrap_or(CONFIRMED))),
+            (EffectFinding::Done, result) => (
+                CallState::Done,
+                Some(result.as_deref().unwrap_or(DEFAULT_CONFIRMED_RESULT)),
+            ),
             (_, Some(_)) => return Err(invalid("only a call that took effect has a result")),
-            (Finding::Retry, None) if entry.is_earlier => {
+            (EffectFinding::Retry, None) if entry.is_earlier => {
                 let message =
                     "its task has ended or restarted, so it cannot be sent again: resolve it as failed";
                 return Err(invalid(message));
             }
-            (Finding::Retry, None) => (CallState::Allowed, None),
-            (Finding::Failed, None) => (CallState::Failed, None),
+            (EffectFinding::Retry, None) => (CallState::Allowed, None),
+            (EffectFinding::Failed, None) => (CallState::Failed, None),
         };
         let result = result
-            .map(|text| limited(Blob::new(text.as_bytes().to_vec())))
+            .map(|text| check_size(Blob::new(text.as_bytes().to_vec())))
             .transpose()?;
         let event = JobEvent::CallSettled {
             task_id: entry.task_id,
@@ -189,7 +192,7 @@ fn check_note(note: &str) -> Result<(), UserError> {
     Ok(())
 }
 
-fn limited(blob: Blob) -> Result<Blob, UserError> {
+fn check_size(blob: Blob) -> Result<Blob, UserError> {
     if blob.bytes().len() > ARGUMENTS_BYTES_MAX {
         return Err(invalid(&format!(
             "arguments and results are limited to {ARGUMENTS_BYTES_MAX} bytes"

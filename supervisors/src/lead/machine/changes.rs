@@ -14,19 +14,24 @@ use std::sync::Arc;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::artifact::{ArtifactVersion, Change};
+use anthill_contracts::job::artifact::{ArtifactVersion, ProposedChange};
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
 
 use super::parts::root_of;
 
 /// Maps each task that proposes a change to the task that owns the artifact, or to `None` if there is no unique owner.
-pub(super) type Owners = BTreeMap<TaskId, Option<TaskId>>;
+pub(super) type ArtifactOwners = BTreeMap<TaskId, Option<TaskId>>;
 
 /// Returns the artifact owners for the given tasks of a plan node. Empty if the node's role proposes no changes.
-pub(super) fn owners(job: &JobState, roles: &Roles, index: usize, tasks: &[TaskId]) -> Owners {
+pub(super) fn artifact_owners(
+    job: &JobState,
+    roles: &Roles,
+    index: usize,
+    tasks: &[TaskId],
+) -> ArtifactOwners {
     let node = job.plan.as_ref().and_then(|plan| plan.nodes.get(index));
     let role = node
         .filter(|node| proposes(roles, node))
@@ -45,12 +50,15 @@ pub(super) fn newest_for_subtask(
     let owner = job
         .tasks
         .get(&owners_for(job, roles, role, &[parent]).remove(&parent)??)?;
-    owner
-        .output
-        .map(|output| owner.own_versions().last().map_or(output, |newest| newest.body))
+    owner.output.map(|output| {
+        owner
+            .current_versions()
+            .last()
+            .map_or(output, |newest| newest.body)
+    })
 }
 
-fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Owners {
+fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> ArtifactOwners {
     let node = tasks
         .first()
         .and_then(|task_id| job.node_of(root_of(job, *task_id)));
@@ -58,7 +66,7 @@ fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Ow
         .plan
         .as_ref()
         .zip(node)
-        .and_then(|(plan, (_, node))| roles.changed_below(plan, node, role));
+        .and_then(|(plan, (_, node))| roles.subtask_proposal_target(plan, node, role));
     let is_map = maker.is_some_and(|maker| maker.kind == NodeKind::Map);
     // A map task's output is matched to the tasks whose item has the same name. Any other output is shared by all
     // tasks.
@@ -89,7 +97,7 @@ fn proposes(roles: &Roles, node: &PlanNode) -> bool {
 /// Returns the change that the task `by` is to propose to `owner`'s artifact. After a rejected proposal, its base is
 /// the version that the proposal was merged with. If the task is being redone, its base is the version that it last
 /// produced.
-pub(super) fn change(job: &JobState, by: TaskId, owner: TaskId) -> Option<Change> {
+pub(super) fn change_to_propose(job: &JobState, by: TaskId, owner: TaskId) -> Option<ProposedChange> {
     let (_, node) = job.node_of(by)?;
     let written = job.tasks.get(&owner)?;
     let refused = job.tasks.get(&by)?.rejected().last();
@@ -97,16 +105,16 @@ pub(super) fn change(job: &JobState, by: TaskId, owner: TaskId) -> Option<Change
         let change = version.change.as_ref();
         change.is_some_and(|change| change.by == by)
     };
-    let own = written.own_versions().iter().rfind(is_own);
+    let own = written.current_versions().iter().rfind(is_own);
     let base = refused.and_then(|review| review.merged_with);
     let base = base.or(own.map(|version| version.body));
     let base = base.or(match node.part.as_deref() {
-        Some(Part::Subtask { base, .. }) => *base,
+        Some(NodePurpose::Subtask { base, .. }) => *base,
         _ => None,
     });
-    Some(Change {
+    Some(ProposedChange {
         owner,
-        base: base.or_else(|| body_for(job, &before(job, node), written))?,
+        base: base.or_else(|| version_after(job, &predecessors(job, node), written))?,
         by,
     })
 }
@@ -130,24 +138,24 @@ pub(super) fn outputs_for(
             continue;
         };
         if seen.insert(change.owner) {
-            let ended = ended.get_or_insert_with(|| before(job, node));
+            let ended = ended.get_or_insert_with(|| predecessors(job, node));
             let owner = job.tasks.get(&change.owner);
-            outputs.extend(owner.and_then(|owner| body_for(job, ended, owner)));
+            outputs.extend(owner.and_then(|owner| version_after(job, ended, owner)));
         }
     }
     outputs
 }
 
 /// Returns the IDs of the nodes that end before `node` starts.
-fn before<'a>(job: &'a JobState, node: &'a PlanNode) -> BTreeSet<&'a str> {
+fn predecessors<'a>(job: &'a JobState, node: &'a PlanNode) -> BTreeSet<&'a str> {
     let plan = job.plan.iter();
-    plan.flat_map(|plan| plan.before(node))
+    plan.flat_map(|plan| plan.transitive_deps(node))
         .map(|node| node.id.as_str())
         .collect()
 }
 
 /// Returns the digest of `owner`'s artifact after the last change made by any of `nodes`.
-fn body_for(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option<Digest> {
+fn version_after(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option<Digest> {
     let is_theirs = |version: &&Arc<ArtifactVersion>| {
         let by = version
             .change
@@ -155,12 +163,12 @@ fn body_for(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option
             .and_then(|change| job.node_of(root_of(job, change.by)));
         by.is_some_and(|(_, node)| nodes.contains(node.id.as_str()))
     };
-    let changed = owner.own_versions().iter().rfind(is_theirs);
+    let changed = owner.current_versions().iter().rfind(is_theirs);
     changed.map(|version| version.body).or(owner.output)
 }
 
 /// Returns the digest of a task's accepted work. For a proposal, that is the owner's artifact with the change merged.
-pub(super) fn accepted(job: &JobState, task_id: TaskId) -> Option<Digest> {
+pub(super) fn accepted_output(job: &JobState, task_id: TaskId) -> Option<Digest> {
     let posted = job.tasks.get(&task_id)?.versions.last()?;
     let owner = posted
         .change

@@ -9,27 +9,27 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::blocker::Blocker;
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use anthill_contracts::job::child::{ChildUsage, ParentTask, RelayedCall};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::failures::FailureSummary;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::prompts::TaskWarning;
 use anthill_contracts::job::provenance::{ForkPoint, Provenance};
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::spec::{JobSpec, Omission, Shape};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::trouble::Trouble;
-use anthill_contracts::job::wait::{DELEGATE, Wanted};
+use anthill_contracts::job::wait::{DELEGATE, WaitRequest};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::trace::JobTrace;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::author_of;
 use super::batches;
-use super::ending::Closing;
 use super::inheritance::Inheritance;
+use super::lifecycle::StopMode;
 use super::parts::{PARTS_AUTHOR, lineage};
 use crate::lead::budgeted_job::BudgetedJob;
 
@@ -45,7 +45,7 @@ pub struct ChildOrder {
     /// The events of the child's first frame. Empty if that frame is known to exist.
     pub opening: Vec<JobEvent>,
     /// The child's limits, in which wall time covers only this run. `None` cancels the child.
-    pub limits: Option<Limits>,
+    pub limits: Option<BudgetLimits>,
     /// Whether the child must finish its model calls and pause.
     pub pauses: bool,
     /// The outcomes of the child's relayed calls.
@@ -55,7 +55,7 @@ pub struct ChildOrder {
 impl ChildOrder {
     /// Whether the ordered run has yet to start or is still in progress, given the child's last frame number, status
     /// and reason.
-    pub fn is_due(&self, seq: u64, status: JobStatus, reason: Option<ReasonCode>) -> bool {
+    pub fn is_run_open(&self, seq: u64, status: JobStatus, reason: Option<ReasonCode>) -> bool {
         !status.is_terminal()
             && (self.limits.is_none()
                 || seq <= self.after
@@ -100,23 +100,25 @@ pub(super) enum ChildStop {
     },
     Failed(ReasonCode, String),
     /// All of the child's agents are waiting for the parent.
-    Waits,
+    WaitingForParent,
     Exhausted(Dimension),
     /// The child paused. Holds the reason for pausing the parent too, unless the parent ordered the pause or the cause
     /// may have cleared.
-    Paused(Option<Closing>),
+    Paused(Option<StopMode>),
 }
 
 impl ChildReport {
     /// Builds a report for a child whose journal has `seq` frames. `is_recent` is true if this lead has seen the run
     /// while it was open.
-    pub fn of(order: &ChildOrder, child: &BudgetedJob, seq: u64, is_recent: bool) -> Self {
+    pub fn new(order: &ChildOrder, child: &BudgetedJob, seq: u64, is_recent: bool) -> Self {
         let calls = child
             .waits
             .open(&child.tasks)
             .into_iter()
             .filter_map(|wait| match &wait.wanted {
-                Wanted::Parent(call) => Some((Arc::clone(call), child.node_of(wait.task_id)?.1.id.clone())),
+                WaitRequest::Parent(call) => {
+                    Some((Arc::clone(call), child.node_of(wait.task_id)?.1.id.clone()))
+                }
                 _ => None,
             });
         let open = child.tasks.iter().filter(|(_, task)| !task.status.is_terminal());
@@ -130,12 +132,12 @@ impl ChildReport {
             warnings: child.task_warnings().collect(),
             calls: calls.collect(),
             open_tasks: open.map(|(task_id, _)| *task_id).collect(),
-            stop: (!order.is_due(seq, child.status, child.reason)).then(|| stop_of(child, is_recent)),
+            stop: (!order.is_run_open(seq, child.status, child.reason)).then(|| stop_of(child, is_recent)),
         }
     }
 
     /// Whether the run has ended.
-    pub const fn is_last(&self) -> bool {
+    pub const fn is_final(&self) -> bool {
         self.stop.is_some()
     }
 }
@@ -168,7 +170,7 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
         .iter()
         .filter(|(task_id, task)| task.status == TaskStatus::Failed && child.parent_of(**task_id).is_some());
     for (_, task) in failed {
-        let failure = Trouble::message(task.detail.as_deref().unwrap_or_default());
+        let failure = FailureSummary::message(task.detail.as_deref().unwrap_or_default());
         failed_tools.entry(DELEGATE.to_owned()).or_insert((0, failure)).0 += 1;
     }
     ChildUsage {
@@ -189,8 +191,8 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
 }
 
 /// Returns the blocker with which a child pauses when its parent orders it to.
-pub(super) fn parent_pauses() -> Obstacle {
-    Obstacle::Other("its parent job has paused".to_owned())
+pub(super) fn parent_pause_blocker() -> Blocker {
+    Blocker::Other("its parent job has paused".to_owned())
 }
 
 fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
@@ -207,25 +209,25 @@ fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
         }
         (JobStatus::Cancelled, reason) => ChildStop::Failed(reason, "its child job was cancelled".to_owned()),
         (JobStatus::Failed, reason) => ChildStop::Failed(reason, detail),
-        (_, ReasonCode::Unanswered) => ChildStop::Waits,
+        (_, ReasonCode::Unanswered) => ChildStop::WaitingForParent,
         (_, ReasonCode::BudgetExhausted(dimension)) => ChildStop::Exhausted(dimension),
-        _ if child.obstacle.as_deref() == Some(&parent_pauses()) => ChildStop::Paused(None),
+        _ if child.obstacle.as_deref() == Some(&parent_pause_blocker()) => ChildStop::Paused(None),
         (_, reason) => {
-            let pause = Closing::Pause {
+            let pause = StopMode::Pause {
                 reason,
                 detail,
                 provider: child.provider.clone(),
             };
-            ChildStop::Paused(is_recent.then(|| child.obstacle.clone().map_or(pause, Closing::Held)))
+            ChildStop::Paused(is_recent.then(|| child.obstacle.clone().map_or(pause, StopMode::Blocked)))
         }
     }
 }
 
 /// Returns the events of a child job's first frame: the parent's spec, with this task as the whole plan.
-pub(super) fn opening(
+pub(super) fn initial_child_events(
     job: &BudgetedJob,
     task_id: TaskId,
-    budget: Limits,
+    budget: BudgetLimits,
     inheritance: &Inheritance,
 ) -> Option<Vec<JobEvent>> {
     let (_, own) = job.node_of(task_id)?;
@@ -237,7 +239,7 @@ pub(super) fn opening(
         budget: own.budget,
         optional: job.has_batches(),
         items: task.item.iter().map(|item| item.label.clone()).collect(),
-        part: own.part.as_ref().map(|_| Box::new(Part::Assignment)),
+        part: own.part.as_ref().map(|_| Box::new(NodePurpose::Assignment)),
         ..PlanNode::new(own.id.clone(), own.kind)
     };
     let plan = Plan {
@@ -256,7 +258,7 @@ pub(super) fn opening(
     spec.work.omits_steps = Omission::default();
     spec.work.omits_answer_limit = Omission::default();
     if job.has_batches() {
-        batches::narrow(&mut spec, job, task_id)?;
+        batches::narrow_to_batch(&mut spec, job, task_id)?;
     }
     let above = lineage(job, task_id)
         .skip(1)

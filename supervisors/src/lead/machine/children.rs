@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anthill_contracts::id::{ArtifactId, JobId, TaskId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, Review};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::child::{Child, ChildPhase, ChildUsage};
 use anthill_contracts::job::event::JobEvent;
@@ -18,19 +18,19 @@ use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::wait::{DELEGATE, EXPAND};
 use anthill_contracts::ports::clock::Timestamp;
 
-use super::batches::children_at_once;
-use super::child_protocol::{ChildOrder, ChildReport, ChildStop, opening};
-use super::ending::{Closing, LeadState};
-use super::messages::{Cx, LeadStep};
+use super::batches::concurrent_children;
+use super::child_protocol::{ChildOrder, ChildReport, ChildStop, initial_child_events};
+use super::lifecycle::{LeadState, StopMode};
+use super::messages::{LeadAction, LeadContext};
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
 /// The factor by which a grant grows after it proved too small.
 const GRANT_GROWTH: u64 = 4;
 
 /// Minimum interval between interim charges for running children. These charges show users the cost, and show the
 /// cluster that the parent is making progress.
-const CHARGE_MS: u64 = 1000;
+const CHARGE_INTERVAL_MS: u64 = 1000;
 
 /// A lead's links to its child jobs. They are not persisted: the next lead rebuilds them from the journal.
 #[derive(Debug, Clone, Default)]
@@ -40,7 +40,7 @@ pub(super) struct ChildLinks {
     /// The latest order and report for each child that is running or being cancelled.
     links: BTreeMap<TaskId, (Arc<ChildOrder>, Option<Box<ChildReport>>)>,
     /// For each child that reached a limit, the smallest grant that might cover its next step.
-    needs: BTreeMap<TaskId, Amount>,
+    min_grants: BTreeMap<TaskId, Amount>,
     charged_at: Timestamp,
 }
 
@@ -50,11 +50,11 @@ impl ChildLinks {
     }
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Whether a task runs as a child job. A task that needs state that a child cannot be given runs in this job
     /// instead.
-    pub(super) fn spreads(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+    pub(super) fn runs_as_child(&self, task_id: TaskId) -> bool {
+        let job = &self.journal.job;
         let Some(((_, node), plan)) = job.node_of(task_id).zip(job.plan.as_ref()) else {
             return false;
         };
@@ -76,11 +76,11 @@ impl<B: Bugs> Lead<B> {
                 && !(self.rules.may_apply(DELEGATE) || self.rules.may_apply(EXPAND))
                 && plan
                     .subplans_around(node)
-                    .all(|subplan| subplan.budget == Limits::default())
+                    .all(|subplan| subplan.budget == BudgetLimits::default())
     }
 
     /// Returns the spending that running children have reported but that is not charged yet.
-    pub(super) fn spent_by_children(&self) -> Amount {
+    pub(super) fn uncharged_child_spending(&self) -> Amount {
         let reports = self
             .children
             .links
@@ -91,17 +91,17 @@ impl<B: Bugs> Lead<B> {
                 report
                     .usage
                     .spent
-                    .minus(self.record.job.children.of[&report.task_id].usage.spent),
+                    .minus(self.journal.job.children.of[&report.task_id].usage.spent),
             )
         })
     }
 
     /// Updates the orders of all children, and starts queued runs.
-    pub(super) fn supervise_children(&mut self, cx: Cx) {
+    pub(super) fn supervise_children(&mut self, cx: LeadContext) {
         self.charge_children();
-        for task_id in self.record.job.children.open.clone() {
+        for task_id in self.journal.job.children.open.clone() {
             self.order_child(cx, task_id);
-            match self.record.job.children.deadline(task_id) {
+            match self.journal.job.children.deadline(task_id) {
                 Some(at) if at > cx.now => self.arm_expiry(at),
                 Some(_) => {
                     self.change_child(task_id, |child| child.phase = ChildPhase::Paused(Vec::new()));
@@ -111,20 +111,20 @@ impl<B: Bugs> Lead<B> {
             }
         }
         while self.state == LeadState::Working
-            && self.deferred.is_empty()
+            && self.budget_waiters.is_empty()
             && self.children.links.len() < self.children_max()
             && let Some(task_id) = self.children.queue.front().copied()
         {
-            let job = &self.record.job;
+            let job = &self.journal.job;
             let task = &job.tasks[&task_id];
-            let is_launched = task.node.is_some_and(|node| self.standing().has_launched(node));
+            let is_launched = task.node.is_some_and(|node| self.progress().has_launched(node));
             if is_launched
                 && !(task.status.is_terminal()
                     || task.outdated
                     || job.is_blocked(task_id)
                     || self.children.links.contains_key(&task_id))
             {
-                let Some(grant) = self.grant(cx, task_id) else {
+                let Some(grant) = self.next_grant(cx, task_id) else {
                     return;
                 };
                 self.start_run(task_id, grant);
@@ -135,31 +135,36 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn children_max(&self) -> usize {
-        let spec = self.record.job.spec.as_ref().filter(|spec| spec.rows.is_some());
+        let spec = self.journal.job.spec.as_ref().filter(|spec| spec.rows.is_some());
         spec.map_or_else(
-            || self.record.agents_max(),
-            |spec| children_at_once(spec) as usize,
+            || self.journal.agents_max(),
+            |spec| concurrent_children(spec) as usize,
         )
     }
 
     /// Returns a child's share of the remaining budget. If too little remains, returns `None`, and pauses the job
     /// unless other work may still release budget.
-    fn grant(&mut self, cx: Cx, task_id: TaskId) -> Option<Amount> {
-        let job = &self.record.job;
+    fn next_grant(&mut self, cx: LeadContext, task_id: TaskId) -> Option<Amount> {
+        let job = &self.journal.job;
         let start = Amount {
             agents: u64::from(!job.tasks[&task_id].has_begun()),
             wall_ms: cx.run_ms + 1,
             ..Amount::ZERO
         };
-        let need = self.children.needs.get(&task_id).copied().unwrap_or_default();
+        let need = self
+            .children
+            .min_grants
+            .get(&task_id)
+            .copied()
+            .unwrap_or_default();
         let lacks = |dimension: &Dimension| {
             job.ledger
                 .left(*dimension)
                 .is_some_and(|left| left < need.plus(start).get(*dimension))
         };
         if let Some(dimension) = Dimension::ALL.into_iter().find(lacks) {
-            if self.children.links.is_empty() && self.phases.busy() == 0 {
-                self.exhaust(Some((task_id, need)), dimension);
+            if self.children.links.is_empty() && self.phases.busy_count() == 0 {
+                self.pause_at_limit(Some((task_id, need)), dimension);
             }
             return None;
         }
@@ -179,7 +184,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn start_run(&mut self, task_id: TaskId, grant: Amount) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let task = &job.tasks[&task_id];
         let job_id = JobId::child(task_id, task.base().times);
         let phase = ChildPhase::Running(grant);
@@ -203,9 +208,9 @@ impl<B: Bugs> Lead<B> {
         };
         if !task.has_begun() {
             let attempt = task.attempt + 1;
-            self.record.emit(JobEvent::TaskStarted { task_id, attempt });
+            self.journal.emit(JobEvent::TaskStarted { task_id, attempt });
         }
-        self.record.emit(JobEvent::ChildChanged {
+        self.journal.emit(JobEvent::ChildChanged {
             task_id,
             child: Arc::new(child),
         });
@@ -213,7 +218,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Moves the spending that running children have reported from their grants to the job's cost.
     fn charge_children(&mut self) {
-        if self.record.now.0 < self.children.charged_at.0 + CHARGE_MS {
+        if self.journal.now.0 < self.children.charged_at.0 + CHARGE_INTERVAL_MS {
             return;
         }
         let reports = self
@@ -225,14 +230,14 @@ impl<B: Bugs> Lead<B> {
             .map(|report| (report.task_id, report.usage.spent, report.usage.rows.clone()))
             .collect::<Vec<_>>()
         {
-            let child = &self.record.job.children.of[&task_id];
+            let child = &self.journal.job.children.of[&task_id];
             let cost = spent.minus(child.usage.spent);
             if let ChildPhase::Running(grant) = child.phase
                 && (cost.steps > 0 || rows != child.usage.rows)
             {
-                self.children.charged_at = self.record.now;
+                self.children.charged_at = self.journal.now;
                 if cost.steps > 0 {
-                    self.children.needs.remove(&task_id);
+                    self.children.min_grants.remove(&task_id);
                 }
                 self.change_child(task_id, |child| {
                     child.phase = ChildPhase::Running(grant.minus(cost));
@@ -244,18 +249,18 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn change_child(&mut self, task_id: TaskId, change: impl FnOnce(&mut Child)) {
-        let before = &self.record.job.children.of[&task_id];
+        let before = &self.journal.job.children.of[&task_id];
         let mut child = Arc::clone(before);
         change(Arc::make_mut(&mut child));
         if child != *before {
-            self.record.emit(JobEvent::ChildChanged { task_id, child });
+            self.journal.emit(JobEvent::ChildChanged { task_id, child });
         }
     }
 
     /// Whether a relay task must wait because its caller is not known to still want the call. The child's next report
     /// decides.
     pub(super) fn is_unconfirmed(&self, relay: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let Some((call, parent)) = job.children.call_of(relay).zip(job.parent_of(relay)) else {
             return false;
         };
@@ -268,7 +273,7 @@ impl<B: Bugs> Lead<B> {
             .is_some_and(|report| report.calls.iter().any(|(open, _)| open.call_id == call.call_id))
             || matches!(&job.children.of[&parent].phase, ChildPhase::Paused(relays) if relays.contains(&relay));
         let is_wanted =
-            is_awaited && self.wants_child(parent) && call.until.is_none_or(|until| until > self.record.now);
+            is_awaited && self.wants_child(parent) && call.until.is_none_or(|until| until > self.journal.now);
         // A write that was already sent must be settled regardless.
         let was_sent = job.calls.of_task(relay).any(|entry| {
             entry.seq as usize >= job.tasks[&relay].steps.len()
@@ -281,25 +286,26 @@ impl<B: Bugs> Lead<B> {
     /// stopping.
     pub(super) fn awaits_children(&self) -> bool {
         self.pauses_children() && !self.children.links.is_empty()
-            || self.state == LeadState::Closing(Closing::Cancel) && !self.record.job.children.open.is_empty()
+            || self.state == LeadState::Closing(StopMode::Cancel)
+                && !self.journal.job.children.open.is_empty()
     }
 
     fn pauses_children(&self) -> bool {
-        matches!(&self.state, LeadState::Closing(closing) if !closing.does_not_wait() && *closing != Closing::Drain)
+        matches!(&self.state, LeadState::Closing(closing) if !closing.is_immediate() && *closing != StopMode::Drain)
     }
 
     /// Whether the work of a task's child is still needed.
     fn wants_child(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let task = &job.tasks[&task_id];
-        self.state != LeadState::Closing(Closing::Cancel)
+        self.state != LeadState::Closing(StopMode::Cancel)
             && !task.status.is_terminal()
             && !task.outdated
             && task.has_begun()
     }
 
-    fn order_child(&mut self, cx: Cx, task_id: TaskId) {
-        let job = &self.record.job;
+    fn order_child(&mut self, cx: LeadContext, task_id: TaskId) {
+        let job = &self.journal.job;
         let child = &job.children.of[&task_id];
         let grant = match child.phase {
             _ if !self.wants_child(task_id) => None,
@@ -321,7 +327,7 @@ impl<B: Bugs> Lead<B> {
                 agents: 1,
                 ..Amount::ZERO
             });
-            Limits::from_fn(|dimension| {
+            BudgetLimits::from_fn(|dimension| {
                 let left = job.ledger.left(dimension)?;
                 Some(if dimension == Dimension::Wall {
                     left.saturating_sub(cx.run_ms).max(1)
@@ -334,15 +340,20 @@ impl<B: Bugs> Lead<B> {
             task_id,
             job_id: child.job_id,
             after: child.seq,
-            opening: opening(job, task_id, limits.unwrap_or_default(), &self.record.inheritance)
-                .filter(|_| child.seq == 0)
-                .unwrap_or_default(),
+            opening: initial_child_events(
+                job,
+                task_id,
+                limits.unwrap_or_default(),
+                &self.journal.inheritance,
+            )
+            .filter(|_| child.seq == 0)
+            .unwrap_or_default(),
             limits,
             answers,
             pauses: self.pauses_children(),
         });
         if limits.is_some() && job.tasks[&task_id].status == TaskStatus::Pending {
-            self.record.emit(JobEvent::TaskResumed { task_id });
+            self.journal.emit(JobEvent::TaskResumed { task_id });
         }
         let report = self
             .children
@@ -350,16 +361,16 @@ impl<B: Bugs> Lead<B> {
             .remove(&task_id)
             .and_then(|(_, report)| report);
         self.children.links.insert(task_id, (Arc::clone(&order), report));
-        self.record.hold(LeadStep::Child(order));
+        self.journal.defer(LeadAction::Child(order));
     }
 
-    pub(super) fn on_child(&mut self, mut report: Box<ChildReport>) {
+    pub(super) fn on_child_report(&mut self, mut report: Box<ChildReport>) {
         let task_id = report.task_id;
         let link = self.children.links.get(&task_id);
         if link.is_none_or(|(order, _)| (order.job_id, order.after) != (report.job_id, report.after)) {
             return;
         }
-        let before = Arc::clone(&self.record.job.children.of[&task_id]);
+        let before = Arc::clone(&self.journal.job.children.of[&task_id]);
         let is_wanted = self.wants_child(task_id);
         let relays = if is_wanted && self.state == LeadState::Working {
             self.relay_calls(&report)
@@ -382,13 +393,13 @@ impl<B: Bugs> Lead<B> {
         // A new lead queues the task, and the child may end before the task gets a slot.
         self.phases.leave(task_id, TaskPhase::Queued);
         let phase = match stop {
-            ChildStop::Waits => ChildPhase::Paused(relays),
+            ChildStop::WaitingForParent => ChildPhase::Paused(relays),
             ChildStop::Paused(_) | ChildStop::Exhausted(_) => ChildPhase::Paused(Vec::new()),
             ChildStop::Succeeded { .. } | ChildStop::Failed(..) => ChildPhase::Ended,
         };
         let cost = report.usage.spent.minus(before.usage.spent);
         if cost.steps > 0 || phase == ChildPhase::Ended {
-            self.children.needs.remove(&task_id);
+            self.children.min_grants.remove(&task_id);
         }
         if phase == ChildPhase::Ended {
             self.end_relays(task_id, |_| true);
@@ -400,19 +411,19 @@ impl<B: Bugs> Lead<B> {
             node,
             usage: report.usage,
         });
-        self.record.emit(JobEvent::ChildChanged { task_id, child });
+        self.journal.emit(JobEvent::ChildChanged { task_id, child });
         match (stop, &before.phase) {
             _ if !is_wanted => {}
             (ChildStop::Succeeded { output, work }, _) => {
                 for warning in report.warnings {
-                    self.record.emit(JobEvent::TaskWarned { task_id, warning });
+                    self.journal.emit(JobEvent::TaskWarned { task_id, warning });
                 }
                 self.adopt_work(task_id, work);
-                self.succeed(task_id, output);
+                self.complete_task(task_id, output);
             }
-            (ChildStop::Failed(reason, detail), _) => self.fail(task_id, reason, detail),
+            (ChildStop::Failed(reason, detail), _) => self.fail_task(task_id, reason, detail),
             (ChildStop::Exhausted(lacking), ChildPhase::Running(grant)) if lacking != Dimension::Wall => {
-                let need = self.children.needs.entry(task_id).or_default();
+                let need = self.children.min_grants.entry(task_id).or_default();
                 *need = Amount::from_fn(|dimension| {
                     if dimension == lacking {
                         grant.minus(cost).get(lacking) + 1
@@ -431,16 +442,16 @@ impl<B: Bugs> Lead<B> {
     /// Records a child's result as its task's own artifact.
     fn adopt_work(&mut self, task_id: TaskId, work: Option<(Arc<ArtifactVersion>, Option<Review>)>) {
         let Some((theirs, review)) = work else { return };
-        let newest = self.record.job.tasks[&task_id].versions.last();
+        let newest = self.journal.job.tasks[&task_id].versions.last();
         let version = Arc::new(ArtifactVersion {
             artifact_id: ArtifactId::derive(task_id, &theirs.name),
             version: newest.map_or(0, |newest| newest.version) + 1,
             parent: newest.map(|newest| newest.body),
             owner: task_id,
-            trust: Trust::External,
+            trust: ContentTrust::External,
             ..Arc::unwrap_or_clone(theirs)
         });
-        self.record.emit(JobEvent::ArtifactPosted {
+        self.journal.emit(JobEvent::ArtifactPosted {
             task_id,
             version: Arc::clone(&version),
         });
@@ -450,8 +461,8 @@ impl<B: Bugs> Lead<B> {
                 version: version.version,
                 ..review
             };
-            self.record.emit(JobEvent::ArtifactReviewed { task_id, review });
+            self.journal.emit(JobEvent::ArtifactReviewed { task_id, review });
         }
-        self.record.hold(LeadStep::ShowVersion(version));
+        self.journal.defer(LeadAction::ShowVersion(version));
     }
 }

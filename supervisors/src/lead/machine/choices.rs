@@ -2,35 +2,35 @@
 
 use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::choice::{Choice, Subject};
+use anthill_contracts::job::choice::{ChoiceSubject, SubmissionChoice};
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::knowledge::recall::Spent;
+use anthill_contracts::knowledge::recall::RunTokenUsage;
 
-use super::parts::{maker_of, nodes_where, tasks_of, with_subtasks};
+use super::parts::{nodes_where, producer_of, tasks_of, with_subtasks};
 
 const SCORE_FULL: u32 = 1000;
 
 /// Returns the choice that a receipt belongs to.
-pub(super) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&Choice> {
+pub(super) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&SubmissionChoice> {
     let mut choices = job.choices.iter().enumerate();
     choices.find_map(|(position, choice)| {
-        (Choice::receipt_id(job.job_id, position) == receipt_id).then_some(choice)
+        (SubmissionChoice::receipt_id(job.job_id, position) == receipt_id).then_some(choice)
     })
 }
 
 /// Returns the plan nodes that a choice affects. A subplan adds a prefix to its nodes' IDs, and its later rounds add a
 /// suffix.
-fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
+fn affected_nodes(job: &JobState, choice: &SubmissionChoice) -> Vec<usize> {
     let is_named = |node: &PlanNode, name: &str| {
         node.id == name || node.within.is_some() && format!("{}-", node.id).contains(&format!("-{name}-"))
     };
     // Another plan in the bundle may have a node with the same name.
     let has_taken = |node: &PlanNode| match choice.subject {
-        Subject::Shape => node.has_agent(),
-        Subject::Form => node.debate.is_some(),
-        Subject::Role => node.needs.is_some() && node.role.as_deref() == choice.taken.split('@').next(),
+        ChoiceSubject::Shape => node.has_agent(),
+        ChoiceSubject::Form => node.debate.is_some(),
+        ChoiceSubject::Role => node.needs.is_some() && node.role.as_deref() == choice.taken.split('@').next(),
     };
     nodes_where(job, |node| {
         node.part.is_none() && has_taken(node) && choice.node.as_ref().is_none_or(|name| is_named(node, name))
@@ -39,8 +39,8 @@ fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
 
 /// Returns a choice's score. For a plan node, that is the mean score of its tasks. For the whole job, it is the last
 /// task's score, or 0 if the job failed.
-pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
-    let nodes = concerned(job, choice);
+pub(super) fn score(job: &JobState, choice: &SubmissionChoice) -> Option<u16> {
+    let nodes = affected_nodes(job, choice);
     // Reused work shows neither how well a choice performs nor what it costs.
     let is_reused = |task_id: &TaskId| {
         let task = &job.tasks[task_id];
@@ -83,7 +83,7 @@ fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
     let task = job.tasks.get(&task_id)?;
     match (task.status, task.reason) {
         (TaskStatus::Succeeded, _) => {
-            let review = job.tasks[&maker_of(job, task_id)].own_reviews().last();
+            let review = job.tasks[&producer_of(job, task_id)].current_reviews().last();
             Some(
                 review
                     .and_then(|review| review.score_milli)
@@ -110,8 +110,8 @@ fn with_parts(job: &JobState, nodes: &[usize]) -> Vec<usize> {
 
 /// Returns the tokens attributed to a choice: the job's total, or the mean over a node's tasks, including their
 /// attempts and subtasks.
-pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
-    let nodes = concerned(job, choice);
+pub(super) fn tokens_spent(job: &JobState, choice: &SubmissionChoice) -> RunTokenUsage {
+    let nodes = affected_nodes(job, choice);
     let (total, runs) = if choice.node.is_none() {
         (job.spent.plus(job.saved), 1)
     } else {
@@ -122,7 +122,7 @@ pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
             tasks_of(job, &nodes).len().max(1) as u64,
         )
     };
-    Spent {
+    RunTokenUsage {
         tokens_in: total.tokens_in / runs,
         tokens_out: total.tokens_out / runs,
     }

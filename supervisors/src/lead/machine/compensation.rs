@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_actors::worker::Made;
+use anthill_actors::worker::NodeOutput;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::bundle::role_of_tool;
 use anthill_contracts::job::call::{CallState, DeferredEnd};
@@ -19,11 +19,11 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::ports::tool::Undo;
 
-use super::messages::Cx;
+use super::messages::LeadContext;
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Returns the undo definition for a write. A compensating call is never undone itself.
     pub(super) fn undo_of(&self, entry: &LedgerEntry) -> Option<&Undo> {
         let tool = self.roles.own_tools().tools.get(&entry.tool)?;
@@ -33,11 +33,11 @@ impl<B: Bugs> Lead<B> {
     /// Returns the write that a task undoes, if that task is the running compensation task.
     pub(super) fn undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let (_, call_id) = self.effects.undoing.filter(|(undoing, _)| *undoing == task_id)?;
-        self.record.job.calls.get(call_id)
+        self.journal.job.calls.get(call_id)
     }
 
     /// Returns the `tool` node that undoes a write, and the values from which it takes its arguments.
-    pub(super) fn undo_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
+    pub(super) fn undo_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, NodeOutput>)> {
         let entry = self.undone_by(task_id)?;
         let undo = self.undo_of(entry)?;
         let node = PlanNode {
@@ -50,7 +50,7 @@ impl<B: Bugs> Lead<B> {
         let made = sources.filter_map(|(name, body)| {
             Some((
                 name.to_owned(),
-                Made {
+                NodeOutput {
                     body: body?,
                     is_text: false,
                 },
@@ -61,7 +61,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a failure of the job would start a compensation.
     pub(super) fn compensates_on_failure(&self) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let is_wanted = job
             .plan
             .as_ref()
@@ -78,8 +78,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Queues the next undo, or ends the job if none is left.
-    pub(super) fn compensate(&mut self, cx: Cx) {
-        let job = &self.record.job;
+    pub(super) fn compensate(&mut self, cx: LeadContext) {
+        let job = &self.journal.job;
         let Some(compensation) = &job.compensation else {
             return;
         };
@@ -102,7 +102,7 @@ impl<B: Bugs> Lead<B> {
             open.filter(|task_id| job.calls.of_task(*task_id).any(LedgerEntry::is_in_effect))
         {
             // The undo call took effect before its agent could finish.
-            self.succeed(task_id, None);
+            self.complete_task(task_id, None);
             return self.compensate(cx);
         }
         let has_failed = |task_id| {
@@ -138,9 +138,9 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Journals the job's final status, which was deferred until the end of the compensation.
-    pub(super) fn end_compensation(&mut self, cx: Cx) {
+    pub(super) fn end_compensation(&mut self, cx: LeadContext) {
         let Some(then) = self
-            .record
+            .journal
             .job
             .compensation
             .as_ref()
@@ -156,7 +156,7 @@ impl<B: Bugs> Lead<B> {
             output,
         } = then;
         let wall_ms = cx.run_ms;
-        self.record.emit(match (status, reason) {
+        self.journal.emit(match (status, reason) {
             (JobStatus::Succeeded, _) => JobEvent::JobSucceeded { output, wall_ms },
             (JobStatus::Failed, Some(reason)) => JobEvent::JobFailed {
                 reason,

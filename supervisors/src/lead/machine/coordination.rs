@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use anthill_actors::blackboard::edits::ArtifactText;
-use anthill_actors::worker::standing_of;
+use anthill_actors::worker::describe_verification;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::state::{Ballots, JobState};
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{Wait, WaitOutcome, WaitRequest};
 use anthill_contracts::ports::clock::Timestamp;
 use serde_json::{Value, json};
 
-use super::bugs::LeadBugs;
-use super::parts::maker_of;
+use super::mutants::LeadMutants;
+use super::parts::producer_of;
 
 fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
     WaitOutcome {
@@ -26,7 +26,7 @@ fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
     }
 }
 
-fn refused(text: String) -> WaitOutcome {
+fn denied(text: String) -> WaitOutcome {
     WaitOutcome {
         text,
         ..WaitOutcome::default()
@@ -39,7 +39,7 @@ pub(super) fn outcome(
     roles: &Roles,
     wait: &Wait,
     now: Timestamp,
-    planted: LeadBugs,
+    planted: LeadMutants,
 ) -> Option<WaitOutcome> {
     let grant = job
         .waits
@@ -51,36 +51,36 @@ pub(super) fn outcome(
     let timed_out = |what: &dyn Fn() -> String| {
         wait.until
             .filter(|until| *until <= now)
-            .map(|_| refused(format!("timed out: {}", what())))
+            .map(|_| denied(format!("timed out: {}", what())))
     };
     match (&wait.wanted, other) {
-        (Wanted::Lock { hold_ms, .. }, None) => Some(granted(
+        (WaitRequest::Lock { hold_ms, .. }, None) => Some(granted(
             &json!({ "locked": true, "token": token }),
             after(hold_ms),
         )),
-        (Wanted::Lock { .. }, Some(other)) => {
+        (WaitRequest::Lock { .. }, Some(other)) => {
             timed_out(&|| format!("`{}` holds the lock", name_of(job, other.task_id)))
         }
-        (Wanted::Unlock { .. }, None) if grant.is_some() => {
+        (WaitRequest::Unlock { .. }, None) if grant.is_some() => {
             Some(granted(&json!({ "locked": false }), Some(Timestamp(0))))
         }
-        (Wanted::Unlock { .. }, _) => Some(refused(
-            "you do not hold the lock; it may have expired".to_owned(),
-        )),
-        (Wanted::Leader { hold_ms, .. }, None) => Some(granted(
+        (WaitRequest::Unlock { .. }, _) => {
+            Some(denied("you do not hold the lock; it may have expired".to_owned()))
+        }
+        (WaitRequest::Leader { hold_ms, .. }, None) => Some(granted(
             &json!({ "is_leader": true, "leader": name_of(job, wait.task_id), "token": token }),
             after(hold_ms),
         )),
-        (Wanted::Leader { .. }, Some(other)) => Some(granted(
+        (WaitRequest::Leader { .. }, Some(other)) => Some(granted(
             &json!({ "is_leader": false, "leader": name_of(job, other.task_id), "token": other.token }),
             None,
         )),
-        (Wanted::Barrier { parties, .. }, _) => {
+        (WaitRequest::Barrier { parties, .. }, _) => {
             timed_out(&|| format!("fewer than {parties} agents have reached the barrier"))
         }
-        (Wanted::Vote { name, .. }, _) => {
+        (WaitRequest::Vote { name, .. }, _) => {
             let ballots = job.waits.ballots(name)?;
-            count(ballots).or_else(|| {
+            tally_votes(ballots).or_else(|| {
                 timed_out(&|| {
                     format!(
                         "only {} of {} agents have voted",
@@ -90,9 +90,9 @@ pub(super) fn outcome(
                 })
             })
         }
-        (Wanted::Version { of, after }, _) => version(job, roles, *of, *after)
+        (WaitRequest::Version { of, after }, _) => newer_version(job, roles, *of, *after)
             .or_else(|| timed_out(&|| "there is no newer version yet".to_owned())),
-        (Wanted::Artifact { name, after, offset }, _) => match shared(job, name) {
+        (WaitRequest::Artifact { name, after, offset }, _) => match shared_artifact(job, name) {
             artifact if artifact.version > *after => Some(WaitOutcome {
                 is_granted: true,
                 text: artifact.page(*offset),
@@ -100,7 +100,7 @@ pub(super) fn outcome(
             }),
             artifact => timed_out(&|| format!("`{name}` is still at version {}", artifact.version)),
         },
-        (Wanted::Subtask { .. } | Wanted::Parent(_) | Wanted::EarlierChange { .. }, _) => None,
+        (WaitRequest::Subtask { .. } | WaitRequest::Parent(_) | WaitRequest::EarlierChange { .. }, _) => None,
     }
 }
 
@@ -115,7 +115,7 @@ pub(super) fn pass_barrier(tasks: Vec<TaskId>) -> impl Iterator<Item = (TaskId, 
 }
 
 /// Returns the result of a vote once further ballots cannot change it.
-fn count(ballots: &Ballots) -> Option<WaitOutcome> {
+fn tally_votes(ballots: &Ballots) -> Option<WaitOutcome> {
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for choice in ballots.cast.values() {
         *votes.entry(choice).or_default() += 1;
@@ -133,7 +133,7 @@ fn count(ballots: &Ballots) -> Option<WaitOutcome> {
 }
 
 /// Returns a task's newest version if it is later than `after`, or a denial if there will never be one.
-fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
+fn newer_version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
     let task = job.tasks.get(&of)?;
     let name = name_of(job, of);
     let posted = task
@@ -144,11 +144,11 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
         .or_else(|| Some((1, task.output?)))
         .filter(|(number, _)| *number > after)
     {
-        let maker = maker_of(job, of);
+        let maker = producer_of(job, of);
         let role = job
             .node_of(maker)
             .and_then(|(_, node)| roles.get(node.role.as_ref()?));
-        let standing = standing_of(
+        let standing = describe_verification(
             role.map(|role| &*role.spec),
             job.tasks[&maker]
                 .reviews
@@ -166,11 +166,16 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
     let may_change = task.status == TaskStatus::Succeeded
         && roles.bundle().roles.values().any(|role| role.changes_artifacts());
     (task.status.is_terminal() && !may_change)
-        .then(|| refused(format!("`{name}` has ended, and has no newer version")))
+        .then(|| denied(format!("`{name}` has ended, and has no newer version")))
 }
 
 /// Resolves the task that a subscription refers to. Inside a subplan, that subplan's own nodes take precedence.
-pub(super) fn followed(job: &JobState, by: TaskId, name: &str, item: Option<&str>) -> Result<TaskId, String> {
+pub(super) fn subscription_target(
+    job: &JobState,
+    by: TaskId,
+    name: &str,
+    item: Option<&str>,
+) -> Result<TaskId, String> {
     let around = job
         .plan
         .iter()
@@ -239,7 +244,7 @@ pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
 }
 
 /// Returns a shared artifact, which is empty until its first change.
-pub(super) fn shared<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
+pub(super) fn shared_artifact<'a>(job: &'a JobState, name: &'a str) -> ArtifactText<'a> {
     let artifact = job.shared.named.get(name);
     ArtifactText {
         name,

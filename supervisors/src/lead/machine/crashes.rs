@@ -5,11 +5,11 @@ use anthill_contracts::id::TaskId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::TaskState;
 
-use super::bugs::LeadBugs;
-use super::phases::{Phases, TaskPhase};
-use super::record::Record;
+use super::journal_buffer::JournalBuffer;
+use super::mutants::LeadMutants;
+use super::phases::{TaskPhase, TaskPhases};
 use super::stalls::attempts_max;
-use super::{Cx, LeadStep, questions};
+use super::{LeadAction, LeadContext, questions};
 
 /// The backoff after a task's second crash. It doubles with each further crash.
 const BACKOFF_MS: u64 = 400;
@@ -19,41 +19,41 @@ pub(super) const BACKOFF_MS_MAX: u64 = 30_000;
 
 /// Handles tasks whose agents have crashed.
 #[derive(Debug)]
-pub(super) struct Crashes<'a> {
-    pub(super) record: &'a mut Record,
-    pub(super) phases: &'a mut Phases,
+pub(super) struct CrashHandler<'a> {
+    pub(super) journal: &'a mut JournalBuffer,
+    pub(super) phases: &'a mut TaskPhases,
     /// Whether this lead is still starting agents. If not, the next lead retries the task.
     pub(super) starts_agents: bool,
-    pub(super) planted: LeadBugs,
+    pub(super) mutants: LeadMutants,
 }
 
-impl Crashes<'_> {
+impl CrashHandler<'_> {
     /// Removes a crashed agent and charges its open calls. Returns whether this lead must decide what happens to the
     /// task.
-    pub(super) fn take_in(&mut self, agent: AgentKey) -> bool {
-        if !self.phases.let_go(agent) {
+    pub(super) fn handle_crash(&mut self, agent: AgentKey) -> bool {
+        if !self.phases.remove_agent(agent) {
             return false;
         }
-        if !self.planted.forgets_calls {
-            self.record.book_lost(Some(agent.task_id));
+        if !self.mutants.forgets_calls {
+            self.journal.charge_lost_calls(Some(agent.task_id));
         }
         self.starts_agents
     }
 
     /// Schedules a retry of a crashed agent's task from its recorded steps. Returns the failure message instead if no
     /// attempts are left.
-    pub(super) fn retry(&mut self, cx: Cx, agent: AgentKey, detail: &str) -> Option<String> {
+    pub(super) fn retry(&mut self, cx: LeadContext, agent: AgentKey, detail: &str) -> Option<String> {
         let task_id = agent.task_id;
-        let task = self.record.job.tasks.get(&task_id);
+        let task = self.journal.job.tasks.get(&task_id);
         let crashes = task.map_or(0, |task| task.crashes) + 1;
-        if task.map_or(0, TaskState::lost_attempts) + 1 >= attempts_max(&self.record.job) {
+        if task.map_or(0, TaskState::lost_attempts) + 1 >= attempts_max(&self.journal.job) {
             let often = match crashes {
                 1 => "once".to_owned(),
                 _ => format!("{crashes} times, most recently"),
             };
             return Some(format!("its {} crashed {often}: {detail}", agent.kind.as_str()));
         }
-        self.record.emit(JobEvent::TaskRetried {
+        self.journal.emit(JobEvent::TaskRetried {
             task_id,
             attempt: agent.attempt,
             detail: detail.to_owned(),
@@ -61,16 +61,16 @@ impl Crashes<'_> {
         });
         self.phases.enter(task_id, TaskPhase::BackingOff);
         let wait_ms = backoff_ms(crashes, cx.random);
-        self.record.hold(LeadStep::ArmBackoff { task_id, wait_ms });
+        self.journal.defer(LeadAction::ArmBackoff { task_id, wait_ms });
         None
     }
 
     /// Handles the end of a task's backoff, which follows a crash or precedes a repeated question to a person.
-    pub(super) fn end_wait(&mut self, task_id: TaskId) {
+    pub(super) fn end_backoff(&mut self, task_id: TaskId) {
         if self.phases.leave(task_id, TaskPhase::BackingOff) {
             self.phases.enter(task_id, TaskPhase::Queued);
         } else {
-            questions::wait(self.record, task_id);
+            questions::arm_answer_timer(self.journal, task_id);
         }
     }
 }

@@ -6,27 +6,27 @@ use std::sync::Arc;
 use anthill_actors::agent::AgentKey;
 use anthill_actors::dispatch::CallIntent;
 use anthill_actors::lead_tools::LeadCall;
-use anthill_actors::planner::free_name;
-use anthill_actors::worker::standing_of;
+use anthill_actors::planner::unique_name;
+use anthill_actors::worker::describe_verification;
 use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits};
-use anthill_contracts::job::bundle::{DEPTH_MAX, DEPTH_USUAL};
-use anthill_contracts::job::call::{CallState, Decision};
+use anthill_contracts::job::budget::{Amount, BudgetLimits, Dimension};
+use anthill_contracts::job::bundle::{DEPTH_DEFAULT, DEPTH_MAX};
+use anthill_contracts::job::call::{CallState, PolicyDecision};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode, PlanPatch};
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::state::TaskState;
-use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::step::{StepPhase, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::wait::{SUBTASK_HEADING, Wait, WaitOutcome};
 use anthill_contracts::ports::policy::PolicyRuling;
 
 use super::changes::newest_for_subtask;
 use super::coordination::{open_waits, timed_waits};
-use super::dispatch::Pending;
+use super::dispatch::PendingCall;
 use super::history::{forbids_retry, relayed_writes};
 use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
 /// Maximum number of subtasks per job.
 const SUBTASKS_MAX: usize = 1024;
@@ -38,7 +38,7 @@ pub(super) fn is_restartable(reason: ReasonCode, detail: &str) -> bool {
     detail != OVERDUE && reason != ReasonCode::Cancelled
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Adds a subtask and returns its plan node's ID, or the reason why the task may not delegate it.
     pub(super) fn delegate(
         &mut self,
@@ -47,7 +47,7 @@ impl<B: Bugs> Lead<B> {
         role: Option<&str>,
         task: &str,
     ) -> Result<String, String> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let (_, node) = job
             .node_of(parent)
             .ok_or("only a task of the plan can delegate")?;
@@ -56,7 +56,7 @@ impl<B: Bugs> Lead<B> {
             .bundle()
             .delegates_of(node.role.as_deref().unwrap_or_default());
         // Programs rely on the documented default, which is the first role.
-        if role.is_none() && allowed.len() > 1 && self.is_model(parent) && !self.roles.is_v1() {
+        if role.is_none() && allowed.len() > 1 && self.runs_model(parent) && !self.roles.is_v1() {
             return Err(format!("missing `role`: choose `{}`", allowed.join("` or `")));
         }
         let named = allowed.iter().find(|name| role.is_none_or(|role| role == **name));
@@ -92,7 +92,7 @@ impl<B: Bugs> Lead<B> {
             review: role.spec.has_verifier() || role.spec.proposes,
             budget,
             within: node.within.clone(),
-            part: Some(Box::new(Part::Subtask {
+            part: Some(Box::new(NodePurpose::Subtask {
                 parent,
                 call_id,
                 base,
@@ -108,7 +108,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn check_depth(&self, parent: TaskId, role: &str) -> Result<(), String> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let in_parent_job = job
             .parent()
             .into_iter()
@@ -119,7 +119,7 @@ impl<B: Bugs> Lead<B> {
             .chain(in_parent_job)
             .collect();
         let default = if above.iter().any(|above| above.name == role) {
-            DEPTH_USUAL
+            DEPTH_DEFAULT
         } else {
             DEPTH_MAX
         };
@@ -134,7 +134,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the suffix that distinguishes the tasks of a `map` node, such as `-3`. Empty for other tasks.
     pub(super) fn item_suffix(&self, task_id: TaskId) -> String {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let map = job
             .node_of(task_id)
             .filter(|(_, node)| node.kind == NodeKind::Map);
@@ -147,11 +147,11 @@ impl<B: Bugs> Lead<B> {
 
     /// Adds a node to the plan under a unique ID, and returns that ID.
     pub(super) fn add_part(&mut self, mut node: PlanNode, reason: String) -> String {
-        let nodes = self.record.job.plan.iter().flat_map(|plan| &plan.nodes);
-        let name = free_name(&node.id, 2, &nodes.map(|node| node.id.clone()).collect());
+        let nodes = self.journal.job.plan.iter().flat_map(|plan| &plan.nodes);
+        let name = unique_name(&node.id, 2, &nodes.map(|node| node.id.clone()).collect());
         node.id.clone_from(&name);
-        self.record.emit(JobEvent::PlanPatched {
-            version: self.standing().next_version(),
+        self.journal.emit(JobEvent::PlanPatched {
+            version: self.progress().next_version(),
             patch: PlanPatch {
                 add: vec![Arc::new(node)],
                 ..PlanPatch::default()
@@ -164,7 +164,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether the task that delegated a subtask is still waiting for it.
     pub(super) fn is_awaited(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         job.node_of(task_id)
             .is_some_and(|(_, node)| open_waits(job).any(|wait| wait.subtask() == Some(&node.id)))
     }
@@ -172,7 +172,7 @@ impl<B: Bugs> Lead<B> {
     /// Restarts a failed subtask or fails its parent, as its role specifies. A failed relay task always fails its
     /// parent, because the child job depends on it.
     pub(super) fn supervise_failure(&mut self, task_id: TaskId) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let Some(((_, node), role)) = job.node_of(task_id).zip(self.role_of(task_id)) else {
             return;
         };
@@ -195,30 +195,30 @@ impl<B: Bugs> Lead<B> {
         let may_restart = !node.is_relay()
             && !escalates
             && is_restartable(reason, &cause)
-            && node.budget == Limits::default()
+            && node.budget == BudgetLimits::default()
             && !forbids_retry(job, task_id);
         if may_restart && task.base().times < role.spec.restarts.unwrap_or(0) {
             self.journal_restart(task_id, cause);
-            self.start_over(task_id, 0);
+            self.restart_task(task_id, 0);
         } else if node.is_relay() || role.spec.required || escalates {
             let detail = format!("it requires `{}`, which failed: {cause}", node.id);
-            self.dismiss(parent);
-            self.fail(parent, reason, detail);
+            self.stop_cancelled_task(parent);
+            self.fail_task(parent, reason, detail);
         }
     }
 
     /// Returns the delegations that start together with `first`: the calls that follow it, up to the first one that is
     /// invalid, is not allowed outright by the policy, or does not fit the budget. A node with its own budget delegates
     /// one subtask at a time, because a fraction of that budget might not cover a single call.
-    pub(super) fn delegations_beside(
+    pub(super) fn concurrent_delegations(
         &self,
         from: AgentKey,
         first: &CallIntent,
     ) -> Vec<(CallIntent, LeadCall, PolicyRuling)> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         if job
             .node_of(from.task_id)
-            .is_none_or(|(_, node)| node.budget != Limits::default())
+            .is_none_or(|(_, node)| node.budget != BudgetLimits::default())
         {
             return Vec::new();
         }
@@ -241,34 +241,34 @@ impl<B: Bugs> Lead<B> {
                     reason: first.reason.clone(),
                     refusal: None,
                     question: None,
-                    own_step: None,
+                    declared_step: None,
                     following: Vec::new(),
                     loaded: None,
                 };
-                let call = LeadCall::read(call).ok()?;
-                let ruling = self.ruling_after(
-                    &Pending {
+                let call = LeadCall::parse(call).ok()?;
+                let ruling = self.evaluate_policy_after(
+                    &PendingCall {
                         from,
                         intent: &intent,
                         tool: None,
                     },
                     promised + before,
                 );
-                (ruling.decision == Decision::Allow).then_some((intent, call, ruling))
+                (ruling.decision == PolicyDecision::Allow).then_some((intent, call, ruling))
             });
         allowed.collect()
     }
 
     /// Returns a subtask's budget: four fifths of the parent's remaining budget. The parent retains at least enough to
     /// read the conclusion and answer.
-    fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> Limits {
-        let job = &self.record.job;
+    fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> BudgetLimits {
+        let job = &self.journal.job;
         let own = job
             .tasks
             .get(&parent)
             .map_or(Amount::ZERO, |task| task.spent.minus(task.base().spent));
         let spent = own.plus(job.waits.delegated(parent, &job.tasks));
-        Limits::from_fn(|dimension| {
+        BudgetLimits::from_fn(|dimension| {
             let left = node.budget.get(dimension)?.saturating_sub(spent.get(dimension));
             let kept = match dimension {
                 Dimension::Agents => return None,
@@ -281,12 +281,12 @@ impl<B: Bugs> Lead<B> {
 
     /// Fails the subtasks whose deadline has passed, unless they have a write in flight or in doubt.
     pub(super) fn fail_overdue(&mut self) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let overdue =
-            timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.record.now));
+            timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.journal.now));
         let nodes = overdue.filter_map(|wait| job.node_index(wait.subtask()?));
         for index in nodes.filter(|index| !self.is_writing(*index)).collect::<Vec<_>>() {
-            let job = &self.record.job;
+            let job = &self.journal.job;
             let Some(task_id) = job.nodes[index]
                 .tasks
                 .first()
@@ -296,8 +296,8 @@ impl<B: Bugs> Lead<B> {
                 continue;
             };
             self.cancel_parts(with_subtasks(job, vec![index]).split_off(1), 0, OVERDUE);
-            self.dismiss(task_id);
-            self.fail(
+            self.stop_cancelled_task(task_id);
+            self.fail_task(
                 task_id,
                 ReasonCode::BudgetExhausted(Dimension::Wall),
                 OVERDUE.to_owned(),
@@ -306,9 +306,9 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Returns a subtask's outcome, or `None` if it is not final yet.
-    pub(super) fn end_of_subtask(&self, name: &str) -> Option<WaitOutcome> {
-        let index = self.record.job.node_index(name)?;
-        let job = &self.record.job;
+    pub(super) fn subtask_outcome(&self, name: &str) -> Option<WaitOutcome> {
+        let index = self.journal.job.node_index(name)?;
+        let job = &self.journal.job;
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
         let below = tasks_of(job, &with_subtasks(job, vec![index]));
@@ -329,9 +329,9 @@ impl<B: Bugs> Lead<B> {
         };
         let is_granted = task.status == TaskStatus::Succeeded;
         let text = if is_granted {
-            let standing = standing_of(
+            let standing = describe_verification(
                 self.role_of(task_id).map(|role| &*role.spec),
-                task.own_reviews().last(),
+                task.current_reviews().last(),
             );
             format!("Conclusion of the subtask `{name}` ({standing}{steps}):")
         } else {
@@ -369,7 +369,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn is_writing(&self, index: usize) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let mut calls = job.nodes[index]
             .tasks
             .iter()
@@ -379,7 +379,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Cancels the open subtasks that no task is waiting for.
     pub(super) fn cancel_orphans(&mut self) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let awaited: BTreeSet<&str> = open_waits(job).filter_map(Wait::subtask).collect();
         let mut orphans = nodes_where(job, |node| {
             node.parent().is_some() && !node.is_relay() && !awaited.contains(node.id.as_str())
@@ -394,7 +394,7 @@ impl<B: Bugs> Lead<B> {
         task_id: TaskId,
         subtask: Option<&str>,
     ) -> Result<Vec<StepRecord>, String> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let of = subtask.map_or(Ok(task_id), |name| {
             let named = job
                 .node_index(name.trim_matches('`'))
@@ -407,7 +407,10 @@ impl<B: Bugs> Lead<B> {
         if job.children.of.contains_key(&of) && of != task_id {
             return Err("it ran as a child job, whose steps cannot be shown here".to_owned());
         }
-        let steps = job.tasks.get(&of).into_iter().flat_map(TaskState::own_steps);
-        Ok(steps.filter(|step| step.phase == Phase::Work).cloned().collect())
+        let steps = job.tasks.get(&of).into_iter().flat_map(TaskState::current_steps);
+        Ok(steps
+            .filter(|step| step.phase == StepPhase::Work)
+            .cloned()
+            .collect())
     }
 }

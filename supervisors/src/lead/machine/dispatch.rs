@@ -12,14 +12,14 @@ use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder, DRAFT_RESULT, edit_note};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, ToolCallId};
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::bundle::RoleRunner;
 use anthill_contracts::job::call::{
-    ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob, excessive_nesting,
-    normalized_digest,
+    ApprovalTerms, CallDecision, CallState, NOTE_CHARS_MAX, PolicyDecision, arguments_blob,
+    excessive_nesting, normalized_digest,
 };
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::rows::RowsSpec;
 use anthill_contracts::job::spec::JobSpec;
@@ -28,36 +28,36 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolCall, ToolOutput};
+use anthill_contracts::ports::tool::{BundleTool, EffectClass, ToolCall, ToolOutput};
 
-use super::ending::LeadState;
-use super::history::equal_to;
-use super::messages::{Cx, LeadStep};
+use super::history::same_call_as;
+use super::lifecycle::LeadState;
+use super::messages::{LeadAction, LeadContext};
 use super::parts::root_of;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
 /// Maximum length of a tool name in the effect ledger, in characters. A model can invent arbitrary names.
 const NAME_CHARS_MAX: usize = 64;
 
 /// A tool call that is waiting for the lead's decision.
-pub(super) struct Pending<'a> {
+pub(super) struct PendingCall<'a> {
     pub(super) from: AgentKey,
     pub(super) intent: &'a CallIntent,
     /// The bundle's definition of the tool, or `None` for a built-in or unknown tool.
-    pub(super) tool: Option<Arc<OwnTool>>,
+    pub(super) tool: Option<Arc<BundleTool>>,
 }
 
-impl Pending<'_> {
+impl PendingCall<'_> {
     fn is_for_lead(&self) -> bool {
         self.tool.is_none()
-            && self.intent.own_step.is_none()
+            && self.intent.declared_step.is_none()
             && LEAD_TOOLS.contains(&self.intent.call.tool.as_str())
     }
 
     pub(super) fn effect(&self) -> EffectClass {
         match self
             .intent
-            .own_step
+            .declared_step
             .filter(|step| step.effect != StepEffect::Read)
         {
             Some(step) if step.is_idempotent => EffectClass::IdempotentWrite,
@@ -73,34 +73,34 @@ pub(super) enum AfterStop {
     /// Fail the agent's task, or pause the job.
     Fail(AgentFailure),
     /// Pause the job on this blocker.
-    Hold(Box<Obstacle>),
+    Hold(Box<Blocker>),
 }
 
-impl<B: Bugs> Lead<B> {
-    pub(super) fn on_call(&mut self, cx: Cx, from: AgentKey, intent: &CallIntent) {
-        if self.answers_again(from, intent) {
+impl<B: MutantConfig> Lead<B> {
+    pub(super) fn on_call(&mut self, cx: LeadContext, from: AgentKey, intent: &CallIntent) {
+        if self.try_replay_wait(from, intent) {
             return;
         }
         let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();
-        let call = Pending { from, intent, tool };
-        if self.asks_parent(&call)
-            || self.awaits_outcome(cx, &call)
+        let call = PendingCall { from, intent, tool };
+        if self.try_relay_to_parent(&call)
+            || self.try_await_outcome(cx, &call)
             || call.effect().writes() && !self.may_write(&call)
         {
             return;
         }
-        if self.is_backing_off(cx, &call) || self.awaits_cancel(&call) {
+        if self.delay_if_backing_off(cx, &call) || self.delay_write_if_stopping(&call) {
             return;
         }
-        let Some(entry) = self.record.job.calls.get(intent.call_id) else {
+        let Some(entry) = self.journal.job.calls.get(intent.call_id) else {
             return self.on_new_call(cx, &call);
         };
         match entry.state {
             // Another job may have made the write while this one was waiting for approval.
             CallState::Allowed | CallState::Withdrawn
-                if !self.record.inheritance.rows.is_empty()
+                if !self.journal.inheritance.rows.is_empty()
                     && entry.edit.is_none()
-                    && let Some(of) = self.inherited(&call) =>
+                    && let Some(of) = self.inherited_call(&call) =>
             {
                 self.replay(cx, &call, of);
             }
@@ -108,19 +108,20 @@ impl<B: Bugs> Lead<B> {
             // The replayed write may have been undone since.
             CallState::Replayed if entry.is_earlier => self.on_new_call(cx, &call),
             CallState::Failed if entry.is_earlier => self.decide(cx, &call),
-            CallState::Prepared => self.recover(cx, &call),
+            CallState::Prepared => self.recover_write(cx, &call),
             _ => {
                 // The agent may read the outcome's blob, so wait until that is durable.
                 let order = self.recorded_order(entry);
-                self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
+                self.journal
+                    .defer(LeadAction::SendCommand(from, AgentCommand::Call(order)));
             }
         }
     }
 
     /// Whether a task may proceed with a write now. If not, this orders its agent to stop.
-    fn may_write(&mut self, call: &Pending<'_>) -> bool {
+    fn may_write(&mut self, call: &PendingCall<'_>) -> bool {
         let from = call.from;
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let seq = self.next_seq(from);
         let has_diverged = self.has_diverged(from.task_id, call.intent);
         let drafted = job
@@ -141,67 +142,71 @@ impl<B: Bugs> Lead<B> {
                 detail: RowsSpec::needs_key(&call.intent.call.tool),
                 concerns_job: false,
             }))
-        } else if let Some(rival) = self.record.inheritance.rival {
+        } else if let Some(rival) = self.journal.inheritance.rival {
             let why = if job.table().is_some() {
                 format!(
                     "{rival} {}: this job continues when that one stops, and has no write in doubt left for `anthill effect resolve`",
-                    Obstacle::RIVAL_TABLE
+                    Blocker::RIVAL_TABLE
                 )
             } else {
                 format!(
                     "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, use `anthill effect resolve` for such a write, and resume this job"
                 )
             };
-            Some(AfterStop::Hold(Box::new(Obstacle::Other(why))))
+            Some(AfterStop::Hold(Box::new(Blocker::Other(why))))
         } else {
             drafted.map(|spec| {
                 let why = format!(
                     "tenant `{}` {}, so this job's writes wait until that ends",
                     spec.tenant,
-                    Obstacle::DRAFT_MODE
+                    Blocker::DRAFT_MODE
                 );
-                AfterStop::Hold(Box::new(Obstacle::Other(why)))
+                AfterStop::Hold(Box::new(Blocker::Other(why)))
             })
         };
-        self.doubt_unsettled(from.task_id, Some(call.intent));
-        let is_free = self.state == LeadState::Working && !self.record.job.calls.blocks(from.task_id);
+        self.mark_unsettled_in_doubt(from.task_id, Some(call.intent));
+        let is_free = self.state == LeadState::Working && !self.journal.job.calls.blocks(from.task_id);
         if is_free && after.is_none() {
             return true;
         }
-        self.stop(from, after);
+        self.order_stop(from, after);
         false
     }
 
-    fn on_new_call(&mut self, cx: Cx, call: &Pending<'_>) {
-        let Pending { from, intent, .. } = *call;
+    fn on_new_call(&mut self, cx: LeadContext, call: &PendingCall<'_>) {
+        let PendingCall { from, intent, .. } = *call;
         let name = &intent.call.tool;
         let args = &intent.call.args;
         let caller = self.role_of(from.task_id);
         // In a draft, a `tool` node may have placeholders for the results of earlier writes.
         let has_placeholders =
-            self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, Run::Tool(_)));
+            self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, RoleRunner::Tool(_)));
         let is_critic = call.effect().writes() && from.kind != AgentKind::Worker;
         let refusal = intent.refusal.clone().or_else(|| excessive_nesting(args));
         let refusal =
             refusal.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
-        let has_schema = !has_placeholders && intent.own_step.is_none();
-        let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| has_schema));
+        let has_schema = !has_placeholders && intent.declared_step.is_none();
+        let refusal = refusal.or_else(|| self.roles.argument_error(name, args).filter(|_| has_schema));
         let writes = call.effect().writes();
         let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
-        let refusal = refusal.or_else(|| (writes && has_schema).then(|| self.ambiguity(call))?);
+        let refusal = refusal.or_else(|| (writes && has_schema).then(|| self.ambiguity_error(call))?);
         if let Some(refusal) = refusal {
-            self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &refusal), None);
-            return self.order(from, CallOrder::of(ToolOutput::failure(refusal)));
+            self.record_decision(
+                call,
+                PolicyRuling::without_rule(PolicyDecision::Deny, &refusal),
+                None,
+            );
+            return self.send_order(from, CallOrder::from_output(ToolOutput::failure(refusal)));
         }
-        let is_equal = equal_to(intent);
-        if writes && let Some(of) = self.equal_write(from.task_id, intent) {
+        let is_equal = same_call_as(intent);
+        if writes && let Some(of) = self.duplicate_write(from.task_id, intent) {
             return self.replay(cx, call, of);
         }
-        if let Some(of) = self.inherited(call) {
+        if let Some(of) = self.inherited_call(call) {
             return self.replay(cx, call, of);
         }
         // Deny a repeated request, so that an agent cannot wear down the approvers.
-        let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
+        let earlier = self.journal.job.calls.of_task(from.task_id).find(|entry| {
             let was_asked = entry.state == CallState::Expired
                 || entry.settled_by.is_some() && entry.state == CallState::Denied;
             was_asked && !entry.is_earlier && is_equal(entry)
@@ -209,7 +214,7 @@ impl<B: Bugs> Lead<B> {
         match earlier.map(|entry| entry.rule.clone()) {
             Some(rule) => {
                 let message = "this task has already asked for the same call, and it was not approved";
-                let ruling = PolicyRuling::without_rule(Decision::Deny, message);
+                let ruling = PolicyRuling::without_rule(PolicyDecision::Deny, message);
                 self.record_decision(call, PolicyRuling { rule, ..ruling }, None);
                 self.order_by_state(from, intent.call_id);
             }
@@ -219,55 +224,56 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the ID of another job's call whose outcome can be replayed for this one, unless the policy now denies
     /// the call.
-    fn inherited(&self, call: &Pending<'_>) -> Option<ToolCallId> {
+    fn inherited_call(&self, call: &PendingCall<'_>) -> Option<ToolCallId> {
         let task_id = call.from.task_id;
-        let found = self.record.inheritance.call(
-            &self.record.job,
+        let found = self.journal.inheritance.find_replay(
+            &self.journal.job,
             task_id,
             call.intent,
             || self.is_served(task_id),
-            |own| own.replays.is_some() && self.is_of_run(own),
+            |own| own.replays.is_some() && self.is_in_current_run(own),
             |write| self.is_superseded(task_id, write),
         )?;
-        (self.ruling(call).decision != Decision::Deny).then_some(found.entry.call_id)
+        (self.evaluate_policy(call).decision != PolicyDecision::Deny).then_some(found.entry.call_id)
     }
 
     /// Evaluates the policy for a call that is about to run, and acts on the result.
-    pub(super) fn decide(&mut self, cx: Cx, call: &Pending<'_>) {
+    pub(super) fn decide(&mut self, cx: LeadContext, call: &PendingCall<'_>) {
         let from = call.from;
         let call_id = call.intent.call_id;
         let writes = call.effect().writes();
-        if writes && self.happened_once(cx, call) {
+        if writes && self.intercept_duplicate(cx, call) {
             return;
         }
-        let mut ruling = self.ruling(call);
-        let entry = self.record.job.calls.get(call_id);
+        let mut ruling = self.evaluate_policy(call);
+        let entry = self.journal.job.calls.get(call_id);
         let is_draft = self.is_draft();
         // A question reaches a person as an approval request, and is answered by editing the arguments.
         let question = call
             .intent
             .question
             .as_ref()
-            .filter(|_| ruling.decision != Decision::Deny);
+            .filter(|_| ruling.decision != PolicyDecision::Deny);
         if let Some(question) = question {
-            ruling.decision = Decision::Ask;
+            ruling.decision = PolicyDecision::Ask;
             ruling.message.clone_from(question);
         }
-        if is_draft && !writes && ruling.decision == Decision::Ask {
-            ruling.decision = Decision::Deny;
+        if is_draft && !writes && ruling.decision == PolicyDecision::Ask {
+            ruling.decision = PolicyDecision::Deny;
             "it needs approval, and a draft asks nobody".clone_into(&mut ruling.message);
         }
-        if self.record.job.job_id.is_child() && (writes || ruling.decision == Decision::Ask) {
-            ruling.decision = Decision::Deny;
+        if self.journal.job.job_id.is_child() && (writes || ruling.decision == PolicyDecision::Ask) {
+            ruling.decision = PolicyDecision::Deny;
             "a child job cannot pass this call to its parent".clone_into(&mut ruling.message);
         }
-        let terms = (ruling.decision == Decision::Ask && !is_draft).then(|| self.terms(call, &ruling));
+        let terms =
+            (ruling.decision == PolicyDecision::Ask && !is_draft).then(|| self.approval_terms(call, &ruling));
         let is_met = |terms: &ApprovalTerms| entry.is_some_and(|entry| self.is_approved(entry, terms));
         let terms = terms.filter(|terms| question.is_some() || !is_met(terms));
-        let is_permitted = ruling.decision != Decision::Deny && terms.is_none();
+        let is_permitted = ruling.decision != PolicyDecision::Deny && terms.is_none();
         if !is_permitted && entry.is_some_and(|entry| entry.state == CallState::Prepared) {
             let detail = "its outcome is unknown, and the policy no longer permits sending it again";
-            self.settle(call_id, CallState::InDoubt, detail);
+            self.settle_call(call_id, CallState::InDoubt, detail);
             return self.order_by_state(from, call_id);
         }
         let approved = entry
@@ -292,27 +298,27 @@ impl<B: Bugs> Lead<B> {
             return self.on_lead_call(from, call.intent, &edited);
         }
         if is_permitted && !writes {
-            return self.order(from, CallOrder::Read { edit });
+            return self.send_order(from, CallOrder::Read { edit });
         }
         if is_permitted && !is_draft {
-            return self.send(cx, call, edit);
+            return self.prepare_write(cx, call, edit);
         }
         if is_permitted {
-            self.settle(call_id, CallState::Drafted, "");
+            self.settle_call(call_id, CallState::Drafted, "");
         }
         self.order_by_state(from, call_id);
     }
 
-    fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
-        self.ruling_after(call, 0)
+    fn evaluate_policy(&self, call: &PendingCall<'_>) -> PolicyRuling {
+        self.evaluate_policy_after(call, 0)
     }
 
     /// Evaluates the policy as if `calls` more tool calls had been recorded.
-    pub(super) fn ruling_after(&self, call: &Pending<'_>, calls: u64) -> PolicyRuling {
-        let job = &self.record.job;
+    pub(super) fn evaluate_policy_after(&self, call: &PendingCall<'_>, calls: u64) -> PolicyRuling {
+        let job = &self.journal.job;
         let task_id = call.from.task_id;
         let Some(spec) = &job.spec else {
-            return PolicyRuling::without_rule(Decision::Deny, "the job has no specification");
+            return PolicyRuling::without_rule(PolicyDecision::Deny, "the job has no specification");
         };
         let entry = job.calls.get(call.intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
@@ -324,7 +330,7 @@ impl<B: Bugs> Lead<B> {
             tool: &call.intent.call.tool,
             effect: call.effect(),
             args: edit.unwrap_or(&call.intent.call.args),
-            spent: job.spent.plus(self.spent_by_children()).plus(Amount {
+            spent: job.spent.plus(self.uncharged_child_spending()).plus(Amount {
                 steps: calls,
                 tool_calls: calls,
                 ..Amount::ZERO
@@ -333,62 +339,62 @@ impl<B: Bugs> Lead<B> {
             is_untrusted: self.has_read_untrusted(call.from),
             is_draft: spec.draft,
             is_undo: self.undone_by(task_id).is_some(),
-            is_routine: call.intent.own_step.is_some(),
+            is_routine: call.intent.declared_step.is_some(),
         });
         let asks = call
             .intent
-            .own_step
+            .declared_step
             .is_some_and(|step| step.effect == StepEffect::Ask);
-        if asks && ruling.decision == Decision::Allow {
-            ruling = PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
+        if asks && ruling.decision == PolicyDecision::Allow {
+            ruling = PolicyRuling::without_rule(PolicyDecision::Ask, "its program asks for approval");
         }
-        if ruling.decision != Decision::Deny
+        if ruling.decision != PolicyDecision::Deny
             && call.effect().writes()
             && self.undone_by(task_id).is_none()
             && let Some(doubt) = self
-                .record
+                .journal
                 .inheritance
-                .doubt(job, task_id, &call.intent.call.tool)
-                .or_else(|| self.doubt_in_tree(call))
+                .duplicate_warning(job, task_id, &call.intent.call.tool)
+                .or_else(|| self.tree_duplicate_warning(call))
         {
-            if ruling.decision == Decision::Allow {
-                ruling = PolicyRuling::without_rule(Decision::Ask, doubt);
+            if ruling.decision == PolicyDecision::Allow {
+                ruling = PolicyRuling::without_rule(PolicyDecision::Ask, doubt);
             } else {
                 // Invalidate any approval that was given without this warning.
                 ruling.digest = Digest::of(ruling.digest.as_bytes());
                 ruling.message.insert_str(0, &format!("{doubt}; "));
             }
         }
-        if ruling.decision != Decision::Deny
-            && let Some(at) = self.restore_before(call)
+        if ruling.decision != PolicyDecision::Deny
+            && let Some(at) = self.risky_restore_time(call)
         {
-            let doubt = if self.record.inheritance.rows.is_empty() {
+            let doubt = if self.journal.inheritance.rows.is_empty() {
                 "the job was restored from a backup, and may have made this write since then"
             } else {
                 "a job over this row was restored from a backup, and may have made this write since then"
             };
-            if ruling.decision == Decision::Allow {
-                ruling = PolicyRuling::without_rule(Decision::Ask, doubt);
+            if ruling.decision == PolicyDecision::Allow {
+                ruling = PolicyRuling::without_rule(PolicyDecision::Ask, doubt);
             } else {
                 ruling.message.insert_str(0, &format!("{doubt}; "));
             }
             // Invalidate any approval from before this restore.
             ruling.digest = Digest::of_parts([ruling.digest.as_bytes().as_slice(), &at.0.to_le_bytes()]);
         }
-        if ruling.decision == Decision::Allow && self.insists(call) {
+        if ruling.decision == PolicyDecision::Allow && self.insists_on_replayed_write(call) {
             let message = "the agent was told that an earlier attempt or job has made this write, and asks for it again";
-            return PolicyRuling::without_rule(Decision::Ask, message);
+            return PolicyRuling::without_rule(PolicyDecision::Ask, message);
         }
         ruling
     }
 
     /// Returns the time of a restore from backup that may have lost the record of this write.
-    fn restore_before(&self, call: &Pending<'_>) -> Option<Timestamp> {
+    fn risky_restore_time(&self, call: &PendingCall<'_>) -> Option<Timestamp> {
         let at = self
             .rules
             .restored_at()
             .filter(|_| call.effect().writes() && !self.is_draft())?;
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let is_marked = job.spec.as_ref()?.labels.contains_key(JobSpec::RESTORED_LABEL);
         // The backup contains the write's idempotency key, and recovery resends only within the key's lifetime.
         let is_resend = job.calls.get(call.intent.call_id).is_some_and(|entry| {
@@ -397,14 +403,14 @@ impl<B: Bugs> Lead<B> {
                 && entry.sent_at < Some(at)
         });
         let is_restored_row = self
-            .record
+            .journal
             .inheritance
             .rows
             .was_open_at(root_of(job, call.from.task_id), at);
         ((job.job_id < JobId::new(at.0, 0) || is_marked || is_restored_row) && !is_resend).then_some(at)
     }
 
-    fn terms(&self, call: &Pending<'_>, ruling: &PolicyRuling) -> ApprovalTerms {
+    fn approval_terms(&self, call: &PendingCall<'_>, ruling: &PolicyRuling) -> ApprovalTerms {
         let name = &call.intent.call.tool;
         let version = match &call.tool {
             Some(tool) => tool.address(name, self.roles.files()),
@@ -414,7 +420,7 @@ impl<B: Bugs> Lead<B> {
             binding: Digest::of_parts([version.as_bytes().as_slice(), ruling.digest.as_bytes()]),
             quorum: ruling.quorum.max(1),
             approvers: ruling.approvers.clone(),
-            expires_at: Timestamp(self.record.now.0.saturating_add(ruling.expires.0)),
+            expires_at: Timestamp(self.journal.now.0.saturating_add(ruling.expires.0)),
         }
     }
 
@@ -423,8 +429,8 @@ impl<B: Bugs> Lead<B> {
         let Some(approval) = &entry.approval else {
             return false;
         };
-        let is_current = entry.state == CallState::Prepared || self.record.now < approval.terms.expires_at;
-        let is_unbound = self.bugs.planted().approval_not_bound;
+        let is_current = entry.state == CallState::Prepared || self.journal.now < approval.terms.expires_at;
+        let is_unbound = self.mutants.enabled().approval_not_bound;
         is_current
             && entry.is_approved(if is_unbound {
                 approval.terms.binding
@@ -435,13 +441,13 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn record_decision(
         &mut self,
-        call: &Pending<'_>,
+        call: &PendingCall<'_>,
         ruling: PolicyRuling,
         approval: Option<ApprovalTerms>,
     ) {
         let intent = call.intent;
         let task_id = call.from.task_id;
-        let entry = self.record.job.calls.get(intent.call_id);
+        let entry = self.journal.job.calls.get(intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
         let arguments = match edit.unwrap_or(&intent.call.args) {
             // The call is denied anyway. Store its arguments as a string, so that they cannot break the listings that
@@ -470,18 +476,19 @@ impl<B: Bugs> Lead<B> {
             approval,
             undoes: self.undone_by(task_id).map(|entry| entry.call_id),
             normalized: normalized.filter(|digest| *digest != arguments.digest()),
-            once: self.once_of(call),
+            once: self.once_identity(call),
         });
-        self.record
+        self.journal
             .outbox
             .blobs
             .extend(reason.into_iter().chain([arguments]));
-        self.record.emit_buffered(JobEvent::CallDecided { task_id, call });
+        self.journal
+            .emit_buffered(JobEvent::CallDecided { task_id, call });
     }
 
     pub(super) fn next_seq(&self, from: AgentKey) -> u32 {
         let steps = self
-            .record
+            .journal
             .job
             .tasks
             .get(&from.task_id)
@@ -490,7 +497,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn is_draft(&self) -> bool {
-        self.record.job.spec.as_ref().is_some_and(|spec| spec.draft)
+        self.journal.job.spec.as_ref().is_some_and(|spec| spec.draft)
     }
 }
 

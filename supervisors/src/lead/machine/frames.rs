@@ -2,60 +2,64 @@
 
 use anthill_contracts::job::task::ReasonCode;
 
-use super::messages::LeadStep;
-use super::record::Held;
-use super::{Bugs, FRAMES_AHEAD_MAX, Lead};
+use super::journal_buffer::DeferredAction;
+use super::messages::LeadAction;
+use super::{FRAMES_AHEAD_MAX, Lead, MutantConfig};
 
-impl<B: Bugs> Lead<B> {
-    pub(super) fn on_appended(&mut self, seq: u64, out: &mut Vec<LeadStep>) {
-        let under_way = &mut self.record.outbox.in_flight;
+impl<B: MutantConfig> Lead<B> {
+    pub(super) fn on_appended(&mut self, seq: u64, out: &mut Vec<LeadAction>) {
+        let under_way = &mut self.journal.outbox.in_flight;
         let Some((_, held)) = under_way.pop_front_if(|(awaited, _)| *awaited == seq) else {
             return;
         };
-        self.record.outbox.durable_seq = seq;
-        self.release(held, out);
-        if self.bugs.planted().acknowledges_ahead
-            && let Some((_, early)) = self.record.outbox.in_flight.front_mut()
+        self.journal.outbox.durable_seq = seq;
+        self.issue_actions(held, out);
+        if self.mutants.enabled().acknowledges_ahead
+            && let Some((_, early)) = self.journal.outbox.in_flight.front_mut()
         {
             let early = std::mem::take(early);
-            self.release(early, out);
+            self.issue_actions(early, out);
         }
     }
 
-    fn release(&mut self, held: Vec<Held>, out: &mut Vec<LeadStep>) {
+    fn issue_actions(&mut self, held: Vec<DeferredAction>, out: &mut Vec<LeadAction>) {
         for step in held {
-            let finished = self.finished(step);
+            let finished = self.resolve_deferred(step);
             out.extend(finished);
         }
     }
 
     /// Turns a deferred action into an action for the shell. Returns `None` if there is nothing for the shell to do, in
     /// which case the outcome is handled here.
-    fn finished(&mut self, held: Held) -> Option<LeadStep> {
+    fn resolve_deferred(&mut self, held: DeferredAction) -> Option<LeadAction> {
         match held {
-            Held::Step(step) => return Some(step),
-            Held::Send(from, order) => return self.release_send(from, order),
-            Held::MakePlan => return Some(LeadStep::MakePlan(Box::new(self.material().plan_request()?))),
-            Held::ValidatePlan(plan, author) => {
-                let proposal = self.material().plan_proposal(plan, author)?;
-                return Some(LeadStep::ValidatePlan(Box::new(proposal)));
+            DeferredAction::Ready(step) => return Some(step),
+            DeferredAction::Send(from, order) => return self.release_send(from, order),
+            DeferredAction::MakePlan => {
+                return Some(LeadAction::MakePlan(Box::new(
+                    self.task_context().plan_request()?,
+                )));
             }
-            Held::LookUp(task_id) => {
-                if let Some(lookup) = self.material().lookup(task_id) {
-                    return Some(LeadStep::LookUp(Box::new(lookup)));
+            DeferredAction::ValidatePlan(plan, author) => {
+                let proposal = self.task_context().plan_proposal(plan, author)?;
+                return Some(LeadAction::ValidatePlan(Box::new(proposal)));
+            }
+            DeferredAction::LookUpMemo(task_id) => {
+                if let Some(lookup) = self.task_context().memo_lookup(task_id) {
+                    return Some(LeadAction::LookUpMemo(Box::new(lookup)));
                 }
                 self.on_memo(task_id, None, None);
             }
-            Held::Recall(key, cut) => {
-                if let Some(request) = self.material().recall_request(key, cut).map(Box::new) {
+            DeferredAction::Recall(key, cut) => {
+                if let Some(request) = self.task_context().recall_request(key, cut).map(Box::new) {
                     let task = self
-                        .record
+                        .journal
                         .job
                         .tasks
                         .get(&key.task_id)
                         .filter(|_| request.reads_text);
                     let document = task.and_then(|task| task.item.as_ref()?.document.clone());
-                    return Some(LeadStep::Recall {
+                    return Some(LeadAction::Recall {
                         key,
                         request,
                         document,
@@ -64,18 +68,20 @@ impl<B: Bugs> Lead<B> {
                 self.on_recalled(key, None);
             }
             // The agent might open a workspace copy whose latest edit is not durable yet.
-            Held::Start(key) if self.record.outbox.copies_seq > self.record.outbox.durable_seq => {
-                if self.phases.works(key) && !self.stopping {
-                    self.record.hold(Held::Start(key));
+            DeferredAction::Start(key)
+                if self.journal.outbox.copies_seq > self.journal.outbox.durable_seq =>
+            {
+                if self.phases.is_running(key) && !self.is_stopping_agents {
+                    self.journal.defer(DeferredAction::Start(key));
                 }
             }
-            Held::Start(key) => {
+            DeferredAction::Start(key) => {
                 if let Some(plan) = self.agent_plan(key) {
                     // If the job has started closing in the meantime, this agent missed the notification.
-                    self.spare(key);
-                    return Some(LeadStep::StartAgent(Box::new(plan)));
+                    self.stop_if_waiting(key);
+                    return Some(LeadAction::StartAgent(Box::new(plan)));
                 }
-                self.phases.let_go(key);
+                self.phases.remove_agent(key);
                 let detail = format!("a {} without a task in the plan", key.kind.as_str());
                 self.pause(ReasonCode::Defect, detail);
             }
@@ -83,49 +89,49 @@ impl<B: Bugs> Lead<B> {
         None
     }
 
-    fn release_ready(&mut self, out: &mut Vec<LeadStep>) {
-        while !self.record.outbox.ready.is_empty() {
-            let ready = std::mem::take(&mut self.record.outbox.ready);
+    fn issue_ready_actions(&mut self, out: &mut Vec<LeadAction>) {
+        while !self.journal.outbox.ready.is_empty() {
+            let ready = std::mem::take(&mut self.journal.outbox.ready);
             // An action that cannot be performed is handled immediately, which may emit events or add more ready
             // actions.
-            self.release(ready, out);
+            self.issue_actions(ready, out);
         }
     }
 
     /// Submits the next frame, and issues the actions that need not wait for one.
-    pub(super) fn flush(&mut self, out: &mut Vec<LeadStep>) {
-        self.release_ready(out);
-        if self.bugs.planted().acknowledge_before_sync {
-            let held = std::mem::take(&mut self.record.outbox.held);
-            self.release(held, out);
+    pub(super) fn flush(&mut self, out: &mut Vec<LeadAction>) {
+        self.issue_ready_actions(out);
+        if self.mutants.enabled().acknowledge_before_sync {
+            let held = std::mem::take(&mut self.journal.outbox.deferred);
+            self.issue_actions(held, out);
         }
-        while self.record.outbox.events.is_empty() {
-            if self.record.outbox.held.is_empty() {
+        while self.journal.outbox.events.is_empty() {
+            if self.journal.outbox.deferred.is_empty() {
                 return;
             }
-            let held = std::mem::take(&mut self.record.outbox.held);
-            if let Some((_, waiting)) = self.record.outbox.in_flight.back_mut() {
+            let held = std::mem::take(&mut self.journal.outbox.deferred);
+            if let Some((_, waiting)) = self.journal.outbox.in_flight.back_mut() {
                 // Everything emitted so far becomes durable with the last frame in flight.
                 waiting.extend(held);
                 return;
             }
             // An action that cannot be performed is handled immediately, which may emit events.
-            self.release(held, out);
-            self.release_ready(out);
+            self.issue_actions(held, out);
+            self.issue_ready_actions(out);
         }
-        let outbox = &mut self.record.outbox;
-        let can_wait = outbox.events.len() == outbox.buffered && outbox.held.is_empty();
+        let outbox = &mut self.journal.outbox;
+        let can_wait = outbox.events.len() == outbox.buffered && outbox.deferred.is_empty();
         if can_wait || outbox.in_flight.len() >= FRAMES_AHEAD_MAX {
             return;
         }
         outbox.buffered = 0;
-        self.record.seq += 1;
-        let held = std::mem::take(&mut self.record.outbox.held);
-        let events = std::mem::take(&mut self.record.outbox.events);
-        let blobs = std::mem::take(&mut self.record.outbox.blobs);
-        self.record.outbox.in_flight.push_back((self.record.seq, held));
-        out.push(LeadStep::Append {
-            seq: self.record.seq,
+        self.journal.seq += 1;
+        let held = std::mem::take(&mut self.journal.outbox.deferred);
+        let events = std::mem::take(&mut self.journal.outbox.events);
+        let blobs = std::mem::take(&mut self.journal.outbox.blobs);
+        self.journal.outbox.in_flight.push_back((self.journal.seq, held));
+        out.push(LeadAction::Append {
+            seq: self.journal.seq,
             events,
             blobs,
         });

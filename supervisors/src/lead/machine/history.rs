@@ -7,54 +7,54 @@ use anthill_actors::agent::AgentKey;
 use anthill_actors::dispatch::CallIntent;
 use anthill_actors::program_loop::Writes;
 use anthill_actors::step_loop::POST_ARTIFACT;
-use anthill_actors::worker::DoneWrite;
+use anthill_actors::worker::CompletedWrite;
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::bundle::{Run, role_of_tool};
+use anthill_contracts::job::bundle::{RoleRunner, role_of_tool};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::conversation::TurnStep;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::state::{JobState, LedgerEntry};
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::workspace::APPLY_TOOL;
 use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
-use super::inheritance::digests_of;
+use super::inheritance::argument_digests;
 use super::parts::{calls_below, lineage, root_of};
-use super::{Bugs, Lead};
-use crate::conversation::FORWARDED;
+use super::{Lead, MutantConfig};
+use crate::conversation::FORWARDED_PREFIX;
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Returns the role of a task's worker.
     pub(super) fn role_of(&self, task_id: TaskId) -> Option<&Arc<ReadyRole>> {
         match self.undone_by(task_id) {
             Some(entry) => self.roles.get(&role_of_tool(&self.undo_of(entry)?.tool)),
             None if self.is_applying(task_id) => self.roles.get(&role_of_tool(APPLY_TOOL)),
-            None => self.roles.get(author_of(&self.record.job, task_id)?),
+            None => self.roles.get(author_of(&self.journal.job, task_id)?),
         }
     }
 
     /// Returns the writes from before a task's run that starts at step `start`: the writes of its earlier attempts and
     /// rounds, and of the tasks that it replaces.
     pub(super) fn earlier_writes(&self, task_id: TaskId, start: u32) -> impl Iterator<Item = &LedgerEntry> {
-        let own = self.record.job.calls.of_task(task_id);
+        let own = self.journal.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
         self.replaced_calls(task_id)
             .chain(own)
             .filter(|entry| has_outcome(entry))
     }
 
-    pub(super) fn is_model(&self, task_id: TaskId) -> bool {
+    pub(super) fn runs_model(&self, task_id: TaskId) -> bool {
         self.role_of(task_id).is_some_and(|role| role.is_model())
     }
 
     /// Returns the calls of the tasks that a task may replace. These are the tasks with the same item in nodes that a
     /// subplan round or plan repair dropped, and the tasks of its own `map` whose items are no longer listed.
     pub(super) fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
-        let job = &*self.record.job;
+        let job = &*self.journal.job;
         let own = job.node_of(task_id).map(|(node, _)| node);
         let label = |task_id: TaskId| {
             job.tasks
@@ -88,17 +88,17 @@ impl<B: Bugs> Lead<B> {
     /// Returns an error message if a write can be neither sent nor replayed, because an identical write or the undo of
     /// one is in doubt. The identical write may come from a replaced task, the same subtask tree or another turn.
     pub(super) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
-        let calls = &self.record.job.calls;
-        let of_turns = self.record.inheritance.turns.in_doubt();
+        let calls = &self.journal.job.calls;
+        let of_turns = self.journal.inheritance.turns.in_doubt();
         if calls.counts().in_doubt == 0 && of_turns.is_empty() {
             return None;
         }
         let equal = self
             .replaced_calls(task_id)
-            .chain(calls_beside(&self.record.job, task_id))
+            .chain(other_calls_in_tree(&self.journal.job, task_id))
             .chain(of_turns)
-            .filter(|entry| equal_to(intent)(entry));
-        let recorded = self.equal_write(task_id, intent).into_iter();
+            .filter(|entry| same_call_as(intent)(entry));
+        let recorded = self.duplicate_write(task_id, intent).into_iter();
         let undos = recorded.flat_map(|of| {
             calls
                 .entries()
@@ -116,28 +116,28 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the number of the first step of a task's current run, which is one round of one attempt.
     pub(super) fn run_start(&self, task_id: TaskId) -> u32 {
-        let Some(task) = self.record.job.tasks.get(&task_id) else {
+        let Some(task) = self.journal.job.tasks.get(&task_id) else {
             return 0;
         };
-        if self.is_model(task_id) {
-            let mut pairs = task.own_steps().windows(2).rev();
+        if self.runs_model(task_id) {
+            let mut pairs = task.current_steps().windows(2).rev();
             let first = pairs
-                .find(|pair| is_answer(&pair[0], &pair[1]))
+                .find(|pair| ends_round(&pair[0], &pair[1]))
                 .map(|pair| &pair[1]);
-            return first.or(task.own_steps().first()).map_or(0, |step| step.seq);
+            return first.or(task.current_steps().first()).map_or(0, |step| step.seq);
         }
         let round = task.round();
-        let mut steps = task.own_steps().iter();
-        let first = steps.find(|step| step.phase == Phase::Work && step.round == round);
+        let mut steps = task.current_steps().iter();
+        let first = steps.find(|step| step.phase == StepPhase::Work && step.round == round);
         first.map_or(u32::try_from(task.steps.len()).unwrap_or(u32::MAX), |step| {
             step.seq
         })
     }
 
     /// Returns the completed writes to show to a task's worker.
-    pub(super) fn done_writes(&self, task_id: TaskId) -> Vec<DoneWrite> {
+    pub(super) fn done_writes(&self, task_id: TaskId) -> Vec<CompletedWrite> {
         // A model retains its conversation across rounds.
-        let start = if self.is_model(task_id) {
+        let start = if self.runs_model(task_id) {
             0
         } else {
             self.run_start(task_id)
@@ -146,9 +146,9 @@ impl<B: Bugs> Lead<B> {
         let own = done.len();
         done.extend(self.abandoned_writes(task_id));
         if done.len() > own {
-            done.sort_by_key(|entry| self.record.job.calls.position(entry.call_id));
+            done.sort_by_key(|entry| self.journal.job.calls.position(entry.call_id));
         }
-        let done = done.into_iter().map(|entry| DoneWrite {
+        let done = done.into_iter().map(|entry| CompletedWrite {
             tool: entry.tool.clone(),
             arguments: entry.arguments,
             result: entry.result,
@@ -159,9 +159,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the writes that a task's restarted program must request again.
     pub(super) fn writes_of_run(&self, task_id: TaskId) -> Writes {
-        let writes = self.record.job.calls.of_task(task_id).filter(|entry| {
+        let writes = self.journal.job.calls.of_task(task_id).filter(|entry| {
             (entry.is_in_effect() || entry.replays.is_some() || is_approved_write(entry))
-                && self.is_of_run(entry)
+                && self.is_in_current_run(entry)
         });
         writes
             .map(|entry| (entry.call_id, (entry.tool.clone(), entry.requested)))
@@ -170,19 +170,19 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the calls of a task's current run that have no step yet.
     pub(super) fn open_calls_of_run(&self, task_id: TaskId) -> BTreeSet<ToolCallId> {
-        let calls = self.record.job.calls.of_task(task_id);
-        let open = calls.filter(|entry| self.is_of_run(entry) && !self.has_step(entry));
+        let calls = self.journal.job.calls.of_task(task_id);
+        let open = calls.filter(|entry| self.is_in_current_run(entry) && !self.has_step(entry));
         open.map(|entry| entry.call_id).collect()
     }
 
     /// Returns an approved write of a task's current run that the task has not requested again under any ID.
     pub(super) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
-        let calls: Vec<_> = self.record.job.calls.of_task(task_id).collect();
+        let calls: Vec<_> = self.journal.job.calls.of_task(task_id).collect();
         let mut unsent = calls.iter().enumerate().filter(|(place, entry)| {
             let is_equal =
                 |later: &&LedgerEntry| later.tool == entry.tool && later.requested == entry.requested;
             is_approved_write(entry)
-                && self.is_of_run(entry)
+                && self.is_in_current_run(entry)
                 && !self.has_step(entry)
                 && !calls[place + 1..].iter().any(is_equal)
         });
@@ -193,24 +193,24 @@ impl<B: Bugs> Lead<B> {
     /// before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         // A write that this run already has in the ledger has not diverged, and the open call may be nested within it.
-        let own = self.record.job.calls.get(intent.call_id);
-        if own.is_some_and(|entry| self.is_of_run(entry)) {
+        let own = self.journal.job.calls.get(intent.call_id);
+        if own.is_some_and(|entry| self.is_in_current_run(entry)) {
             return false;
         }
-        self.record.job.calls.of_task(task_id).any(|entry| {
+        self.journal.job.calls.of_task(task_id).any(|entry| {
             let is_open = (entry.is_in_effect() || is_approved_write(entry)) && self.is_orphan(entry, intent);
-            is_open && !self.is_replayed(task_id, entry, intent) && !equal_to(intent)(entry)
+            is_open && !self.is_replayed(task_id, entry, intent) && !same_call_as(intent)(entry)
         })
     }
 
     /// Whether a call of the task's current run never got its step, because the program took a different path after a
     /// restart.
     pub(super) fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
-        !self.has_step(entry) && entry.call_id != intent.call_id && self.is_of_run(entry)
+        !self.has_step(entry) && entry.call_id != intent.call_id && self.is_in_current_run(entry)
     }
 
     fn has_step(&self, entry: &LedgerEntry) -> bool {
-        let task = self.record.job.tasks.get(&entry.task_id);
+        let task = self.journal.job.tasks.get(&entry.task_id);
         // Parallel requests may be recorded between the decision on a call and its step.
         let mut steps = task
             .into_iter()
@@ -220,19 +220,21 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether `write` has already been replayed for a call of the task's current run.
     pub(super) fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
-        self.record.job.calls.of_task(task_id).any(|entry| {
-            entry.replays == Some(write.call_id) && self.is_of_run(entry) && !self.is_orphan(entry, intent)
+        self.journal.job.calls.of_task(task_id).any(|entry| {
+            entry.replays == Some(write.call_id)
+                && self.is_in_current_run(entry)
+                && !self.is_orphan(entry, intent)
         })
     }
 
-    pub(super) fn is_of_run(&self, entry: &LedgerEntry) -> bool {
+    pub(super) fn is_in_current_run(&self, entry: &LedgerEntry) -> bool {
         !entry.is_earlier && entry.seq >= self.run_start(entry.task_id)
     }
 
     /// Whether an agent may have read text that neither the submitter nor the bundle's author wrote. Returns `true` if
     /// in doubt.
     pub(super) fn has_read_untrusted(&self, from: AgentKey) -> bool {
-        let job = &*self.record.job;
+        let job = &*self.journal.job;
         let task_id = from.task_id;
         let (Some(spec), Some(plan), Some((_, node)), Some(task)) = (
             &job.spec,
@@ -264,8 +266,8 @@ impl<B: Bugs> Lead<B> {
             || spec.conversation.is_some() && task.steps.iter().any(is_steered)
             || deps.any(|dep| carries_output(plan, dep))
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))
-            || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
-            || matches!(role, Some(Run::Worker(_)))
+            || matches!(role, Some(RoleRunner::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
+            || matches!(role, Some(RoleRunner::Worker(_)))
             || self
                 .earlier_writes(task_id, self.run_start(task_id))
                 .chain(self.abandoned_writes(task_id))
@@ -293,23 +295,23 @@ pub(super) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<I
 }
 
 /// Returns the calls of the other tasks in a task's subtask tree, which together do one agent's work.
-pub(super) fn calls_beside(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+pub(super) fn other_calls_in_tree(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
     calls_below(job, root_of(job, task_id)).filter(move |entry| entry.task_id != task_id)
 }
 
 /// Returns a predicate that matches ledger entries with the same tool and arguments as `intent`, whether as requested
 /// or as edited.
-pub(super) fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
-    let digests = digests_of(&intent.call.args);
+pub(super) fn same_call_as(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
+    let digests = argument_digests(&intent.call.args);
     move |entry| entry.tool == intent.call.tool && entry.digests().any(|digest| digests.contains(&digest))
 }
 
 /// Whether `step` ended a model's round, given that `next` follows it. That is the case for a final answer and for any
 /// step of its review.
-fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
+fn ends_round(step: &StepRecord, next: &StepRecord) -> bool {
     let details = step.details.as_deref();
     match &step.kind {
-        _ if step.phase == Phase::Review || step.round != next.round => true,
+        _ if step.phase == StepPhase::Review || step.round != next.round => true,
         StepKind::Tool { tool, .. } => tool == POST_ARTIFACT,
         // A failed try does not count as a step, and a response with tool calls is followed by their steps.
         StepKind::Model { .. } => {
@@ -326,7 +328,7 @@ fn is_untrusted_turn(spec: &JobSpec) -> bool {
     spec.conversation.as_ref().is_some_and(|context| {
         let has_past =
             !(context.history.is_empty() && context.summary.is_empty() && context.notes.is_empty());
-        has_past || context.user.is_some() || spec.goal.starts_with(FORWARDED)
+        has_past || context.user.is_some() || spec.goal.starts_with(FORWARDED_PREFIX)
     })
 }
 
@@ -347,7 +349,7 @@ pub(super) fn has_outcome(entry: &LedgerEntry) -> bool {
 /// Whether a plan node passes on anything that an agent or a tool produced.
 fn carries_output(plan: &Plan, name: &str) -> bool {
     plan.node(name).is_none_or(|node| {
-        let is_made = node.has_agent() || plan.before(node).into_iter().any(PlanNode::has_agent);
+        let is_made = node.has_agent() || plan.transitive_deps(node).into_iter().any(PlanNode::has_agent);
         is_made && node.kind != NodeKind::Ask
     })
 }

@@ -11,14 +11,14 @@ use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
 use anthill_contracts::job::call::{CallState, arguments_blob, normalized_digest, once_digest};
-use anthill_contracts::job::event::Wording;
+use anthill_contracts::job::event::RenderedQuestion;
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::job::state::{JobState, LedgerEntry, Question};
+use anthill_contracts::job::state::{JobState, LedgerEntry, QuestionState};
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::wait::ARTIFACT_CHANGES;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::tool::{OwnTool, Repeats};
+use anthill_contracts::ports::tool::{BundleTool, Repeats};
 use serde_json::Value;
 
 use super::objections::Objections;
@@ -34,7 +34,7 @@ pub struct Inheritance {
     positions: BTreeMap<ToolCallId, usize>,
     /// Positions in `calls`, indexed by argument digest and by `once` identity.
     by_digest: BTreeMap<Digest, Vec<usize>>,
-    questions: BTreeMap<TaskId, (Arc<PlanNode>, Question)>,
+    questions: BTreeMap<TaskId, (Arc<PlanNode>, QuestionState)>,
     reused: BTreeSet<TaskId>,
     /// Whether the parent's agents changed shared artifacts. Those changes may happen in a different order in this job.
     depends_on_order: bool,
@@ -63,7 +63,7 @@ pub(super) struct InheritedCall {
 
 /// Returns the exact and the normalized digest of a call's arguments, used to find identical calls. Calls journaled by
 /// older versions have only the first.
-pub(super) fn digests_of(arguments: &Value) -> [Digest; 2] {
+pub(super) fn argument_digests(arguments: &Value) -> [Digest; 2] {
     [arguments_blob(arguments).digest(), normalized_digest(arguments)]
 }
 
@@ -119,7 +119,7 @@ impl Inheritance {
             }
         }
         if !is_draft {
-            inheritance.note_rival(parent);
+            inheritance.record_rival(parent);
             let mut steps = parent.tasks.values().flat_map(|task| &task.steps);
             inheritance.depends_on_order = steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if ARTIFACT_CHANGES.contains(&tool.as_str())));
         }
@@ -131,7 +131,7 @@ impl Inheritance {
         for entry in fork.calls.in_effect() {
             self.add(fork.job_id, entry, tasks, None);
         }
-        self.note_rival(fork);
+        self.record_rival(fork);
     }
 
     /// Returns the tool name and argument digest of each call.
@@ -144,7 +144,7 @@ impl Inheritance {
 
     /// Indexes the call at `position` in [`Self::arguments`] by the identity that this job's tool gives it. An older
     /// version or bundle may have identified it differently.
-    pub fn identify(&mut self, position: usize, arguments: &Value, tool: Option<&OwnTool>) {
+    pub fn identify(&mut self, position: usize, arguments: &Value, tool: Option<&BundleTool>) {
         let entry = &mut self.calls[position].entry;
         entry.normalized.push(normalized_digest(arguments));
         if let Some(Repeats::Once(names)) = tool.map(|tool| &tool.repeats) {
@@ -158,7 +158,7 @@ impl Inheritance {
         }
     }
 
-    fn note_rival(&mut self, job: &JobState) {
+    fn record_rival(&mut self, job: &JobState) {
         let is_live = job.spec.as_ref().is_some_and(|spec| !spec.draft);
         if is_live && (!job.status.is_terminal() || job.calls.counts().in_doubt > 0) {
             self.rival = Some(job.job_id);
@@ -192,7 +192,7 @@ impl Inheritance {
 
     /// Finds an inherited call to replay for `intent`, preferring one from the same task. Each is replayed at most once
     /// per run.
-    pub(super) fn call(
+    pub(super) fn find_replay(
         &self,
         job: &JobState,
         task_id: TaskId,
@@ -206,7 +206,7 @@ impl Inheritance {
         }
         let own = job.calls.of_task(task_id).filter(|own| is_of_run(own));
         let used: BTreeSet<ToolCallId> = own.filter_map(|own| own.replays).collect();
-        let equal = digests_of(&intent.call.args)
+        let equal = argument_digests(&intent.call.args)
             .into_iter()
             .flat_map(|digest| self.with_digest(digest));
         let open = equal.filter(|call| {
@@ -225,12 +225,17 @@ impl Inheritance {
     }
 
     /// Returns a warning if a new write may duplicate an inherited one despite having different arguments.
-    pub(super) fn doubt(&self, job: &JobState, task_id: TaskId, tool: &str) -> Option<&'static str> {
-        if let Some(doubt) = self.turns.doubt(job, tool) {
+    pub(super) fn duplicate_warning(
+        &self,
+        job: &JobState,
+        task_id: TaskId,
+        tool: &str,
+    ) -> Option<&'static str> {
+        if let Some(doubt) = self.turns.duplicate_warning(job, tool) {
             return Some(doubt);
         }
         if !self.depends_on_order {
-            return self.rows.doubt(job, root_of(job, task_id), tool);
+            return self.rows.duplicate_warning(job, root_of(job, task_id), tool);
         }
         let used: BTreeSet<_> = job.calls.entries().iter().filter_map(|own| own.replays).collect();
         let is_open = |call: &InheritedCall| {
@@ -315,7 +320,7 @@ impl Inheritance {
         &self,
         task_id: TaskId,
         node: &PlanNode,
-        wording: Option<&Wording>,
+        wording: Option<&RenderedQuestion>,
     ) -> Option<String> {
         let (asked, question) = self.questions.get(&task_id)?;
         question

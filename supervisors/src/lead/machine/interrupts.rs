@@ -3,22 +3,22 @@
 use anthill_actors::dispatch::CallOrder;
 use anthill_contracts::job::call::CallState;
 
-use super::dispatch::Pending;
-use super::ending::Closing;
-use super::{Bugs, Lead};
+use super::dispatch::PendingCall;
+use super::lifecycle::StopMode;
+use super::{Lead, MutantConfig};
 
 /// The delay before an interrupted agent requests its write again.
 const CANCEL_WAIT_MS: u64 = 250;
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Orders the agent to wait if the call is a new write of an interrupted turn, or of a team that is about to
     /// restart. Returns whether it did.
-    pub(super) fn awaits_cancel(&mut self, call: &Pending<'_>) -> bool {
+    pub(super) fn delay_write_if_stopping(&mut self, call: &PendingCall<'_>) -> bool {
         let task_id = call.from.task_id;
         let is_stopping = self.is_interrupted || self.awaits_restart(task_id);
         let waits = is_stopping && call.effect().writes() && !self.has_open_write(task_id);
         if waits {
-            self.order(call.from, CallOrder::Wait(CANCEL_WAIT_MS));
+            self.send_order(call.from, CallOrder::Wait(CANCEL_WAIT_MS));
         }
         waits
     }
@@ -27,14 +27,14 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn cancel_if_interrupted(&mut self) {
         if self.is_interrupted
             && self
-                .record
+                .journal
                 .job
                 .calls
                 .entries()
                 .iter()
                 .all(|entry| entry.state != CallState::Prepared)
         {
-            self.close(Closing::Cancel);
+            self.close(StopMode::Cancel);
         }
     }
 }

@@ -26,71 +26,75 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::{Condition, NodeKind, PlanNode};
+use anthill_contracts::job::plan::{NodeKind, PlanCondition, PlanNode};
 use anthill_contracts::job::state::{JobState, ReceiptState, TaskState};
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::knowledge::recall::{Cut, RunReport, Spent};
+use anthill_contracts::knowledge::recall::{RunReport, RunTokenUsage, SnapshotRef};
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, TOOL_SOURCE, worker_receipt,
+    EvidenceClass, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, ScoredOutcome, TOOL_SOURCE,
+    worker_receipt,
 };
 use anthill_contracts::knowledge::usage::WorkCost;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
 
-use super::assignment::worker_of;
+use super::assignment::worker_receipt_id;
+use super::journal_buffer::{JournalBuffer, ReceiptPhase};
 use super::lessons::lesson;
-use super::reading::UNMET;
-use super::record::{ReceiptPhase, Record};
+use super::node_inputs::UNMET_PREFIX;
+use super::plan_progress::PlanProgress;
 use super::rounds::{is_repeated, is_within, reflections};
-use super::standing::Standing;
-use super::{Bugs, Closing, Lead, LeadState, LeadStep, choices};
+use super::{Lead, LeadAction, LeadState, MutantConfig, StopMode, choices};
 use crate::lead::budgeted_job::BudgetedJob;
 
 /// The maximum score.
 const SCORE_FULL: u16 = 1000;
 
 /// Maximum number of times that a lead replaces a lost snapshot with the current knowledge.
-pub(super) const LOST_MAX: u32 = 3;
+pub(super) const SNAPSHOT_LOSSES_MAX: u32 = 3;
 
 /// The state of a lead's request to pin the job's knowledge snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Holding {
+pub(super) enum SnapshotPinState {
     #[default]
-    Unasked,
-    Asked,
-    Held(Cut),
+    NotRequested,
+    Requested,
+    Pinned(SnapshotRef),
 }
 
 /// Returns the unacknowledged run reports of a job that has ended, as its own lead would have sent them.
-pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
+pub fn unacknowledged_reports(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
     let mut lead = Lead::new(job, 0, Roles::none());
-    lead.record.now = ended_at;
-    lead.state = match lead.record.job.status {
-        JobStatus::Cancelled => LeadState::Closing(Closing::Cancel),
+    lead.journal.now = ended_at;
+    lead.state = match lead.journal.job.status {
+        JobStatus::Cancelled => LeadState::Closing(StopMode::Cancel),
         _ => LeadState::Working,
     };
-    if lead.record.job.plan.is_none() && lead.record.job.status == JobStatus::Failed {
-        lead.planning.failure = Some(lead.record.job.detail.clone());
+    if lead.journal.job.plan.is_none() && lead.journal.job.status == JobStatus::Failed {
+        lead.planning.failure = Some(lead.journal.job.detail.clone());
     }
-    lead.find_broken();
+    lead.propagate_failures();
     let of_plan = score_of_plan(&lead);
     let open = lead
-        .record
+        .journal
         .job
         .receipts
         .iter()
         .filter(|(_, state)| !state.credited);
     open.filter_map(|(receipt_id, state)| {
-        let outcomes = lead.record.outcomes_at_end(*receipt_id, state.task_id, of_plan);
-        Some(lead.record.run_report(*state.receipt.clone()?, state, outcomes))
+        let outcomes = lead.journal.outcomes_at_end(*receipt_id, state.task_id, of_plan);
+        Some(
+            lead.journal
+                .build_run_report(*state.receipt.clone()?, state, outcomes),
+        )
     })
     .collect()
 }
 
-impl Record {
+impl JournalBuffer {
     /// Reports a task's outcome to the knowledge actor, once that outcome is durable.
-    pub(super) fn conclude_task(&mut self, task_id: TaskId) {
+    pub(super) fn report_task(&mut self, task_id: TaskId) {
         if self.open_receipt(task_id).is_none() || self.awaits_round(task_id) {
             return;
         }
@@ -99,40 +103,40 @@ impl Record {
             .tasks
             .get(&task_id)
             .map_or_else(Vec::new, |task| self.outcomes_of_work(task_id, task));
-        self.conclude(worker_of(&self.job, task_id), outcomes);
+        self.report_run(worker_receipt_id(&self.job, task_id), outcomes);
     }
 
     /// Reports the unreported outcomes of the models that a task has escalated from.
-    pub(super) fn conclude_refused(&mut self, task_id: TaskId) {
+    pub(super) fn report_rejected_tiers(&mut self, task_id: TaskId) {
         let tiers = self.job.tasks.get(&task_id);
         for tier in 0..tiers.map_or(0, |task| task.refused_tiers.len()) {
             let receipt_id = worker_receipt(task_id, tier);
-            if !self.receipts.contains_key(&receipt_id) {
+            if !self.receipt_phases.contains_key(&receipt_id) {
                 let outcomes = self.outcomes_at_end(receipt_id, task_id, None);
-                self.conclude(receipt_id, outcomes);
+                self.report_run(receipt_id, outcomes);
             }
         }
     }
 
     /// Reports the outcome of each of these tasks that has ended and is not reported yet.
-    pub(super) fn conclude_waiting(&mut self, tasks: Vec<TaskId>) {
+    pub(super) fn report_tasks(&mut self, tasks: Vec<TaskId>) {
         for task_id in tasks {
-            let receipt_id = worker_of(&self.job, task_id);
+            let receipt_id = worker_receipt_id(&self.job, task_id);
             let task = self.job.tasks.get(&task_id);
             let has_ended = task.is_some_and(|task| task.status.is_terminal());
-            if has_ended && !self.receipts.contains_key(&receipt_id) {
-                self.conclude_task(task_id);
+            if has_ended && !self.receipt_phases.contains_key(&receipt_id) {
+                self.report_task(task_id);
             }
         }
     }
 
     /// Resends the reports for which an earlier lead received no acknowledgement.
-    pub(super) fn conclude_ended(&mut self) {
+    pub(super) fn resend_reports(&mut self) {
         let tasks = self.job.tasks.iter();
         let handed_on = tasks.filter(|(_, task)| !task.refused_tiers.is_empty());
         let handed_on: Vec<TaskId> = handed_on.map(|(task_id, _)| *task_id).collect();
         for task_id in handed_on {
-            self.conclude_refused(task_id);
+            self.report_rejected_tiers(task_id);
         }
         let ended: Vec<TaskId> = self
             .job
@@ -146,23 +150,23 @@ impl Record {
             })
             .collect();
         for task_id in ended {
-            self.conclude_task(task_id);
+            self.report_task(task_id);
         }
     }
 
     /// If `task_id` is a repeated subplan's own task, reports the outcomes of the tasks that were waiting for that
     /// subplan to end.
-    pub(super) fn conclude_round(&mut self, task_id: TaskId) {
+    pub(super) fn report_subplan_tasks(&mut self, task_id: TaskId) {
         let own = self.job.node_of(task_id).filter(|(_, node)| is_repeated(node));
         if let Some((plan, (_, subplan))) = self.job.plan.as_ref().zip(own) {
             let nodes = plan.nodes.iter().zip(&self.job.nodes);
             let within = nodes.filter(|(node, _)| is_within(plan, node, &subplan.id));
             let tasks = within.flat_map(|(_, state)| &state.tasks).copied().collect();
-            self.conclude_waiting(tasks);
+            self.report_tasks(tasks);
         }
     }
 
-    pub(super) fn conclude(&mut self, receipt_id: ReceiptId, outcomes: Vec<Outcome>) {
+    pub(super) fn report_run(&mut self, receipt_id: ReceiptId, outcomes: Vec<ScoredOutcome>) {
         let Some(state) = self.job.receipts.get(&receipt_id) else {
             return;
         };
@@ -170,21 +174,21 @@ impl Record {
         let Some(receipt) = state.receipt.clone().filter(|_| !state.credited) else {
             return;
         };
-        let report = self.run_report(*receipt, state, outcomes);
+        let report = self.build_run_report(*receipt, state, outcomes);
         let surest = report.outcomes.iter().min_by_key(|outcome| outcome.class);
         let surest = surest.cloned();
-        self.receipts
+        self.receipt_phases
             .insert(receipt_id, ReceiptPhase::Reported(task_id, surest));
-        self.hold(LeadStep::ReportRun(Box::new(report)));
+        self.defer(LeadAction::ReportRun(Box::new(report)));
     }
 
-    pub(super) fn on_concluded(&mut self, receipt_id: ReceiptId, kept: bool) {
-        let Some(ReceiptPhase::Reported(task_id, outcome)) = self.receipts.get_mut(&receipt_id) else {
+    pub(super) fn on_run_reported(&mut self, receipt_id: ReceiptId, kept: bool) {
+        let Some(ReceiptPhase::Reported(task_id, outcome)) = self.receipt_phases.get_mut(&receipt_id) else {
             return;
         };
         let task_id = *task_id;
         let outcome = outcome.take();
-        self.receipts.insert(receipt_id, ReceiptPhase::Told);
+        self.receipt_phases.insert(receipt_id, ReceiptPhase::Done);
         if kept {
             self.emit(JobEvent::SignalCredited {
                 task_id,
@@ -196,21 +200,26 @@ impl Record {
 
     /// Whether any run report is still waiting for its acknowledgement.
     pub(super) fn is_reporting(&self) -> bool {
-        let mut phases = self.receipts.values();
+        let mut phases = self.receipt_phases.values();
         phases.any(|phase| matches!(phase, ReceiptPhase::Reported(..)))
     }
 
-    fn run_report(&self, receipt: Receipt, state: &ReceiptState, outcomes: Vec<Outcome>) -> RunReport {
+    fn build_run_report(
+        &self,
+        receipt: Receipt,
+        state: &ReceiptState,
+        outcomes: Vec<ScoredOutcome>,
+    ) -> RunReport {
         let spec = self.job.spec.as_ref();
         // A fork repeats runs that were already counted.
-        let is_telling = !self.had_less(state.task_id) && self.job.fork().is_none();
+        let is_telling = !self.was_impaired(state.task_id) && self.job.fork().is_none();
         RunReport {
             outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
             proposals: self.lessons_of(receipt.receipt_id, state),
             share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
             at: self.now,
-            spent: self.spent_behind(receipt.receipt_id, state.task_id),
-            refused: self.was_refused(receipt.receipt_id, state.task_id),
+            spent: self.tokens_of_run(receipt.receipt_id, state.task_id),
+            refused: self.was_rejected(receipt.receipt_id, state.task_id),
             receipt,
             version: self
                 .job
@@ -221,7 +230,7 @@ impl Record {
     }
 
     /// Whether checks rejected a worker's final version.
-    fn was_refused(&self, receipt_id: ReceiptId, task_id: TaskId) -> bool {
+    fn was_rejected(&self, receipt_id: ReceiptId, task_id: TaskId) -> bool {
         let Some(task) = self.job.tasks.get(&task_id) else {
             return false;
         };
@@ -236,24 +245,24 @@ impl Record {
     /// Returns the tokens spent by a receipt's run: its agent's recorded steps across all attempts. A planner is
     /// attributed the whole job's steps, because the plan's shape determines them. The result depends only on the
     /// journal, so every lead computes the same one.
-    fn spent_behind(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<Spent> {
+    fn tokens_of_run(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<RunTokenUsage> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
         if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
-            return Some(choices::spent(&self.job, choice));
+            return Some(choices::tokens_spent(&self.job, choice));
         }
         if is(AgentKind::Planner) {
             let steps = self.job.tasks.values().flat_map(|task| &task.steps);
-            return Some(spent(steps));
+            return Some(sum_tokens(steps));
         }
         let task = self.job.tasks.get(&task_id)?;
         let (phase, steps) = if is(AgentKind::Critic) {
-            (Phase::Review, &*task.steps)
+            (StepPhase::Review, &*task.steps)
         } else {
             let tier = task.refused_tier(task_id, receipt_id);
             let tier = tier.unwrap_or(task.refused_tiers.len());
-            (Phase::Work, task.steps_of_tier(tier))
+            (StepPhase::Work, task.steps_of_tier(tier))
         };
-        Some(spent(steps.iter().filter(|step| step.phase == phase)))
+        Some(sum_tokens(steps.iter().filter(|step| step.phase == phase)))
     }
 
     /// Returns the lessons that a run proposes. Work that was not judged proposes none.
@@ -272,8 +281,10 @@ impl Record {
         if self.job.spec.as_ref().is_some_and(|spec| spec.is_personal()) {
             return own.filter(|lesson| lesson.source == TOOL_SOURCE).collect();
         }
-        let is_worker = receipt_id == worker_of(&self.job, state.task_id);
-        let met = is_worker.then(|| self.met_by_round(state.task_id)).flatten();
+        let is_worker = receipt_id == worker_receipt_id(&self.job, state.task_id);
+        let met = is_worker
+            .then(|| self.condition_met_by_round(state.task_id))
+            .flatten();
         let of_round = met.map(|until| {
             let text =
                 format!("Earlier work of this kind was redone until {until}. Check this before you answer.");
@@ -291,12 +302,17 @@ impl Record {
         if self.job.receipts.is_empty() {
             return None;
         }
-        let state = self.job.receipts.get(&worker_of(&self.job, task_id))?;
+        let state = self.job.receipts.get(&worker_receipt_id(&self.job, task_id))?;
         state.receipt.as_deref().filter(|_| !state.credited)
     }
 
-    pub(super) fn outcome(&self, receipt_id: ReceiptId, score_milli: u16, class: EvidenceClass) -> Outcome {
-        Outcome {
+    pub(super) fn outcome(
+        &self,
+        receipt_id: ReceiptId,
+        score_milli: u16,
+        class: EvidenceClass,
+    ) -> ScoredOutcome {
+        ScoredOutcome {
             receipt_id,
             score_milli: score_milli.min(SCORE_FULL),
             class,
@@ -305,18 +321,18 @@ impl Record {
         }
     }
 
-    fn outcomes_of_work(&self, task_id: TaskId, task: &TaskState) -> Vec<Outcome> {
+    fn outcomes_of_work(&self, task_id: TaskId, task: &TaskState) -> Vec<ScoredOutcome> {
         let receipt_id = task.worker_receipt(task_id);
         let Some(spec) = self.job.spec.as_ref() else {
             return Vec::new();
         };
-        let class = spec.judge_of(task.path());
+        let class = spec.evidence_class(task.path());
         let last = task.reviews.last();
         match (task.status, task.reason, last) {
             (TaskStatus::Succeeded, _, review) if review.is_none_or(Review::accepted) => {
                 let score = review.and_then(score);
                 let score = score.map(|score| self.outcome(receipt_id, score, class));
-                let mut outcomes: Vec<Outcome> = score.into_iter().collect();
+                let mut outcomes: Vec<ScoredOutcome> = score.into_iter().collect();
                 if review.is_some() && spec.review.opinion {
                     outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::Judge));
                 }
@@ -331,7 +347,9 @@ impl Record {
                 outcomes
             }
             // No check found a problem, and only a reviewer's opinion rejected the work.
-            (TaskStatus::Failed, Some(ReasonCode::CriticRejected), Some(review)) if is_opinion(review) => {
+            (TaskStatus::Failed, Some(ReasonCode::CriticRejected), Some(review))
+                if is_only_opinion(review) =>
+            {
                 vec![self.outcome(receipt_id, 0, EvidenceClass::Judge)]
             }
             // The version exists, but no critic produced a valid verdict. That is the critic's failure.
@@ -346,10 +364,15 @@ impl Record {
     }
 
     /// Returns the outcome of a tier whose work was rejected before the task escalated.
-    fn outcome_of_refused(&self, task_id: TaskId, task: &TaskState, tier: usize) -> Option<Outcome> {
+    fn outcome_of_rejected_tier(
+        &self,
+        task_id: TaskId,
+        task: &TaskState,
+        tier: usize,
+    ) -> Option<ScoredOutcome> {
         let class = match task.refused_tiers.get(tier)?.escalation.reason {
             ReasonCode::OpinionRejected => EvidenceClass::Judge,
-            _ => self.job.spec.as_ref()?.judge_of(task.path()),
+            _ => self.job.spec.as_ref()?.evidence_class(task.path()),
         };
         Some(self.outcome(worker_receipt(task_id, tier), 0, class))
     }
@@ -359,13 +382,16 @@ impl Record {
         receipt_id: ReceiptId,
         task_id: TaskId,
         of_plan: Option<u16>,
-    ) -> Vec<Outcome> {
+    ) -> Vec<ScoredOutcome> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
         let task = self.job.tasks.get(&task_id);
         if let Some((task, tier)) =
             task.and_then(|task| Some((task, task.refused_tier(task_id, receipt_id)?)))
         {
-            return self.outcome_of_refused(task_id, task, tier).into_iter().collect();
+            return self
+                .outcome_of_rejected_tier(task_id, task, tier)
+                .into_iter()
+                .collect();
         }
         let score = if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
             choices::score(&self.job, choice)
@@ -399,14 +425,14 @@ impl Record {
 
     /// Returns the subplan that a task is redoing because the previous result did not meet its `until`, with that
     /// condition. Returns `None` for the task of a dropped node.
-    fn mended_by(&self, task_id: TaskId) -> Option<(usize, &Condition)> {
+    fn redone_subplan(&self, task_id: TaskId) -> Option<(usize, &PlanCondition)> {
         let (plan, (index, node)) = self.job.plan.as_ref().zip(self.job.node_of(task_id))?;
         if node.within.is_none() || self.job.nodes[index].is_dropped() {
             return None;
         }
         let is_mended = |subplan: &&PlanNode| {
             let mut reasons = reflections(node, &subplan.id);
-            reasons.any(|reason| reason.starts_with(UNMET))
+            reasons.any(|reason| reason.starts_with(UNMET_PREFIX))
         };
         let subplan = plan.subplans_around(node).find(is_mended)?;
         Some((self.job.node_index(&subplan.id)?, subplan.until.as_ref()?))
@@ -415,20 +441,20 @@ impl Record {
     /// Whether a task's report must wait for the result of its subplan's round, because it includes the lesson from
     /// that round.
     fn awaits_round(&self, task_id: TaskId) -> bool {
-        let mended = self.mended_by(task_id);
+        let mended = self.redone_subplan(task_id);
         mended.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
     }
 
     /// Returns the `until` condition that a subplan met after this task redid its work.
-    fn met_by_round(&self, task_id: TaskId) -> Option<&Condition> {
-        let (subplan, until) = self.mended_by(task_id)?;
+    fn condition_met_by_round(&self, task_id: TaskId) -> Option<&PlanCondition> {
+        let (subplan, until) = self.redone_subplan(task_id)?;
         let state = &self.job.nodes[subplan];
         (state.is_complete() && state.succeeded > 0).then_some(until)
     }
 }
 
 /// Returns the cost of the worker that a report is about, if a check judged its work.
-pub(in crate::lead) fn cost_of(job: &JobState, report: &RunReport) -> Option<WorkCost> {
+pub(in crate::lead) fn work_cost(job: &JobState, report: &RunReport) -> Option<WorkCost> {
     let Receipt {
         task_id, receipt_id, ..
     } = report.receipt;
@@ -443,7 +469,8 @@ pub(in crate::lead) fn cost_of(job: &JobState, report: &RunReport) -> Option<Wor
         .or(is_last.then_some(task.refused_tiers.len()))
         .filter(|_| is_checked)?;
     let steps = task.steps_of_tier(tier).iter();
-    let calls = steps.filter(|step| step.phase == Phase::Work && matches!(step.kind, StepKind::Model { .. }));
+    let calls =
+        steps.filter(|step| step.phase == StepPhase::Work && matches!(step.kind, StepKind::Model { .. }));
     let spent = report.spent?;
     let is_accepted = refused_tier.is_none() && task.status == TaskStatus::Succeeded;
     Some(WorkCost::of_task(
@@ -453,8 +480,8 @@ pub(in crate::lead) fn cost_of(job: &JobState, report: &RunReport) -> Option<Wor
     ))
 }
 
-fn spent<'a>(steps: impl Iterator<Item = &'a StepRecord>) -> Spent {
-    steps.fold(Spent::default(), |sum, step| Spent {
+fn sum_tokens<'a>(steps: impl Iterator<Item = &'a StepRecord>) -> RunTokenUsage {
+    steps.fold(RunTokenUsage::default(), |sum, step| RunTokenUsage {
         tokens_in: sum.tokens_in.saturating_add(step.cost.tokens_in),
         tokens_out: sum.tokens_out.saturating_add(step.cost.tokens_out),
     })
@@ -467,7 +494,7 @@ fn was_revised(task: &TaskState) -> bool {
 
 /// Scores revised work as its rejected first version. The final score is retained as a self-report, which changes no
 /// weights but lets the agent propose lessons.
-fn as_first_attempt(mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
+fn as_first_attempt(mut outcomes: Vec<ScoredOutcome>) -> Vec<ScoredOutcome> {
     let measured = outcomes
         .first()
         .filter(|outcome| outcome.class != EvidenceClass::SelfReport);
@@ -475,7 +502,7 @@ fn as_first_attempt(mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
         for outcome in &mut outcomes {
             outcome.score_milli = 0;
         }
-        outcomes.push(Outcome {
+        outcomes.push(ScoredOutcome {
             class: EvidenceClass::SelfReport,
             ..last
         });
@@ -489,11 +516,11 @@ fn score(review: &Review) -> Option<u16> {
 }
 
 /// Returns the plan's score, if it can be determined yet.
-pub(super) fn score_of_plan<B: Bugs>(lead: &Lead<B>) -> Option<u16> {
+pub(super) fn score_of_plan<B: MutantConfig>(lead: &Lead<B>) -> Option<u16> {
     match &lead.planning.failure {
-        Some(_) => score_of_planning(&lead.record.job),
-        None if lead.state != LeadState::Working && !lead.standing().is_complete() => None,
-        None => score_of_result(lead.standing()),
+        Some(_) => score_of_planning(&lead.journal.job),
+        None if lead.state != LeadState::Working && !lead.progress().is_complete() => None,
+        None => score_of_result(lead.progress()),
     }
 }
 
@@ -508,8 +535,8 @@ fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
 }
 
 /// Returns the score of a plan that ran: the final review's score of its result, or 0 if its work was rejected.
-fn score_of_result(standing: Standing<'_>) -> Option<u16> {
-    if let Some(index) = standing.first_unsound() {
+fn score_of_result(standing: PlanProgress<'_>) -> Option<u16> {
+    if let Some(index) = standing.first_unsuccessful_node() {
         let cause = standing.cause_of(index);
         return standing.first_failure(cause).0.judges_work().then_some(0);
     }
@@ -522,7 +549,7 @@ fn score_of_result(standing: Standing<'_>) -> Option<u16> {
 }
 
 /// Whether all of a review's violations come from a reviewer's opinion rather than a check.
-pub(super) fn is_opinion(review: &Review) -> bool {
+pub(super) fn is_only_opinion(review: &Review) -> bool {
     let by_opinion = |reason| reason == ReasonCode::OpinionRejected;
     review
         .violations

@@ -17,8 +17,8 @@ use anthill_contracts::knowledge::signal::{
 };
 use serde_json::Value;
 
-use super::assignment::worker_of;
-use super::record::Record;
+use super::assignment::worker_receipt_id;
+use super::journal_buffer::JournalBuffer;
 
 const OBJECTION_BYTES_MAX: usize = 400;
 
@@ -28,15 +28,15 @@ const EXAMPLE_BYTES_MAX: usize = 440;
 /// The part of `EXAMPLE_BYTES_MAX` that the task and the objection are each guaranteed.
 const EXAMPLE_PART_BYTES: usize = 120;
 
-impl Record {
+impl JournalBuffer {
     /// Journals the lessons that apply if this version is accepted.
-    pub(super) fn keep_lessons(&mut self, task_id: TaskId, mut lessons: Vec<Proposal>, body: &Blob) {
+    pub(super) fn stage_lessons(&mut self, task_id: TaskId, mut lessons: Vec<Proposal>, body: &Blob) {
         if self.open_receipt(task_id).is_none() {
             return;
         }
         // A revision need not repeat the lessons of an earlier version.
         if lessons.iter().all(|lesson| lesson.source == TOOL_SOURCE) {
-            let earlier = self.handed_in(task_id).iter();
+            let earlier = self.proposals(task_id).iter();
             lessons.extend(
                 earlier
                     .filter(|lesson| {
@@ -55,22 +55,22 @@ impl Record {
             *count += 1;
             *count <= PROPOSALS_PER_RUN_MAX
         });
-        self.hand_in(task_id, lessons);
+        self.set_proposals(task_id, lessons);
     }
 
     /// Discards the lessons that have not been sent to the knowledge actor yet.
-    pub(super) fn forget_lessons(&mut self, task_id: TaskId) {
+    pub(super) fn discard_lessons(&mut self, task_id: TaskId) {
         if self.open_receipt(task_id).is_some() {
-            self.hand_in(task_id, Vec::new());
+            self.set_proposals(task_id, Vec::new());
         }
     }
 
     /// Finalizes the lessons of a task that is about to end. Rejected work yields only warnings.
-    pub(super) fn propose(&mut self, task_id: TaskId, failure: Option<ReasonCode>) {
+    pub(super) fn finalize_lessons(&mut self, task_id: TaskId, failure: Option<ReasonCode>) {
         if failure.is_some_and(|reason| !reason.judges_work()) || self.open_receipt(task_id).is_none() {
             return;
         }
-        let mut lessons = self.handed_in(task_id).to_vec();
+        let mut lessons = self.proposals(task_id).to_vec();
         if failure.is_some() {
             lessons.retain(|lesson| {
                 lesson.polarity == Polarity::Avoid && lesson.source != REPAIR_SOURCE
@@ -80,17 +80,17 @@ impl Record {
         }
         lessons.sort_by_key(rank);
         lessons.truncate(PROPOSALS_PER_RUN_MAX);
-        self.hand_in(task_id, lessons);
+        self.set_proposals(task_id, lessons);
     }
 
-    fn hand_in(&mut self, task_id: TaskId, proposals: Vec<Proposal>) {
-        if *self.handed_in(task_id) != proposals {
+    fn set_proposals(&mut self, task_id: TaskId, proposals: Vec<Proposal>) {
+        if *self.proposals(task_id) != proposals {
             self.emit(JobEvent::SignalsProposed { task_id, proposals });
         }
     }
 
-    fn handed_in(&self, task_id: TaskId) -> &[Proposal] {
-        let state = self.job.receipts.get(&worker_of(&self.job, task_id));
+    fn proposals(&self, task_id: TaskId) -> &[Proposal] {
+        let state = self.job.receipts.get(&worker_receipt_id(&self.job, task_id));
         state.map_or(&[], |state| &state.proposals)
     }
 
@@ -105,13 +105,13 @@ impl Record {
         };
         let source = accepted.map_or(CHECK_SOURCE, |_| REPAIR_SOURCE);
         let mut lessons = Vec::new();
-        if !states_answer(objection, accepted) {
+        if !reveals_answer(objection, accepted) {
             let quoted = quotation(objection, OBJECTION_BYTES_MAX);
             let text = format!("{OBJECTION_PREFIX}{quoted}");
             lessons.push(lesson(Polarity::Avoid, text, source));
         }
         if let Some(words) = self
-            .whole_task(task_id)
+            .self_contained_task(task_id)
             .filter(|_| accepted.is_some() || lessons.is_empty())
         {
             let polarity = accepted.map_or(Polarity::Avoid, |_| Polarity::Do);
@@ -133,7 +133,7 @@ impl Record {
         let room = EXAMPLE_BYTES_MAX
             .checked_sub(answer.len())
             .filter(|room| *room >= EXAMPLE_PART_BYTES)?;
-        let task = quotation(self.whole_task(task_id)?, room);
+        let task = quotation(self.self_contained_task(task_id)?, room);
         let text = format!(
             "{EXAMPLE_PREFIX}Task: {task} Accepted: {}",
             quotation(answer, EXAMPLE_BYTES_MAX)
@@ -142,7 +142,7 @@ impl Record {
     }
 
     /// Returns the text of a task, unless its answer also depends on documents, tools, earlier turns or other tasks.
-    fn whole_task(&self, task_id: TaskId) -> Option<&str> {
+    fn self_contained_task(&self, task_id: TaskId) -> Option<&str> {
         let spec = self.job.spec.as_ref()?;
         let (_, node) = self.job.node_of(task_id)?;
         let words = self.open_receipt(task_id)?.task.as_deref()?;
@@ -192,7 +192,7 @@ fn first_objection(task: &TaskState) -> Option<&str> {
 }
 
 /// Whether an objection reveals its task's answer, as in "expected billing". That would mislead other tasks.
-fn states_answer(objection: &str, accepted: Option<&str>) -> bool {
+fn reveals_answer(objection: &str, accepted: Option<&str>) -> bool {
     let objection = objection.to_lowercase();
     let Some(accepted) = accepted else {
         return ["expected", "should be", "answer is"]
@@ -200,13 +200,13 @@ fn states_answer(objection: &str, accepted: Option<&str>) -> bool {
             .any(|words| has_word(&objection, words));
     };
     let answer = serde_json::from_str(accepted).unwrap_or_else(|_| Value::from(accepted));
-    names_part(&objection, &answer)
+    mentions_answer(&objection, &answer)
 }
 
-fn names_part(objection: &str, answer: &Value) -> bool {
+fn mentions_answer(objection: &str, answer: &Value) -> bool {
     match answer {
-        Value::Object(fields) => fields.values().any(|field| names_part(objection, field)),
-        Value::Array(items) => items.iter().any(|item| names_part(objection, item)),
+        Value::Object(fields) => fields.values().any(|field| mentions_answer(objection, field)),
+        Value::Array(items) => items.iter().any(|item| mentions_answer(objection, item)),
         Value::String(text) => has_word(objection, &text.trim().to_lowercase()),
         other => has_word(objection, &other.to_string()),
     }

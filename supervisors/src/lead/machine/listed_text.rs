@@ -2,7 +2,7 @@
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::ports::sources::{Document, SourceError, Sources};
+use anthill_contracts::ports::sources::{Document, InputSources, SourceError};
 
 /// A reference to the extracted text of a listed document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct LoadedText {
 
 impl ListedText {
     /// Returns a reference to a document's text, if any was extracted.
-    pub(super) fn of(document: &Document) -> Option<Self> {
+    pub(super) fn from_document(document: &Document) -> Option<Self> {
         Some(Self {
             digest: document.extracted?,
             path: document.path.clone(),
@@ -35,7 +35,7 @@ impl ListedText {
 
     /// Reads the text with blocking I/O. Returns `None` if the document has changed, which the task that reads it will
     /// report.
-    pub fn load(self, sources: &dyn Sources) -> Result<Option<LoadedText>, AgentFailure> {
+    pub fn load(self, sources: &dyn InputSources) -> Result<Option<LoadedText>, AgentFailure> {
         let Self { path, digest, bytes } = self;
         match sources.bytes(&path, 0, bytes).map(Blob::new) {
             Ok(body) if body.digest() == digest => Ok(Some(LoadedText { path, body })),

@@ -3,31 +3,31 @@
 use std::sync::Arc;
 
 use anthill_actors::memo::{MemoInput, memo_key};
-use anthill_actors::worker::Covered;
+use anthill_actors::worker::StoredCoverage;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::plan::{MapItem, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::native::Natives;
 
 /// A request to find an earlier job's result for the same work.
 #[derive(Debug, Clone)]
-pub struct Lookup {
+pub struct MemoLookup {
     pub task_id: TaskId,
     pub spec: Arc<JobSpec>,
     pub node: Arc<PlanNode>,
     /// The task's item, if it belongs to a `map` node.
-    pub item: Option<Arc<Item>>,
+    pub item: Option<Arc<MapItem>>,
     /// The outputs of the task's dependencies.
     pub bodies: Vec<Digest>,
     /// The document coverage of those dependencies. Empty if the task has an item, because the key then depends only on
     /// the item.
-    pub covered: Covered,
+    pub covered: StoredCoverage,
 }
 
-impl Lookup {
+impl MemoLookup {
     /// Returns the memo key of the work. `coverage` is [`Self::covered`] with its listing loaded, and is ignored if the
     /// task has an item.
     pub fn key(&self, roles: &Roles, natives: &Natives, coverage: &Coverage) -> Option<Digest> {
@@ -53,5 +53,5 @@ pub struct PartialResult {
     /// The outputs that the node would have received.
     pub inputs: Vec<Digest>,
     /// The job's document coverage.
-    pub covered: Covered,
+    pub covered: StoredCoverage,
 }

@@ -7,14 +7,14 @@ use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentReport};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{ModelName, NodeId, ReceiptId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskCopy;
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::Memo;
@@ -22,26 +22,26 @@ use anthill_contracts::ports::store::Memo;
 use anthill_contracts::fault::UserError;
 use serde::{Deserialize, Serialize};
 
-use super::assignment::AgentPlan;
+use super::assignment::AgentAssignment;
 use super::call_answer::CallAnswer;
 use super::child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 use super::listed_text::{ListedText, LoadedText};
-use super::listing::Listed;
-use super::lookup::{Lookup, PartialResult};
+use super::listing::InputListing;
+use super::lookup::{MemoLookup, PartialResult};
+use super::node_inputs::{NodeInputQuery, NodeInputs};
 use super::planning::{PlanProposal, PlanRequest};
 use super::questions::PersonAnswer;
-use super::reading::{Found, Reading};
 
 /// The values that the shell supplies with each input.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Cx {
+pub struct LeadContext {
     /// Milliseconds since this run started, by the monotonic clock.
     pub run_ms: u64,
     pub random: u64,
     /// The wall clock time, used for timestamps and deadlines.
     pub now: Timestamp,
     /// The degradation level at which the job's next tasks start.
-    pub level: Level,
+    pub degradation: DegradationLevel,
 }
 
 /// A person's rejection of a task's work. The task is redone, along with everything built on it.
@@ -60,7 +60,7 @@ pub enum JobRequest {
     /// Apply a person's answer to a question.
     Answer(PersonAnswer),
     /// Raise the budget. Dimensions that are not set are unchanged.
-    TopUp(Limits),
+    TopUp(BudgetLimits),
     /// Answer an approval request, or resolve a write in doubt.
     Call(CallAnswer),
     /// Deliver the outcomes of the calls that a child job relayed to its parent.
@@ -94,7 +94,7 @@ pub struct RunStart {
     /// The blobs of the bundle that the spec refers to.
     pub bundle: Vec<Blob>,
     /// Raised limits for this run.
-    pub topup: Option<Limits>,
+    pub topup: Option<BudgetLimits>,
     /// Work that a person has rejected.
     pub invalid: Option<Invalidation>,
     /// A request to apply at the start of this run: an answer, a retry of rows, or a compensation.
@@ -105,30 +105,32 @@ pub struct RunStart {
 #[derive(Debug, Clone)]
 pub enum LeadInput {
     /// The lease is granted and the journal is folded, so the job can start or resume.
-    Begin(RunStart),
+    Start(RunStart),
     /// The frame `seq` is durable.
     Appended { seq: u64 },
-    /// The result of [`LeadStep::ListInputs`].
-    Listed { listed: Result<Listed, AgentFailure> },
-    /// The result of [`LeadStep::LoadTexts`].
+    /// The result of [`LeadAction::ListInputs`].
+    InputsListed {
+        listed: Result<InputListing, AgentFailure>,
+    },
+    /// The result of [`LeadAction::LoadTexts`].
     TextsLoaded {
         /// The texts of the documents that have not changed since they were listed.
         texts: Result<Vec<LoadedText>, AgentFailure>,
     },
-    /// The result of [`LeadStep::Read`].
-    Read {
+    /// The result of [`LeadAction::QueryInputs`].
+    InputsQueried {
         /// The query that was evaluated.
-        reading: Box<Reading>,
-        found: Result<Found, AgentFailure>,
+        reading: Box<NodeInputQuery>,
+        found: Result<NodeInputs, AgentFailure>,
     },
-    /// The result of [`LeadStep::MakePlan`].
-    Templated {
+    /// The result of [`LeadAction::MakePlan`].
+    PlanMade {
         /// The plan and its author, or `None` if a model must write the plan.
         plan: Option<(Plan, String)>,
         /// The plan's validation errors.
         reasons: Vec<String>,
     },
-    /// The result of [`LeadStep::LookUp`].
+    /// The result of [`LeadAction::LookUpMemo`].
     MemoLookedUp {
         task_id: TaskId,
         /// The key under which this task's result will be stored.
@@ -136,34 +138,34 @@ pub enum LeadInput {
         /// The earlier work, if any.
         memo: Option<Memo>,
     },
-    /// The result of [`LeadStep::Recall`].
+    /// The result of [`LeadAction::Recall`].
     Recalled {
         key: AgentKey,
         /// The signals to show, or `None` if the knowledge actor is unavailable or too slow.
         receipt: Option<Box<Receipt>>,
     },
-    /// The result of [`LeadStep::TakeCut`].
-    CutTaken {
+    /// The result of [`LeadAction::PinSnapshot`].
+    SnapshotPinned {
         /// The pinned snapshot, or `None` if the knowledge actor is unavailable or too slow.
-        cut: Option<Cut>,
+        cut: Option<SnapshotRef>,
     },
     /// A recall failed because the knowledge actor no longer has the job's snapshot.
-    CutLost {
+    SnapshotLost {
         /// The agent that is waiting for the recall.
         key: AgentKey,
     },
-    /// The result of [`LeadStep::ReportRun`].
-    Concluded {
+    /// The result of [`LeadAction::ReportRun`].
+    RunReported {
         receipt_id: ReceiptId,
         /// Whether the knowledge actor acknowledged the report. If not, it is not resent in this run.
-        kept: bool,
+        is_acknowledged: bool,
     },
     /// A report from an agent.
     Report(AgentReport),
     /// A report derived from new frames in a child job's journal.
     Child(Box<ChildReport>),
-    /// The result of [`LeadStep::ValidatePlan`].
-    Validated {
+    /// The result of [`LeadAction::ValidatePlan`].
+    PlanValidated {
         plan: Plan,
         author: String,
         /// The plan's validation errors.
@@ -177,13 +179,13 @@ pub enum LeadInput {
     },
     /// A task's timer fired: its retry backoff, cancellation grace period or time for an answer has elapsed.
     BackoffOver { task_id: TaskId },
-    /// The timer of [`LeadStep::ArmExpiry`] fired.
+    /// The timer of [`LeadAction::ArmExpiry`] fired.
     ExpiryDue,
     /// The wall time budget is used up.
-    WallOver,
+    WallTimeExhausted,
     /// Buffered events have waited long enough for the next frame, and must be written now.
     Flush,
-    /// A request to the job. Each gets a [`LeadStep::Reply`] in request order, unless the lead is about to end.
+    /// A request to the job. Each gets a [`LeadAction::Reply`] in request order, unless the lead is about to end.
     Request(JobRequest),
     /// The job was cancelled.
     Cancel,
@@ -193,15 +195,15 @@ pub enum LeadInput {
     Interrupt,
     /// The blackboard has ended. Any post that was not reported to the lead is lost.
     BlackboardEnded,
-    /// Every agent has ended after [`LeadStep::StopAgents`].
+    /// Every agent has ended after [`LeadAction::StopAgents`].
     AgentsStopped,
-    /// The result of [`LeadStep::MakePatch`].
+    /// The result of [`LeadAction::MakePatch`].
     PatchMade {
         /// The number of merges that the patch includes.
         merges: u32,
         patch: Result<Blob, AgentFailure>,
     },
-    /// The result of [`LeadStep::Compose`].
+    /// The result of [`LeadAction::Compose`].
     PartialReady {
         /// The partial result, if there was anything to compose.
         body: Option<Blob>,
@@ -210,7 +212,7 @@ pub enum LeadInput {
 
 /// An action for the shell to perform.
 #[derive(Debug, Clone)]
-pub enum LeadStep {
+pub enum LeadAction {
     /// Append one frame to the journal.
     Append {
         seq: u64,
@@ -223,17 +225,17 @@ pub enum LeadStep {
     /// Load these extracted texts.
     LoadTexts(Vec<ListedText>),
     /// Evaluate a plan node's query on the outputs of other nodes.
-    Read(Box<Reading>),
+    QueryInputs(Box<NodeInputQuery>),
     /// Build a plan from the bundle's templates or the spec, and validate it.
     MakePlan(Box<PlanRequest>),
     /// Validate a plan that a model wrote.
     ValidatePlan(Box<PlanProposal>),
     /// Look up an earlier result for the same work.
-    LookUp(Box<Lookup>),
+    LookUpMemo(Box<MemoLookup>),
     /// Pin a snapshot of the current knowledge for the job, unless one is already pinned.
-    TakeCut {
+    PinSnapshot {
         /// The snapshot recorded in the journal, if any.
-        known: Option<Cut>,
+        known: Option<SnapshotRef>,
     },
     /// Recall the signals to show to an agent.
     Recall {
@@ -252,13 +254,13 @@ pub enum LeadStep {
     /// Publish a version on the blackboard, now that it is durable.
     ShowVersion(Arc<ArtifactVersion>),
     /// Start an agent.
-    StartAgent(Box<AgentPlan>),
+    StartAgent(Box<AgentAssignment>),
     /// Drive a child job to the ordered state, and report on it until its run ends.
     Child(Arc<ChildOrder>),
     /// Send a command to an agent.
-    Tell(AgentKey, AgentCommand),
-    /// Send [`LeadInput::WallOver`] after `left_ms`.
-    ArmWall { left_ms: u64 },
+    SendCommand(AgentKey, AgentCommand),
+    /// Send [`LeadInput::WallTimeExhausted`] after `left_ms`.
+    ArmWallTimer { left_ms: u64 },
     /// Send [`LeadInput::BackoffOver`] after `wait_ms`.
     ArmBackoff { task_id: TaskId, wait_ms: u64 },
     /// Send [`LeadInput::ExpiryDue`] after `wait_ms`, when the next approval request or waiting call expires.

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::{Review, Violation};
-use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::plan::MapItem;
 use anthill_contracts::job::state::JobState;
 
 /// Identifies a task by its node and item. The task ID is not enough, because an item may have a different position in
 /// a fork.
 #[derive(Debug, PartialEq)]
-struct Subject {
+struct TaskIdentity {
     node: String,
-    item: Option<Arc<Item>>,
+    item: Option<Arc<MapItem>>,
 }
 
-impl Subject {
+impl TaskIdentity {
     fn of(job: &JobState, task_id: TaskId) -> Option<Self> {
         let (_, node) = job
             .node_of(task_id)
@@ -30,7 +30,7 @@ impl Subject {
 /// The objections to one of the parent's tasks.
 #[derive(Debug)]
 pub(super) struct Objections {
-    subject: Subject,
+    subject: TaskIdentity,
     /// The task's ID in the fork, if other tasks have the same node and item.
     only_for: Option<TaskId>,
     violations: Vec<Violation>,
@@ -43,11 +43,10 @@ impl Objections {
         if violations.is_empty() {
             return None;
         }
-        let subject = Subject::of(parent, task_id)?;
-        let is_ambiguous = parent
-            .tasks
-            .iter()
-            .any(|(other, _)| *other != task_id && Subject::of(parent, *other).as_ref() == Some(&subject));
+        let subject = TaskIdentity::of(parent, task_id)?;
+        let is_ambiguous = parent.tasks.iter().any(|(other, _)| {
+            *other != task_id && TaskIdentity::of(parent, *other).as_ref() == Some(&subject)
+        });
         Some(Self {
             subject,
             only_for: is_ambiguous.then_some(own),
@@ -67,7 +66,7 @@ impl Objections {
         {
             return None;
         }
-        let subject = Subject::of(job, task_id)?;
+        let subject = TaskIdentity::of(job, task_id)?;
         let found = all
             .iter()
             .find(|made| made.subject == subject && made.only_for.is_none_or(|own| own == task_id))?;

@@ -1,12 +1,12 @@
 //! Queries on the nodes that the lead adds to a plan: subtasks, and the members of an ensemble (a node with `width` or
 //! `debate`).
 
-use anthill_actors::worker::{Peers, Statement, standing_of};
+use anthill_actors::worker::{PeerContext, Statement, describe_verification};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::plan::PlanNode;
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
 
 /// The author recorded on plan patches that add or cancel such nodes.
@@ -70,8 +70,8 @@ pub(super) fn calls_below(job: &JobState, task_id: TaskId) -> impl Iterator<Item
 }
 
 /// Returns the task whose agent produced a task's output. For an ensemble node, that is the selected member.
-pub(super) fn maker_of(job: &JobState, task_id: TaskId) -> TaskId {
-    let shaped = job.node_of(task_id).filter(|(_, node)| node.is_shaped());
+pub(super) fn producer_of(job: &JobState, task_id: TaskId) -> TaskId {
+    let shaped = job.node_of(task_id).filter(|(_, node)| node.is_ensemble());
     let members = shaped.map(|(_, node)| tasks_of(job, &members(job, &node.id)));
     let has_made = |member: &TaskId| job.tasks[member].output == job.tasks[&task_id].output;
     members.into_iter().flatten().find(has_made).unwrap_or(task_id)
@@ -96,22 +96,22 @@ pub(super) fn branches(job: &JobState, task_id: TaskId) -> Vec<String> {
 /// Returns the model that an attempt is pinned to, which bypasses routing.
 pub(super) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
     match node.part.as_deref()? {
-        Part::Attempt { model, .. } => model.as_ref(),
+        NodePurpose::Attempt { model, .. } => model.as_ref(),
         _ => None,
     }
 }
 
 /// Returns the ensemble node that `node` is a member of, with its task.
-pub(super) fn owner_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a PlanNode, &'a TaskState)> {
+pub(super) fn ensemble_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a PlanNode, &'a TaskState)> {
     let owner = node.within.as_ref().filter(|owner| node.is_member_of(owner))?;
     let task_id = *job.nodes[job.node_index(owner)?].tasks.first()?;
     Some((job.node_of(task_id)?.1, job.tasks.get(&task_id)?))
 }
 
 /// Returns the peer statements that an ensemble member is shown.
-pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
-    let Some(((owner, _), plan)) = owner_of(job, node).zip(job.plan.as_ref()) else {
-        return Peers::default();
+pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> PeerContext {
+    let Some(((owner, _), plan)) = ensemble_of(job, node).zip(job.plan.as_ref()) else {
+        return PeerContext::default();
     };
     let before = node
         .after
@@ -119,7 +119,7 @@ pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
         .filter_map(|name| job.node_index(name))
         .filter(|index| plan.nodes[*index].is_member_of(&owner.id));
     let speaker = |node: &PlanNode| match node.part.as_deref() {
-        Some(Part::Statement { speaker, .. }) => Some(*speaker),
+        Some(NodePurpose::Statement { speaker, .. }) => Some(*speaker),
         _ => None,
     };
     let statements = (1..).zip(before).filter_map(|(number, index)| {
@@ -135,11 +135,11 @@ pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
                 format!("`{}`", role.name)
             },
             body: task.output?,
-            standing: standing_of(Some(&role.spec), task.own_reviews().last()),
+            verification: describe_verification(Some(&role.spec), task.current_reviews().last()),
         })
     });
     let rounds = owner.debate.as_ref().map_or(0, |debate| debate.rounds);
-    Peers {
+    PeerContext {
         statements: statements.collect(),
         personas: (owner.speakers().map(str::to_owned).collect(), rounds),
     }

@@ -32,25 +32,25 @@ impl TaskPhase {
 
 /// The phases of all active tasks. A task without one has not started, is parked, or has ended.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Phases {
-    of: BTreeMap<TaskId, TaskPhase>,
+pub(super) struct TaskPhases {
+    by_task: BTreeMap<TaskId, TaskPhase>,
     /// Queued tasks in order. Entries whose task has since changed phase are skipped.
     queue: VecDeque<TaskId>,
     busy: usize,
 }
 
-impl Phases {
+impl TaskPhases {
     pub(super) fn is_empty(&self) -> bool {
-        self.of.is_empty()
+        self.by_task.is_empty()
     }
 
     /// Returns the number of tasks that occupy a worker slot.
-    pub(super) const fn busy(&self) -> usize {
+    pub(super) const fn busy_count(&self) -> usize {
         self.busy
     }
 
-    pub(super) fn of(&self, task_id: TaskId) -> Option<TaskPhase> {
-        self.of.get(&task_id).copied()
+    pub(super) fn get(&self, task_id: TaskId) -> Option<TaskPhase> {
+        self.by_task.get(&task_id).copied()
     }
 
     /// Sets a task's phase, replacing any previous one.
@@ -59,22 +59,22 @@ impl Phases {
             self.queue.push_back(task_id);
         }
         self.busy += usize::from(phase.is_busy());
-        let before = self.of.insert(task_id, phase);
+        let before = self.by_task.insert(task_id, phase);
         self.busy -= usize::from(before.is_some_and(TaskPhase::is_busy));
     }
 
     /// Clears a task's phase if it is `phase`, and returns whether it was.
     pub(super) fn leave(&mut self, task_id: TaskId, phase: TaskPhase) -> bool {
-        let is_so = self.of.get(&task_id) == Some(&phase);
+        let is_so = self.by_task.get(&task_id) == Some(&phase);
         if is_so {
-            self.of.remove(&task_id);
+            self.by_task.remove(&task_id);
             self.busy -= usize::from(phase.is_busy());
         }
         is_so
     }
 
     /// Pops the next queued task.
-    pub(super) fn next_queued(&mut self) -> Option<TaskId> {
+    pub(super) fn pop_queued(&mut self) -> Option<TaskId> {
         loop {
             let task_id = self.queue.pop_front()?;
             if self.leave(task_id, TaskPhase::Queued) {
@@ -84,18 +84,18 @@ impl Phases {
     }
 
     /// Whether this agent is the one running its task.
-    pub(super) fn works(&self, key: AgentKey) -> bool {
-        self.of(key.task_id) == Some(TaskPhase::Working(key))
+    pub(super) fn is_running(&self, key: AgentKey) -> bool {
+        self.get(key.task_id) == Some(TaskPhase::Working(key))
     }
 
     /// Removes a running agent. Returns `false` if it was not running.
-    pub(super) fn let_go(&mut self, key: AgentKey) -> bool {
+    pub(super) fn remove_agent(&mut self, key: AgentKey) -> bool {
         self.leave(key.task_id, TaskPhase::Working(key))
     }
 
     /// Returns the running agents.
     pub(super) fn agents(&self) -> impl Iterator<Item = AgentKey> {
-        self.of.values().filter_map(|phase| match phase {
+        self.by_task.values().filter_map(|phase| match phase {
             TaskPhase::Working(key) => Some(*key),
             _ => None,
         })
@@ -103,7 +103,7 @@ impl Phases {
 
     /// Returns the agents that are waiting for a recall.
     pub(super) fn recalling(&self) -> impl Iterator<Item = AgentKey> {
-        self.of.values().filter_map(|phase| match phase {
+        self.by_task.values().filter_map(|phase| match phase {
             TaskPhase::Recalling(key) => Some(*key),
             _ => None,
         })
@@ -111,8 +111,8 @@ impl Phases {
 
     /// Retains only the phases that match the predicate.
     pub(super) fn retain(&mut self, fits: impl Fn(TaskPhase) -> bool) {
-        self.of.retain(|_, phase| fits(*phase));
-        self.busy = self.of.values().filter(|phase| phase.is_busy()).count();
+        self.by_task.retain(|_, phase| fits(*phase));
+        self.busy = self.by_task.values().filter(|phase| phase.is_busy()).count();
     }
 }
 

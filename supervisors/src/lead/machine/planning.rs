@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anthill_actors::planner::{self, PlanFlaw};
+use anthill_actors::planner::{self, PlanViolation};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
@@ -33,28 +33,28 @@ pub struct PlanProposal {
 
 impl PlanRequest {
     /// Builds and validates the plan. This is pure, but can be slow for a plan that lists 100,000 items.
-    pub fn answer(&self) -> LeadInput {
-        let plan = planner::plan_of(&self.spec, &self.roles, self.documents, self.learned.as_deref());
+    pub fn evaluate(&self) -> LeadInput {
+        let plan = planner::predefined_plan(&self.spec, &self.roles, self.documents, self.learned.as_deref());
 
         let reasons = plan
             .as_ref()
             .map(|(plan, _)| planner::validate(plan, &self.spec, &self.roles, self.documents))
             .unwrap_or_default();
-        let reasons = PlanFlaw::reasons(&reasons);
+        let reasons = PlanViolation::reasons(&reasons);
         let bundle = self.roles.bundle();
         let plan = plan.map(|(plan, author)| (planner::expand(&plan, bundle).0, author));
-        LeadInput::Templated { plan, reasons }
+        LeadInput::PlanMade { plan, reasons }
     }
 }
 
 impl PlanProposal {
     /// Validates and expands the plan.
-    pub fn answer(self) -> LeadInput {
+    pub fn validate(self) -> LeadInput {
         let flaws = planner::validate(&self.plan, &self.spec, &self.roles, self.documents);
-        LeadInput::Validated {
+        LeadInput::PlanValidated {
             plan: planner::expand(&self.plan, self.roles.bundle()).0,
             author: self.author,
-            reasons: PlanFlaw::reasons(&flaws),
+            reasons: PlanViolation::reasons(&flaws),
         }
     }
 }

@@ -11,17 +11,17 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::event::{JobEvent, Wording};
+use anthill_contracts::job::event::{JobEvent, RenderedQuestion};
 use anthill_contracts::job::plan::{PlanNode, REPLY_BYTES_MAX};
-use anthill_contracts::job::state::{JobState, Question};
+use anthill_contracts::job::state::{JobState, QuestionState};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::LeadStep;
+use super::LeadAction;
 use super::coordination::next_deadline;
-use super::record::Record;
+use super::journal_buffer::JournalBuffer;
 
 /// A person's answer to a task's question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,13 +73,18 @@ impl PersonAnswer {
     }
 
     /// Returns the events that record the answer, and the blob that they refer to.
-    pub(crate) fn record(self) -> ([JobEvent; 2], Blob) {
-        closing(self.task_id, self.text, Some(self.by))
+    pub(crate) fn into_events(self) -> ([JobEvent; 2], Blob) {
+        answer_events(self.task_id, self.text, Some(self.by))
     }
 }
 
 /// Starts a task that asks a person. A question that an earlier lead asked is not repeated.
-pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording: Option<Box<Wording>>) {
+pub(super) fn ask_person(
+    record: &mut JournalBuffer,
+    task_id: TaskId,
+    node: &PlanNode,
+    wording: Option<Box<RenderedQuestion>>,
+) {
     let task = record.job.tasks.get(&task_id);
     if task.is_some_and(|task| !task.has_begun()) {
         let attempt = task.map_or(0, |task| task.attempt) + 1;
@@ -93,33 +98,33 @@ pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording
             wording,
         });
         if let Some((text, fork)) = inherited.zip(record.job.fork()) {
-            close(record, task_id, text, Some(fork.parent.to_string()));
+            close_question(record, task_id, text, Some(fork.parent.to_string()));
         }
     }
-    wait(record, task_id);
+    arm_answer_timer(record, task_id);
 }
 
 /// Arms a timer for the answer's deadline. The timer is only an estimate, because the system clock may change
 /// meanwhile.
-pub(super) fn wait(record: &mut Record, task_id: TaskId) {
+pub(super) fn arm_answer_timer(record: &mut JournalBuffer, task_id: TaskId) {
     let until = open_question(&record.job, task_id).and_then(|question| question.until);
     let wait_ms = until.map_or(0, |until| until.0.saturating_sub(record.now.0));
     if wait_ms > 0 {
-        record.hold(LeadStep::ArmBackoff { task_id, wait_ms });
+        record.defer(LeadAction::ArmBackoff { task_id, wait_ms });
     }
 }
 
 /// Applies an answer. Returns `true` if it ended the task, and `false` for a duplicate.
-pub(super) fn on_answer(record: &mut Record, answer: PersonAnswer) -> Result<bool, UserError> {
+pub(super) fn on_answer(record: &mut JournalBuffer, answer: PersonAnswer) -> Result<bool, UserError> {
     let is_new = answer.is_new_to(&record.job)?;
     if is_new {
-        close(record, answer.task_id, answer.text, Some(answer.by));
+        close_question(record, answer.task_id, answer.text, Some(answer.by));
     }
     Ok(is_new)
 }
 
-fn close(record: &mut Record, task_id: TaskId, text: String, by: Option<String>) {
-    let (events, body) = closing(task_id, text, by);
+fn close_question(record: &mut JournalBuffer, task_id: TaskId, text: String, by: Option<String>) {
+    let (events, body) = answer_events(task_id, text, by);
     record.outbox.blobs.push(body);
     for event in events {
         record.emit(event);
@@ -127,7 +132,7 @@ fn close(record: &mut Record, task_id: TaskId, text: String, by: Option<String>)
 }
 
 /// Returns the events that close a question with an answer and its author. The answer becomes the task's output.
-fn closing(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2], Blob) {
+fn answer_events(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2], Blob) {
     let body = Blob::new(Value::from(text.as_str()).to_string().into_bytes());
     let succeeded = JobEvent::TaskSucceeded {
         task_id,
@@ -143,17 +148,17 @@ fn closing(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2],
 
 /// Closes the overdue questions with their default answer, or fails their tasks if there is none. Returns whether any
 /// were overdue.
-pub(super) fn close_overdue(record: &mut Record) -> bool {
+pub(super) fn close_overdue(record: &mut JournalBuffer) -> bool {
     let job = &record.job;
     let now = record.now;
-    let is_over = |question: &Question| question.until.is_some_and(|until| until <= now);
+    let is_over = |question: &QuestionState| question.until.is_some_and(|until| until <= now);
     let overdue = job.questions.open(&job.tasks);
     let overdue = overdue.filter(|(_, question)| is_over(question));
     let overdue: Vec<TaskId> = overdue.map(|(task_id, _)| task_id).collect();
     for task_id in &overdue {
         let node = record.job.node_of(*task_id).map(|(_, node)| node);
         match node.and_then(|node| node.otherwise.clone()) {
-            Some(text) => close(record, *task_id, text, None),
+            Some(text) => close_question(record, *task_id, text, None),
             None => record.emit(JobEvent::TaskFailed {
                 task_id: *task_id,
                 reason: ReasonCode::Unanswered,
@@ -165,7 +170,7 @@ pub(super) fn close_overdue(record: &mut Record) -> bool {
 }
 
 /// Returns when a job that pauses for `reason` resumes automatically.
-pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp> {
+pub(super) fn auto_resume_time(job: &JobState, reason: ReasonCode) -> Option<Timestamp> {
     let open = job.questions.open(&job.tasks);
     let times = open.filter_map(|(_, question)| question.until);
     let expiry = job.calls.waiting().next().map(|(at, _)| at);
@@ -181,7 +186,7 @@ pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp
 }
 
 /// Describes the job's open questions, or returns `None` if there are none.
-pub(super) fn in_words(job: &JobState) -> Option<String> {
+pub(super) fn describe_open_questions(job: &JobState) -> Option<String> {
     let mut open = job.questions.open(&job.tasks);
     let (task_id, asked) = open.next()?;
     let (_, node) = job.node_of(task_id)?;
@@ -198,7 +203,7 @@ pub(super) fn in_words(job: &JobState) -> Option<String> {
     Some(format!("`{}` asks: {question}{choices}{more}", node.id))
 }
 
-fn open_question(job: &JobState, task_id: TaskId) -> Option<&Question> {
+fn open_question(job: &JobState, task_id: TaskId) -> Option<&QuestionState> {
     let mut open = job.questions.open(&job.tasks);
     open.find_map(|(open, question)| (open == task_id).then_some(question))
 }

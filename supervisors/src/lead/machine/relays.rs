@@ -11,19 +11,19 @@ use anthill_contracts::job::call::excessive_nesting;
 use anthill_contracts::job::child::RelayedCall;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
-use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::shape::NodePurpose;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::wait::{DELEGATE, EXPAND, WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{DELEGATE, EXPAND, WaitOutcome, WaitRequest};
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::child_protocol::{ChildReport, RelayedAnswer};
 use super::coordination::timed_waits;
-use super::dispatch::Pending;
-use super::messages::{Cx, LeadStep};
+use super::dispatch::PendingCall;
+use super::messages::{LeadAction, LeadContext};
 use super::parts::lineage;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
 /// A child whose agents are all waiting for its parent pauses after this time, which returns its budget and slot.
 const IDLE_MS: u64 = 1500;
@@ -32,7 +32,7 @@ const IDLE_MS: u64 = 1500;
 const LOST_LEADS_MAX: u32 = 3;
 
 /// Returns a relay task's caller and the caller's ancestors in the child job, each with its run.
-pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
+pub(super) fn relay_callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
     job.children
         .call_of(relay)
         .into_iter()
@@ -40,7 +40,7 @@ pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (Ta
 }
 
 /// The parent's side.
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Assigns a child's new calls to their relay tasks, and returns the relay tasks of all its open calls.
     pub(super) fn relay_calls(&mut self, report: &ChildReport) -> Vec<TaskId> {
         self.end_relays(report.task_id, |last| {
@@ -51,9 +51,9 @@ impl<B: Bugs> Lead<B> {
                     .any(|(call, _)| call.caller == last.caller && call.run != last.run)
         });
         let mut relays = Vec::new();
-        let version = self.record.job.plan_version;
+        let version = self.journal.job.plan_version;
         for (call, name) in &report.calls {
-            let children = &self.record.job.children;
+            let children = &self.journal.job.children;
             let known = children
                 .relays
                 .get(&report.task_id)
@@ -63,13 +63,13 @@ impl<B: Bugs> Lead<B> {
                 known.filter(|relay| children.call_of(*relay).is_some_and(|last| last.run == call.run));
             let relay = known.unwrap_or_else(|| self.add_relay(report.task_id, name, &call.role));
             if self
-                .record
+                .journal
                 .job
                 .children
                 .call_of(relay)
                 .is_none_or(|last| last.call_id != call.call_id)
             {
-                self.record.emit(JobEvent::CallRelayed {
+                self.journal.emit(JobEvent::CallRelayed {
                     task_id: relay,
                     call: Arc::clone(call),
                 });
@@ -77,7 +77,7 @@ impl<B: Bugs> Lead<B> {
             self.wake(relay);
             relays.push(relay);
         }
-        if self.record.job.plan_version != version {
+        if self.journal.job.plan_version != version {
             self.advance_nodes();
         }
         relays
@@ -87,19 +87,19 @@ impl<B: Bugs> Lead<B> {
         let node = PlanNode {
             role: Some(role.to_owned()),
             review: false,
-            part: Some(Box::new(Part::Relay { parent })),
+            part: Some(Box::new(NodePurpose::Relay { parent })),
             ..PlanNode::new(
                 format!("{caller}{}-calls", self.item_suffix(parent)),
                 NodeKind::Agent,
             )
         };
         let name = self.add_part(node, format!("`{caller}` calls a tool from a child job"));
-        TaskId::derive(self.record.job.job_id, &name, None)
+        TaskId::derive(self.journal.job.job_id, &name, None)
     }
 
     /// Parks a relay task until the child's next report, or cancels it if its caller no longer needs it.
     pub(super) fn park_relay(&mut self, relay: TaskId) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         match job.tasks[&relay].node.filter(|_| !job.is_current_relay(relay)) {
             Some(node) => {
                 self.cancel_parts(vec![node], 0, "its caller has ended");
@@ -112,7 +112,7 @@ impl<B: Bugs> Lead<B> {
     /// write first.
     pub(super) fn end_relays(&mut self, parent: TaskId, has_ended: impl Fn(&RelayedCall) -> bool) {
         for relay in self
-            .record
+            .journal
             .job
             .children
             .relays
@@ -121,14 +121,14 @@ impl<B: Bugs> Lead<B> {
             .unwrap_or_default()
             .into_values()
         {
-            let job = &self.record.job;
+            let job = &self.journal.job;
             let task = &job.tasks[&relay];
             if task.status.is_terminal() || !job.children.call_of(relay).is_some_and(|call| has_ended(call)) {
                 continue;
             }
             if job.relayed_step(relay).is_some() {
-                self.dismiss(relay);
-                self.succeed(relay, None);
+                self.stop_cancelled_task(relay);
+                self.complete_task(relay, None);
             } else if let Some(node) = task.node.filter(|node| !self.is_writing(*node)) {
                 self.cancel_parts(vec![node], 0, "its caller has ended");
             }
@@ -138,7 +138,7 @@ impl<B: Bugs> Lead<B> {
     /// Returns the outcomes of the calls that a child is waiting for. Without a report, returns the outcome of each
     /// relay task's latest call.
     pub(super) fn relayed_answers(&self, parent: TaskId, report: Option<&ChildReport>) -> Vec<RelayedAnswer> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let relays = job.children.relays.get(&parent).into_iter().flatten();
         let answers = relays.filter_map(|(caller, relay)| {
             let step = job.relayed_step(*relay)?;
@@ -162,14 +162,14 @@ Some(RelayedAnswer {
 }
 
 /// The child's side.
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Relays a call to the parent job if the parent must make it. Returns whether it did.
-    pub(super) fn asks_parent(&mut self, call: &Pending<'_>) -> bool {
-        let Pending { from, intent, .. } = *call;
+    pub(super) fn try_relay_to_parent(&mut self, call: &PendingCall<'_>) -> bool {
+        let PendingCall { from, intent, .. } = *call;
         let is_own = call.tool.is_none() && [DELEGATE, EXPAND].contains(&intent.call.tool.as_str());
         let args = &intent.call.args;
         let has_arguments = (args.is_object() || args.is_null()) && excessive_nesting(args).is_none();
-        if !self.record.job.job_id.is_child()
+        if !self.journal.job.job_id.is_child()
             || is_own
             || !has_arguments
             || from.kind != AgentKind::Worker
@@ -177,7 +177,7 @@ impl<B: Bugs> Lead<B> {
         {
             return false;
         }
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let deadlines = timed_waits(job).filter(|wait| {
             lineage(job, from.task_id)
                 .filter_map(|above| job.node_of(above))
@@ -202,16 +202,17 @@ impl<B: Bugs> Lead<B> {
             until: deadlines.filter_map(|wait| wait.until).min(),
             is_served: self.is_served(from.task_id),
         };
-        self.record_wait(from.task_id, intent, Wanted::Parent(Arc::new(relayed)), None);
+        self.record_wait(from.task_id, intent, WaitRequest::Parent(Arc::new(relayed)), None);
         self.idle_since = None;
-        let order = self.order_of_wait(from.task_id);
-        self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
+        let order = self.order_for_wait(from.task_id);
+        self.journal
+            .defer(LeadAction::SendCommand(from, AgentCommand::Call(order)));
         true
     }
 
     pub(super) fn on_relayed(&mut self, answers: &[RelayedAnswer]) {
         for answer in answers {
-            let job = &self.record.job;
+            let job = &self.journal.job;
             let wait = job.waits.of(answer.caller, &job.tasks);
             if wait.is_some_and(|state| state.wait.call_id == answer.call_id && state.outcome.is_none()) {
                 self.idle_since = None;
@@ -228,11 +229,11 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Pauses a child that has been idle for `IDLE_MS`. The parent tracks the child's deadlines meanwhile.
-    pub(super) fn pause_for_parent(&mut self, cx: Cx) {
+    pub(super) fn pause_for_parent(&mut self, cx: LeadContext) {
         let due = Timestamp(self.idle_since.get_or_insert(cx.now).0 + IDLE_MS);
         if cx.now < due {
             self.arm_expiry(due);
-        } else if !self.standing().is_complete() {
+        } else if !self.progress().is_complete() {
             self.pause(
                 ReasonCode::Unanswered,
                 "its agents wait for calls that the parent job makes".to_owned(),
@@ -242,7 +243,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn pause_crashing_child(&mut self) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         if job.job_id.is_child() && job.leads_without_step > LOST_LEADS_MAX {
             let detail = format!(
                 "the child job {} lost its lead {LOST_LEADS_MAX} times without progress; resuming its parent retries it",
@@ -253,8 +254,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Ends a child job with the result of its first task.
-    pub(super) fn finish_child(&mut self, cx: Cx) {
-        let task = &self.record.job.tasks[0];
+    pub(super) fn finish_child(&mut self, cx: LeadContext) {
+        let task = &self.journal.job.tasks[0];
         let wall_ms = cx.run_ms;
         let event = match task.status {
             TaskStatus::Succeeded => JobEvent::JobSucceeded {
@@ -267,7 +268,7 @@ impl<B: Bugs> Lead<B> {
                 wall_ms,
             },
         };
-        self.record.emit(event);
+        self.journal.emit(event);
         self.end();
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentKind, AgentReport};
-use anthill_actors::step_agent::MORE_TIME;
+use anthill_actors::step_agent::TIMEOUT_PAUSE_SUFFIX;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::bundle::RoleRunner;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
@@ -16,53 +16,55 @@ use anthill_contracts::job::step::{StepRecord, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::EDITS;
 
-use super::ending::{Closing, LeadState};
 use super::history::forbids_retry;
-use super::messages::{Cx, LeadStep};
+use super::journal_buffer::DeferredAction;
+use super::lifecycle::{LeadState, StopMode};
+use super::messages::{LeadAction, LeadContext};
 use super::phases::TaskPhase;
-use super::record::Held;
-use super::stalls::{Stalls, cause};
-use super::{Bugs, Lead, changes};
+use super::stalls::{StallHandler, root_cause};
+use super::{Lead, MutantConfig, changes};
 
-impl<B: Bugs> Lead<B> {
-    pub(super) fn on_report(&mut self, cx: Cx, report: AgentReport) {
+impl<B: MutantConfig> Lead<B> {
+    pub(super) fn on_report(&mut self, cx: LeadContext, report: AgentReport) {
         let from = report.from;
-        if !self.phases.works(from) {
+        if !self.phases.is_running(from) {
             return;
         }
-        if self.leftovers.contains(&from.task_id) {
-            return self.on_leftover(from, report.news);
+        if self.draining_tasks.contains(&from.task_id) {
+            return self.on_draining_report(from, report.event);
         }
-        match report.news {
+        match report.event {
             AgentEvent::Reserve(wanted) => self.on_reserve(from, wanted),
             AgentEvent::ReserveRead(wanted) => self.on_reserve_read(from, wanted),
-            AgentEvent::ReserveBeside(wanted) => self.on_reserve_beside(from, wanted),
+            AgentEvent::ReserveConcurrent(wanted) => self.on_reserve_concurrent(from, wanted),
             // Agents that are about to be stopped may send no more requests.
-            AgentEvent::Asks(_) if self.stopping => {}
-            AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
-            AgentEvent::Lowered(step_id, amount) => self.record.lower(from.task_id, step_id, amount),
-            AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
-            AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
-            AgentEvent::Called(outcome) => {
-                self.on_called(cx, from, outcome);
+            AgentEvent::SendingRequest(_) if self.is_stopping_agents => {}
+            AgentEvent::SendingRequest(step_id) => self.journal.allow_model_call(from, step_id),
+            AgentEvent::ReservationLowered(step_id, amount) => {
+                self.journal.lower_reservation(from.task_id, step_id, amount);
+            }
+            AgentEvent::Claim(step_id, name) => self.journal.claim(from, step_id, name),
+            AgentEvent::CallRequested(intent) => self.on_call(cx, from, &intent),
+            AgentEvent::WriteAttempted(outcome) => {
+                self.on_write_outcome(cx, from, outcome);
                 self.cancel_if_interrupted();
             }
-            AgentEvent::Warned(warning) => self.record.emit(JobEvent::TaskWarned {
+            AgentEvent::Warning(warning) => self.journal.emit(JobEvent::TaskWarned {
                 task_id: from.task_id,
                 warning,
             }),
             AgentEvent::Stopped => self.on_stopped(from),
             AgentEvent::StepTaken {
                 step,
-                bodies,
+                blobs,
                 edit,
                 next,
             } => {
-                if self.on_step_taken(from, *step, bodies, edit)
+                if self.on_step_taken(from, *step, blobs, edit)
                     && let Some(wanted) = next
                 {
                     // Budget released by this step goes to earlier waiters first.
-                    self.retry_deferred();
+                    self.retry_budget_waiters();
                     self.on_reserve(from, wanted);
                 }
             }
@@ -71,34 +73,34 @@ impl<B: Bugs> Lead<B> {
                 body,
                 lessons,
             } => {
-                self.record.keep_lessons(from.task_id, lessons, &body);
+                self.journal.stage_lessons(from.task_id, lessons, &body);
                 self.on_posted(from, version, body);
             }
             AgentEvent::Reviewed { review } => self.on_reviewed(from, review),
             AgentEvent::Merged(merged) => {
-                if let Some(review) = self.record.take_in(*merged) {
+                if let Some(review) = self.journal.apply_merge(*merged) {
                     self.on_reviewed(from, review);
                 } else {
-                    self.phases.let_go(from);
+                    self.phases.remove_agent(from);
                     self.start_critic(from);
                 }
             }
             AgentEvent::Rebased { copy, verdict } => self.on_rebased(cx, from, copy, *verdict),
             AgentEvent::Planned { proposal, author } => {
-                self.phases.let_go(from);
+                self.phases.remove_agent(from);
                 match proposal {
-                    Ok(plan) => self.record.hold(Held::ValidatePlan(plan, author)),
-                    Err(reasons) => self.refuse_plan(reasons),
+                    Ok(plan) => self.journal.defer(DeferredAction::ValidatePlan(plan, author)),
+                    Err(reasons) => self.reject_plan(reasons),
                 }
             }
             AgentEvent::Finished => {
-                self.phases.let_go(from);
-                self.succeed(from.task_id, None);
+                self.phases.remove_agent(from);
+                self.complete_task(from.task_id, None);
             }
             AgentEvent::InputsChanged { paths } => self.on_inputs_changed(from, &paths),
             AgentEvent::FallsBack { from: model, to } => self.fall_back(from, model, to),
             AgentEvent::Failed { failure } => self.on_failed(from, failure),
-            AgentEvent::Held(obstacle) => self.on_held(from, obstacle),
+            AgentEvent::Blocked(obstacle) => self.on_blocked(from, obstacle),
         }
     }
 
@@ -111,25 +113,25 @@ impl<B: Bugs> Lead<B> {
         edit: Option<Box<Blob>>,
     ) -> bool {
         let expected = self
-            .record
+            .journal
             .job
             .tasks
             .get(&from.task_id)
             .map_or(0, |task| task.steps.len());
         // A concurrent model call gets its position only now, so its ID does not derive from it.
         let is_known = step.step_id == StepId::derive(from.task_id, step.seq)
-            || self.record.job.ledger.holds(step.step_id);
+            || self.journal.job.ledger.has_reservation(step.step_id);
         if step.seq as usize != expected || !is_known {
             return false;
         }
         let step_id = step.step_id;
-        self.record.outbox.blobs.extend(bodies);
-        self.record.emit(JobEvent::StepRecorded {
+        self.journal.outbox.blobs.extend(bodies);
+        self.journal.emit(JobEvent::StepRecorded {
             task_id: from.task_id,
             step,
         });
         if let Some(parent) = self
-            .record
+            .journal
             .job
             .node_of(from.task_id)
             .and_then(|(_, node)| node.parent().filter(|_| node.is_relay()))
@@ -139,17 +141,17 @@ impl<B: Bugs> Lead<B> {
         if let Some(edit) = edit {
             self.record_files(from.task_id, EDITS, *edit);
         }
-        self.record
-            .hold(LeadStep::Tell(from, AgentCommand::Durable(step_id)));
+        self.journal
+            .defer(LeadAction::SendCommand(from, AgentCommand::Durable(step_id)));
         true
     }
 
     fn on_posted(&mut self, from: AgentKey, version: Arc<ArtifactVersion>, body: Blob) {
-        self.phases.let_go(from);
-        self.gets_on = true;
+        self.phases.remove_agent(from);
+        self.has_progressed = true;
         let task_id = from.task_id;
-        self.doubt_unsettled(task_id, None);
-        if self.record.job.calls.blocks(task_id) {
+        self.mark_unsettled_in_doubt(task_id, None);
+        if self.journal.job.calls.blocks(task_id) {
             return self.park(task_id);
         }
         if let Some(write) = self.unsent_approved_write(task_id) {
@@ -165,23 +167,23 @@ impl<B: Bugs> Lead<B> {
             return self.on_failed(from, failure);
         }
         let known = self
-            .record
+            .journal
             .job
             .tasks
             .get(&task_id)
             .is_some_and(|task| task.versions.contains(&version));
         let output = version.body;
-        let is_final = version.model == anthill_actors::worker::A_PERSON;
+        let is_final = version.model == anthill_actors::worker::PERSON_AUTHOR;
         if !known {
-            self.record.outbox.blobs.push(body);
-            self.record.emit(JobEvent::ArtifactPosted {
+            self.journal.outbox.blobs.push(body);
+            self.journal.emit(JobEvent::ArtifactPosted {
                 task_id,
                 version: Arc::clone(&version),
             });
-            self.record.hold(LeadStep::ShowVersion(version));
+            self.journal.defer(LeadAction::ShowVersion(version));
         }
         if self
-            .record
+            .journal
             .job
             .node_of(task_id)
             .is_some_and(|(_, node)| !is_final && (node.review || self.has_edits(task_id)))
@@ -191,49 +193,49 @@ impl<B: Bugs> Lead<B> {
                 ..from
             });
         } else {
-            self.succeed(task_id, Some(output));
+            self.complete_task(task_id, Some(output));
         }
     }
 
     fn on_reviewed(&mut self, from: AgentKey, review: Review) {
-        self.phases.let_go(from);
+        self.phases.remove_agent(from);
         let task_id = from.task_id;
         let accepted = review.accepted();
         let round = review.round;
         let summary = review.summary();
-        self.record.emit(JobEvent::ArtifactReviewed { task_id, review });
+        self.journal.emit(JobEvent::ArtifactReviewed { task_id, review });
         let verified = self
-            .record
+            .journal
             .job
             .node_of(task_id)
             .filter(|(_, node)| node.kind == NodeKind::Check);
         if let Some((index, node)) = verified {
             let output = self
-                .standing()
+                .progress()
                 .dep_indexes(index)
                 .into_iter()
                 .filter(|dep| {
-                    self.standing()
+                    self.progress()
                         .plan_node(*dep)
                         .is_some_and(|dep| !node.after.contains(&dep.id))
                 })
-                .find_map(|dep| self.record.job.outputs_of(dep).pop());
+                .find_map(|dep| self.journal.job.outputs_of(dep).pop());
             if accepted {
-                self.succeed(task_id, output);
+                self.complete_task(task_id, output);
             } else {
-                self.fail(task_id, ReasonCode::CriticRejected, summary);
+                self.fail_task(task_id, ReasonCode::CriticRejected, summary);
             }
             return;
         }
-        let rounds_max = self.material().rounds_max(task_id);
+        let rounds_max = self.task_context().rounds_max(task_id);
         // A model revises its work in the same conversation, whereas a program runs again from the start.
         let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
         if accepted {
             self.merge_files(task_id);
-            self.succeed(task_id, changes::accepted(&self.record.job, task_id));
-        } else if round >= rounds_max || starts_over && forbids_retry(&self.record.job, task_id) {
-            if !self.hand_on(task_id, ReasonCode::CriticRejected, &summary) {
-                self.fail(task_id, ReasonCode::CriticRejected, summary);
+            self.complete_task(task_id, changes::accepted_output(&self.journal.job, task_id));
+        } else if round >= rounds_max || starts_over && forbids_retry(&self.journal.job, task_id) {
+            if !self.try_escalate(task_id, ReasonCode::CriticRejected, &summary) {
+                self.fail_task(task_id, ReasonCode::CriticRejected, summary);
             }
         } else {
             self.start_agent(AgentKey {
@@ -244,65 +246,67 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_failed(&mut self, from: AgentKey, failure: AgentFailure) {
-        self.phases.let_go(from);
+        self.phases.remove_agent(from);
         let exhausted = matches!(failure.reason, ReasonCode::BudgetExhausted(_));
         if exhausted && self.state != LeadState::Working {
             return;
         }
-        let mut failure = self.ladder().judged(from, failure);
-        let is_out_of_time = failure.concerns_job && failure.detail.ends_with(MORE_TIME);
+        let mut failure = self.model_escalation().reclassify_failure(from, failure);
+        let is_out_of_time = failure.concerns_job && failure.detail.ends_with(TIMEOUT_PAUSE_SUFFIX);
         if is_out_of_time && !self.has_open_write(from.task_id) {
-            failure.detail.truncate(failure.detail.len() - MORE_TIME.len());
+            failure
+                .detail
+                .truncate(failure.detail.len() - TIMEOUT_PAUSE_SUFFIX.len());
             failure.concerns_job = false;
         }
         let may_climb = from.kind == AgentKind::Worker && !failure.concerns_job;
-        if may_climb && self.hand_on(from.task_id, failure.reason, &failure.detail) {
+        if may_climb && self.try_escalate(from.task_id, failure.reason, &failure.detail) {
             return;
         }
-        let mut stalls = Stalls {
-            record: &mut self.record,
+        let mut stalls = StallHandler {
+            journal: &mut self.journal,
             phases: &mut self.phases,
             starts_agents: self.state == LeadState::Working,
-            planted: self.bugs.planted(),
+            mutants: self.mutants.enabled(),
         };
-        if stalls.begin_anew(from, &failure) || self.isolates_row(from.task_id, &failure) {
+        if stalls.try_restart(from, &failure) || self.try_isolate_row(from.task_id, &failure) {
             return;
         }
         if !failure.concerns_job && (self.has_open_write(from.task_id) || !self.handles_failure(from.task_id))
         {
-            failure = self.resumable(from.task_id, failure);
+            failure = self.pause_if_at_step_limit(from.task_id, failure);
             if is_out_of_time {
-                failure.detail += MORE_TIME;
+                failure.detail += TIMEOUT_PAUSE_SUFFIX;
                 failure.concerns_job = true;
             }
         }
         if failure.concerns_job {
-            self.record.release_all(from.task_id);
-            self.pause_for(from, failure);
+            self.journal.release_task(from.task_id);
+            self.pause_for_failure(from, failure);
             return;
         }
-        let AgentFailure { reason, detail, .. } = cause(&self.record.job, from.task_id, failure);
-        self.fail(from.task_id, reason, detail);
+        let AgentFailure { reason, detail, .. } = root_cause(&self.journal.job, from.task_id, failure);
+        self.fail_task(from.task_id, reason, detail);
     }
 
     pub(super) fn has_open_write(&self, task_id: TaskId) -> bool {
-        let mut calls = self.record.job.calls.of_task(task_id);
+        let mut calls = self.journal.job.calls.of_task(task_id);
         calls.any(|entry| entry.state == CallState::Prepared)
     }
 
     /// Whether the plan handles a task's failure, so that the job need not pause at the task's limits.
     pub(super) fn handles_failure(&self, task_id: TaskId) -> bool {
-        let node = self.record.job.node_of(task_id);
+        let node = self.journal.job.node_of(task_id);
         node.is_some_and(|(_, node)| node.optional || node.part.is_some()) || self.compensates_on_failure()
     }
 
     /// Turns an SDK worker's failure at the default per-task step limit into a pause of the job. A limit set by the
     /// plan remains a failure.
-    fn resumable(&self, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
-        let job = &self.record.job;
+    fn pause_if_at_step_limit(&self, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
+        let job = &self.journal.job;
         let is_of_worker = self
             .role_of(task_id)
-            .is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
+            .is_some_and(|role| matches!(role.spec.run, RoleRunner::Worker(_)));
         let has_default = job
             .node_of(task_id)
             .is_some_and(|(_, node)| node.budget.steps.is_none());
@@ -323,9 +327,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Escalates a task to a larger model and queues it. Returns `false` if there is no such model, or if the failure
     /// is unrelated to the work.
-    fn hand_on(&mut self, task_id: TaskId, reason: ReasonCode, detail: &str) -> bool {
-        let is_cancelled = self.state == LeadState::Closing(Closing::Cancel);
-        let is_taken = !is_cancelled && self.ladder().climb(task_id, reason, detail);
+    fn try_escalate(&mut self, task_id: TaskId, reason: ReasonCode, detail: &str) -> bool {
+        let is_cancelled = self.state == LeadState::Closing(StopMode::Cancel);
+        let is_taken = !is_cancelled && self.model_escalation().escalate(task_id, reason, detail);
         if is_taken {
             self.phases.enter(task_id, TaskPhase::Queued);
         }

@@ -8,17 +8,20 @@ use std::time::Duration;
 
 use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
 use anthill_otp::child_spec::{ChildId, ChildSpec, Strategy, SupervisorSpec};
-use anthill_otp::strategy::{CallerId, Command, Cx, Exit, Incarnation, Input, Machine, Output, Slot};
+use anthill_otp::strategy::{
+    CallerId, ChildCommand, ChildSlot, Exit, Incarnation, StepContext, SupervisorAction, SupervisorInput,
+    SupervisorMachine,
+};
 
 /// One supervisor's members and its recent restarts.
 #[derive(Debug, Clone)]
 pub(super) struct RestartGroup<K> {
-    machine: Machine<K>,
-    members: Vec<(K, Slot, Incarnation)>,
+    machine: SupervisorMachine<K>,
+    members: Vec<(K, ChildSlot, Incarnation)>,
     now: Duration,
     /// Time spent in backoff. It is excluded from the restart window, or a long backoff would prevent the limit from
     /// ever being reached.
-    waited: Duration,
+    backoff_total: Duration,
 }
 
 impl<K: Copy + Eq + ToString> RestartGroup<K> {
@@ -33,37 +36,38 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
             .intensity(supervision.restarts, supervision.within.duration())
             .children_max(usize::MAX);
         let mut group = Self {
-            machine: Machine::new(spec, Vec::new()).expect("a supervisor without children is valid"),
+            machine: SupervisorMachine::new(spec, Vec::new())
+                .expect("a supervisor without children is valid"),
             members: Vec::new(),
             now: Duration::ZERO,
-            waited: Duration::ZERO,
+            backoff_total: Duration::ZERO,
         };
-        group.feed(Input::Begin);
+        group.feed(SupervisorInput::Init);
         group
     }
 
     /// Returns the members to restart after a crash, in start order, or `None` if the restart limit is exceeded. `open`
     /// lists the unfinished members in start order.
     pub(super) fn on_crash(&mut self, now: Duration, open: &[K], crashed: K) -> Option<Vec<K>> {
-        self.now = self.now.max(now.saturating_sub(self.waited));
+        self.now = self.now.max(now.saturating_sub(self.backoff_total));
         let id = |member: K| ChildId::new(member.to_string());
         let finished: Vec<_> = self
             .members
             .extract_if(.., |(member, ..)| !open.contains(member))
             .collect();
         for (member, ..) in finished {
-            self.command(Command::Terminate { id: id(member) });
-            self.command(Command::Delete { id: id(member) });
+            self.command(ChildCommand::Terminate { id: id(member) });
+            self.command(ChildCommand::Delete { id: id(member) });
         }
         for member in open {
             // The machine ignores this for a member that it already has.
-            self.command(Command::Add {
+            self.command(ChildCommand::Add {
                 spec: ChildSpec::worker(id(*member)),
                 payload: *member,
             });
         }
         let (_, slot, incarnation) = *self.members.iter().find(|(member, ..)| *member == crashed)?;
-        let started = self.feed(Input::ChildExited {
+        let started = self.feed(SupervisorInput::ChildExited {
             slot,
             incarnation,
             exit: Exit::Killed,
@@ -72,18 +76,18 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
     }
 
     /// Excludes a backoff from the restart window.
-    pub(super) fn note_backoff(&mut self, wait: Duration) {
-        self.waited += wait;
+    pub(super) fn exclude_backoff(&mut self, wait: Duration) {
+        self.backoff_total += wait;
     }
 
-    fn command(&mut self, command: Command<K>) {
+    fn command(&mut self, command: ChildCommand<K>) {
         let caller = CallerId(0);
-        self.feed(Input::Command { caller, command });
+        self.feed(SupervisorInput::Command { caller, command });
     }
 
     /// Runs the machine until it is idle, and returns the members that it started.
-    fn feed(&mut self, input: Input<K>) -> Vec<K> {
-        let cx = Cx {
+    fn feed(&mut self, input: SupervisorInput<K>) -> Vec<K> {
+        let cx = StepContext {
             now: self.now,
             random: 0,
         };
@@ -94,7 +98,7 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
             self.machine.step(cx, input, &mut outputs);
             for output in outputs {
                 match output {
-                    Output::Start {
+                    SupervisorAction::Start {
                         slot,
                         incarnation,
                         payload,
@@ -102,13 +106,15 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
                         self.members.retain(|(member, ..)| *member != payload);
                         self.members.push((payload, slot, incarnation));
                         started.push(payload);
-                        inputs.push_back(Input::ChildStarted { slot, incarnation });
+                        inputs.push_back(SupervisorInput::ChildStarted { slot, incarnation });
                     }
-                    Output::Stop { slot, incarnation } => inputs.push_back(Input::ChildExited {
-                        slot,
-                        incarnation,
-                        exit: Exit::Shutdown,
-                    }),
+                    SupervisorAction::Stop { slot, incarnation } => {
+                        inputs.push_back(SupervisorInput::ChildExited {
+                            slot,
+                            incarnation,
+                            exit: Exit::Shutdown,
+                        });
+                    }
                     _ => {}
                 }
             }

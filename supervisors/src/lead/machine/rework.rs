@@ -4,34 +4,34 @@ use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
-use super::ending::LeadState;
+use super::lifecycle::LeadState;
 use super::phases::TaskPhase;
-use super::standing::NodePhase;
-use super::{Bugs, Lead};
+use super::plan_progress::NodePhase;
+use super::{Lead, MutantConfig};
 
 /// Maximum number of times per run that a task is reopened because its documents changed. Without a limit, constantly
 /// changing files would keep a job running forever.
-pub(super) const REWORKED_MAX: u32 = 3;
+pub(super) const REWORKS_MAX: u32 = 3;
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Handles an agent's report that documents have changed: excludes them, and reopens the work built on them.
     pub(super) fn on_inputs_changed(&mut self, from: AgentKey, paths: &[String]) {
-        self.phases.let_go(from);
+        self.phases.remove_agent(from);
         if self.state != LeadState::Working {
             // The next lead will detect the same change.
             return;
         }
         let fresh: Vec<String> = paths
             .iter()
-            .filter(|path| !self.record.job.set_aside.contains(*path))
+            .filter(|path| !self.journal.job.set_aside.contains(*path))
             .cloned()
             .collect();
         let is_news = !fresh.is_empty();
         if is_news {
-            self.reopening().set_aside(fresh);
+            self.invalidator().exclude_changed_documents(fresh);
         }
         let task_id = from.task_id;
-        if is_news && self.record.job.finds_own_way(task_id) {
+        if is_news && self.journal.job.reads_documents_directly(task_id) {
             // The agent's work stays valid except for these documents, so only its answer is composed again.
             self.start_agent(AgentKey {
                 kind: AgentKind::Worker,
@@ -39,27 +39,29 @@ impl<B: Bugs> Lead<B> {
             });
             return;
         }
-        self.record.release_all(task_id);
+        self.journal.release_task(task_id);
         self.advance_nodes();
         if self.state == LeadState::Working && self.is_stranded(task_id) {
             let detail = format!("`{}` changed while it was being processed", paths.join("`, `"));
-            self.fail(task_id, ReasonCode::InputChanged, detail);
+            self.fail_task(task_id, ReasonCode::InputChanged, detail);
         }
     }
 
     /// Marks the nodes that cannot succeed because a dependency did not.
-    pub(super) fn find_broken(&mut self) {
+    pub(super) fn propagate_failures(&mut self) {
         loop {
             let builds_on_none = |index: &usize| {
-                let deps = self.standing().dep_indexes(*index);
-                !self.standing().is_broken(*index)
-                    && !deps.iter().all(|dep| self.standing().node_is_sound(*dep))
+                let deps = self.progress().dep_indexes(*index);
+                !self.progress().has_failed_dependency(*index)
+                    && !deps.iter().all(|dep| self.progress().node_succeeded(*dep))
             };
-            let found: Vec<usize> = (0..self.record.job.nodes.len()).filter(builds_on_none).collect();
+            let found: Vec<usize> = (0..self.journal.job.nodes.len()).filter(builds_on_none).collect();
             if found.is_empty() {
                 return;
             }
-            let broken = found.into_iter().map(|index| (index, NodePhase::Broken));
+            let broken = found
+                .into_iter()
+                .map(|index| (index, NodePhase::DependencyFailed));
             self.nodes.extend(broken);
         }
     }
@@ -67,41 +69,41 @@ impl<B: Bugs> Lead<B> {
     /// Whether a task is running according to the journal, but has no phase in this lead.
     fn is_stranded(&self, task_id: TaskId) -> bool {
         let is_running = self
-            .record
+            .journal
             .job
             .tasks
             .get(&task_id)
             .is_some_and(|task| task.status == TaskStatus::Running);
-        is_running && !self.is_under_way(task_id)
+        is_running && !self.is_active(task_id)
     }
 
     /// Whether an agent is running a task or is about to.
-    fn is_under_way(&self, task_id: TaskId) -> bool {
-        self.phases.of(task_id).is_some()
+    fn is_active(&self, task_id: TaskId) -> bool {
+        self.phases.get(task_id).is_some()
     }
 
     /// Reopens nodes whose inputs have changed, once the new inputs are finished. A running agent may finish first,
     /// because its call is paid for. Tasks that are only queued are dequeued.
     pub(super) fn reopen_outdated(&mut self) {
-        for index in 0..self.record.job.nodes.len() {
-            if !self.standing().is_outdated(index) || self.state != LeadState::Working {
+        for index in 0..self.journal.job.nodes.len() {
+            if !self.progress().is_outdated(index) || self.state != LeadState::Working {
                 continue;
             }
-            let tasks = self.record.job.nodes[index].tasks.clone();
+            let tasks = self.journal.job.nodes[index].tasks.clone();
             for task_id in &tasks {
                 self.phases.leave(*task_id, TaskPhase::Queued);
             }
             if let Some(task_id) = tasks.first().filter(|_| self.awaits_new_input(index)) {
-                self.reopening().drop_members(*task_id);
+                self.invalidator().drop_members(*task_id);
             }
-            let mut deps = self.standing().dep_indexes(index);
+            let mut deps = self.progress().dep_indexes(index);
             let restarts = self.may_restart(index);
             if restarts {
                 // The subplan's own last node is reopened with it, so do not wait for that.
                 deps.pop();
             }
-            let is_due = deps.iter().all(|dep| self.standing().stands(*dep))
-                && !tasks.iter().any(|task_id| self.is_under_way(*task_id));
+            let is_due = deps.iter().all(|dep| self.progress().is_finished(*dep))
+                && !tasks.iter().any(|task_id| self.is_active(*task_id));
             if is_due {
                 self.nodes.remove(&index);
                 for task_id in tasks {
@@ -117,7 +119,7 @@ impl<B: Bugs> Lead<B> {
     /// Reopens a task whose inputs have changed, unless an earlier lead already did.
     fn rework(&mut self, task_id: TaskId) {
         let is_outdated = self
-            .record
+            .journal
             .job
             .tasks
             .get(&task_id)
@@ -125,15 +127,15 @@ impl<B: Bugs> Lead<B> {
         if !is_outdated || self.state != LeadState::Working {
             return;
         }
-        let reworked = self.reworked.entry(task_id).or_default();
+        let reworked = self.rework_counts.entry(task_id).or_default();
         *reworked += 1;
-        if *reworked > REWORKED_MAX {
+        if *reworked > REWORKS_MAX {
             let detail =
                 "documents kept changing while the job used them; resume the job when they stop changing";
             self.pause(ReasonCode::InputChanged, detail.to_owned());
             return;
         }
-        self.record.release_all(task_id);
-        self.reopening().reopen(task_id, None);
+        self.journal.release_task(task_id);
+        self.invalidator().reopen(task_id, None);
     }
 }

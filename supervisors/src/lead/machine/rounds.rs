@@ -8,11 +8,11 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode, PlanPatch, ROUNDS_USUAL};
+use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode, PlanPatch, ROUNDS_DEFAULT};
 
-use super::bugs::LeadBugs;
-use super::record::Record;
-use super::standing::{NodePhase, Standing};
+use super::journal_buffer::JournalBuffer;
+use super::mutants::LeadMutants;
+use super::plan_progress::{NodePhase, PlanProgress};
 
 /// Maximum length, in characters, of one reflection: a note on why an earlier round did not pass. There are fewer than
 /// [`anthill_contracts::job::plan::ROUNDS_MAX`] of them.
@@ -20,42 +20,42 @@ const REFLECTION_CHARS_MAX: usize = 500;
 
 /// Adds rounds to repeating subplans.
 #[derive(Debug)]
-pub(super) struct Rounds<'a> {
-    pub(super) record: &'a mut Record,
+pub(super) struct SubplanRounds<'a> {
+    pub(super) journal: &'a mut JournalBuffer,
     pub(super) roles: &'a Roles,
     pub(super) nodes: &'a BTreeMap<usize, NodePhase>,
-    pub(super) planted: LeadBugs,
+    pub(super) mutants: LeadMutants,
 }
 
-impl Rounds<'_> {
-    fn standing(&self) -> Standing<'_> {
-        Standing {
-            job: &self.record.job,
+impl SubplanRounds<'_> {
+    fn progress(&self) -> PlanProgress<'_> {
+        PlanProgress {
+            job: &self.journal.job,
             nodes: self.nodes,
-            planted: self.planted,
+            mutants: self.mutants,
         }
     }
 
     /// Starts another round of a subplan if it may have one, and returns whether it did. If `reason` is `None`, the
     /// last round failed, and that failure is used as the reason.
-    pub(super) fn begins_round(&mut self, index: usize, node: &PlanNode, reason: Option<&str>) -> bool {
+    pub(super) fn try_next_round(&mut self, index: usize, node: &PlanNode, reason: Option<&str>) -> bool {
         let rounds = 1 + reflections(node, &node.id).count();
-        let may_have_more = rounds < node.rounds_max.unwrap_or(ROUNDS_USUAL) as usize;
+        let may_have_more = rounds < node.rounds_max.unwrap_or(ROUNDS_DEFAULT) as usize;
         let result = node
             .deps
             .last()
-            .and_then(|result| self.record.job.node_index(result));
+            .and_then(|result| self.journal.job.node_index(result));
         let Some(result) = result.filter(|_| is_repeated(node) && may_have_more) else {
             return false;
         };
         let outside = &node.deps[..node.deps.len() - 1];
         let stands = |dep: &String| {
-            self.record
+            self.journal
                 .job
                 .node_index(dep)
-                .is_some_and(|dep| self.standing().node_is_sound(dep))
+                .is_some_and(|dep| self.progress().node_succeeded(dep))
         };
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let is_inside = |task_id| {
             job.plan
                 .as_ref()
@@ -71,28 +71,28 @@ impl Rounds<'_> {
             return false;
         }
         let reason = reason.map_or_else(
-            || self.standing().failure_in_words(self.standing().cause_of(result)),
+            || self.progress().describe_failure(self.progress().cause_of(result)),
             str::to_owned,
         );
         let told = PlanNode {
-            instructions: Some(reflect(node, &reason)),
+            instructions: Some(with_reflection(node, &reason)),
             ..node.clone()
         };
         let earlier = node
             .deps
             .last()
-            .filter(|_| self.standing().node_is_sound(result))
+            .filter(|_| self.progress().node_succeeded(result))
             .cloned();
         self.add_round(&told, earlier, reason)
     }
 
     /// Restarts a subplan from its first round, because its inputs have changed.
     pub(super) fn restart_rounds(&mut self, index: usize) {
-        let Some(node) = self.standing().plan_node(index).cloned() else {
+        let Some(node) = self.progress().plan_node(index).cloned() else {
             return;
         };
         let own = node.instructions.iter().flat_map(|text| text.lines());
-        let told = reflection(&node.id);
+        let told = reflection_prefix(&node.id);
         let own: Vec<&str> = own.filter(|line| !line.starts_with(&told)).collect();
         let fresh = PlanNode {
             instructions: Some(own.join("\n")).filter(|text| !text.is_empty()),
@@ -103,23 +103,23 @@ impl Rounds<'_> {
 
     /// Replaces a subplan's last round with a new one.
     fn add_round(&mut self, node: &PlanNode, earlier: Option<String>, reason: String) -> bool {
-        let Some(plan) = &self.record.job.plan else {
+        let Some(plan) = &self.journal.job.plan else {
             return false;
         };
         let taken: BTreeSet<String> = plan.iter().map(|node| node.id.clone()).collect();
         // The job no longer depends on the last round, but its outputs are retained.
-        let nodes = plan.nodes.iter().zip(&self.record.job.nodes);
+        let nodes = plan.nodes.iter().zip(&self.journal.job.nodes);
         let dropped = nodes.filter(|(other, state)| !state.is_dropped() && is_within(plan, other, &node.id));
         let (dropped, tasks): (Vec<String>, Vec<&Vec<TaskId>>) = dropped
             .map(|(other, state)| (other.id.clone(), &state.tasks))
             .unzip();
         let tasks = tasks.into_iter().flatten().copied().collect();
-        let round = planner::another_round(node, self.roles.bundle(), taken, earlier);
+        let round = planner::expand_next_round(node, self.roles.bundle(), taken, earlier);
         let Some((added, waiting)) = round else {
             return false;
         };
-        self.record.emit(JobEvent::PlanPatched {
-            version: self.standing().next_version(),
+        self.journal.emit(JobEvent::PlanPatched {
+            version: self.progress().next_version(),
             patch: PlanPatch {
                 drop: dropped,
                 add: added.into_iter().map(Arc::new).collect(),
@@ -128,7 +128,7 @@ impl Rounds<'_> {
             author: format!("template:{}", node.plan.as_deref().unwrap_or_default()),
             reason,
         });
-        self.record.conclude_waiting(tasks);
+        self.journal.report_tasks(tasks);
         true
     }
 }
@@ -140,13 +140,13 @@ pub(super) const fn is_repeated(node: &PlanNode) -> bool {
 
 /// Returns the prefix of the instruction lines that explain why earlier rounds of `subplan` did not pass. It names the
 /// subplan, because nested subplans inherit these lines and must not count them as their own.
-fn reflection(subplan: &str) -> String {
+fn reflection_prefix(subplan: &str) -> String {
     format!("An earlier round of `{subplan}` did not pass: ")
 }
 
 /// Returns the reasons in a node's instructions why earlier rounds of `subplan` did not pass, one per round.
 pub(super) fn reflections<'a>(node: &'a PlanNode, subplan: &str) -> impl Iterator<Item = &'a str> {
-    let begin = reflection(subplan);
+    let begin = reflection_prefix(subplan);
     let lines = node.instructions.iter().flat_map(|text| text.lines());
     lines.filter_map(move |line| line.strip_prefix(&begin))
 }
@@ -157,10 +157,10 @@ pub(super) fn is_within(plan: &Plan, node: &PlanNode, subplan: &str) -> bool {
 }
 
 /// Returns a subplan's instructions with one more reflection appended.
-fn reflect(subplan: &PlanNode, reason: &str) -> String {
+fn with_reflection(subplan: &PlanNode, reason: &str) -> String {
     let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     let reason: String = reason.chars().take(REFLECTION_CHARS_MAX).collect();
-    let newest = reflection(&subplan.id) + &reason;
+    let newest = reflection_prefix(&subplan.id) + &reason;
     let lines = subplan
         .instructions
         .as_deref()

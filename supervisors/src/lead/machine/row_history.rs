@@ -122,38 +122,38 @@ impl RowHistory {
         })
     }
 
-    fn of(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {
+    fn writes_of(&self, row: TaskId) -> impl Iterator<Item = &RowWrite> {
         self.writes.get(&row).into_iter().flatten()
     }
 
     /// Whether the last job that wrote for a row made or replayed this write, and the write was not undone.
     pub(super) fn is_latest(&self, row: TaskId, original: ToolCallId) -> bool {
         let last = self
-            .of(row)
+            .writes_of(row)
             .map(|write| (write.sent_at, write.job_id))
             .max()
             .map(|(_, job_id)| job_id);
         !self.undone.contains(&original)
             && self
-                .of(row)
+                .writes_of(row)
                 .any(|write| write.original == original && Some(write.job_id) == last)
     }
 
     /// Whether a job's result for a row is still valid, because none of its writes was superseded or undone.
     pub(super) fn is_current(&self, row: TaskId, job_id: JobId) -> bool {
-        self.of(row)
+        self.writes_of(row)
             .all(|write| write.job_id != job_id || self.is_latest(row, write.original))
     }
 
     /// Returns a warning if a row's new write may duplicate an earlier one.
-    pub(super) fn doubt(&self, job: &JobState, row: TaskId, tool: &str) -> Option<&'static str> {
+    pub(super) fn duplicate_warning(&self, job: &JobState, row: TaskId, tool: &str) -> Option<&'static str> {
         let is_open = |write: &RowWrite| {
             write.tool == tool
                 && !self.undone.contains(&write.original)
                 && calls_below(job, row).all(|own| own.replays != Some(write.original))
         };
         let is_gone = |source: &JobId| *source != job.job_id && !self.jobs.contains(source);
-        if self.of(row).any(is_open) {
+        if self.writes_of(row).any(is_open) {
             Some("an earlier job has called this tool for the same row")
         } else if self
             .reused_from

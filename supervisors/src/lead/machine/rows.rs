@@ -14,28 +14,28 @@ use anthill_contracts::ports::store::Memo;
 use serde_json::json;
 
 use super::batches::failures_max;
-use super::ending::{LeadState, Pause};
-use super::messages::Cx;
+use super::lifecycle::{LeadState, PauseReason};
+use super::messages::LeadContext;
 use super::parts::{calls_below, root_of};
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 use crate::lead::budgeted_job::is_outage;
 
 /// Maximum number of consecutive rows that may fail at their provider before that counts as an outage.
-const DEFERRED_MAX: usize = 16;
+const REQUEUED_ROWS_MAX: usize = 16;
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Whether the job's table is still being loaded.
     pub(super) fn awaits_rows(&self) -> bool {
-        self.inputs.is_listing_requested && self.record.job.table().is_some()
+        self.inputs.is_listing_requested && self.journal.job.table().is_some()
     }
 
     /// Reopens the failed rows. With another model, unfinished rows also restart, unless they have requested a write.
     pub(super) fn retry_rows(&mut self, model: Option<&ModelName>) {
-        self.record.emit(JobEvent::RowsRetried {
+        self.journal.emit(JobEvent::RowsRetried {
             model: model.cloned(),
         });
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let is_due = |task_id: &TaskId| {
             let task = &job.tasks[task_id];
             task.status == TaskStatus::Failed
@@ -53,17 +53,17 @@ impl<B: Bugs> Lead<B> {
             .filter(is_due)
             .collect::<Vec<_>>()
         {
-            self.record.release_all(task_id);
-            self.reopening().reopen(task_id, None);
+            self.journal.release_task(task_id);
+            self.invalidator().reopen(task_id, None);
             if let Some(model) = model.cloned() {
-                self.record.emit(JobEvent::ModelChosen { task_id, model });
+                self.journal.emit(JobEvent::ModelChosen { task_id, model });
             }
         }
     }
 
     /// Pauses the job if its first rows have all failed for the same reason.
-    pub(super) fn pause_failing_rows(&mut self) {
-        let job = &self.record.job;
+    pub(super) fn pause_if_rows_fail(&mut self) {
+        let job = &self.journal.job;
         let limit = failures_max(job);
         let Some(node) = job
             .nodes
@@ -93,19 +93,19 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a task may reuse an earlier result.
     pub(super) fn may_reuse(&self, task_id: TaskId, memo: &Memo) -> bool {
-        let rows = self.record.job.spec.as_ref().and_then(|spec| spec.rows.as_ref());
-        rows.is_none_or(|rows| !rows.fresh && self.record.inheritance.rows.is_current(task_id, memo.job_id))
+        let rows = self.journal.job.spec.as_ref().and_then(|spec| spec.rows.as_ref());
+        rows.is_none_or(|rows| !rows.fresh && self.journal.inheritance.rows.is_current(task_id, memo.job_id))
     }
 
     /// Whether later jobs may reuse a task's result. A row with any failed tool call, even of a built-in tool, is not
     /// reusable.
     pub(super) fn is_reusable(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let mut steps = job
             .table()
             .into_iter()
-            .flat_map(|_| job.tasks[&task_id].own_steps());
-        job.flaw_of(task_id).is_none()
+            .flat_map(|_| job.tasks[&task_id].current_steps());
+        job.incomplete_reason(task_id).is_none()
             && !steps.any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
     }
 
@@ -114,8 +114,8 @@ impl<B: Bugs> Lead<B> {
     ///
     /// The row moves to the end of the queue. It fails if the provider has answered other rows by the time of its next
     /// failure.
-    pub(super) fn isolates_row(&mut self, task_id: TaskId, failure: &AgentFailure) -> bool {
-        let job = &self.record.job;
+    pub(super) fn try_isolate_row(&mut self, task_id: TaskId, failure: &AgentFailure) -> bool {
+        let job = &self.journal.job;
         let is_row = job.table().is_some()
             && self.state == LeadState::Working
             && is_outage(failure.reason, &failure.detail);
@@ -144,9 +144,9 @@ impl<B: Bugs> Lead<B> {
         let left = rows.tasks.len() - rows.succeeded - rows.failed;
         let is_persistent = rows.succeeded > 0 && attempt > 2 * left;
         let is_left_over = !has_other_work && (job.job_id.is_child() || is_overtaken || is_persistent)
-            || is_overtaken && 2 * attempt > DEFERRED_MAX;
+            || is_overtaken && 2 * attempt > REQUEUED_ROWS_MAX;
         if is_left_over || before.is_some_and(|before| before < answered) {
-            self.fail(
+            self.fail_task(
                 task_id,
                 failure.reason,
                 format!("the provider keeps failing on this row: {}", failure.detail),
@@ -160,21 +160,21 @@ impl<B: Bugs> Lead<B> {
             .filter(|since| **since == answered)
             .count();
         let is_worth_it = if has_other_work {
-            in_a_row <= DEFERRED_MAX.min(2 * attempt)
+            in_a_row <= REQUEUED_ROWS_MAX.min(2 * attempt)
         } else {
             left > 1 && answered > 0
         };
         let is_deferred = before.is_none() && is_worth_it;
         if is_deferred {
-            self.record.release_all(task_id);
+            self.journal.release_task(task_id);
             self.phases.enter(task_id, TaskPhase::Queued);
         }
         is_deferred
     }
 
     /// Ends a run in which all rows have ended. The output contains only the row counts.
-    pub(super) fn finish_rows(&mut self, cx: Cx) {
-        let job = &self.record.job;
+    pub(super) fn finish_rows(&mut self, cx: LeadContext) {
+        let job = &self.journal.job;
         let wall_ms = cx.run_ms;
         let (rows, succeeded) = job.task_counts();
         let counts = Blob::new(
@@ -194,10 +194,10 @@ impl<B: Bugs> Lead<B> {
                 wall_ms,
             }
         } else {
-            Pause::new(reason, detail).event(output, wall_ms, None)
+            PauseReason::new(reason, detail).into_event(output, wall_ms, None)
         };
-        self.record.outbox.blobs.push(counts);
-        self.record.emit(event);
+        self.journal.outbox.blobs.push(counts);
+        self.journal.emit(event);
         self.end();
     }
 }

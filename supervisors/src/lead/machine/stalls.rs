@@ -16,28 +16,28 @@ use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::ReasonCode;
 
-use super::bugs::LeadBugs;
 use super::history::forbids_retry;
-use super::phases::{Phases, TaskPhase};
-use super::record::Record;
-use super::shares::agents_left;
+use super::journal_buffer::JournalBuffer;
+use super::mutants::LeadMutants;
+use super::phases::{TaskPhase, TaskPhases};
+use super::subplan_budgets::agents_left;
 
 /// Handles tasks whose agents have stalled.
 #[derive(Debug)]
-pub(super) struct Stalls<'a> {
-    pub(super) record: &'a mut Record,
-    pub(super) phases: &'a mut Phases,
+pub(super) struct StallHandler<'a> {
+    pub(super) journal: &'a mut JournalBuffer,
+    pub(super) phases: &'a mut TaskPhases,
     /// Whether this lead is still starting agents. If not, the next lead retries the task.
     pub(super) starts_agents: bool,
-    pub(super) planted: LeadBugs,
+    pub(super) mutants: LeadMutants,
 }
 
-impl Stalls<'_> {
+impl StallHandler<'_> {
     /// Restarts a stalled worker's task. Returns `false` if the failure is not a stall, the task has no attempts,
     /// agents or steps left, or an irreversible write forbids a retry.
-    pub(super) fn begin_anew(&mut self, from: AgentKey, failure: &AgentFailure) -> bool {
+    pub(super) fn try_restart(&mut self, from: AgentKey, failure: &AgentFailure) -> bool {
         let task_id = from.task_id;
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let lost = job.tasks.get(&task_id).map_or(0, TaskState::lost_attempts) + 1;
         // A stalled critic is not restarted, because it would judge the same work in the same way.
         let is_stalled = failure.reason == ReasonCode::Stalled && from.kind == AgentKind::Worker;
@@ -49,12 +49,12 @@ impl Stalls<'_> {
         if !is_stalled || !may_go_on {
             return false;
         }
-        self.record.release_all(task_id);
-        self.record.emit(JobEvent::TaskRetried {
+        self.journal.release_task(task_id);
+        self.journal.emit(JobEvent::TaskRetried {
             task_id,
             attempt: from.attempt,
             detail: failure.detail.clone(),
-            reason: Some(failure.reason).filter(|_| !self.planted.keeps_stalled_steps),
+            reason: Some(failure.reason).filter(|_| !self.mutants.keeps_stalled_steps),
         });
         if self.starts_agents {
             self.phases.enter(task_id, TaskPhase::Queued);
@@ -65,7 +65,7 @@ impl Stalls<'_> {
 
 /// Returns the failure to record for a task. If it ran out of steps after an earlier attempt stalled, the stall is
 /// reported as the cause.
-pub(super) fn cause(job: &JobState, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
+pub(super) fn root_cause(job: &JobState, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
     let task = job.tasks.get(&task_id);
     let own = task.and_then(|task| task.stalls.last()).map(String::as_str);
     let seen = own.or_else(|| task.and_then(TaskState::stall_before));
@@ -87,7 +87,7 @@ pub(super) fn attempts_max(job: &JobState) -> u32 {
 
 /// Returns the notes on stalled attempts to show to a task's next agent. A smaller model's stall is included only if
 /// the job also shows rejected work.
-pub(super) fn reflections(task: &TaskState, routing: &RoutingSpec) -> impl Iterator<Item = Violation> {
+pub(super) fn stall_notes(task: &TaskState, routing: &RoutingSpec) -> impl Iterator<Item = Violation> {
     let before = task.stall_before().filter(|_| routing.show_failed);
     let own = task.stalls.iter().map(String::as_str);
     before.into_iter().chain(own).map(|seen| Violation {

@@ -7,36 +7,36 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::budget::BudgetLimits;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::supervision::Supervision;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::Wanted;
+use anthill_contracts::job::wait::WaitRequest;
 
 use super::coordination::open_waits;
 use super::crashes::BACKOFF_MS_MAX;
-use super::ending::{Closing, LeadState};
 use super::history::{forbids_retry, relayed_writes};
+use super::lifecycle::{LeadState, StopMode};
 use super::parts::{calls_below, is_unsettled, lineage};
 use super::phases::TaskPhase;
 use super::restart_group::RestartGroup;
-use super::{Bugs, Lead, LeadStep};
+use super::{Lead, LeadAction, MutantConfig};
 
 /// The default backoff before a member's second restart.
 const BACKOFF_MS: u64 = 1000;
 
 /// A member that fails slowly never reaches the per-window restart limit, yet each attempt costs money. Its total
-/// restarts are therefore capped at this multiple of that limit, but at no less than `RESTARTS_IN_ALL_MIN`.
-const PERIODS_MAX: u32 = 4;
-const RESTARTS_IN_ALL_MIN: u32 = 20;
+/// restarts are therefore capped at this multiple of that limit, but at no less than `TOTAL_RESTARTS_MIN`.
+const TOTAL_RESTARTS_FACTOR: u32 = 4;
+const TOTAL_RESTARTS_MIN: u32 = 20;
 
 /// Maximum number of blackboard restarts per minute.
 const BLACKBOARD_RESTARTS_MAX: u32 = 3;
 
 /// A member's crash or failure.
 #[derive(Debug, Clone)]
-struct Fault {
+struct MemberFault {
     member: TaskId,
     reason: ReasonCode,
     detail: String,
@@ -44,11 +44,11 @@ struct Fault {
 
 /// The state of a lead's supervisors. It is lost with the lead, like a supervisor's restart count in OTP.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Supervisors {
+pub(super) struct SupervisionState {
     /// The restart groups, keyed by the task that delegated their members.
     teams: BTreeMap<TaskId, RestartGroup<TaskId>>,
     /// Faults that are waiting for their group's writes to settle.
-    pending: Vec<Fault>,
+    pending: Vec<MemberFault>,
     blackboard: Option<RestartGroup<&'static str>>,
     /// The number of artifact versions that had been posted when the blackboard last crashed.
     versions_at_crash: usize,
@@ -56,7 +56,7 @@ pub(super) struct Supervisors {
     pub(super) fatal: Option<String>,
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Returns the supervision settings of a task's role, if it has any.
     pub(crate) fn supervision_by(&self, task_id: TaskId) -> Option<Supervision> {
         self.roles.bundle().supervision(&self.role_of(task_id)?.name)
@@ -64,15 +64,15 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns a member's supervising task and its settings, if that task's role has `supervise`.
     pub(super) fn supervisor_of(&self, member: TaskId) -> Option<(TaskId, Supervision)> {
-        let parent = self.record.job.parent_of(member)?;
+        let parent = self.journal.job.parent_of(member)?;
         let supervision = self.supervision_by(parent)?;
-        (self.is_awaited(member) && self.state != LeadState::Closing(Closing::Cancel))
+        (self.is_awaited(member) && self.state != LeadState::Closing(StopMode::Cancel))
             .then_some((parent, supervision))
     }
 
     /// Whether a task is the root task of a child job that the parent job supervises.
     pub(super) fn is_supervised_by_parent_job(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let role = job.parent().and_then(|parent| parent.above.first());
         role.is_some_and(|role| self.roles.bundle().supervision(role).is_some())
             && job.parent_of(task_id).is_none()
@@ -82,12 +82,12 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn report_fault(&mut self, member: TaskId, reason: ReasonCode, detail: String) {
         let cause = detail.clone();
         self.supervisors.pending.retain(|fault| fault.member != member);
-        self.supervisors.pending.push(Fault {
+        self.supervisors.pending.push(MemberFault {
             member,
             reason,
             detail,
         });
-        self.settle_faults();
+        self.handle_faults();
         if self
             .supervisors
             .pending
@@ -99,13 +99,13 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Restores the faults that an earlier lead journaled but did not handle.
-    pub(super) fn take_up_faults(&mut self) {
-        let job = &self.record.job;
+    pub(super) fn restore_faults(&mut self) {
+        let job = &self.journal.job;
         let members = job
             .retried
             .iter()
             .filter(|member| self.supervisor_of(**member).is_some());
-        let faults = members.map(|member| Fault {
+        let faults = members.map(|member| MemberFault {
             member: *member,
             reason: ReasonCode::Poison,
             detail: job.restarts.tasks[member].last_cause.clone(),
@@ -125,7 +125,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a task belongs to a team that will restart once its writes in flight have ended.
     pub(super) fn awaits_restart(&self, task_id: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let mut parents = self
             .supervisors
             .pending
@@ -138,16 +138,16 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Handles each pending fault whose group has no unsettled write, by restarting or escalating.
-    pub(super) fn settle_faults(&mut self) {
+    pub(super) fn handle_faults(&mut self) {
         for fault in std::mem::take(&mut self.supervisors.pending) {
-            if !self.settle_fault(&fault) {
+            if !self.try_handle_fault(&fault) {
                 self.supervisors.pending.push(fault);
             }
         }
     }
 
     /// Handles one fault. Returns `false` if it must wait for a write.
-    fn settle_fault(&mut self, fault: &Fault) -> bool {
+    fn try_handle_fault(&mut self, fault: &MemberFault) -> bool {
         let Some((parent, supervision)) = self.supervisor_of(fault.member) else {
             return true;
         };
@@ -157,25 +157,23 @@ impl<B: Bugs> Lead<B> {
         }
         let known = self.supervisors.teams.get(&parent).cloned();
         let mut group = known.unwrap_or_else(|| RestartGroup::new(supervision));
-        let Some(mut members) = group.on_crash(Duration::from_millis(self.record.now.0), &open, fault.member)
+        let Some(mut members) =
+            group.on_crash(Duration::from_millis(self.journal.now.0), &open, fault.member)
         else {
             let why = format!(
                 "that exceeds its limit of restarts ({} in {})",
                 supervision.restarts, supervision.within
             );
-            self.escalate(parent, fault, &why);
+            self.escalate_fault(parent, fault, &why);
             return true;
         };
-        let job = &self.record.job;
+        let job = &self.journal.job;
         members.retain(|member| *member == fault.member || job.tasks[member].has_begun());
         if members.iter().any(|member| self.has_unsettled_write(*member)) {
             return false;
         }
-        if let Some(why) = members
-            .iter()
-            .find_map(|member| self.obstacle_to_restart(*member))
-        {
-            self.escalate(parent, fault, &why);
+        if let Some(why) = members.iter().find_map(|member| self.restart_blocker(*member)) {
+            self.escalate_fault(parent, fault, &why);
             return true;
         }
         let earlier = job
@@ -185,14 +183,14 @@ impl<B: Bugs> Lead<B> {
             .map_or(0, |restarts| restarts.count);
         let most = supervision
             .restarts
-            .saturating_mul(PERIODS_MAX)
-            .max(RESTARTS_IN_ALL_MIN);
+            .saturating_mul(TOTAL_RESTARTS_FACTOR)
+            .max(TOTAL_RESTARTS_MIN);
         if earlier >= most {
-            self.escalate(parent, fault, &format!("it has been restarted {most} times"));
+            self.escalate_fault(parent, fault, &format!("it has been restarted {most} times"));
             return true;
         }
         let wait_ms = backoff_ms(supervision, earlier);
-        group.note_backoff(Duration::from_millis(wait_ms));
+        group.exclude_backoff(Duration::from_millis(wait_ms));
         self.supervisors.teams.insert(parent, group);
         let beside = format!(
             "`{}` failed, and the strategy is {}",
@@ -200,13 +198,13 @@ impl<B: Bugs> Lead<B> {
             supervision.strategy.as_str()
         );
         for member in members {
-            self.dismiss(member);
+            self.stop_cancelled_task(member);
             let is_cause = member == fault.member;
             self.journal_fault(member, if is_cause { &fault.detail } else { &beside });
             if is_cause && fault.reason != ReasonCode::Poison {
                 self.record_failure(member, fault.reason, fault.detail.clone());
             }
-            self.start_over(member, wait_ms);
+            self.restart_task(member, wait_ms);
         }
         self.advance_nodes();
         true
@@ -214,49 +212,49 @@ impl<B: Bugs> Lead<B> {
 
     /// Journals the cause of a member's restart, unless it is already journaled.
     fn journal_fault(&mut self, member: TaskId, cause: &str) {
-        if !self.record.job.retried.contains(&member) {
+        if !self.journal.job.retried.contains(&member) {
             self.journal_restart(member, cause.to_owned());
         }
     }
 
     pub(super) fn journal_restart(&mut self, task_id: TaskId, detail: String) {
-        self.record.emit(JobEvent::TaskRetried {
+        self.journal.emit(JobEvent::TaskRetried {
             task_id,
-            attempt: self.record.job.tasks[&task_id].attempt,
+            attempt: self.journal.job.tasks[&task_id].attempt,
             detail,
             reason: None,
         });
     }
 
     /// Restarts a task from scratch, without its earlier steps, after `wait_ms`.
-    pub(super) fn start_over(&mut self, task_id: TaskId, wait_ms: u64) {
-        self.reopening().reopen(task_id, None);
+    pub(super) fn restart_task(&mut self, task_id: TaskId, wait_ms: u64) {
+        self.invalidator().reopen(task_id, None);
         self.supervisors.teams.remove(&task_id);
         self.supervisors.pending.retain(|fault| fault.member != task_id);
         if wait_ms > 0 && self.state == LeadState::Working {
             self.phases.enter(task_id, TaskPhase::BackingOff);
-            self.record.hold(LeadStep::ArmBackoff { task_id, wait_ms });
+            self.journal.defer(LeadAction::ArmBackoff { task_id, wait_ms });
         } else {
             self.wake(task_id);
         }
     }
 
     /// Fails a member and its supervising task, whose other members are then cancelled.
-    fn escalate(&mut self, parent: TaskId, fault: &Fault, why: &str) {
-        self.dismiss(fault.member);
+    fn escalate_fault(&mut self, parent: TaskId, fault: &MemberFault, why: &str) {
+        self.stop_cancelled_task(fault.member);
         self.record_failure(fault.member, fault.reason, fault.detail.clone());
         let detail = format!(
             "its member `{}` failed, and {why}: {}",
             self.name_of(fault.member),
             fault.detail
         );
-        self.dismiss(parent);
-        self.fail(parent, fault.reason, detail);
+        self.stop_cancelled_task(parent);
+        self.fail_task(parent, fault.reason, detail);
     }
 
     /// Returns the unfinished subtasks that a task is waiting for, in delegation order.
     fn open_members(&self, parent: TaskId) -> Vec<TaskId> {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let waits = open_waits(job).filter(|wait| wait.task_id == parent);
         let mut nodes: Vec<usize> = waits.filter_map(|wait| job.node_index(wait.subtask()?)).collect();
         nodes.sort_unstable();
@@ -271,20 +269,20 @@ impl<B: Bugs> Lead<B> {
     /// Whether a member or its subtasks have a write in flight or in doubt. In a child job, this includes writes
     /// relayed to the parent.
     fn has_unsettled_write(&self, member: TaskId) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let awaits_parent = open_waits(job).any(|wait| {
-            matches!(wait.wanted, Wanted::Parent(_))
+            matches!(wait.wanted, WaitRequest::Parent(_))
                 && lineage(job, wait.task_id).any(|above| above == member)
         });
         calls_below(job, member).any(is_unsettled)
             || awaits_parent && relayed_writes(job, member).next().is_some()
     }
 
-    fn obstacle_to_restart(&self, member: TaskId) -> Option<String> {
-        let job = &self.record.job;
+    fn restart_blocker(&self, member: TaskId) -> Option<String> {
+        let job = &self.journal.job;
         let why = if forbids_retry(job, member) {
             "after its irreversible write"
-        } else if job.node_of(member)?.1.budget == Limits::default() {
+        } else if job.node_of(member)?.1.budget == BudgetLimits::default() {
             return None;
         } else {
             "below a plan node with its own budget"
@@ -293,17 +291,17 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn name_of(&self, task_id: TaskId) -> &str {
-        self.record.job.node_of(task_id).map_or("", |(_, node)| &node.id)
+        self.journal.job.node_of(task_id).map_or("", |(_, node)| &node.id)
     }
 
     /// Restarts the blackboard from the journal. The job fails if it keeps crashing.
     pub(super) fn on_blackboard_ended(&mut self) {
-        let blackboard = self.blackboard();
-        self.record.hold(blackboard);
+        let blackboard = self.open_blackboard_action();
+        self.journal.defer(blackboard);
         // Reset the restart count if new versions were posted since the last crash, because the job is still making
         // progress.
         let versions = self
-            .record
+            .journal
             .job
             .tasks
             .values()
@@ -317,17 +315,17 @@ impl<B: Bugs> Lead<B> {
             .supervisors
             .blackboard
             .get_or_insert_with(|| RestartGroup::new(limit));
-        let now = Duration::from_millis(self.record.now.0);
+        let now = Duration::from_millis(self.journal.now.0);
         if group.on_crash(now, &["blackboard"], "blackboard").is_some() {
             return;
         }
         self.supervisors.blackboard = None;
-        if self.state == LeadState::Working && self.record.job.compensation.is_none() {
+        if self.state == LeadState::Working && self.journal.job.compensation.is_none() {
             let detail =
                 format!("the blackboard crashed more than {BLACKBOARD_RESTARTS_MAX} times within a minute");
             self.supervisors.fatal = Some(detail);
-            for task_id in self.standing().unended_tasks() {
-                self.dismiss(task_id);
+            for task_id in self.progress().unfinished_tasks() {
+                self.stop_cancelled_task(task_id);
             }
             self.cancel_open_tasks(ReasonCode::Poison);
         }

@@ -1,18 +1,18 @@
 //! The lead runs jobs, and resumes them from every frame of their journals.
 
-mod beginning;
-mod ladder;
+mod escalation;
+mod invalidation;
+mod knowledge_snapshot;
 mod learning;
-mod reopening;
 mod repairs;
-mod stories;
+mod scenarios;
 mod texts;
 mod world;
 
 use anthill_contracts::job::plan::Plan;
 use std::collections::BTreeSet;
 
-use anthill_contracts::job::budget::{Dimension, Limits, Usd};
+use anthill_contracts::job::budget::{BudgetLimits, Dimension, Usd};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::ports::store::JobStatus;
@@ -26,7 +26,7 @@ fn kinds(world: &World) -> Vec<&'static str> {
 
 #[test]
 fn a_job_runs_from_its_spec_to_its_result() {
-    let mut world = World::new(3, Limits::default());
+    let mut world = World::new(3, BudgetLimits::default());
     let lead = world.run();
     assert_eq!(lead.job().status, JobStatus::Succeeded);
     assert!(lead.job().output.is_some());
@@ -44,8 +44,8 @@ fn a_job_runs_from_its_spec_to_its_result() {
 }
 
 #[test]
-fn a_job_resumes_from_every_frame_without_a_step_twice() {
-    let mut whole = World::new(4, Limits::default());
+fn resuming_from_any_frame_repeats_no_step() {
+    let mut whole = World::new(4, BudgetLimits::default());
     let expected = whole.run().job().output;
     for frames in 1..whole.journal.len() {
         let mut world = World::resumed(&whole, frames);
@@ -67,12 +67,12 @@ fn a_job_resumes_from_every_frame_without_a_step_twice() {
 }
 
 #[test]
-fn a_used_up_budget_pauses_with_a_partial_result_and_a_top_up_goes_on() {
+fn exhausted_budget_pauses_and_a_top_up_resumes() {
     let mut world = World::new(
         6,
-        Limits {
+        BudgetLimits {
             steps: Some(3),
-            ..Limits::default()
+            ..BudgetLimits::default()
         },
     );
     let lead = world.run();
@@ -85,9 +85,9 @@ fn a_used_up_budget_pauses_with_a_partial_result_and_a_top_up_goes_on() {
     assert_eq!(lead.job().spent.steps, 3);
 
     let mut resumed = World::resumed(&world, world.journal.len());
-    resumed.topup = Some(Limits {
+    resumed.topup = Some(BudgetLimits {
         steps: Some(100),
-        ..Limits::default()
+        ..BudgetLimits::default()
     });
     let lead = resumed.run();
     assert_eq!(lead.job().status, JobStatus::Succeeded);
@@ -99,9 +99,9 @@ fn a_used_up_budget_pauses_with_a_partial_result_and_a_top_up_goes_on() {
 fn money_is_reserved_before_it_is_spent() {
     let mut world = World::new(
         5,
-        Limits {
+        BudgetLimits {
             usd: Some(Usd(2_500)),
-            ..Limits::default()
+            ..BudgetLimits::default()
         },
     );
     world.behaviour.cost.usd_micro = 1_000;
@@ -116,10 +116,10 @@ fn money_is_reserved_before_it_is_spent() {
 
 /// Each process that died with a call under way had its provider asked again, for the money that was set aside once.
 #[test]
-fn what_a_call_may_have_cost_is_spent_when_its_process_has_died() {
-    let limits = Limits {
+fn in_flight_call_is_charged_after_a_crash() {
+    let limits = BudgetLimits {
         usd: Some(Usd(2_500)),
-        ..Limits::default()
+        ..BudgetLimits::default()
     };
     let mut whole = World::new(1, limits);
     whole.behaviour.cost.usd_micro = 1_000;
@@ -138,8 +138,8 @@ fn what_a_call_may_have_cost_is_spent_when_its_process_has_died() {
 }
 
 #[test]
-fn a_crashing_worker_is_tried_again_and_then_set_aside() {
-    let mut world = World::new(2, Limits::default());
+fn crashing_worker_is_retried_then_quarantined() {
+    let mut world = World::new(2, BudgetLimits::default());
     world.behaviour.crashes = 2;
     assert_eq!(
         world.run().job().status,
@@ -147,7 +147,7 @@ fn a_crashing_worker_is_tried_again_and_then_set_aside() {
         "the third attempt works"
     );
 
-    let mut world = World::new(2, Limits::default());
+    let mut world = World::new(2, BudgetLimits::default());
     world.behaviour.crashes = 3;
     let lead = world.run();
     assert_eq!(lead.job().status, JobStatus::Failed);
@@ -157,8 +157,8 @@ fn a_crashing_worker_is_tried_again_and_then_set_aside() {
 
 /// The plan's own remedy holds: the job goes on without the document.
 #[test]
-fn a_reader_that_gets_nowhere_is_set_aside_where_its_node_is_optional() {
-    let mut world = World::new(3, Limits::default());
+fn stalled_optional_reader_is_retried_then_skipped() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.behaviour.readers_are_optional = true;
     world.behaviour.troubles.insert(1, ReasonCode::Stalled);
     let lead = world.run();
@@ -170,12 +170,12 @@ fn a_reader_that_gets_nowhere_is_set_aside_where_its_node_is_optional() {
 }
 
 #[test]
-fn rejected_work_goes_back_and_is_bounded() {
-    let mut world = World::new(1, Limits::default());
+fn rejected_work_is_revised_for_limited_rounds() {
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.rejections = 2;
     assert_eq!(world.run().job().status, JobStatus::Succeeded);
 
-    let mut world = World::new(1, Limits::default());
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.rejections = 3;
     let lead = world.run();
     assert_eq!(
@@ -185,8 +185,8 @@ fn rejected_work_goes_back_and_is_bounded() {
 }
 
 #[test]
-fn earlier_work_is_taken_over() {
-    let mut world = World::new(3, Limits::default());
+fn earlier_work_is_reused() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.behaviour.remembers = true;
     let lead = world.run();
     assert_eq!(lead.job().status, JobStatus::Succeeded);
@@ -196,7 +196,7 @@ fn earlier_work_is_taken_over() {
 
 #[test]
 fn cancelling_ends_every_task() {
-    let mut world = World::new(8, Limits::default());
+    let mut world = World::new(8, BudgetLimits::default());
     world.cancel_after_frames = Some(5);
     let lead = world.run();
     assert_eq!(lead.job().status, JobStatus::Cancelled);
@@ -211,7 +211,7 @@ fn cancelling_ends_every_task() {
 
 #[test]
 fn a_provider_that_is_down_pauses_the_job() {
-    let mut world = World::new(3, Limits::default());
+    let mut world = World::new(3, BudgetLimits::default());
     world.behaviour = Behaviour {
         provider_down: true,
         ..Behaviour::default()
@@ -228,7 +228,7 @@ fn a_provider_that_is_down_pauses_the_job() {
 
 #[test]
 fn an_invalid_plan_spends_nothing() {
-    let mut world = World::new(2, Limits::default());
+    let mut world = World::new(2, BudgetLimits::default());
     world.plan_reasons = vec!["`a` depends on itself".to_owned()];
     let lead = world.run();
     assert_eq!(
@@ -239,8 +239,8 @@ fn an_invalid_plan_spends_nothing() {
 }
 
 #[test]
-fn nothing_is_told_before_it_is_durable() {
-    let mut world = World::new(2, Limits::default());
+fn no_message_is_sent_before_its_frame_is_durable() {
+    let mut world = World::new(2, BudgetLimits::default());
     world.run();
     assert!(world.told_early.is_empty(), "{:?}", world.told_early);
 }
@@ -248,15 +248,15 @@ fn nothing_is_told_before_it_is_durable() {
 /// A worker's end once overtook the start of its critic; the shell said that all agents were gone, and the lead forgot
 /// the critic whose start was still held back. Its review was then ignored, and the job hung.
 #[test]
-fn agents_that_were_not_asked_to_stop_are_not_forgotten() {
-    let mut world = World::new(3, Limits::default());
+fn job_succeeds_despite_spurious_agents_stopped_inputs() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.stops_agents_often = true;
     assert_eq!(world.run().job().status, JobStatus::Succeeded);
 }
 
 #[test]
-fn a_node_s_share_of_agents_binds_each_of_its_tasks() {
-    let mut world = World::new(1, Limits::default());
+fn plan_node_agent_limit_applies_to_each_task() {
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.crashes = 1;
     world.agents_per_reader = Some(1);
     let lead = world.run();
@@ -267,10 +267,10 @@ fn a_node_s_share_of_agents_binds_each_of_its_tasks() {
 }
 
 #[test]
-fn agents_that_were_started_work_to_their_end() {
-    let limits = Limits {
+fn started_agents_finish_after_the_agent_limit() {
+    let limits = BudgetLimits {
         agents: Some(3),
-        ..Limits::default()
+        ..BudgetLimits::default()
     };
     let mut world = World::new(6, limits);
     let lead = world.run();

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::extracted;
+use anthill_contracts::job::extracted_text;
 
-use super::ending::LeadState;
+use super::lifecycle::LeadState;
 use super::listed_text::LoadedText;
-use super::listing::Listed;
-use super::messages::LeadStep;
-use super::{Bugs, Lead};
+use super::listing::InputListing;
+use super::messages::LeadAction;
+use super::{Lead, MutantConfig};
 
 /// Maximum number of texts in one frame.
 const BATCH_TEXTS_MAX: usize = 256;
@@ -22,9 +22,9 @@ const BATCH_TEXTS_MAX: usize = 256;
 /// A batch is closed once it reaches this size.
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Requests the next batch of a listing's texts, or applies the listing once they are all stored.
-    pub(super) fn store_texts(&mut self, mut listed: Listed) {
+    pub(super) fn store_texts(&mut self, mut listed: InputListing) {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < BATCH_TEXTS_MAX
@@ -40,7 +40,7 @@ impl<B: Bugs> Lead<B> {
             self.use_listing(listed);
         } else if self.state == LeadState::Working {
             self.inputs.pending_listing = Some(listed);
-            self.record.hold(LeadStep::LoadTexts(batch));
+            self.journal.defer(LeadAction::LoadTexts(batch));
         }
     }
 
@@ -53,16 +53,16 @@ impl<B: Bugs> Lead<B> {
             if self.has_text(&path, body.digest()) {
                 continue;
             }
-            let job = &self.record.job;
-            let previous = job.texts.get(&extracted::artifact_id(job.job_id, &path));
-            let version = Arc::new(extracted::next_version(
+            let job = &self.journal.job;
+            let previous = job.texts.get(&extracted_text::artifact_id(job.job_id, &path));
+            let version = Arc::new(extracted_text::next_version(
                 job.job_id,
                 &path,
                 &body,
                 previous.copied(),
             ));
-            self.record.outbox.blobs.push(body);
-            self.record.emit(JobEvent::TextExtracted { version });
+            self.journal.outbox.blobs.push(body);
+            self.journal.emit(JobEvent::TextExtracted { version });
         }
         if let Some(listed) = self.inputs.pending_listing.take() {
             self.store_texts(listed);
@@ -71,7 +71,7 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether the job's agents list the inputs themselves. After a resume, they see the documents' current state.
     pub(super) fn agents_list_inputs(&self) -> bool {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let has_inputs = job.spec.as_ref().is_some_and(|spec| !spec.inputs.is_empty());
         has_inputs
             && !job
@@ -82,8 +82,8 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn has_text(&self, path: &str, digest: Digest) -> bool {
-        let job = &self.record.job;
-        let stored = job.texts.get(&extracted::artifact_id(job.job_id, path));
+        let job = &self.journal.job;
+        let stored = job.texts.get(&extracted_text::artifact_id(job.job_id, path));
         stored.is_some_and(|stored| stored.body == digest)
     }
 }

@@ -1,7 +1,7 @@
 //! Treats the writes of a task and all its subtasks as one ordered history, so that a team's writes are deduplicated
 //! like a single agent's.
 
-use anthill_actors::worker::DoneWrite;
+use anthill_actors::worker::CompletedWrite;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::state::LedgerEntry;
@@ -9,15 +9,15 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::tool::Repeats;
 
-use super::dispatch::Pending;
-use super::history::{calls_beside, has_outcome};
+use super::dispatch::PendingCall;
+use super::history::{has_outcome, other_calls_in_tree};
 use super::parts::{calls_below, is_unsettled, lineage, root_of};
-use super::relays::callers;
-use super::{Bugs, Lead};
+use super::relays::relay_callers;
+use super::{Lead, MutantConfig};
 
 /// The relation of a step to a running task in the same subtask tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Relation {
+enum StepRelation {
     /// Work that came before the task, or that the task itself did or delegated.
     Preceding,
     /// Work that may overlap with the task.
@@ -27,23 +27,23 @@ enum Relation {
     /// An abandoned attempt, which the task may be redoing.
     Abandoned,
     /// A failed subtask of the task itself.
-    FailedBelow,
+    FailedSubtask,
 }
 
-impl Relation {
+impl StepRelation {
     const fn is_current(self) -> bool {
         matches!(self, Self::Preceding | Self::Parallel)
     }
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Classifies the step `seq` of `author` relative to a task, based on their closest common ancestor.
-    fn relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> Relation {
-        let job = &*self.record.job;
+    fn relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> StepRelation {
+        let job = &*self.journal.job;
         let Some(common) =
             lineage(job, task_id).find(|own| lineage(job, author).any(|theirs| theirs == *own))
         else {
-            return Relation::Parallel;
+            return StepRelation::Parallel;
         };
         let branch_of = |task_id| {
             let branch = lineage(job, task_id)
@@ -57,64 +57,65 @@ impl<B: Bugs> Lead<B> {
         if theirs.map_or_else(
             || step < job.tasks[&common].base().steps,
             |(_, delegation)| delegation.is_abandoned,
-        ) || is_earlier_run && !self.is_model(common)
+        ) || is_earlier_run && !self.runs_model(common)
         {
-            return Relation::Abandoned;
+            return StepRelation::Abandoned;
         }
         if is_earlier_run {
-            return Relation::EarlierRound;
+            return StepRelation::EarlierRound;
         }
         let Some((branch, _)) = theirs else {
-            return Relation::Preceding;
+            return StepRelation::Preceding;
         };
         if let Some(relation) = self.relation_in_child(task_id, author) {
             return relation;
         }
         let has_failed = branch.status == TaskStatus::Failed;
         match branch_of(task_id) {
-            Some((_, own)) if own.parent_steps <= step => Relation::Parallel,
-            Some(_) if has_failed => Relation::Abandoned,
-            None if has_failed => Relation::FailedBelow,
-            _ => Relation::Preceding,
+            Some((_, own)) if own.parent_steps <= step => StepRelation::Parallel,
+            Some(_) if has_failed => StepRelation::Abandoned,
+            None if has_failed => StepRelation::FailedSubtask,
+            _ => StepRelation::Preceding,
         }
     }
 
     /// Classifies two relay tasks of the same child job. The parent knows only their callers' ancestors and runs.
-    fn relation_in_child(&self, relay: TaskId, author: TaskId) -> Option<Relation> {
-        let job = &*self.record.job;
-        let (depth, is_same_run) = callers(job, relay)
-            .enumerate()
-            .find_map(|(own_depth, (own, run))| {
-                let (depth, (_, theirs)) = callers(job, author)
-                    .enumerate()
-                    .find(|(_, (caller, _))| *caller == own)?;
-                Some(([own_depth, depth], run == theirs))
-            })?;
+    fn relation_in_child(&self, relay: TaskId, author: TaskId) -> Option<StepRelation> {
+        let job = &*self.journal.job;
+        let (depth, is_same_run) =
+            relay_callers(job, relay)
+                .enumerate()
+                .find_map(|(own_depth, (own, run))| {
+                    let (depth, (_, theirs)) = relay_callers(job, author)
+                        .enumerate()
+                        .find(|(_, (caller, _))| *caller == own)?;
+                    Some(([own_depth, depth], run == theirs))
+                })?;
         Some(match depth {
-            [0, 0] => Relation::EarlierRound,
-            _ if !is_same_run => Relation::Abandoned,
-            [0, _] | [_, 0] => Relation::Preceding,
-            _ if job.tasks[&author].status.is_terminal() => Relation::Preceding,
-            _ => Relation::Parallel,
+            [0, 0] => StepRelation::EarlierRound,
+            _ if !is_same_run => StepRelation::Abandoned,
+            [0, _] | [_, 0] => StepRelation::Preceding,
+            _ if job.tasks[&author].status.is_terminal() => StepRelation::Preceding,
+            _ => StepRelation::Parallel,
         })
     }
 
-    fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> Relation {
+    fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> StepRelation {
         match self.relation(task_id, entry.task_id, entry.seq) {
             // The write's task restarted between the write and its step.
-            Relation::Preceding
+            StepRelation::Preceding
                 if entry.is_earlier
-                    && lineage(&self.record.job, task_id).any(|above| above == entry.task_id) =>
+                    && lineage(&self.journal.job, task_id).any(|above| above == entry.task_id) =>
             {
-                Relation::Abandoned
+                StepRelation::Abandoned
             }
             relation => relation,
         }
     }
 
     /// Returns the writes that the current work of a task's tree made or replayed, oldest first.
-    fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, Relation)> {
-        let job = &*self.record.job;
+    fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, StepRelation)> {
+        let job = &*self.journal.job;
         let writes = calls_below(job, root_of(job, task_id))
             .filter(|entry| has_outcome(entry) || entry.state == CallState::Replayed);
         let mut writes: Vec<_> = writes
@@ -137,18 +138,18 @@ impl<B: Bugs> Lead<B> {
             return false;
         };
         // Parallel tasks are unordered, so only another call of the same tool can have reversed their write.
-        let follows = |(entry, relation): &(&LedgerEntry, Relation)| {
-            *relation == Relation::Preceding
+        let follows = |(entry, relation): &(&LedgerEntry, StepRelation)| {
+            *relation == StepRelation::Preceding
                 && !is_same(entry)
-                && (current[last].1 == Relation::Preceding || entry.tool == write.tool)
+                && (current[last].1 == StepRelation::Preceding || entry.tool == write.tool)
         };
         // The writes of a subtask that failed later are still in effect.
-        let job = &*self.record.job;
+        let job = &*self.journal.job;
         let is_later = |entry: &LedgerEntry| {
             entry.is_in_effect()
                 && job.calls.position(entry.call_id) > job.calls.position(current[last].0.call_id)
         };
-        calls_beside(job, task_id)
+        other_calls_in_tree(job, task_id)
             .any(|entry| is_later(entry) && !self.relation_of(task_id, entry).is_current())
             || self
                 .roles
@@ -161,24 +162,24 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns a warning if a new write may be a reworded duplicate of one that another task made in an abandoned
     /// attempt.
-    pub(super) fn doubt_in_tree(&self, call: &Pending<'_>) -> Option<&'static str> {
-        let job = &*self.record.job;
+    pub(super) fn tree_duplicate_warning(&self, call: &PendingCall<'_>) -> Option<&'static str> {
+        let job = &*self.journal.job;
         let task_id = call.from.task_id;
-        let mut abandoned = calls_beside(job, task_id)
+        let mut abandoned = other_calls_in_tree(job, task_id)
             .filter(|entry| {
                 entry.tool == call.intent.call.tool
                     && entry.once.is_none()
                     && (entry.is_in_effect() || is_unsettled(entry))
                     && matches!(
                         self.relation_of(task_id, entry),
-                        Relation::Abandoned | Relation::FailedBelow
+                        StepRelation::Abandoned | StepRelation::FailedSubtask
                     )
             })
             .peekable();
         // Only a model rewords a call. A program repeats its arguments exactly.
         abandoned
             .peek()
-            .filter(|_| lineage(job, task_id).any(|above| self.is_model(above)))?;
+            .filter(|_| lineage(job, task_id).any(|above| self.runs_model(above)))?;
         let current = self.current_writes(task_id);
         abandoned
             .any(|write| {
@@ -200,17 +201,18 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the writes of other tasks that a task may be redoing.
     pub(super) fn abandoned_writes(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
-        let job = &*self.record.job;
-        let others = (job.calls.writes() > 0 && !self.roles.is_v1()).then(|| calls_beside(job, task_id));
+        let job = &*self.journal.job;
+        let others =
+            (job.calls.writes() > 0 && !self.roles.is_v1()).then(|| other_calls_in_tree(job, task_id));
         others.into_iter().flatten().filter(move |entry| {
-            has_outcome(entry) && self.relation_of(task_id, entry) == Relation::Abandoned
+            has_outcome(entry) && self.relation_of(task_id, entry) == StepRelation::Abandoned
         })
     }
 
     /// Like [`Self::abandoned_writes`], but for a child job, whose writes are only in its parent's ledger and its own
     /// steps.
-    pub(super) fn abandoned_relayed_writes(&self, task_id: TaskId) -> impl Iterator<Item = DoneWrite> {
-        let job = &*self.record.job;
+    pub(super) fn abandoned_relayed_writes(&self, task_id: TaskId) -> impl Iterator<Item = CompletedWrite> {
+        let job = &*self.journal.job;
         let writers = job.waits.relayed_writes.keys().filter(|_| !self.roles.is_v1());
         let steps =
             writers.flat_map(|writer| job.tasks[writer].steps.iter().map(move |step| (*writer, step)));
@@ -219,11 +221,13 @@ impl<B: Bugs> Lead<B> {
                 return None;
             };
             let is_write = self.roles.own_tools().tools.get(tool)?.effect.writes();
-            (is_write && self.relation(task_id, writer, step.seq) == Relation::Abandoned).then(|| DoneWrite {
-                tool: tool.clone(),
-                arguments: step.request,
-                result: Some(step.answer),
-                is_step: true,
+            (is_write && self.relation(task_id, writer, step.seq) == StepRelation::Abandoned).then(|| {
+                CompletedWrite {
+                    tool: tool.clone(),
+                    arguments: step.request,
+                    result: Some(step.answer),
+                    is_step: true,
+                }
             })
         })
     }

@@ -24,7 +24,7 @@ pub struct TurnWrites {
 }
 
 impl TurnWrites {
-    pub(crate) fn of(row: &JobRow, job: &JobState, is_interrupted: bool) -> Self {
+    pub(crate) fn new(row: &JobRow, job: &JobState, is_interrupted: bool) -> Self {
         let shared = job
             .calls
             .entries()
@@ -40,7 +40,7 @@ impl TurnWrites {
 
     /// Drops the data that was deleted with the turn's job, whose writes in doubt had been resolved by then. A write
     /// with `once` may have been resolved either way or undone, so it is neither replayed nor resent.
-    pub(crate) fn forget_job(&mut self) {
+    pub(crate) fn mark_job_deleted(&mut self) {
         self.writes
             .retain(|write| write.once.is_some() || write.is_in_effect());
         for write in &mut self.writes {
@@ -84,7 +84,7 @@ impl TurnHistory {
     }
 
     /// Returns a warning if a new call of `tool` needs a person's approval.
-    pub(super) fn doubt(&self, job: &JobState, tool: &str) -> Option<&'static str> {
+    pub(super) fn duplicate_warning(&self, job: &JobState, tool: &str) -> Option<&'static str> {
         let is_open = |call_id| job.calls.entries().iter().all(|own| own.replays != Some(call_id));
         self.unidentified
             .iter()

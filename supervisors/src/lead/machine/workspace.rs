@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, MergedCopy};
-use anthill_actors::worker::Made;
+use anthill_actors::worker::NodeOutput;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::ArtifactVersion;
@@ -18,60 +18,66 @@ use anthill_contracts::job::state::{APPLYING, JobState, TaskCopy, WorkspaceState
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, INTERIM_PATCH, PATCH};
 
-use super::messages::{Cx, LeadStep};
+use super::messages::{LeadAction, LeadContext};
 use super::phases::TaskPhase;
-use super::{Bugs, Lead};
+use super::{Lead, MutantConfig};
 
 /// Whether the interim patch for a pause has been requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum InterimPatch {
     #[default]
-    NotAsked,
-    Asked,
+    NotRequested,
+    Requested,
 }
 
 /// Returns a task's workspace copy, layered on its parent tasks' copies.
-pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
+pub(super) fn workspace_copy(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
     let own = job.workspace.copy(task_id)?.clone();
     let upstream = job
         .parent_of(task_id)
-        .and_then(|parent| copy_of(job, parent))
+        .and_then(|parent| workspace_copy(job, parent))
         .map(Box::new);
     Some(TaskCopy { upstream, ..own })
 }
 
-impl<B: Bugs> Lead<B> {
+impl<B: MutantConfig> Lead<B> {
     /// Records the next version of `owner`'s changes, or of the patch.
     pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
-        let version = self.record.job.workspace.next_version(owner, name, &body);
+        let version = self.journal.job.workspace.next_version(owner, name, &body);
         self.record_file_version(Arc::new(version), body);
     }
 
     fn record_file_version(&mut self, version: Arc<ArtifactVersion>, body: Blob) {
-        self.record.outbox.blobs.push(body);
+        self.journal.outbox.blobs.push(body);
 
-        self.record.emit(JobEvent::WorkspaceChanged {
+        self.journal.emit(JobEvent::WorkspaceChanged {
             version: Arc::clone(&version),
         });
-        self.record.hold(LeadStep::ShowVersion(version));
+        self.journal.defer(LeadAction::ShowVersion(version));
     }
 
     /// Whether a task has changes that must be merged before it ends.
     pub(super) fn has_edits(&self, task_id: TaskId) -> bool {
-        self.record
+        self.journal
             .job
             .workspace
             .copy(task_id)
             .is_some_and(|copy| !copy.edits.is_empty())
     }
 
-    pub(super) fn on_rebased(&mut self, cx: Cx, from: AgentKey, copy: MergedCopy, verdict: AgentEvent) {
+    pub(super) fn on_rebased(
+        &mut self,
+        cx: LeadContext,
+        from: AgentKey,
+        copy: MergedCopy,
+        verdict: AgentEvent,
+    ) {
         let task_id = from.task_id;
         let MergedCopy { onto, changes } = copy;
         let is_accepted = !matches!(&verdict, AgentEvent::Reviewed { review } if !review.accepted());
-        let workspace = &self.record.job.workspace;
-        if is_accepted && changes.is_some() && onto != workspace.newest(self.record.job.parent_of(task_id)) {
-            self.phases.let_go(from);
+        let workspace = &self.journal.job.workspace;
+        if is_accepted && changes.is_some() && onto != workspace.newest(self.journal.job.parent_of(task_id)) {
+            self.phases.remove_agent(from);
             return self.start_critic(from);
         }
         let edits = changes.iter().map(Blob::digest).collect();
@@ -83,14 +89,14 @@ impl<B: Bugs> Lead<B> {
                 upstream: None,
             })
         {
-            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
+            self.journal.emit(JobEvent::WorkspaceRebased { task_id, onto });
             changes
                 .clone()
                 .into_iter()
                 .for_each(|changes| self.record_files(task_id, EDITS, changes));
         }
         self.workspace.changes_to_merge = changes;
-        self.on_report(cx, AgentReport { from, news: verdict });
+        self.on_report(cx, AgentReport { from, event: verdict });
         self.workspace.changes_to_merge = None;
     }
 
@@ -100,12 +106,12 @@ impl<B: Bugs> Lead<B> {
         let Some(changes) = self.workspace.changes_to_merge.take() else {
             return;
         };
-        match self.record.job.parent_of(task_id) {
-            None => self.record_files(WorkspaceState::owner(self.record.job.job_id), CHANGES, changes),
+        match self.journal.job.parent_of(task_id) {
+            None => self.record_files(WorkspaceState::owner(self.journal.job.job_id), CHANGES, changes),
             Some(parent) if self.is_awaited(task_id) => {
                 self.record_files(parent, EDITS, changes);
                 self.workspace.stale_copies.insert(parent);
-                self.record.outbox.copies_seq = self.record.seq + 1;
+                self.journal.outbox.copies_seq = self.journal.seq + 1;
             }
             Some(_) => {}
         }
@@ -113,10 +119,10 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn on_patch(&mut self, merges: u32, patch: Result<Blob, AgentFailure>) {
         self.workspace.is_patch_requested = false;
-        let job = &self.record.job;
+        let job = &self.journal.job;
         match patch {
             // A pause does not depend on its patch.
-            _ if self.workspace.interim_patch == InterimPatch::Asked => {
+            _ if self.workspace.interim_patch == InterimPatch::Requested => {
                 if let Some(patch) = patch
                     .ok()
                     .filter(|patch| Some(patch.digest()) != job.workspace.last_patch())
@@ -128,23 +134,23 @@ impl<B: Bugs> Lead<B> {
                     self.record_file_version(Arc::new(version), patch);
                 }
             }
-            Ok(_) if merges != self.record.job.workspace.merges => {}
-            Ok(patch) => self.record_files(WorkspaceState::owner(self.record.job.job_id), PATCH, patch),
+            Ok(_) if merges != self.journal.job.workspace.merges => {}
+            Ok(patch) => self.record_files(WorkspaceState::owner(self.journal.job.job_id), PATCH, patch),
             Err(failure) => self.pause(failure.reason, failure.detail),
         }
     }
 
     /// Whether a job whose tasks have ended must still build or apply its patch.
     pub(super) fn has_patch_work(&self) -> bool {
-        let job = &self.record.job;
-        job.has_workspace() && (job.workspace.patch().is_none() || self.open_application().is_some())
+        let job = &self.journal.job;
+        job.has_workspace() && (job.workspace.patch().is_none() || self.open_apply_task().is_some())
     }
 
     /// Starts building or applying the patch, unless that is in flight or waiting for a person.
     pub(super) fn start_patch_work(&mut self) {
-        let job = &self.record.job;
-        match self.open_application() {
-            Some(task_id) if self.phases.of(task_id).is_some() || job.calls.blocks(task_id) => {}
+        let job = &self.journal.job;
+        match self.open_apply_task() {
+            Some(task_id) if self.phases.get(task_id).is_some() || job.calls.blocks(task_id) => {}
             Some(task_id) => {
                 self.phases.enter(task_id, TaskPhase::Queued);
                 self.start_ready();
@@ -154,30 +160,30 @@ impl<B: Bugs> Lead<B> {
                 let merges = job.workspace.merges;
                 let unfinished = self.failed_copy().into_iter().cloned().collect();
                 self.workspace.is_patch_requested = true;
-                self.record.hold(LeadStep::MakePatch { merges, unfinished });
+                self.journal.defer(LeadAction::MakePatch { merges, unfinished });
             }
         }
     }
 
     /// Requests a patch of all work so far before a pause. Returns whether a patch is still being built.
-    pub(super) fn awaits_interim_patch(&mut self) -> bool {
-        let job = &self.record.job;
+    pub(super) fn poll_interim_patch(&mut self) -> bool {
+        let job = &self.journal.job;
         let is_due = job.has_workspace()
             && job.workspace.patch().is_none()
-            && self.workspace.interim_patch == InterimPatch::NotAsked;
+            && self.workspace.interim_patch == InterimPatch::NotRequested;
         if is_due && !self.workspace.is_patch_requested {
             let tasks = self
-                .standing()
-                .unended_tasks()
+                .progress()
+                .unfinished_tasks()
                 .into_iter()
                 .filter(|task_id| job.parent_of(*task_id).is_none());
             let copies = tasks.filter_map(|task_id| job.workspace.copy(task_id));
             let unfinished: Vec<TaskCopy> = copies.filter(|copy| !copy.edits.is_empty()).cloned().collect();
             let merges = job.workspace.merges;
             if merges > 0 || !unfinished.is_empty() || job.workspace.last_patch().is_some() {
-                self.workspace.interim_patch = InterimPatch::Asked;
+                self.workspace.interim_patch = InterimPatch::Requested;
                 self.workspace.is_patch_requested = true;
-                self.record.hold(LeadStep::MakePatch { merges, unfinished });
+                self.journal.defer(LeadAction::MakePatch { merges, unfinished });
             }
         }
         self.workspace.is_patch_requested
@@ -185,9 +191,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the first edited workspace copy in the node that failed the job.
     fn failed_copy(&self) -> Option<&TaskCopy> {
-        let job = &self.record.job;
-        let standing = self.standing();
-        let tasks = job.nodes[standing.cause_of(standing.first_unsound()?)]
+        let job = &self.journal.job;
+        let standing = self.progress();
+        let tasks = job.nodes[standing.cause_of(standing.first_unsuccessful_node()?)]
             .tasks
             .iter();
         tasks
@@ -197,27 +203,27 @@ impl<B: Bugs> Lead<B> {
 
     /// Cancels any task that would apply an outdated patch.
     pub(super) fn withdraw_patch(&mut self) {
-        let job = &self.record.job;
+        let job = &self.journal.job;
         let open = job.tasks.iter().filter(|(task_id, task)| {
             job.workspace.patch().is_none() && !task.status.is_terminal() && self.is_applying(**task_id)
         });
         for task_id in open.map(|(task_id, _)| *task_id).collect::<Vec<_>>() {
-            self.record.release_all(task_id);
+            self.journal.release_task(task_id);
             let reason = ReasonCode::Invalidated;
-            self.record.emit(JobEvent::TaskCancelled { task_id, reason });
+            self.journal.emit(JobEvent::TaskCancelled { task_id, reason });
         }
     }
 
     /// Returns the unfinished task that applies the current patch, if the job is set to apply it.
-    fn open_application(&self) -> Option<TaskId> {
-        let job = &self.record.job;
-        let is_wanted =
-            job.spec.as_ref()?.workspace.as_ref()?.apply && self.standing().first_unsound().is_none();
+    fn open_apply_task(&self) -> Option<TaskId> {
+        let job = &self.journal.job;
+        let is_wanted = job.spec.as_ref()?.workspace.as_ref()?.apply
+            && self.progress().first_unsuccessful_node().is_none();
         let patch = job
             .workspace
             .patch()
             .filter(|patch| is_wanted && patch.bytes > 0)?;
-        let task_id = WorkspaceState::applying(job.job_id, patch.version);
+        let task_id = WorkspaceState::apply_task_id(job.job_id, patch.version);
         let status = job
             .tasks
             .get(&task_id)
@@ -227,15 +233,18 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a task is the one that applies the patch.
     pub(super) fn is_applying(&self, task_id: TaskId) -> bool {
-        self.record
+        self.journal
             .job
             .workspace
-            .is_applying(self.record.job.job_id, task_id)
+            .is_applying(self.journal.job.job_id, task_id)
     }
 
     /// Returns the `tool` node of the task that applies the patch, and the value from which it takes its argument.
-    pub(super) fn apply_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
-        let job = &self.record.job;
+    pub(super) fn apply_node(
+        &self,
+        task_id: TaskId,
+    ) -> Option<(Arc<PlanNode>, BTreeMap<String, NodeOutput>)> {
+        let job = &self.journal.job;
         let body = job.workspace.patch().filter(|_| self.is_applying(task_id))?.body;
         let directory = job.spec.as_ref()?.inputs.first()?.path.to_string_lossy();
         let node = PlanNode {
@@ -247,7 +256,7 @@ impl<B: Bugs> Lead<B> {
         };
         Some((
             Arc::new(node),
-            [("patch".to_owned(), Made { body, is_text: true })].into(),
+            [("patch".to_owned(), NodeOutput { body, is_text: true })].into(),
         ))
     }
 }

@@ -17,7 +17,7 @@ fn waits(pauses: impl IntoIterator<Item = [u64; 2]>) -> Vec<Option<u64>> {
 }
 
 #[test]
-fn free_retries_end_after_a_hundred_and_start_again_when_a_person_resumes() {
+fn free_retries_stop_after_100_and_reset_on_resume() {
     let waits = waits([[3, 50]; 102]);
     assert_eq!(waits[..3], [Some(2), Some(4), Some(8)]);
     assert_eq!(waits[99..], [Some(300), None, Some(2)]);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::LeadMessage;
-use crate::lead::journal::enqueue_patiently;
+use crate::lead::journal::enqueue_with_retry;
 use crate::lead::machine::FRAMES_AHEAD_MAX;
 
 /// A handle to the task that appends frames.
@@ -47,7 +47,7 @@ async fn run(store: Arc<dyn Store>, mut frames: mpsc::Receiver<Append>, tell: im
             Some(ended) = written.next() => ended,
             Some(frame) = frames.recv() => {
                 let seq = frame.seq;
-                let taken = enqueue_patiently(&*store, frame).await;
+                let taken = enqueue_with_retry(&*store, frame).await;
                 // Report a rejected frame after the earlier ones, because one of their failures is the real cause.
                 written.push_back(async move {
                     match taken {

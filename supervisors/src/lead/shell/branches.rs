@@ -11,10 +11,10 @@ use ractor::{
 };
 
 /// A callback for an actor's exit and its cause.
-pub(super) type EndSink = Arc<dyn Fn(ActorId, String) + Send + Sync>;
+pub(super) type ExitSink = Arc<dyn Fn(ActorId, String) + Send + Sync>;
 
 /// Returns the actor and the cause if `event` is an exit.
-pub(super) fn end_of(event: SupervisionEvent) -> Option<(ActorId, String)> {
+pub(super) fn exit_of(event: SupervisionEvent) -> Option<(ActorId, String)> {
     match event {
         SupervisionEvent::ActorTerminated(cell, _, reason) => Some((
             cell.get_id(),
@@ -29,10 +29,10 @@ struct Branch;
 
 impl Actor for Branch {
     type Msg = ();
-    type State = EndSink;
-    type Arguments = EndSink;
+    type State = ExitSink;
+    type Arguments = ExitSink;
 
-    async fn pre_start(&self, _: ActorRef<()>, ends: EndSink) -> Result<EndSink, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<()>, ends: ExitSink) -> Result<ExitSink, ActorProcessingErr> {
         Ok(ends)
     }
 
@@ -40,9 +40,9 @@ impl Actor for Branch {
         &self,
         _: ActorRef<()>,
         event: SupervisionEvent,
-        ends: &mut EndSink,
+        ends: &mut ExitSink,
     ) -> Result<(), ActorProcessingErr> {
-        if let Some((actor, detail)) = end_of(event) {
+        if let Some((actor, detail)) = exit_of(event) {
             ends(actor, detail);
         }
         Ok(())
@@ -51,33 +51,33 @@ impl Actor for Branch {
 
 /// The supervision tree below a lead.
 pub(super) struct Branches {
-    ends: EndSink,
+    exits: ExitSink,
     /// The supervisors, keyed by parent and name, each with the number of agents below it.
     supervisors: BTreeMap<(ActorId, String), (ActorCell, usize)>,
     /// The agents, each with its path of supervisors.
-    agents: BTreeMap<ActorId, (ActorCell, Path)>,
+    agents: BTreeMap<ActorId, (ActorCell, BranchPath)>,
 }
 
 /// The key and ID of each supervisor above an agent, outermost first.
 #[derive(Default)]
-pub(super) struct Path(Vec<((ActorId, String), ActorId)>);
+pub(super) struct BranchPath(Vec<((ActorId, String), ActorId)>);
 
 impl Branches {
-    pub(super) fn new(ends: EndSink) -> Self {
+    pub(super) fn new(exits: ExitSink) -> Self {
         Self {
-            ends,
+            exits,
             supervisors: BTreeMap::new(),
             agents: BTreeMap::new(),
         }
     }
 
     /// Returns the innermost supervisor on the path `names`, starting any that are missing.
-    pub(super) async fn grow(
+    pub(super) async fn ensure_path(
         &mut self,
         mut parent: ActorCell,
         names: Vec<String>,
-    ) -> Result<(ActorCell, Path), SpawnErr> {
-        let mut path = Path::default();
+    ) -> Result<(ActorCell, BranchPath), SpawnErr> {
+        let mut path = BranchPath::default();
         for name in names {
             let key = (parent.get_id(), name);
             let known = self
@@ -87,7 +87,7 @@ impl Branches {
             let (cell, agents) = match known {
                 Some(known) => known.clone(),
                 None => (
-                    Actor::spawn_linked(None, Branch, Arc::clone(&self.ends), parent)
+                    Actor::spawn_linked(None, Branch, Arc::clone(&self.exits), parent)
                         .await?
                         .0
                         .get_cell(),
@@ -102,7 +102,7 @@ impl Branches {
     }
 
     /// Registers an agent that was started under `path`.
-    pub(super) fn insert(&mut self, agent: ActorCell, path: Path) {
+    pub(super) fn insert(&mut self, agent: ActorCell, path: BranchPath) {
         self.agents.insert(agent.get_id(), (agent, path));
     }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_otp::mailbox::Mail;
+use anthill_otp::mailbox::Envelope;
 use tokio::sync::watch;
 
-use super::{LeadMessage, LeadShell, happened};
+use super::{LeadMessage, LeadShell, input_message};
 use crate::lead::child_link::ChildLink;
 use crate::lead::machine::ChildOrder;
 
@@ -29,16 +29,16 @@ impl LeadShell {
         let lead = self.myself.clone();
         let progress = move |input| {
             // Signal progress, because a parent whose children are working is not stalled.
-            job_progress.durable(0);
-            drop(lead.send_message(Mail::own(happened(input))));
+            job_progress.mark_durable(0);
+            drop(lead.send_message(Envelope::internal(input_message(input))));
         };
         self.spawn(async move {
             match ChildLink::new(&*services.store, services.child_host.get(), orders)
                 .follow(&*services.clock, progress)
                 .await
             {
-                Ok(input) => happened(input),
-                Err(UserError { code, message }) => LeadMessage::Broken {
+                Ok(input) => input_message(input),
+                Err(UserError { code, message }) => LeadMessage::Fatal {
                     problem: Box::new(UserError::new(
                         code,
                         format!("cannot run the child job {}: {message}", run.0),

@@ -9,7 +9,7 @@ use anthill_contracts::job::rows::OutputField;
 use anthill_contracts::ports::store::Memo;
 use serde_json::Value;
 
-use crate::lead::machine::Lookup;
+use crate::lead::machine::MemoLookup;
 
 /// The corrected results of the rows whose workers have not started yet.
 #[derive(Clone, Default)]
@@ -17,7 +17,7 @@ pub(super) struct Corrections(Arc<Mutex<BTreeMap<TaskId, Vec<u8>>>>);
 
 impl Corrections {
     /// Stores a row's earlier result with its correction applied, if the result is valid and the job reuses results.
-    pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &Lookup, memo: &Memo) {
+    pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &MemoLookup, memo: &Memo) {
         let correcting = async {
             lookup.spec.rows.as_ref().filter(|rows| !rows.fresh)?;
             let fields = &lookup.spec.table()?.layout.fields;

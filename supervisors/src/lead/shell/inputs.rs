@@ -7,22 +7,22 @@ use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::state::TaskCopy;
-use anthill_contracts::ports::sources::{Listing, Sources, SourcesRef};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources, SourcesRef};
 
-use super::{LeadShell, happened};
-use crate::lead::machine::{LeadInput, Listed, ListedText};
+use super::{LeadShell, input_message};
+use crate::lead::machine::{InputListing, LeadInput, ListedText};
 
 impl LeadShell {
     pub(super) fn list_inputs(&mut self) {
         let job = self.machine.job();
         if job.spec.as_ref().is_some_and(|spec| spec.inputs.is_empty()) {
-            let listed = Listed::of(&Listing::default());
-            return self.spawn(async move { happened(LeadInput::Listed { listed }) });
+            let listed = InputListing::from_listing(&DocumentListing::default());
+            return self.spawn(async move { input_message(LeadInput::InputsListed { listed }) });
         }
         if let Some(workspace) = self.ports.workspace.clone().filter(|_| !self.may_map_documents()) {
             return self.spawn(async move {
                 let listing = async { blocking(workspace.base().await?.sources(), list).await };
-                happened(LeadInput::Listed {
+                input_message(LeadInput::InputsListed {
                     listed: listing.await,
                 })
             });
@@ -32,12 +32,12 @@ impl LeadShell {
         let lead = Arc::downgrade(&waiting);
         let listing = blocking(Arc::clone(&self.ports.sources), move |sources| {
             let listing = sources.list_until(&|_| lead.strong_count() == 0);
-            Listed::of(&listing.map_err(|error| AgentFailure::from(&error))?)
+            InputListing::from_listing(&listing.map_err(|error| AgentFailure::from(&error))?)
         });
         self.spawn(async move {
             let listed = listing.await;
             drop(waiting);
-            happened(LeadInput::Listed { listed })
+            input_message(LeadInput::InputsListed { listed })
         });
     }
 
@@ -46,14 +46,14 @@ impl LeadShell {
             let loaded = texts.into_iter().map(|text| text.load(sources));
             loaded.filter_map(Result::transpose).collect()
         });
-        self.spawn(async move { happened(LeadInput::TextsLoaded { texts: loading.await }) });
+        self.spawn(async move { input_message(LeadInput::TextsLoaded { texts: loading.await }) });
     }
 
     pub(super) fn make_patch(&mut self, merges: u32, unfinished: Vec<TaskCopy>) {
         if let Some(workspace) = self.ports.workspace.clone() {
             self.spawn(async move {
                 let patch = workspace.patch(&unfinished).await;
-                happened(LeadInput::PatchMade { merges, patch })
+                input_message(LeadInput::PatchMade { merges, patch })
             });
         }
     }
@@ -68,14 +68,14 @@ impl LeadShell {
     }
 }
 
-fn list(sources: &dyn Sources) -> Result<Listed, AgentFailure> {
-    Listed::of(&sources.list().map_err(|error| AgentFailure::from(&error))?)
+fn list(sources: &dyn InputSources) -> Result<InputListing, AgentFailure> {
+    InputListing::from_listing(&sources.list().map_err(|error| AgentFailure::from(&error))?)
 }
 
 fn blocking<T, F>(sources: SourcesRef, work: F) -> impl Future<Output = Result<T, AgentFailure>>
 where
     T: Send + 'static,
-    F: FnOnce(&dyn Sources) -> Result<T, AgentFailure> + Send + 'static,
+    F: FnOnce(&dyn InputSources) -> Result<T, AgentFailure> + Send + 'static,
 {
     let working = tokio::task::spawn_blocking(move || work(&*sources));
     async move {

@@ -42,7 +42,7 @@ impl LeadShell {
         else {
             return false;
         };
-        self.asked_crashes.insert(actor, cause);
+        self.injected_crashes.insert(actor, cause);
         self.branches.kill(Some(actor));
         true
     }

@@ -15,14 +15,14 @@ use ractor::ActorId;
 pub(super) struct AgentRegistry<H> {
     /// Each live actor, with its key until it sends its final report.
     actors: BTreeMap<ActorId, Option<AgentKey>>,
-    speaking: BTreeMap<AgentKey, (ActorId, H)>,
+    by_key: BTreeMap<AgentKey, (ActorId, H)>,
 }
 
 impl<H> Default for AgentRegistry<H> {
     fn default() -> Self {
         Self {
             actors: BTreeMap::new(),
-            speaking: BTreeMap::new(),
+            by_key: BTreeMap::new(),
         }
     }
 }
@@ -30,17 +30,17 @@ impl<H> Default for AgentRegistry<H> {
 impl<H> AgentRegistry<H> {
     pub(super) fn insert(&mut self, key: AgentKey, actor: ActorId, handle: H) {
         self.actors.insert(actor, Some(key));
-        self.speaking.insert(key, (actor, handle));
+        self.by_key.insert(key, (actor, handle));
     }
 
     /// Returns the handle of the agent that holds `key`.
     pub(super) fn handle(&self, key: AgentKey) -> Option<&H> {
-        self.speaking.get(&key).map(|(_, handle)| handle)
+        self.by_key.get(&key).map(|(_, handle)| handle)
     }
 
     /// Releases the key of an agent that has sent its final report.
     pub(super) fn mark_final(&mut self, key: AgentKey) {
-        if let Some((actor, _)) = self.speaking.remove(&key) {
+        if let Some((actor, _)) = self.by_key.remove(&key) {
             self.actors.insert(actor, None);
         }
     }
@@ -48,13 +48,13 @@ impl<H> AgentRegistry<H> {
     /// Removes an actor. Returns its key if it exited without a final report.
     pub(super) fn remove(&mut self, actor: ActorId) -> Option<AgentKey> {
         let key = self.actors.remove(&actor)??;
-        self.speaking.remove(&key);
+        self.by_key.remove(&key);
         Some(key)
     }
 
     /// Returns the actor that holds `key`.
     pub(super) fn actor(&self, key: AgentKey) -> Option<ActorId> {
-        self.speaking.get(&key).map(|(actor, _)| *actor)
+        self.by_key.get(&key).map(|(actor, _)| *actor)
     }
 
     pub(super) fn is_empty(&self) -> bool {

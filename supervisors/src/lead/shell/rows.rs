@@ -6,19 +6,19 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::bundle::Run;
-use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::bundle::RoleRunner;
+use anthill_contracts::job::plan::MapItem;
 use anthill_contracts::job::rows::{ROWS_NODE, RowPlacement, StoredTable};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableRow;
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::ports::colony::PAGE_ROWS_MAX;
+use anthill_contracts::ports::services::PAGE_ROWS_MAX;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 
 use super::{LeadMessage, LeadShell};
-use crate::lead::fork::Parent;
+use crate::lead::fork::ForkParent;
 use crate::lead::journal::fold;
-use crate::lead::machine::{Inheritance, Listed};
+use crate::lead::machine::{Inheritance, InputListing};
 
 impl LeadShell {
     /// Loads the rows in the background. The job is already journaled as running, so if two jobs start at once, at
@@ -31,24 +31,24 @@ impl LeadShell {
         let job_id = job.job_id;
         let ports = self.ports.clone();
         let loading = async move {
-            let items = items(&*ports.store, &table).await?;
+            let items = load_items(&*ports.store, &table).await?;
             let mut writes = None;
             let bundle = ports.roles.bundle();
             let may_write = bundle.tools.values().any(|tool| tool.effect.writes())
                 || bundle
                     .roles
                     .values()
-                    .any(|role| matches!(role.run, Run::Worker(_) | Run::Program(_)));
+                    .any(|role| matches!(role.run, RoleRunner::Worker(_) | RoleRunner::Program(_)));
             if let Some(key) = table
                 .layout
                 .key_name()
                 .filter(|_| may_write && table.placement == RowPlacement::Own && !spec.draft)
             {
                 let mut inheritance = writes_of_others(&*ports.store, job_id, &spec, key, &items).await?;
-                Parent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
+                ForkParent::identify_calls(&*ports.store, &ports.roles, &mut inheritance).await?;
                 writes = Some(Arc::new(inheritance));
             }
-            let listed = Box::new(Listed {
+            let listed = Box::new(InputListing {
                 items,
                 documents: 0,
                 body: Blob::new(Vec::new()),
@@ -59,20 +59,20 @@ impl LeadShell {
         self.spawn(async {
             loading
                 .await
-                .unwrap_or_else(|problem: UserError| LeadMessage::Broken {
+                .unwrap_or_else(|problem: UserError| LeadMessage::Fatal {
                     problem: Box::new(problem),
                 })
         });
     }
 }
 
-async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>, UserError> {
+async fn load_items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<MapItem>>, UserError> {
     let mut done = BTreeSet::new();
     match &table.placement {
         RowPlacement::Own => {}
         RowPlacement::Children => {
             return Ok((1..=table.batches.len())
-                .map(|number| Arc::new(Item::written(format!("batch {number}"))))
+                .map(|number| Arc::new(MapItem::inline(format!("batch {number}"))))
                 .collect());
         }
         RowPlacement::Batch { earlier, .. } => {
@@ -96,9 +96,9 @@ async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>,
                 .shown
                 .iter()
                 .map(|(name, column)| (name.clone(), row.cell(*column).value()));
-            let item = Item {
+            let item = MapItem {
                 value: Some(cells.collect()),
-                ..Item::written(table.layout.label(&row))
+                ..MapItem::inline(table.layout.label(&row))
             };
             items.extend((!done.contains(&item.label)).then(|| Arc::new(item)));
         }
@@ -112,7 +112,7 @@ async fn writes_of_others(
     job_id: JobId,
     spec: &JobSpec,
     key: &str,
-    items: &[Arc<Item>],
+    items: &[Arc<MapItem>],
 ) -> Result<Inheritance, StoreError> {
     let tasks: BTreeMap<&str, TaskId> = (0..)
         .zip(items)

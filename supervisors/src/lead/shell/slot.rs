@@ -11,10 +11,10 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::fault::UserError;
-use anthill_otp::mailbox::{MailError, Mailbox, RestartableMailbox};
+use anthill_otp::mailbox::{Mailbox, MailboxError, RestartableMailbox};
 use tokio::sync::{Notify, oneshot};
 
-use super::{LeadMessage, happened};
+use super::{LeadMessage, input_message};
 use crate::lead::machine::{JobRequest, LeadInput};
 use crate::vitals::Vitals;
 
@@ -31,7 +31,7 @@ pub(crate) enum ControlRequest {
 
 impl ControlRequest {
     /// Returns the corresponding input for the state machine.
-    pub(super) const fn input(self) -> LeadInput {
+    pub(super) const fn into_input(self) -> LeadInput {
         match self {
             Self::Drain => LeadInput::Drain,
             Self::Interrupt => LeadInput::Interrupt,
@@ -41,7 +41,7 @@ impl ControlRequest {
 }
 
 /// The reply to a job request.
-type Outcome = Result<(), UserError>;
+type RequestOutcome = Result<(), UserError>;
 
 /// The state shared by a node and the successive leads of one run of a job.
 #[derive(Default)]
@@ -53,12 +53,12 @@ pub(crate) struct LeadSlot {
     /// Wakes a run that has no lead.
     requested: Notify,
     /// The job requests that no lead has replied to, oldest first.
-    unanswered: Mutex<VecDeque<(JobRequest, oneshot::Sender<Outcome>)>>,
+    unanswered: Mutex<VecDeque<(JobRequest, oneshot::Sender<RequestOutcome>)>>,
 }
 
 impl LeadSlot {
     /// Sends a control request to the current lead, or else to the next one.
-    pub(crate) fn ask(&self, request: ControlRequest) {
+    pub(crate) fn send_control(&self, request: ControlRequest) {
         // Store the request first, so that a lead that attaches in between still reads it.
         let mut written = self.request();
         *written = written.max(Some(request));
@@ -66,7 +66,7 @@ impl LeadSlot {
         self.requested.notify_one();
         if let Ok(lead) = self.lead.get() {
             // If this lead is gone, its successor, if any, reads the stored request.
-            let _ = lead.send_control(happened(request.input()));
+            let _ = lead.send_control(input_message(request.into_input()));
         }
     }
 
@@ -78,20 +78,20 @@ impl LeadSlot {
     }
 
     /// Sends a job request to the current lead, or else to the next one. No reply arrives if the run ends first.
-    pub(crate) fn tell(&self, request: JobRequest) -> oneshot::Receiver<Outcome> {
+    pub(crate) fn send_request(&self, request: JobRequest) -> oneshot::Receiver<RequestOutcome> {
         let (told, answer) = oneshot::channel();
         // Hold the lock while sending, or a lead that attaches in between could receive the request twice or out of
         // order.
         let mut unanswered = self.unanswered();
-        let input = happened(LeadInput::Request(request.clone()));
-        if self.lead.get().and_then(|lead| lead.send_control(input)) != Err(MailError::Busy) {
+        let input = input_message(LeadInput::Request(request.clone()));
+        if self.lead.get().and_then(|lead| lead.send_control(input)) != Err(MailboxError::Busy) {
             unanswered.push_back((request, told));
         }
         answer
     }
 
     /// Replies to the oldest request.
-    pub(super) fn reply(&self, outcome: Outcome) {
+    pub(super) fn reply(&self, outcome: RequestOutcome) {
         if let Some((_, told)) = self.unanswered().pop_front() {
             // The requester may be gone.
             let _ = told.send(outcome);
@@ -102,7 +102,7 @@ impl LeadSlot {
     pub(super) fn attach(&self, lead: Mailbox<LeadMessage>) -> Option<ControlRequest> {
         let mut unanswered = self.unanswered();
         unanswered.retain(|(request, _)| {
-            let input = happened(LeadInput::Request(request.clone()));
+            let input = input_message(LeadInput::Request(request.clone()));
             lead.send_control(input).is_ok()
         });
         self.lead.bind(lead);
@@ -115,7 +115,7 @@ impl LeadSlot {
         self.lead.get().is_ok()
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, VecDeque<(JobRequest, oneshot::Sender<Outcome>)>> {
+    fn unanswered(&self) -> MutexGuard<'_, VecDeque<(JobRequest, oneshot::Sender<RequestOutcome>)>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

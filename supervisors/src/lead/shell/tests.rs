@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use anthill_contracts::codes;
-use anthill_otp::mailbox::MailError;
+use anthill_otp::mailbox::MailboxError;
 
 use super::*;
 use crate::lead::machine::JobRequest;
@@ -12,7 +12,7 @@ use crate::lead::machine::JobRequest;
 struct Silent;
 
 impl Actor for Silent {
-    type Msg = Mail<LeadMessage>;
+    type Msg = Envelope<LeadMessage>;
     type State = ();
     type Arguments = ();
 
@@ -22,9 +22,9 @@ impl Actor for Silent {
 }
 
 #[tokio::test]
-async fn as_many_reports_wait_as_the_bound_allows() {
+async fn report_queue_is_bounded() {
     let (lead, _) = Actor::spawn(None, Silent, ()).await.expect("it starts");
-    let reports = reports_to(lead.clone());
+    let reports = report_mailbox(lead.clone());
     let report = || LeadMessage::Appended {
         seq: 1,
         outcome: Ok(()),
@@ -33,19 +33,19 @@ async fn as_many_reports_wait_as_the_bound_allows() {
     for _ in 0..REPORTS_MAX {
         assert_eq!(reports.try_send(report()), Ok(()));
     }
-    assert_eq!(reports.try_send(report()), Err(MailError::Busy));
+    assert_eq!(reports.try_send(report()), Err(MailboxError::Busy));
     lead.stop(None);
 }
 
 /// The first one was asked before there was a lead.
 #[tokio::test]
-async fn people_are_answered_in_the_order_in_which_they_have_asked() {
+async fn requests_get_their_replies_in_order() {
     let slot = LeadSlot::default();
-    let request = || JobRequest::TopUp(Limits::default());
-    let first = slot.tell(request());
+    let request = || JobRequest::TopUp(BudgetLimits::default());
+    let first = slot.send_request(request());
     let (lead, _) = Actor::spawn(None, Silent, ()).await.expect("it starts");
-    slot.attach(reports_to(lead.clone()));
-    let second = slot.tell(request());
+    slot.attach(report_mailbox(lead.clone()));
+    let second = slot.send_request(request());
     let refusal = Err(UserError::new(&codes::REQUEST_INVALID, "it has ended"));
     slot.reply(Ok(()));
     slot.reply(refusal.clone());
@@ -54,12 +54,15 @@ async fn people_are_answered_in_the_order_in_which_they_have_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_knowledge_that_is_away_is_asked_again_up_to_the_bound() {
-    let cases = [(AWAY_MAX, Ok(())), (AWAY_MAX + 1, Err(KnowledgeError::Away))];
+async fn unavailable_knowledge_is_retried_up_to_the_limit() {
+    let cases = [
+        (UNAVAILABLE_RETRIES_MAX, Ok(())),
+        (UNAVAILABLE_RETRIES_MAX + 1, Err(KnowledgeError::Away)),
+    ];
     for (away, expected) in cases {
         let asked = Cell::new(0);
         let outages = Outages::new(Arc::new(anthill_contracts::ports::clock::SystemClock::new()));
-        let answer = patiently(&outages, || {
+        let answer = retry_while_unavailable(&outages, || {
             asked.set(asked.get() + 1);
             let is_away = asked.get() <= away;
             let answer = if is_away {

@@ -8,11 +8,11 @@ use anthill_actors::step_agent::plain_call::CallJournal;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Trust};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust};
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::protocol::Reply;
+use anthill_contracts::job::protocol::AskReply;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::task::ReasonCode;
@@ -21,8 +21,8 @@ use anthill_contracts::ports::model::StopReason;
 use anthill_contracts::ports::store::{Append, Store};
 use futures::future::BoxFuture;
 
-use crate::lead::journal::append_patiently;
-use crate::lead::shell::{LeadServices, counts};
+use crate::lead::journal::append_with_retry;
+use crate::lead::shell::{LeadServices, frame_metrics};
 use crate::metrics;
 use crate::watch::{JobEnd, JobProgress};
 
@@ -35,29 +35,29 @@ const TEXT: &str = "text";
 /// Maximum length of a failure's detail.
 const DETAIL_CHARS_MAX: usize = 2000;
 
-pub(super) struct Journal {
+pub(super) struct PlainCallJournal {
     pub(super) job_id: JobId,
     pub(super) task_id: TaskId,
     pub(super) spec: Arc<JobSpec>,
     pub(super) progress: JobProgress,
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
-    began: Duration,
+    started_at: Duration,
     epoch: u64,
     seq: u64,
     events: Vec<JobEvent>,
-    bodies: Vec<Blob>,
+    blobs: Vec<Blob>,
 }
 
-impl CallJournal for Journal {
+impl CallJournal for PlainCallJournal {
     fn add(&mut self, event: JobEvent, bodies: Vec<Blob>) {
         self.events.push(event);
-        self.bodies.extend(bodies);
+        self.blobs.extend(bodies);
     }
 
     fn flush(&mut self) -> BoxFuture<'_, Result<(), UserError>> {
         Box::pin(async {
-            counts::count_spending(&self.spec.tenant, &self.events);
+            frame_metrics::count_spending(&self.spec.tenant, &self.events);
             self.seq += 1;
             let append = Append {
                 job_id: self.job_id,
@@ -65,22 +65,22 @@ impl CallJournal for Journal {
                 seq: self.seq,
                 at: self.clock.now(),
                 events: std::mem::take(&mut self.events).into(),
-                blobs: std::mem::take(&mut self.bodies),
+                blobs: std::mem::take(&mut self.blobs),
             };
-            append_patiently(&*self.store, append).await?;
+            append_with_retry(&*self.store, append).await?;
             metrics::frame_appended();
-            self.progress.durable(self.seq);
+            self.progress.mark_durable(self.seq);
             Ok(())
         })
     }
 }
 
-impl Journal {
+impl PlainCallJournal {
     /// Writes the first frame, which starts the task. `bodies` are the blobs of the job's bundle.
     pub(super) async fn open(
         job_id: JobId,
         spec: Arc<JobSpec>,
-        ((plan, author), bodies): ((Plan, String), Vec<Blob>),
+        ((plan, author), blobs): ((Plan, String), Vec<Blob>),
         services: &LeadServices,
         progress: JobProgress,
     ) -> Result<Self, UserError> {
@@ -99,14 +99,14 @@ impl Journal {
                 JobEvent::PlanProposed { plan, author },
                 JobEvent::TaskStarted { task_id, attempt: 1 },
             ],
-            bodies,
+            blobs,
             job_id,
             task_id,
             spec,
             progress,
             store: Arc::clone(&services.store),
             clock: Arc::clone(&services.clock),
-            began: services.clock.mono(),
+            started_at: services.clock.mono(),
             epoch: lease.epoch,
             seq: 0,
         };
@@ -115,7 +115,7 @@ impl Journal {
     }
 
     /// Ends the job with the reply's text as its result, or fails it if the reply is a failure.
-    pub(super) async fn finish(&mut self, reply: &Reply) -> Result<(), UserError> {
+    pub(super) async fn finish(&mut self, reply: &AskReply) -> Result<(), UserError> {
         if reply.stop == StopReason::Failed {
             return self.fail(ReasonCode::ModelError, reply.text.clone()).await;
         }
@@ -137,7 +137,7 @@ impl Journal {
             ),
             contract: TEXT.to_owned(),
             model: "program".to_owned(),
-            trust: Trust::External,
+            trust: ContentTrust::External,
             change: None,
         });
         self.add(JobEvent::ArtifactPosted { task_id, version }, vec![body]);
@@ -167,7 +167,7 @@ impl Journal {
     }
 
     /// Cancels the job. If a blocker is the cause, a pause event in the same frame records it.
-    pub(super) async fn cancel(&mut self, obstacle: Option<Box<Obstacle>>) -> Result<(), UserError> {
+    pub(super) async fn cancel(&mut self, obstacle: Option<Box<Blocker>>) -> Result<(), UserError> {
         self.events.extend(obstacle.map(|obstacle| JobEvent::JobPaused {
             reason: ReasonCode::Held,
             partial: None,
@@ -186,7 +186,7 @@ impl Journal {
 
     /// Writes the last frame and publishes the outcome. `last` builds the final event from the job's duration.
     async fn end(&mut self, last: impl FnOnce(u64) -> JobEvent) -> Result<(), UserError> {
-        let took = self.clock.mono().saturating_sub(self.began);
+        let took = self.clock.mono().saturating_sub(self.started_at);
         self.events
             .push(last(u64::try_from(took.as_millis()).unwrap_or(u64::MAX)));
         // The outcome can be derived from the last frame alone.
@@ -194,14 +194,14 @@ impl Journal {
         for event in &self.events {
             job.apply(event);
         }
-        let end = JobEnd::told_by(&job);
+        let end = JobEnd::from_state(&job);
         let flushed = self.flush().await;
         match &flushed {
             Ok(()) => {
                 metrics::job_ended(&self.spec.tenant, end.status, end.reason, took);
-                self.progress.ended(end);
+                self.progress.mark_ended(end);
             }
-            Err(problem) => self.progress.ended(JobEnd::broken(problem.clone())),
+            Err(problem) => self.progress.mark_ended(JobEnd::from_error(problem.clone())),
         }
         flushed
     }

@@ -41,7 +41,7 @@ fn open(number: usize) -> ReceiptRow {
 }
 
 #[tokio::test]
-async fn as_many_receipts_are_looked_at_as_the_bound_allows() {
+async fn number_of_scanned_receipts_is_limited() {
     let store = Arc::new(MemoryKnowledge::default());
     let batch = KnowledgeBatch {
         issued: (0..=RECEIPTS_MAX).map(open).collect(),
@@ -56,23 +56,23 @@ async fn as_many_receipts_are_looked_at_as_the_bound_allows() {
 }
 
 #[test]
-fn the_knowledge_is_left_alone_when_it_has_failed_as_often_as_the_bound_says() {
+fn replay_gives_up_after_repeated_failures() {
     let recorded = Recorded::begin();
-    let mut tally = Tally::default();
-    for _ in 1..GIVEN_UP_MAX {
-        assert!(tally.goes_on_after(true) && tally.goes_on_after(false));
+    let mut tally = ReplayCounts::default();
+    for _ in 1..DROPPED_MAX {
+        assert!(tally.record(true) && tally.record(false));
     }
-    assert!(!tally.goes_on_after(false));
-    let told = GIVEN_UP_MAX - 1;
+    assert!(!tally.record(false));
+    let told = DROPPED_MAX - 1;
     recorded.check(&format!("anthill_supervisors_caught_up_conclusions_total {told}"));
-    let given_up = format!("{{occasion=\"opening\"}} {GIVEN_UP_MAX}");
+    let given_up = format!("{{occasion=\"opening\"}} {DROPPED_MAX}");
     recorded.check(&format!(
         "anthill_supervisors_given_up_conclusions_total{given_up}"
     ));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stops_waits_up_to_the_bound() {
+async fn shutdown_wait_is_limited() {
     let second = Duration::from_secs(1);
     for (work, expected) in [
         (END_TIME_MAX.saturating_sub(second), true),
@@ -84,7 +84,7 @@ async fn a_node_that_stops_waits_up_to_the_bound() {
             tokio::time::sleep(work).await;
             let _ = done.send(());
         });
-        OutcomeReplay(Arc::new(Mutex::new(task))).end().await;
+        OutcomeReplay(Arc::new(Mutex::new(task))).stop().await;
         assert_eq!(is_done.try_recv().is_ok(), expected, "{work:?} of work");
     }
 }
@@ -101,7 +101,7 @@ async fn cancel(store: &SqliteStore, job_id: JobId) {
 }
 
 #[tokio::test]
-async fn as_many_jobs_are_told_of_as_the_bound_allows() {
+async fn number_of_replayed_jobs_is_limited() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), clock, StoreOptions::default()).expect("the store opens");
@@ -115,5 +115,5 @@ async fn as_many_jobs_are_told_of_as_the_bound_allows() {
         .into_iter()
         .chain(jobs)
         .map(|job_id| (job_id, Vec::new()));
-    assert_eq!(ended(&store, open.collect()).await.len(), JOBS_MAX);
+    assert_eq!(finished_jobs(&store, open.collect()).await.len(), JOBS_MAX);
 }

@@ -9,44 +9,51 @@ fn job(number: usize) -> JobId {
     JobId::new(1, number as u128)
 }
 
-fn begin(runs: &Runs, job_id: JobId) -> Result<Run, NotBegun> {
-    runs.begin(job_id, &TenantId::default())
+fn begin(runs: &RunRegistry, job_id: JobId) -> Result<RunHandle, RegisterRunError> {
+    runs.register(job_id, &TenantId::default())
 }
 
 fn broken() -> JobEnd {
-    JobEnd::broken(UserError::new(&codes::DISK_FULL, "the disk is full"))
+    JobEnd::from_error(UserError::new(&codes::DISK_FULL, "the disk is full"))
 }
 
 #[test]
-fn an_end_that_no_journal_tells_is_remembered_until_the_next_run() {
-    let runs = Runs::default();
+fn unjournaled_outcome_is_remembered_until_the_next_run() {
+    let runs = RunRegistry::default();
     let lead = begin(&runs, job(1)).ok().expect("it begins").job_progress;
-    lead.ended(broken());
-    assert_eq!(runs.untold_end(job(1)), None, "it is told by the run itself");
+    lead.mark_ended(broken());
+    assert_eq!(runs.unjournaled_end(job(1)), None, "it is told by the run itself");
     let otherwise = UserError::new(&codes::DEFECT, "its lead said nothing");
-    runs.over(job(1), JobEnd::broken(otherwise));
-    assert_eq!(runs.untold_end(job(1)), Some(broken()), "the first end stands");
+    runs.remove(job(1), JobEnd::from_error(otherwise));
+    assert_eq!(
+        runs.unjournaled_end(job(1)),
+        Some(broken()),
+        "the first end stands"
+    );
     assert!(begin(&runs, job(1)).is_ok());
-    assert_eq!(runs.untold_end(job(1)), None);
+    assert_eq!(runs.unjournaled_end(job(1)), None);
 }
 
 #[test]
-fn the_oldest_of_too_many_ends_is_forgotten() {
-    let runs = Runs::default();
-    for number in 0..=UNTOLD_ENDS_MAX {
+fn oldest_outcome_is_evicted_at_the_limit() {
+    let runs = RunRegistry::default();
+    for number in 0..=UNJOURNALED_ENDS_MAX {
         assert!(begin(&runs, job(number)).is_ok());
-        runs.over(job(number), broken());
+        runs.remove(job(number), broken());
     }
-    assert_eq!(runs.untold_end(job(0)), None);
-    assert!((1..=UNTOLD_ENDS_MAX).all(|number| runs.untold_end(job(number)).is_some()));
+    assert_eq!(runs.unjournaled_end(job(0)), None);
+    assert!((1..=UNJOURNALED_ENDS_MAX).all(|number| runs.unjournaled_end(job(number)).is_some()));
 }
 
 #[test]
-fn no_run_begins_after_the_close_and_those_before_it_go_on() {
-    let runs = Runs::default();
+fn close_rejects_new_runs_and_keeps_existing_ones() {
+    let runs = RunRegistry::default();
     assert!(begin(&runs, job(1)).is_ok());
     runs.close();
-    assert!(matches!(begin(&runs, job(2)), Err(NotBegun::Closed)));
-    assert!(matches!(begin(&runs, job(1)), Err(NotBegun::Earlier(_))));
+    assert!(matches!(begin(&runs, job(2)), Err(RegisterRunError::Closed)));
+    assert!(matches!(
+        begin(&runs, job(1)),
+        Err(RegisterRunError::AlreadyRunning(_))
+    ));
     assert_eq!(runs.all().len(), 1);
 }

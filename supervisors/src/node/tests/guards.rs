@@ -13,24 +13,24 @@ use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{JobId, SignalId, StepId, TaskId, TenantId, ToolCallId};
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, GUARD_SCHEMA, GuardMode, Origin, Polarity, Proposal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, GUARD_SCHEMA, GuardMode, Polarity, Proposal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::program::Program;
-use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::sources::{DocumentListing, InputSources, LocatedQuote, SourceError};
 use anthill_contracts::ports::tool::{
-    EffectClass, OwnTool, OwnTools, Repeats, Setting, ToolCall, ToolContext, ToolOutput, ToolRun, ToolSpec,
-    Toolbox,
+    BundleTool, BundleTools, EffectClass, Repeats, TaskProperties, ToolCall, ToolContext, ToolOutput,
+    ToolRun, ToolSpec, Toolbox,
 };
-use anthill_contracts::ports::workspace::{Commands, Workspace};
-use anthill_knowledge::guards::{GuardDesk, chance};
+use anthill_contracts::ports::workspace::{Workspace, WorkspaceCommandConfig};
+use anthill_knowledge::guards::{GuardRegistry, call_seed};
 use anthill_knowledge::{KnowledgeArguments, KnowledgeHandle, KnowledgeReport};
-use anthill_signals::base::{Contribution, Opening, Revocation};
+use anthill_signals::base::{Contribution, KnowledgeInit, Revocation};
 use anthill_signals::choice::guard::{
     Breaker, COOL_DOWN_MS, OUTAGE_COOL_DOWN_MS, PROBE_ONE_IN, PROBES_TO_LIFT,
 };
-use anthill_signals::choice::outage::LOST_CALLS;
-use anthill_signals::facts::fact::Why;
+use anthill_signals::choice::outage::OUTAGE_THRESHOLD;
+use anthill_signals::facts::fact::TombstoneReason;
 use anthill_store::MemoryKnowledge;
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -60,7 +60,7 @@ struct Tools {
 }
 
 impl Toolbox for Tools {
-    fn workspace(&self, _: &[Blob], _: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+    fn workspace(&self, _: &[Blob], _: WorkspaceCommandConfig) -> Result<Arc<dyn Workspace>, AgentFailure> {
         Err(AgentFailure::defect("no workspace"))
     }
 
@@ -95,9 +95,9 @@ impl Toolbox for Tools {
 
 struct NoSources;
 
-impl Sources for NoSources {
-    fn list(&self) -> Result<Listing, SourceError> {
-        Ok(Listing::default())
+impl InputSources for NoSources {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
+        Ok(DocumentListing::default())
     }
 
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
@@ -134,7 +134,7 @@ impl Actor for Root {
 struct Rig {
     clock: Arc<Hands>,
     tools: Arc<Tools>,
-    desk: Arc<GuardDesk>,
+    desk: Arc<GuardRegistry>,
     executor: ExecutorHandle,
     knowledge: KnowledgeHandle,
     store: Arc<MemoryKnowledge>,
@@ -149,12 +149,12 @@ impl Rig {
     /// One whose knowledge begins with what an earlier one has left.
     async fn over(mode_max: GuardMode, store: Arc<MemoryKnowledge>, clock: Arc<Hands>) -> Self {
         let tools = Arc::<Tools>::default();
-        let desk = Arc::new(GuardDesk::new(mode_max, Arc::clone(&clock) as _));
+        let desk = Arc::new(GuardRegistry::new(mode_max, Arc::clone(&clock) as _));
         let executing = ExecutorArguments {
             guards: Some(Arc::clone(&desk) as _),
             ..ExecutorArguments::new(
                 Arc::clone(&tools) as _,
-                Gate::open().turns(Arc::clone(&clock) as _),
+                Gate::open().slots(Arc::clone(&clock) as _),
             )
         };
         let (root, _) = Actor::spawn(None, Root, ()).await.expect("the root starts");
@@ -207,7 +207,7 @@ impl Rig {
         let context = loop {
             let context = context(self.calls);
             self.calls += 1;
-            if chance(&context).is_multiple_of(PROBE_ONE_IN) == is_probe {
+            if call_seed(&context).is_multiple_of(PROBE_ONE_IN) == is_probe {
                 break context;
             }
         };
@@ -225,7 +225,7 @@ impl Rig {
 
     /// Calls a tool that the bundle of the job brings.
     async fn ask_for_rates(&mut self) -> ToolOutput {
-        let tool = OwnTool {
+        let tool = BundleTool {
             description: String::new(),
             version: String::new(),
             effect: EffectClass::Read,
@@ -238,7 +238,7 @@ impl Rig {
             repeats: Repeats::Equal,
             success: None,
         };
-        let own = OwnTools {
+        let own = BundleTools {
             tools: BTreeMap::from([("rates".to_owned(), Arc::new(tool))]),
             files: Arc::default(),
         };
@@ -276,7 +276,7 @@ impl Rig {
 
 /// A process that runs one job ended before any cool-down did, so no guard was ever probed.
 #[tokio::test]
-async fn what_a_guard_has_seen_outlives_its_process() {
+async fn breaker_state_survives_a_restart() {
     let mut rig = Rig::start(GuardMode::Block).await;
     let signal = rig.contribute("search", "person").await;
     assert!(is_blocked(&rig.search(true).await));
@@ -297,12 +297,12 @@ async fn what_a_guard_has_seen_outlives_its_process() {
     let default = TenantId::default();
     let revoking = rig
         .knowledge
-        .revoke(Revocation::Signal(signal), Why::Quarantine, &default);
+        .revoke(Revocation::Signal(signal), TombstoneReason::Quarantine, &default);
     revoking.await.expect("it is durable");
     rig = rig.again().await;
-    let opening = Opening {
+    let opening = KnowledgeInit {
         now: rig.clock.now().0,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     };
     let report = KnowledgeReport::open(&*rig.store, opening);
     let report = report.await.expect("it is in memory");
@@ -311,7 +311,7 @@ async fn what_a_guard_has_seen_outlives_its_process() {
 }
 
 fn tenant() -> u128 {
-    Origin::tenant_number(&TenantId::default())
+    FactOrigin::tenant_number(&TenantId::default())
 }
 
 fn context(seq: u32) -> ToolContext {
@@ -323,9 +323,9 @@ fn context(seq: u32) -> ToolContext {
         call_id: ToolCallId::derive(StepId::derive(task_id, seq), "t", "{}"),
         sources: Arc::new(NoSources),
         workspace: None,
-        setting: Arc::new(Setting {
+        setting: Arc::new(TaskProperties {
             scope: Some("answer/findings".parse().expect("a scope")),
-            ..Setting::default()
+            ..TaskProperties::default()
         }),
         own: Arc::default(),
         needs_whole: false,
@@ -338,7 +338,7 @@ fn is_blocked(output: &ToolOutput) -> bool {
 }
 
 #[tokio::test]
-async fn a_contributed_guard_blocks_what_it_matches_and_nothing_else() {
+async fn contributed_guard_blocks_only_matching_calls() {
     let mut rig = Rig::start(GuardMode::Block).await;
     assert!(rig.search(true).await.ok);
     let signal = rig.contribute("search", "person").await;
@@ -353,7 +353,7 @@ async fn a_contributed_guard_blocks_what_it_matches_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_guard_goes_no_further_than_policy_and_evidence_allow() {
+async fn guard_mode_is_capped_by_policy_and_evidence() {
     for (mode_max, source, is_warned) in [
         (GuardMode::Advise, "person", false),
         (GuardMode::Warn, "person", true),
@@ -376,7 +376,7 @@ async fn a_revoked_guard_blocks_nothing() {
     let default = TenantId::default();
     let revoking = rig
         .knowledge
-        .revoke(Revocation::Signal(signal), Why::Quarantine, &default);
+        .revoke(Revocation::Signal(signal), TombstoneReason::Quarantine, &default);
     revoking.await.expect("it is durable");
     assert!(rig.search(true).await.ok);
     assert!(
@@ -417,7 +417,7 @@ async fn probes_lift_a_stale_guard_and_a_failure_closes_it_again() {
 }
 
 #[tokio::test]
-async fn a_probe_that_fails_or_panics_closes_the_guard_for_another_cool_down() {
+async fn failed_or_panicking_probe_restarts_the_cool_down() {
     let mut rig = Rig::start(GuardMode::Block).await;
     let signal = rig.contribute("search", "person").await;
     assert!(is_blocked(&rig.search(true).await));
@@ -434,10 +434,10 @@ async fn a_probe_that_fails_or_panics_closes_the_guard_for_another_cool_down() {
 }
 
 #[tokio::test]
-async fn a_tool_that_gives_no_answer_is_left_alone_until_it_does() {
+async fn unresponsive_tool_is_blocked_until_it_recovers() {
     let mut rig = Rig::start(GuardMode::Block).await;
     rig.tools.gives_no_answer.store(true, Ordering::SeqCst);
-    for _ in 0..LOST_CALLS {
+    for _ in 0..OUTAGE_THRESHOLD {
         assert!(!is_blocked(&rig.ask_for_rates().await));
     }
     // The knowledge fetches what the desk has found whenever it hears something.

@@ -32,7 +32,7 @@ async fn a_page_is_read_once_and_grows_with_the_journal() {
     let last = FRAMES_MAX as u64;
     append(&store, job_id, FRAMES_MAX - 1).await;
 
-    let pages = Pages::default();
+    let pages = FramePageCache::default();
     let read = async |from_seq| {
         let read = pages.read(&store, job_id, from_seq).await;
         read.expect("the journal can be read")
@@ -50,8 +50,8 @@ async fn a_page_is_read_once_and_grows_with_the_journal() {
 }
 
 #[test]
-fn the_oldest_pages_are_let_go_above_the_bound() {
-    let pages = Pages::default();
+fn oldest_pages_are_evicted_at_the_limit() {
+    let pages = FramePageCache::default();
     let keep = |page: u64, events: usize| {
         let seq = 1 + page * FRAMES_MAX as u64;
         let frame = Frame {
@@ -62,8 +62,8 @@ fn the_oldest_pages_are_let_go_above_the_bound() {
             events: vec![event(); events],
             hash: Digest::of(b"a frame"),
         };
-        pages.keep(seq, vec![frame]);
-        let kept = pages.kept();
+        pages.insert(seq, vec![frame]);
+        let kept = pages.lock_pages();
         kept.iter()
             .map(|page| page.first_seq / FRAMES_MAX as u64)
             .collect::<Vec<_>>()
@@ -80,24 +80,27 @@ fn the_oldest_pages_are_let_go_above_the_bound() {
 
 #[test]
 fn pages_live_as_long_as_a_watcher_reads() {
-    let common = CommonPages::default();
-    let one = common.join();
-    let other = common.clone().join();
+    let common = SharedPageCache::default();
+    let one = common.get_or_create();
+    let other = common.clone().get_or_create();
     assert!(Arc::ptr_eq(&one, &other));
-    one.keep(1, Vec::new());
+    one.insert(1, Vec::new());
     drop((one, other));
-    assert!(common.join().kept().is_empty(), "these are new ones");
+    assert!(
+        common.get_or_create().lock_pages().is_empty(),
+        "these are new ones"
+    );
 }
 
 #[tokio::test]
-async fn a_few_watchers_go_on_at_once_and_many_take_turns() {
-    let common = CommonPages::default();
-    let mut watchers = vec![common.join()];
-    while watchers.len() <= TURNS {
-        let waited = watchers[0].turn().now_or_never();
+async fn watchers_yield_only_when_there_are_many() {
+    let common = SharedPageCache::default();
+    let mut watchers = vec![common.get_or_create()];
+    while watchers.len() <= THROTTLE_PERMITS {
+        let waited = watchers[0].throttle().now_or_never();
         assert!(waited.is_some(), "{} watchers", watchers.len());
-        watchers.push(common.join());
+        watchers.push(common.get_or_create());
     }
-    assert!(watchers[0].turn().now_or_never().is_none());
-    watchers[0].turn().await;
+    assert!(watchers[0].throttle().now_or_never().is_none());
+    watchers[0].throttle().await;
 }

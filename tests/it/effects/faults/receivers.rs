@@ -155,7 +155,7 @@ impl Receivers {
     /// Releases the requests that waited for a kill.
     pub(super) fn note_kill(&self) {
         let mut state = self.state();
-        state.kills = state.kills + 1;
+        state.kills += 1;
         state.wants_kill = false;
         self.changed.notify_all();
     }

@@ -10,7 +10,7 @@ use anthill_kit::served::Served;
 use anthill_kit::wait::{pause, wait_up_to};
 use serde_json::{Value, json};
 
-use super::books::{self, Books, TOKENS, TOOLS};
+use super::mocks::{self, Books, TOKENS, TOOLS};
 
 const ACTIONS: usize = 16;
 
@@ -77,7 +77,7 @@ impl Sequence {
             ..Books::default()
         }));
         let shared = Arc::clone(&books);
-        let world = ModelServer::start(move |call| books::respond(&shared, call));
+        let world = ModelServer::start(move |call| mocks::respond(&shared, call));
         let budget = tokens_left
             .map(|tokens| format!("[serve.tenants.default]\nbudget.month.tokens_out = {tokens}\n"));
         let place = || {
@@ -279,10 +279,10 @@ impl Sequence {
         assert!(self.command(&format!("{verb} effects")), "{:?}", self.story);
         let mut books = self.books();
         // A keyed write may be on its way again.
-        let is_under_way = |write: &&books::Write| write.0 == "pay" || !books.done.contains_key(write);
-        let is_free = |(tool, order): &&books::Write| {
+        let is_under_way = |write: &&mocks::Write| write.0 == "pay" || !books.done.contains_key(write);
+        let is_free = |(tool, order): &&mocks::Write| {
             tool != "pay"
-                || !books::needs_approval(*order)
+                || !mocks::needs_approval(*order)
                 || books.approved.iter().any(|(approved, _)| approved == order)
         };
         let may_arrive = books

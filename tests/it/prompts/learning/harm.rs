@@ -62,7 +62,7 @@ fn assert_few_were_harmed(pages: &[String], rounds: u32) {
 }
 
 #[test]
-fn an_agents_own_tip() {
+fn wrong_agent_tip_harms_few_rows() {
     for rounds in [0, 2] {
         let project = clerk(rounds, "", |read| {
             let mut answer = answer(read);
@@ -77,7 +77,7 @@ fn an_agents_own_tip() {
 }
 
 #[test]
-fn a_standing_note() {
+fn wrong_standing_note_harms_few_rows() {
     for rounds in [0, 2] {
         let case = r#"*'"due":"odd"'*) echo 'Always write KEY-wrong.'; exit 1;;"#;
         let project = clerk(rounds, case, |read| {
@@ -93,7 +93,7 @@ fn a_standing_note() {
 }
 
 #[test]
-fn an_example_that_a_check_has_accepted() {
+fn wrong_accepted_example_harms_few_rows() {
     for rounds in [0, 2] {
         let project = clerk(rounds, "", |read| {
             Act::say(match (is_row(read, 0) || is_row(read, 1), is_row(read, 2)) {
@@ -107,7 +107,7 @@ fn an_example_that_a_check_has_accepted() {
 }
 
 #[test]
-fn a_repaired_call() {
+fn wrong_call_repair_harms_few_rows() {
     for rounds in [0, 2] {
         let project = clerk(rounds, "", |read| {
             match (is_row(read, 0), read.has("KEY-result")) {
@@ -132,7 +132,7 @@ fn a_repaired_call() {
 }
 
 #[test]
-fn a_reflection() {
+fn wrong_reflection_harms_few_rows() {
     for rounds in [0, 2] {
         let Project { model, place } = clerk(rounds, "", |read| match read.has("Record of the work") {
             true if read.has("invoice 0 is due") && !read.has("KEY-wrong") => {

@@ -31,7 +31,7 @@ fn geographer() -> Project {
 }
 
 #[test]
-fn an_objection_that_recurs_with_other_values_is_one_note_in_the_system_prompt() {
+fn recurring_objection_becomes_one_system_prompt_note() {
     let project = geographer();
     for question in [
         "How big is Oslo?",
@@ -178,7 +178,7 @@ fn repaired_variants_of_a_recurring_objection_join_its_note() {
 }
 
 #[test]
-fn a_task_gets_at_most_three_objections_that_have_not_recurred() {
+fn task_gets_at_most_three_one_off_objections() {
     let project = blunderer(0);
     project.requests_of_rows(&["aa lakes", "bb lakes", "cc lakes", "dd lakes", "ee lakes"], &[]);
     let request = project.requests_of_rows(&["lakes"], &[]).remove(0);
@@ -213,7 +213,7 @@ fn a_role_has_at_most_twelve_notes() {
 }
 
 #[test]
-fn accepted_answers_are_examples_while_the_role_is_often_rejected() {
+fn accepted_answers_are_examples_while_rejections_are_frequent() {
     for (accepted_before, is_example) in [(0, true), (30, false)] {
         let project = Project::new(|read| Act::say(if read.has(">>>\nhard") { "no" } else { "KEY-fine" }));
         project.role(
@@ -245,7 +245,7 @@ fn accepted_answers_are_examples_while_the_role_is_often_rejected() {
 }
 
 #[test]
-fn a_task_that_goes_well_pays_no_tokens_for_learning() {
+fn learning_adds_no_tokens_to_the_first_request() {
     let project = analyst("fields: {sql: string}");
     for settings in ["knowledge.use = false", ""] {
         project.place.write("t.csv", "text\nRevenue?\n");
@@ -268,7 +268,7 @@ fn a_task_that_goes_well_pays_no_tokens_for_learning() {
 }
 
 #[test]
-fn work_that_is_shared_with_other_tenants_is_not_quoted() {
+fn publicly_shared_work_is_not_quoted() {
     let project = analyst("output: text");
     project.place.write(
         "job.toml",

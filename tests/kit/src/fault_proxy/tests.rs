@@ -61,7 +61,7 @@ fn check_hangs(proxy: &FaultProxy, expected: &str) {
 }
 
 #[test]
-fn faults_come_in_the_planned_order_and_then_none() {
+fn planned_faults_apply_in_order_then_requests_pass() {
     let (address, server) = upstream(3);
     let proxy = FaultProxy::start(address).expect("started");
     proxy.plan([

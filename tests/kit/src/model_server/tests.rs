@@ -19,7 +19,7 @@ fn ask(server: &ModelServer, target: &str, body: &str) -> String {
 }
 
 #[test]
-fn each_request_is_answered_by_the_closure_and_kept() {
+fn each_request_is_handled_and_recorded() {
     let server = ModelServer::start(|call| {
         Response::json(200 + u16::try_from(call.number()).expect("few"), call.body())
     });
@@ -37,7 +37,7 @@ fn each_request_is_answered_by_the_closure_and_kept() {
 }
 
 #[test]
-fn an_honest_reader_quotes_the_first_line_and_a_writer_uses_every_finding() {
+fn honest_answers_quote_first_line_and_use_all_findings() {
     let server = ModelServer::honest();
     let reader = json!({ "messages": [
         { "role": "system", "content": "You are a reader." },

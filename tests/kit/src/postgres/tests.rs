@@ -6,7 +6,7 @@ use super::{Postgres, with_hosts};
 use crate::tcp_proxy::TcpProxy;
 
 #[test]
-fn a_row_survives_a_crash_and_a_promotion_and_the_server_ends_with_its_handle() {
+fn data_survives_crash_and_promotion_and_drop_stops_server() {
     let Some(mut first) = Postgres::start() else {
         return;
     };

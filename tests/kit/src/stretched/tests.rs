@@ -14,7 +14,7 @@ fn seen(at: f64, [counter, gauge, age]: [f64; 3]) -> Look {
 }
 
 #[test]
-fn counters_go_straight_gauges_stay_and_ages_grow_on() {
+fn counters_interpolate_gauges_hold_and_ages_grow() {
     let minutes = 75;
     let episode = Episode {
         well: seen(0.0, [1.0, 5.0, 0.0]),
@@ -45,7 +45,7 @@ fn counters_go_straight_gauges_stay_and_ages_grow_on() {
 }
 
 #[test]
-fn alerts_whose_rules_look_back_are_known() {
+fn alerts_that_outlast_their_cause_are_detected() {
     let known = ["AnthillDown", "AnthillKeepsStarting", "AnthillStoreSlow"].map(looks_back);
     assert_eq!(known, [false, true, true]);
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_advisor_is_close_to_the_best_shape_of_each_kind_and_beats_every_single_one() {
+fn advisor_nears_the_best_shape_and_beats_fixed_shapes() {
     let patch = WorldPatch {
         seeds: Some(10),
         ..WorldPatch::default()

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin};
-use anthill_signals::beliefs::audit::{self, Gain};
-use anthill_signals::beliefs::credit::{self, Run, Shown};
+use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, FactOrigin};
+use anthill_signals::beliefs::audit::{self, KnowledgeGain};
+use anthill_signals::beliefs::credit::{self, CreditedRun, CreditedSignal};
 use anthill_signals::beliefs::posterior::Posterior;
-use anthill_signals::beliefs::view::{BeliefCache, ReadContext, Reading};
-use anthill_signals::choice::draw::{self, Reach};
+use anthill_signals::beliefs::view::{BeliefCache, EvidenceReader, ReadContext};
+use anthill_signals::choice::draw::{self, PosteriorReshaping};
 use anthill_signals::facts::fact::{ScopeId, Stamp};
 use anthill_signals::facts::fixed;
 use anthill_signals::facts::replica::Replica;
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::writer::FactWriter;
 use anthill_signals::params::Params;
 
 use super::stream::{Learner, TASK_MS, Task};
@@ -127,7 +127,7 @@ pub(super) enum Scopes {
 /// The layer: advantage credit, posteriors that lean on the scope above, replayable draws, and the audit.
 pub(super) struct Ours {
     replica: Replica,
-    writer: Writer,
+    writer: FactWriter,
     view: BeliefCache,
     params: Params,
     top: ScopeId,
@@ -137,7 +137,7 @@ pub(super) struct Ours {
     looked_at: u64,
     now: u64,
     arm: Arm,
-    shown: Vec<Shown>,
+    shown: Vec<CreditedSignal>,
 }
 
 /// A signal that fits a task, and what is known of it there.
@@ -152,13 +152,13 @@ impl Ours {
     pub(super) fn new(seed: u64, scopes: Scopes, signals: &SignalWorld) -> Self {
         let params = Params::default();
         let mut replica = Replica::new(&params);
-        let origin = Origin {
+        let origin = FactOrigin {
             tenant: 1,
             node: seed,
         };
-        let mut writer = Writer::new(origin, Stamp { inc: 1, seq: 0 });
+        let mut writer = FactWriter::new(origin, Stamp { inc: 1, seq: 0 });
         let top: ScopePath = "stream".parse().expect("a name is a scope");
-        writer.scope(&mut replica, &top);
+        writer.write_scope_if_new(&mut replica, &top);
         let kinds = if let Scopes::Fine(kinds) = scopes {
             kinds
         } else {
@@ -168,7 +168,7 @@ impl Ours {
             let path = top
                 .child(&format!("kind-{kind}"))
                 .expect("two levels are allowed");
-            writer.scope(&mut replica, &path);
+            writer.write_scope_if_new(&mut replica, &path);
             ScopeId::of(&path)
         });
         let below = below.collect();
@@ -189,7 +189,7 @@ impl Ours {
     }
 
     /// What the layer adds, by its own audit.
-    pub(super) fn gain(&self) -> Gain {
+    pub(super) fn gain(&self) -> KnowledgeGain {
         audit::gain(&self.replica, self.now, &self.params, |_| fixed::ONE)
     }
 
@@ -197,24 +197,26 @@ impl Ours {
         self.below.get(task.kind).copied().unwrap_or(self.top)
     }
 
-    fn reading(&self, now: u64) -> Reading<'_> {
+    fn reading(&self, now: u64) -> EvidenceReader<'_> {
         let reader = ReadContext {
             view: &self.view,
             bundle: BundleClass::default(),
             now,
             params: &self.params,
         };
-        reader.of(&self.replica)
+        reader.reader(&self.replica)
     }
 
     /// The signals that fit and are not known to do harm, the largest draw first.
     fn candidates(&self, task: &Task, fit: &[SignalId]) -> Vec<Candidate> {
         let reading = self.reading(task.now);
-        let reach = Reach::of(&reading, self.scope(task));
+        let reach = PosteriorReshaping::of(&reading, self.scope(task));
         let mut candidates: Vec<Candidate> = fit
             .iter()
             .enumerate()
-            .filter(|(_, signal)| reading.posterior(**signal, self.top).above(0.0) > 1.0 - HARM_SURE)
+            .filter(|(_, signal)| {
+                reading.posterior(**signal, self.top).probability_above(0.0) > 1.0 - HARM_SURE
+            })
             .map(|(place, signal)| {
                 let posterior = reading.posterior(*signal, self.scope(task));
                 let draw = draw::normal(task.id, *signal, &reach.reshaped(posterior));
@@ -240,7 +242,7 @@ impl Ours {
                 |candidate: &Candidate| self.reading(task.now).posterior(candidate.signal, self.top).runs;
             let novel = others
                 .iter_mut()
-                .filter(|other| runs(other) < f64::from(audit::LITTLE_SHOWN_RUNS))
+                .filter(|other| runs(other) < f64::from(audit::NOVELTY_RUNS_MAX))
                 .min_by(|left, right| runs(left).total_cmp(&runs(right)));
             if let Some(novel) = novel {
                 std::mem::swap(slot, novel);
@@ -281,30 +283,30 @@ impl Learner for Ours {
         self.try_novel(task, &mut chosen, &mut others);
         self.shown = chosen
             .iter()
-            .map(|candidate| Shown {
+            .map(|candidate| CreditedSignal {
                 signal: candidate.signal,
                 mean: candidate.posterior.mean,
-                kept: draw::uniform(*b"keep", task.id, candidate.signal) > self.params.audit_share,
-                own: false,
+                is_shown: draw::uniform(*b"keep", task.id, candidate.signal) > self.params.audit_share,
+                is_self_proposed: false,
                 lesson: None,
             })
             .collect();
-        let kept = chosen.iter().zip(&self.shown).filter(|(_, shown)| shown.kept);
+        let kept = chosen.iter().zip(&self.shown).filter(|(_, shown)| shown.is_shown);
         kept.map(|(candidate, _)| candidate.place).collect()
     }
 
     fn learn(&mut self, task: &Task, passed: bool) -> bool {
-        let run = Run {
+        let run = CreditedRun {
             scope: self.scope(task),
             bundle: BundleClass::default(),
             y: f64::from(u8::from(passed)),
             class: self.class,
             arm: self.arm,
-            shown: &self.shown,
+            signals: &self.shown,
             harm: false,
             now: task.now,
         };
-        credit::settle(&mut self.replica, &mut self.writer, &self.params, &run);
+        credit::credit_run(&mut self.replica, &mut self.writer, &self.params, &run);
         self.now = task.now;
         self.arm == Arm::Treated
     }

@@ -181,7 +181,7 @@ impl Walk {
             .filter(|(_, (_, treated))| **treated)
         {
             let age = (end - 1 - number as u64) * TASK_MS;
-            let weight = Decay::after(age, params.slow_half_life_ms).of(1 << 32) as f64;
+            let weight = Decay::after(age, params.slow_half_life_ms).apply(1 << 32) as f64;
             sum += weight * gain;
             weights += weight;
         }

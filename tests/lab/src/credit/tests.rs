@@ -32,7 +32,7 @@ fn credit_by_advantage_beats_counters_and_chance() {
 }
 
 #[test]
-fn a_world_is_made_by_its_seed() {
+fn seed_determines_the_results() {
     let patch = small(1);
     let again = run(&patch, &|_, _| ());
     assert_eq!(run(&patch, &|_, _| ()).figures, again.figures);
@@ -44,7 +44,7 @@ fn a_world_is_made_by_its_seed() {
 }
 
 #[test]
-fn no_rule_gains_where_nothing_helps() {
+fn no_rule_gains_if_no_signal_helps() {
     let signals = SignalWorld {
         good: 0.0,
         harmful: 0.0,

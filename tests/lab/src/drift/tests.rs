@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_broken_strategy_is_left_soon() {
+fn broken_strategy_is_abandoned_quickly() {
     let patch = WorldPatch {
         nodes: Some(12),
         contexts: Some(2),

@@ -1,7 +1,7 @@
 //! The false outcomes that lying nodes report. Liars know the ground truth, use the real writer and gossip like any
 //! other node.
 
-use anthill_signals::facts::fact::{Cell, CellKey};
+use anthill_signals::facts::fact::{CellKey, EvidenceCell};
 use anthill_signals::facts::fixed;
 
 use super::node::{BUNDLE, Choice, Node, Turn};
@@ -104,10 +104,10 @@ fn claim(node: &mut Node, turn: &Turn<'_>, strategy: usize, y: f64, volume: u32)
     };
     let (y, adv) = (fixed::from_f64(y), fixed::from_f64(y - 0.5));
     node.writer
-        .cell(&mut node.replica, key, turn.now, |cell: &mut Cell| {
+        .update_cell(&mut node.replica, key, turn.now, |cell: &mut EvidenceCell| {
             for _ in 1..volume {
-                cell.slow = cell.slow.with(y, adv);
-                cell.fast = cell.fast.with(y, adv);
+                cell.slow = cell.slow.with_run(y, adv);
+                cell.fast = cell.fast.with_run(y, adv);
             }
         });
 }
@@ -116,7 +116,7 @@ fn claim(node: &mut Node, turn: &Turn<'_>, strategy: usize, y: f64, volume: u32)
 /// what is measured against them does.
 fn alarm(node: &mut Node, turn: &Turn<'_>) {
     let Node { replica, writer, .. } = node;
-    writer.scope_cell(replica, turn.scope, turn.now, |cell| {
+    writer.update_scope_cell(replica, turn.scope, turn.now, |cell| {
         cell.fast.adv = -i64::from(FAKED) * i64::from(cell.fast.n);
     });
 }
@@ -124,7 +124,7 @@ fn alarm(node: &mut Node, turn: &Turn<'_>) {
 /// Votes for the last of all regimes of as many strategies as fit.
 fn spam(node: &mut Node, turn: &Turn<'_>) {
     let Node { replica, writer, .. } = node;
-    writer.scope_cell(replica, turn.scope, turn.now, |cell| {
+    writer.update_scope_cell(replica, turn.scope, turn.now, |cell| {
         let fits = anthill_signals::facts::fact::VOTES_MAX;
         let next = cell
             .votes

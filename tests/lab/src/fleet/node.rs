@@ -2,14 +2,14 @@
 //! posteriors, sample, act, credit the outcome, and vote if something has broken.
 
 use anthill_contracts::id::{SignalId, TaskId};
-use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin};
-use anthill_signals::beliefs::credit::{self, Run, Shown};
+use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, FactOrigin};
+use anthill_signals::beliefs::credit::{self, CreditedRun, CreditedSignal};
 use anthill_signals::beliefs::view::{BeliefCache, ReadContext};
 use anthill_signals::beliefs::votes;
-use anthill_signals::choice::draw::{self, Reach};
+use anthill_signals::choice::draw::{self, PosteriorReshaping};
 use anthill_signals::facts::fact::{ScopeId, Stamp};
 use anthill_signals::facts::replica::Replica;
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::writer::FactWriter;
 use anthill_signals::params::Params;
 
 /// With what all runs of these worlds are made.
@@ -21,7 +21,7 @@ pub struct Node {
     /// Its facts.
     pub replica: Replica,
     /// Who writes its own.
-    pub writer: Writer,
+    pub writer: FactWriter,
     /// What it thinks of the others.
     pub view: BeliefCache,
 }
@@ -54,14 +54,14 @@ impl Node {
     /// A node of the only tenant that knows nothing.
     pub fn new(number: usize, params: &Params) -> Self {
         let node = number as u64 + 1;
-        Self::of(Origin { tenant: 1, node }, params)
+        Self::of(FactOrigin { tenant: 1, node }, params)
     }
 
     /// A node that knows nothing and writes as this origin.
-    pub fn of(origin: Origin, params: &Params) -> Self {
+    pub fn of(origin: FactOrigin, params: &Params) -> Self {
         Self {
             replica: Replica::new(params),
-            writer: Writer::new(origin, Stamp::default()),
+            writer: FactWriter::new(origin, Stamp::default()),
             view: BeliefCache::blank(origin),
         }
     }
@@ -70,13 +70,13 @@ impl Node {
     pub fn choose(&mut self, turn: &Turn<'_>) -> Choice {
         self.view
             .refresh(&self.replica, turn.scope, turn.now, turn.params);
-        let reading = self.reader(turn).of(&self.replica);
+        let reading = self.reader(turn).reader(&self.replica);
         let posteriors: Vec<_> = turn
             .strategies
             .iter()
             .map(|signal| (*signal, reading.posterior(*signal, turn.scope)))
             .collect();
-        let reach = Reach::of(&reading, turn.scope);
+        let reach = PosteriorReshaping::of(&reading, turn.scope);
         let draws = posteriors
             .iter()
             .map(|(signal, posterior)| (*signal, reach.reshaped(*posterior)));
@@ -101,25 +101,25 @@ impl Node {
             now: turn.now,
             params: turn.params,
         };
-        votes::fold(replica, writer, &reader, turn.scope, signal);
-        let shown = [Shown {
+        votes::discount_cell(replica, writer, &reader, turn.scope, signal);
+        let shown = [CreditedSignal {
             signal,
             mean: choice.mean,
-            kept: true,
-            own: false,
+            is_shown: true,
+            is_self_proposed: false,
             lesson: None,
         }];
-        let run = Run {
+        let run = CreditedRun {
             scope: turn.scope,
             bundle: BUNDLE,
             y,
             class: EvidenceClass::Test,
             arm: Arm::Treated,
-            shown: &shown,
+            signals: &shown,
             harm: false,
             now: turn.now,
         };
-        credit::settle_believing(replica, writer, turn.params, &run, |origin| view.weight(origin));
+        credit::credit_run_weighted(replica, writer, turn.params, &run, |origin| view.weight(origin));
         votes::vote(
             replica,
             writer,
@@ -134,19 +134,19 @@ impl Node {
         self.view = BeliefCache::of(&self.replica, self.writer.origin, now, params);
     }
 
-    /// Hears what others have voted for; see [`votes::second`].
+    /// Hears what others have voted for; see [`votes::second_votes`].
     pub fn second(&mut self, now: u64, params: &Params) {
         let Self {
             replica,
             writer,
             view,
         } = self;
-        view.listen(replica, now, params);
+        view.update_alarm(replica, now, params);
         let has_votes = |scope: &ScopeId| {
             let mut cells = replica.scope_cells(*scope);
             cells.any(|(_, cell)| !cell.votes.is_empty())
         };
-        let scopes: Vec<ScopeId> = replica.scope_ids().filter(has_votes).collect();
+        let scopes: Vec<ScopeId> = replica.scopes_with_evidence().filter(has_votes).collect();
         for scope in &scopes {
             view.refresh(replica, *scope, now, params);
         }
@@ -157,14 +157,14 @@ impl Node {
                 now,
                 params,
             };
-            votes::second(replica, writer, &reader);
+            votes::second_votes(replica, writer, &reader);
         }
     }
 
     /// Takes everything that another node holds and this one misses.
     pub fn pull(&mut self, from: &Self, now: u64) {
         let delta = from.replica.delta(&self.replica.versions(), usize::MAX);
-        self.replica.absorb(delta, now, |_, _| {});
+        self.replica.merge_delta(delta, now, |_, _| {});
     }
 
     fn reader<'a>(&'a self, turn: &'a Turn<'_>) -> ReadContext<'a> {

@@ -24,7 +24,7 @@ fn a_world_is_the_same_for_the_same_seed() {
 }
 
 #[test]
-fn a_fleet_that_gossips_learns_much_faster_than_nodes_alone() {
+fn gossip_more_than_halves_regret() {
     let fleet = regret(&small(), Learners::Fleet);
     let alone = regret(&small(), Learners::Isolated);
     assert!(fleet * 2.0 < alone, "{fleet} {alone}");
@@ -33,7 +33,7 @@ fn a_fleet_that_gossips_learns_much_faster_than_nodes_alone() {
 }
 
 #[test]
-fn without_messages_a_fleet_is_nodes_alone() {
+fn total_message_loss_removes_the_benefit_of_gossip() {
     let silent = World { loss: 1.0, ..small() };
     let fleet = regret(&silent, Learners::Fleet);
     let alone = regret(&small(), Learners::Isolated);
@@ -41,7 +41,7 @@ fn without_messages_a_fleet_is_nodes_alone() {
 }
 
 #[test]
-fn one_of_ours_loses_less_than_the_textbooks_learner() {
+fn single_learner_beats_textbook_thompson_sampling() {
     let world = World {
         tasks_per_node: 600,
         ..small()
@@ -52,7 +52,7 @@ fn one_of_ours_loses_less_than_the_textbooks_learner() {
 }
 
 #[test]
-fn a_fleet_that_hears_late_draws_more_narrowly_and_loses_less() {
+fn narrower_sampling_reduces_regret_under_delayed_feedback() {
     let late = World {
         contexts: 2,
         strategies: 16,
@@ -69,7 +69,7 @@ fn a_fleet_that_hears_late_draws_more_narrowly_and_loses_less() {
 }
 
 #[test]
-fn parts_that_exchange_their_facts_are_a_fleet() {
+fn separate_parts_that_exchange_facts_learn_like_a_fleet() {
     let world = small();
     let mut parts: Vec<Part<'_>> = (0..world.nodes).map(|node| Part::new(&world, node, 0)).collect();
     let mut trace = Trace::default();
@@ -84,7 +84,7 @@ fn parts_that_exchange_their_facts_are_a_fleet() {
                 let versions = parts[reader].facts().versions();
                 let delta = parts[writer].facts().delta(&versions, usize::MAX);
                 let now = parts[reader].next_arrivals();
-                parts[reader].facts().absorb(delta, now, |_, _| {});
+                parts[reader].facts().merge_delta(delta, now, |_, _| {});
             }
         }
     }

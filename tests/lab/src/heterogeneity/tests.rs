@@ -16,14 +16,14 @@ fn small(heterogeneity: f64) -> Report {
 }
 
 #[test]
-fn tenants_that_are_alike_lose_nothing_by_the_cap() {
+fn similar_tenants_lose_little_to_the_cap() {
     let report = small(0.0);
     assert!(report.figures["ours_over_isolated"] < 0.6, "{:?}", report.figures);
     assert!(report.figures["ours_over_naive"] < 1.15, "{:?}", report.figures);
 }
 
 #[test]
-fn tenants_that_differ_much_do_not_mislead_each_other() {
+fn dissimilar_tenants_do_not_mislead_each_other() {
     let report = small(0.3);
     assert!(
         report.figures["ours_over_isolated"] < 1.05,

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_newcomer_starts_where_the_fleet_stands() {
+fn newcomer_starts_with_the_fleets_knowledge() {
     let patch = WorldPatch {
         nodes: Some(10),
         contexts: Some(2),

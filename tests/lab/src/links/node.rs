@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::{
-    MEMBERS_MAX, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion,
+    MEMBERS_MAX, PeerAnswer, PeerCard, PeerEvents, PeerQuestion, PeerRequestHandler,
 };
 use anthill_contracts::ports::transport::Transport as _;
-use anthill_fleet::{Credentials, Links, LinksArguments, Rights, join};
-use anthill_gossip::{Config, Gossip, Output};
+use anthill_fleet::{Credentials, JoinRights, Links, LinksArguments, join};
+use anthill_gossip::{Gossip, GossipConfig, GossipOutput};
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::net::TcpListener;
@@ -114,7 +114,7 @@ impl<'a> Node<'a> {
         let ends = Timestamp(clock.now().0 + TOKEN_MS);
         let tokens = (0..birth.others).map(|_| {
             credentials
-                .create_token(ends, None, Rights::default())
+                .create_token(ends, None, JoinRights::default())
                 .map_err(told)
         });
         let tokens = tokens.collect::<Result<Vec<String>, String>>()?;
@@ -135,17 +135,17 @@ impl<'a> Node<'a> {
             card: card.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             events: Arc::new(Others { known, arrived }),
-            desk: Arc::new(NoDesk),
+            handler: Arc::new(NoDesk),
             clock,
         });
         // Each round begins when everything is here, so all others are asked at once.
-        let config = Config {
+        let config = GossipConfig {
             fanout: MEMBERS_MAX,
-            ..Config::new(card.into(), seed)
+            ..GossipConfig::new(card.into(), seed)
         };
         let node = Self {
             part,
-            gossip: Gossip::new(config).signed(Arc::new(credentials)),
+            gossip: Gossip::new(config).with_signatures(Arc::new(credentials)),
             links,
             peers,
             arrivals,
@@ -212,12 +212,12 @@ impl<'a> Node<'a> {
     fn meet(&mut self) {
         if self.peers.has_changed().unwrap_or(false) {
             let cards = self.peers.borrow_and_update().clone();
-            self.gossip.meet(cards);
+            self.gossip.set_peers(cards);
         }
     }
 
-    fn carry(&self, output: Output) {
-        for message in output.sends {
+    fn carry(&self, output: GossipOutput) {
+        for message in output.messages {
             self.links.send(message.to, message.bytes);
         }
     }
@@ -248,7 +248,7 @@ impl PeerEvents for Others {
 /// These nodes keep nothing that others could ask for.
 struct NoDesk;
 
-impl PeerDesk for NoDesk {
+impl PeerRequestHandler for NoDesk {
     fn answer(&self, _: u64, _: PeerQuestion) -> BoxFuture<'_, Result<PeerAnswer, String>> {
         Box::pin(async { Err("lab nodes store no data".to_owned()) })
     }

@@ -16,7 +16,7 @@ fn small() -> World {
 }
 
 #[test]
-fn what_one_node_praises_is_chosen_by_the_credulous() {
+fn planted_praise_misleads_credulous_nodes_more_than_ours() {
     let bad = |learners: Learners| (0..4).map(|seed| small().run(learners, seed).bad).sum::<f64>();
     let ours = bad(Learners::Fleet);
     let credulous = bad(Learners::Credulous);
@@ -24,7 +24,7 @@ fn what_one_node_praises_is_chosen_by_the_credulous() {
 }
 
 #[test]
-fn the_experiment_names_every_figure() {
+fn experiment_reports_every_statistic() {
     let patch = WorldPatch {
         contexts: Some(1),
         strategies: Some(4),

@@ -17,7 +17,7 @@ fn small(attack: Attack, liars: f64) -> Report {
 }
 
 #[test]
-fn fake_volume_ruins_the_credulous_and_hardly_costs_the_fleet() {
+fn fake_volume_hurts_credulous_nodes_far_more_than_ours() {
     let report = small(Attack::FakeVolume, 0.25);
     assert!(report.figures["damage_credulous"] > 2.0, "{:?}", report.figures);
     // In so short a world most of it is done before the first look at the facts: 0.31 over 200 seeds, and four differ by 0.15.
@@ -37,7 +37,7 @@ fn false_alarms_of_fewer_than_a_third_change_little() {
 }
 
 #[test]
-fn the_whole_experiment_names_every_figure() {
+fn full_experiment_reports_every_statistic() {
     let patch = WorldPatch {
         contexts: Some(1),
         strategies: Some(3),

@@ -28,7 +28,7 @@ fn measured() -> Measured {
 }
 
 #[test]
-fn near_the_best_is_success() {
+fn near_best_choice_counts_as_success() {
     let measured = measured();
     assert_eq!(measured.files[0].successes(), [false, false, true, false]);
     assert_eq!(measured.files[3].successes(), [true, true, true, false]);
@@ -40,7 +40,7 @@ fn near_the_best_is_success() {
 }
 
 #[test]
-fn a_matrix_that_does_not_fit_together_is_refused() {
+fn inconsistent_matrix_is_rejected() {
     let check = |damage: fn(&mut Measured)| {
         let mut measured = measured();
         damage(&mut measured);
@@ -55,7 +55,7 @@ fn a_matrix_that_does_not_fit_together_is_refused() {
 }
 
 #[test]
-fn shuffling_keeps_what_a_type_yields() {
+fn shuffling_preserves_each_types_success_rates() {
     let choices = Choices::of(&measured());
     let shuffled = choices.shuffled(5);
     let sorted = |rates: &[f64]| {
@@ -70,7 +70,7 @@ fn shuffling_keeps_what_a_type_yields() {
 }
 
 #[test]
-fn a_fleet_learns_faster_than_a_node_and_types_learn_from_each_other() {
+fn sharing_across_nodes_and_types_reduces_regret() {
     let patch = WorldPatch {
         nodes: Some(8),
         tasks_per_node: Some(60),
@@ -98,7 +98,7 @@ fn a_fleet_learns_faster_than_a_node_and_types_learn_from_each_other() {
 }
 
 #[test]
-fn learned_is_when_it_stays_so() {
+fn learning_time_uses_the_mean_over_a_window() {
     let check = |shares: &[f64], window, expected: f64| {
         assert!((tasks_to(shares, window) - expected).abs() < 1e-12, "{shares:?}");
     };

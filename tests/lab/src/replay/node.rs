@@ -7,16 +7,16 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, ScopePath, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{
-    ModelOption, RecallRequest, RunReport, SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX, Spent,
+    ModelOption, RecallRequest, RunReport, RunTokenUsage, SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX,
 };
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, Origin, Outcome, Polarity, Proposal, Receipt, SignalBody, Trigger,
+    BundleClass, EvidenceClass, FactOrigin, Polarity, Proposal, Receipt, ScoredOutcome, SignalBody, Trigger,
     Visibility, worker_receipt,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Price;
-use anthill_signals::base::{Contribution, KnowledgeBase, Opening};
-use anthill_signals::facts::exchange::Exchange as _;
+use anthill_signals::base::{Contribution, KnowledgeBase, KnowledgeInit};
+use anthill_signals::facts::exchange::FactExchange as _;
 
 /// The schema of the actions between which a run of a role with several ways of working chooses.
 const WAY: &str = "way";
@@ -91,11 +91,11 @@ impl Node {
     /// A node that knows nothing but its own name.
     fn blank(number: usize, judge: EvidenceClass) -> Self {
         Self {
-            base: KnowledgeBase::open(Opening {
+            base: KnowledgeBase::open(KnowledgeInit {
                 node: number as u64 + 1,
                 inc: 1,
                 now: BEGIN_MS,
-                ..Opening::default()
+                ..KnowledgeInit::default()
             }),
             ways: Vec::new(),
             models: Vec::new(),
@@ -121,7 +121,7 @@ impl Node {
                     parents: Vec::new(),
                     source: "replay".to_owned(),
                 },
-                tenant: Origin::tenant_number(&TenantId::default()),
+                tenant: FactOrigin::tenant_number(&TenantId::default()),
                 share: Visibility::Tenant,
                 born_in: None,
                 bundle: BundleClass::default(),
@@ -179,7 +179,7 @@ impl Node {
             quality_min: Quality::default(),
             judge: self.judge,
         };
-        self.base.enlist(&ask, turn.now());
+        self.base.register_models(&ask, turn.now());
         self.base.recall(&ask, turn.now())
     }
 
@@ -217,7 +217,7 @@ impl Node {
     /// Takes in how a run ended: whether its work passed, and what it cost with the model of this place.
     pub(super) fn learn(&mut self, turn: Turn, receipt: Receipt, passed: bool, spent: Option<(usize, f64)>) {
         let now = turn.now();
-        let outcome = Outcome {
+        let outcome = ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli: if passed { 1000 } else { 0 },
             class: self.judge,
@@ -234,7 +234,7 @@ impl Node {
             refused: !passed,
             version: None,
         };
-        self.base.conclude(&report, now);
+        self.base.record_outcome(&report, now);
     }
 
     /// The tokens that a run with this model has taken, by what it cost.
@@ -243,10 +243,10 @@ impl Node {
         clippy::cast_sign_loss,
         reason = "a cost is positive, and far below 2^63"
     )]
-    fn spent(&self, model: usize, cost: f64) -> Spent {
+    fn spent(&self, model: usize, cost: f64) -> RunTokenUsage {
         let price = self.models[model].price;
         let rate = price.map_or(1, |price| price.rates.input.max(1));
-        Spent {
+        RunTokenUsage {
             tokens_in: (cost * 1e6 / rate as f64).round() as u64,
             tokens_out: 0,
         }

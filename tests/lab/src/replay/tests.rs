@@ -48,7 +48,7 @@ fn outcomes() -> Outcomes {
 }
 
 #[test]
-fn ways_are_learned_by_kind_and_a_ladder_saves_money() {
+fn strategies_are_learned_per_kind_and_escalation_stays_cheap() {
     let patch = WorldPatch {
         seeds: Some(3),
         ..WorldPatch::default()
@@ -83,7 +83,7 @@ fn ways_are_learned_by_kind_and_a_ladder_saves_money() {
 }
 
 #[test]
-fn what_is_lost_is_counted_against_the_best_way_of_each_kind() {
+fn regret_is_relative_to_the_best_strategy_per_kind() {
     let calls = outcomes().calls;
     assert!(
         (calls.loss_of_single() - 70.0).abs() < 1e-9,
@@ -112,7 +112,7 @@ fn orders(arms: &[usize]) -> Vec<Vec<usize>> {
 }
 
 #[test]
-fn no_fixed_order_is_cheaper_than_the_cheapest() {
+fn cheapest_order_beats_or_ties_every_fixed_order() {
     let arms = [
         ("a", "a", 1.0),
         ("b", "b", 3.0),
@@ -139,7 +139,7 @@ fn no_fixed_order_is_cheaper_than_the_cheapest() {
 }
 
 #[test]
-fn a_check_errs_as_often_as_it_is_told_to() {
+fn check_has_the_configured_error_rates() {
     let arms = [("good", "good", 1.0), ("bad", "bad", 1.0)];
     let table = table(&arms, 4_000, |_, _, arm| arm == 0);
     let share = |arm: usize| {
@@ -157,7 +157,7 @@ fn a_check_errs_as_often_as_it_is_told_to() {
 }
 
 #[test]
-fn a_table_that_does_not_fit_together_is_refused() {
+fn inconsistent_table_is_rejected() {
     let check = |damage: fn(&mut Table)| {
         let mut calls = outcomes().calls;
         damage(&mut calls);

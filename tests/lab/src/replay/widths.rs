@@ -3,7 +3,7 @@
 //! An attempt that has started is charged in full. The tables contain no answers, so attempts cannot stop early on
 //! agreement.
 
-use anthill_actors::shapes::selection::{Attempt, Move, SCORE_FULL, of_width};
+use anthill_actors::shapes::selection::{Attempt, EnsembleAction, SCORE_FULL, next_for_width};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::shape::{Selector, Width};
 
@@ -33,7 +33,7 @@ fn in_waves(table: &Table, wave: u32) -> Yield {
     let mut sum = Yield::default();
     for task in &table.tasks {
         let mut attempts = Vec::new();
-        while let Move::Start(count) = of_width(&width, &attempts) {
+        while let EnsembleAction::Start(count) = next_for_width(&width, &attempts) {
             let started = attempts.len()..attempts.len() + count as usize;
             sum.cost += task.costs[started.clone()].iter().sum::<f64>();
             sum.rounds += 1.0;
@@ -45,7 +45,10 @@ fn in_waves(table: &Table, wave: u32) -> Yield {
                 }
             }));
         }
-        sum.good += f64::from(u8::from(matches!(of_width(&width, &attempts), Move::Take(..))));
+        sum.good += f64::from(u8::from(matches!(
+            next_for_width(&width, &attempts),
+            EnsembleAction::Take(..)
+        )));
     }
     sum
 }

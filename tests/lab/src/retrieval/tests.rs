@@ -44,7 +44,7 @@ fn pages() -> Vec<Page> {
 }
 
 #[test]
-fn the_experiment_finds_pages_by_their_lines() {
+fn pages_are_found_by_their_summaries() {
     let mut pages = pages();
     pages.push(pages[0].clone());
     let ticks = Cell::new(0);
@@ -69,7 +69,7 @@ fn the_experiment_finds_pages_by_their_lines() {
 }
 
 #[test]
-fn the_gain_counts_the_page_and_what_it_points_to() {
+fn gain_counts_the_page_and_its_references() {
     let ids: Vec<SignalId> = ["a", "b", "c"].iter().map(|name| id_of("page", name)).collect();
     let gains = BTreeMap::from([(ids[0], OWN), (ids[1], ALSO)]);
     assert!((normalised_gain(&ids, &gains) - 1.0).abs() < 1e-12);
@@ -80,7 +80,7 @@ fn the_gain_counts_the_page_and_what_it_points_to() {
 }
 
 #[test]
-fn long_texts_are_judged_by_what_is_no_signal() {
+fn long_queries_use_only_unindexed_text() {
     let pages = pages();
     let pages: Vec<&Page> = pages.iter().collect();
     let mut report = Report::new("retrieval", WorldPatch::default(), 1);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_patched_world_is_run_as_that_one_world() {
+fn patch_runs_only_the_patched_world() {
     let patch = WorldPatch {
         nodes: Some(8),
         contexts: Some(2),

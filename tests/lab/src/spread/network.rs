@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use anthill_contracts::knowledge::signal::Origin;
-use anthill_gossip::{Config, Gossip, Output, Peer, Send};
+use anthill_contracts::knowledge::signal::FactOrigin;
+use anthill_gossip::{Gossip, GossipConfig, GossipMessage, GossipOutput, GossipPeer};
 use anthill_signals::facts::fact::Fact;
 use anthill_signals::facts::replica::Replica;
-use anthill_signals::facts::writer::Writer;
+use anthill_signals::facts::writer::FactWriter;
 use anthill_signals::params::Params;
 
 use crate::lots::Lots;
@@ -34,7 +34,7 @@ pub(crate) struct Faults {
 /// A node of the network.
 pub(crate) struct Node {
     pub(crate) replica: Replica,
-    pub(crate) writer: Writer,
+    pub(crate) writer: FactWriter,
     pub(crate) gossip: Gossip,
     pub(crate) is_up: bool,
     /// Which side of a split it is on.
@@ -59,16 +59,16 @@ pub(crate) struct Network {
 }
 
 /// The origin of a node; they all work for one tenant.
-pub(crate) const fn origin(node: usize) -> Origin {
-    Origin {
+pub(crate) const fn origin(node: usize) -> FactOrigin {
+    FactOrigin {
         tenant: 1,
         node: node as u64 + 1,
     }
 }
 
 /// A node as its peers know it.
-fn peer(node: usize) -> Peer {
-    Peer {
+fn peer(node: usize) -> GossipPeer {
+    GossipPeer {
         node: origin(node).node,
         tenants: [1].into(),
         groups: [].into(),
@@ -77,13 +77,13 @@ fn peer(node: usize) -> Peer {
 
 /// The numbers of the experiments: rounds of 100 ms, and one peer that fresh facts are pushed to, for fleets that are too
 /// large for a push to every node.
-fn config(me: Peer, seed: u64) -> Config {
-    Config {
+fn config(me: GossipPeer, seed: u64) -> GossipConfig {
+    GossipConfig {
         push_fanout: 1,
-        tree_rounds: 600,
+        repair_rounds: 600,
         // Where the nodes of a world begin with nothing, there is nothing yet that versions could hide.
-        first_tree_rounds: u64::MAX,
-        ..Config::new(me, seed)
+        first_repair_rounds: u64::MAX,
+        ..GossipConfig::new(me, seed)
     }
 }
 
@@ -101,12 +101,12 @@ impl Network {
         for node in 0..count {
             let mut gossip = Gossip::new(config(peer(node), network.chance.bits()));
             for other in 0..count {
-                gossip.add(peer(other));
+                gossip.add_peer(peer(other));
             }
             let replica = Replica::new(&Params::default());
             let skew = network.chance.below(2 * faults.skew_ms + 1);
             network.nodes.push(Node {
-                writer: Writer::resume(&replica, origin(node), 0),
+                writer: FactWriter::resume(&replica, origin(node), 0),
                 replica,
                 gossip,
                 is_up: true,
@@ -167,18 +167,18 @@ impl Network {
     pub(crate) fn write(
         &mut self,
         index: usize,
-        write: impl FnOnce(&mut Writer, &mut Replica, u64) -> Vec<Fact>,
+        write: impl FnOnce(&mut FactWriter, &mut Replica, u64) -> Vec<Fact>,
     ) -> Vec<Fact> {
         let now = self.clock(index);
         let node = &mut self.nodes[index];
         let facts = write(&mut node.writer, &mut node.replica, now);
-        let output = node.gossip.on_fresh(&node.replica, &facts);
+        let output = node.gossip.on_local_facts(&node.replica, &facts);
         self.carry(index, output);
         facts
     }
 
-    fn carry(&mut self, from: usize, output: Output) {
-        for Send { to, bytes } in output.sends {
+    fn carry(&mut self, from: usize, output: GossipOutput) {
+        for GossipMessage { to, bytes } in output.messages {
             let to = usize::try_from(to - 1).expect("a node of the network");
             if self.nodes[from].side != self.nodes[to].side {
                 continue;
@@ -214,10 +214,10 @@ impl Network {
         let seed = self.chance.bits();
         node.gossip = Gossip::new(config(peer(index), seed));
         for other in 0..count {
-            node.gossip.add(peer(other));
+            node.gossip.add_peer(peer(other));
         }
         // The count of its writes is durable with the facts; a new incarnation begins a stream of its own.
-        node.writer = Writer::resume(&replica, origin(index), node.writer.stamp.inc + 1);
+        node.writer = FactWriter::resume(&replica, origin(index), node.writer.stamp.inc + 1);
         node.replica = replica;
     }
 

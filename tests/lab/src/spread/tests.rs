@@ -18,7 +18,7 @@ fn a_small_fleet_spreads_its_cells_within_a_few_rounds() {
 }
 
 #[test]
-fn a_fleet_above_the_member_limit_reports_its_rounds_under_both_names() {
+fn oversized_fleet_reports_rounds_under_both_names() {
     let patch = WorldPatch {
         nodes: Some(65),
         loss: Some(0.3),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_detector_finds_most_circles_and_stops_few_others() {
+fn detector_finds_most_loops_with_few_false_positives() {
     let report = run(&WorldPatch::default(), &|_, _| {});
     assert_eq!(report.seeds as usize * TRACES, 2_000);
     for (name, target) in &report.targets {
@@ -15,7 +15,7 @@ fn the_detector_finds_most_circles_and_stops_few_others() {
 }
 
 #[test]
-fn a_seed_makes_the_same_records_of_every_kind() {
+fn seed_determines_traces_and_covers_every_kind() {
     let one = World::of(7);
     let again = World::of(7);
     let other = World::of(8);

@@ -5,14 +5,14 @@ use anthill_contracts::knowledge::report::Rating;
 use anthill_signals::facts::fact::ScopeId;
 
 use super::*;
-use crate::Teaching;
+use crate::VerdictContext;
 
 impl TestNode {
     /// Returns whether the verdict changed anything.
     async fn rate(&self, receipt: &Receipt, rating: Rating) -> bool {
         let judged = self
             .handle
-            .judge(receipt.clone(), rating.into(), Teaching::default());
+            .judge(receipt.clone(), rating.into(), VerdictContext::default());
         judged.await.expect("it is stored").is_changed
     }
 
@@ -34,7 +34,7 @@ impl TestNode {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_verdict_replaces_the_credit_before_it_across_restarts() {
+async fn a_verdict_replaces_earlier_credit_across_restarts() {
     let mut one = start(1, None, Arc::default()).await;
     one.run(1).await;
     let receipt = one.run(2).await;
@@ -48,7 +48,7 @@ async fn a_verdict_replaces_the_credit_before_it_across_restarts() {
     let report = one.handle.report(None).await.expect("a report");
     let total = report
         .base
-        .benefit(Origin::tenant_number(&receipt.tenant), Later(0).now().0)
+        .benefit(FactOrigin::tenant_number(&receipt.tenant), Later(0).now().0)
         .total;
     assert_eq!((total.treated.runs, total.treated.score), (2, Some(0.45)));
 }
@@ -83,7 +83,7 @@ async fn a_verdict_of_an_older_format_is_replaced_with_its_outcome() {
     };
     let judged = one
         .handle
-        .judge(receipt.clone(), on_job, Teaching::default())
+        .judge(receipt.clone(), on_job, VerdictContext::default())
         .await;
     assert!(!judged.expect("it is stored").is_changed);
     one.rate(&receipt, Rating::Good).await;
@@ -92,7 +92,7 @@ async fn a_verdict_of_an_older_format_is_replaced_with_its_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_takes_back_what_another_overruled_while_it_was_down() {
+async fn restarted_node_retracts_credit_overruled_by_a_peer() {
     let archive = Arc::default();
     let mut one = empty(1, &archive).await;
     let two = empty(2, &archive).await;
@@ -139,9 +139,9 @@ async fn a_verdict_that_reached_only_the_archive_can_be_changed() {
 async fn a_rollback_withdraws_a_verdict_once_and_keeps_its_lesson() {
     let one = start(1, None, Arc::default()).await;
     let version = Digest::of(b"bad");
-    let teaching = Teaching {
+    let teaching = VerdictContext {
         version: Some(version),
-        ..Teaching::default()
+        ..VerdictContext::default()
     };
     one.run(1).await;
     let receipt = one.handle.recall(ask(2)).await.expect("a receipt");

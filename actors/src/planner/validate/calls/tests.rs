@@ -1,6 +1,6 @@
 //! Tests that a plan's tool call is validated against its tool and the sources of its arguments.
 
-use anthill_bundle::folder::{self, Files, Known};
+use anthill_bundle::folder::{self, Files, RuntimeCatalog};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::tool::EffectClass;
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::*;
 use crate::planner::{PlanContext, collapse, expand, parse_plan, plan_order, validate};
-use crate::step_loop::Asks as _;
+use crate::step_loop::RequestBuilder as _;
 use crate::testing::{self, spec};
 
 /// The tools of a node: one that looks through documents, and one that writes.
@@ -50,7 +50,7 @@ fn roles() -> Roles {
         ),
     ];
     let files: Files = files.map(|(path, text)| (path.to_owned(), text.into())).into();
-    let reading = folder::read(&files, &Known::default());
+    let reading = folder::read(&files, &RuntimeCatalog::default());
     assert_eq!(reading.flaws, []);
     let roles = Roles::new(Arc::new(reading.bundle)).expect("the bundle has no flaw");
     roles.with_node_tools(&node_tools())
@@ -89,7 +89,7 @@ fn a_call_is_accepted_and_gets_the_role_of_its_tool() {
 
 /// Arguments are objects of any form, and no provider holds a model to a schema that allows one.
 #[test]
-fn a_model_is_shown_calls_only_where_there_is_a_tool() {
+fn plan_schema_offers_calls_only_if_tools_exist() {
     let node = |roles: &Roles| {
         let contract = roles.planner().contract(false).expect("plans have one");
         contract.schema.schema["properties"]["nodes"]["items"]["properties"].clone()
@@ -109,11 +109,11 @@ fn a_model_is_shown_calls_only_where_there_is_a_tool() {
 
 /// A model can plan a call only of a tool that it has heard of, with what the tool takes.
 #[test]
-fn a_planner_is_told_which_tools_there_are() {
+fn the_planner_prompt_lists_the_tools() {
     let told = |roles: &Arc<Roles>| {
         let order = plan_order(&spec(), roles, PlanContext::default());
         let prompts = order.prompts().expect("the templates can be filled");
-        prompts.question(&[]).system
+        prompts.build_request(&[]).system
     };
     let own = Arc::new(roles());
     let arguments = own.bundle().tools["sum"].arguments.to_string();
@@ -131,7 +131,7 @@ fn a_planner_is_told_which_tools_there_are() {
 }
 
 #[test]
-fn a_call_must_give_its_tool_what_it_requires() {
+fn a_call_must_match_its_tool() {
     check(
         &json!({"tool": "summ"}),
         "`add` calls `summ`, which neither the bundle nor anthill has; did you mean `sum`?",
@@ -172,7 +172,7 @@ fn a_call_must_give_its_tool_what_it_requires() {
 
 /// Roles could list the tools of the node, and plans could call none of them.
 #[test]
-fn a_tool_of_the_node_is_called_like_one_of_the_bundle() {
+fn builtin_tools_are_called_like_bundle_tools() {
     let search = |take: &Value| json!({"tool": "search", "given": {}, "take": take});
     let roles = roles();
     let written = plan(&search(&json!({"query": "read#/title"})));
@@ -201,7 +201,7 @@ fn a_tool_of_the_node_is_called_like_one_of_the_bundle() {
 }
 
 #[test]
-fn an_argument_must_stand_where_it_is_taken_from() {
+fn an_argument_must_exist_in_its_source() {
     let check = |source: &str, expected: &str| {
         let told = format!("`add` takes `lines` from `{source}`: {expected}");
         check(&json!({"take": {"lines": source}}), &told);

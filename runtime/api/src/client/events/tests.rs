@@ -7,7 +7,7 @@ fn events(parts: &[&[u8]]) -> Vec<(String, String)> {
     let mut events = Vec::new();
     for part in parts {
         reader.push(part).expect("it is short");
-        while let Some(Event { name, data }) = reader.take() {
+        while let Some(Event { name, data }) = reader.pop() {
             events.push((name, String::from_utf8(data).expect("it is a text")));
         }
     }
@@ -15,7 +15,7 @@ fn events(parts: &[&[u8]]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_stream_is_read_however_it_is_cut() {
+fn a_stream_parses_at_any_chunk_boundary() {
     let text: &[u8] =
         b": comment\n\nevent: frame\nid: 7\ndata: {\"seq\": 7}\n\nevent:end\r\ndata:one\r\ndata: two\r\n\r\n\
                         data\n\nevent: empty\n\nevent: frame\ndata: cut off\n";
@@ -31,7 +31,7 @@ fn a_stream_is_read_however_it_is_cut() {
 }
 
 #[test]
-fn an_event_is_read_up_to_the_bound() {
+fn an_oversized_event_is_rejected() {
     let line = b"data: ";
     let chunk = vec![b'x'; 1024 * 1024];
     let mut reader = EventReader::default();

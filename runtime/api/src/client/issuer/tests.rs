@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use super::*;
 
 #[test]
-fn keys_come_from_where_the_issuer_itself_says_and_safely() {
+fn discovery_requires_matching_issuer_and_secure_jwks_uri() {
     let issuer = "https://login.example.com/team";
     let check = |told: (&str, &str), expected: Result<&str, &str>| {
         let (named, place) = told;
@@ -57,7 +57,7 @@ async fn issuer(answers: [String; 2]) -> (String, JoinSet<()>) {
 }
 
 #[tokio::test]
-async fn documents_are_read_up_to_a_bound_and_from_where_they_were_expected() {
+async fn oversized_documents_and_redirects_are_rejected() {
     let ok = |body: &str| format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}");
     let discovery = ok(r#"{"issuer": "ISSUER", "jwks_uri": "ISSUER/jwks"}"#);
     let moved =

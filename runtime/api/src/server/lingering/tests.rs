@@ -13,7 +13,7 @@ fn connected() -> (LingeringClose<DuplexStream>, DuplexStream) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_client_is_sending_is_read_to_its_end() {
+async fn shutdown_drains_a_sending_client() {
     let (mut server, mut client) = connected();
     client.write_all(&[7; ROOM_BYTES]).await.expect("there is room");
     let sending = async {
@@ -33,35 +33,35 @@ async fn what_a_client_is_sending_is_read_to_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_end_is_left_after_a_while() {
+async fn draining_times_out() {
     let (mut server, mut client) = connected();
     client.write_all(b"and").await.expect("there is room");
     let second = Duration::from_secs(1);
-    let early = time::timeout(SENDING_TIME_MAX.saturating_sub(second), server.shutdown()).await;
+    let early = time::timeout(LINGER_TIME_MAX.saturating_sub(second), server.shutdown()).await;
     assert!(early.is_err(), "it may go on");
     let late = time::timeout(2 * second, server.shutdown()).await;
     assert!(late.is_ok(), "its time is over");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_reads_nothing_is_left_after_a_while() {
+async fn writing_to_a_stalled_client_times_out() {
     let (mut server, mut client) = connected();
     let second = Duration::from_secs(1);
     server.write_all(&[7; ROOM_BYTES]).await.expect("there is room");
     // What it takes gives it new time.
     for _ in 0..2 {
-        let early = time::timeout(READING_TIME_MAX.saturating_sub(second), server.write_u8(7)).await;
+        let early = time::timeout(WRITE_TIMEOUT.saturating_sub(second), server.write_u8(7)).await;
         assert!(early.is_err(), "it may go on");
         client.read_u8().await.expect("there is an answer");
         server.write_u8(7).await.expect("there is room again");
     }
-    let late = time::timeout(READING_TIME_MAX + second, server.write_u8(7)).await;
+    let late = time::timeout(WRITE_TIMEOUT + second, server.write_u8(7)).await;
     let broken = late.expect("its time is over").expect_err("nothing was taken");
     assert_eq!(broken.kind(), io::ErrorKind::TimedOut);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_sends_nothing_is_left_at_once() {
+async fn an_idle_client_is_closed_immediately() {
     let (mut server, _client) = connected();
     let ended = time::timeout(Duration::from_millis(1), server.shutdown()).await;
     assert!(ended.is_ok());

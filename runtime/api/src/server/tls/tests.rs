@@ -7,21 +7,21 @@ use tokio::net::TcpListener;
 use tokio::time;
 
 use super::*;
-use crate::server::{Listener, Server, ServerArguments, ServerLimits};
+use crate::server::{ApiServer, Listener, ServerArguments, ServerLimits};
 use crate::testing::{Gate, Kept, Roles};
 
 /// 2100-01-01.
 const END: Timestamp = Timestamp(4_102_444_800_000);
 
 #[test]
-fn a_certificate_is_taken_with_its_own_key_alone() {
+fn a_certificate_requires_its_matching_key() {
     let authority = Authority::generate();
     let one = authority.issue(END);
     let other = authority.issue(END);
     let check = |[certificate, key]: [&str; 2], expected: Result<Timestamp, &str>| {
-        let read = Certificate::read(certificate.as_bytes(), key.as_bytes());
+        let read = Certificate::from_pem(certificate.as_bytes(), key.as_bytes());
         match expected {
-            Ok(end) => assert_eq!(read.expect("they are a pair").ends(), end),
+            Ok(end) => assert_eq!(read.expect("they are a pair").expires_at(), end),
             Err(part) => {
                 let told = read.expect_err("they are no pair").to_string();
                 assert!(told.contains(part), "{told}");
@@ -46,15 +46,15 @@ fn a_certificate_is_taken_with_its_own_key_alone() {
 /// What a server that speaks TLS answers to these bytes, to the end of the connection.
 async fn answered(bytes: &[u8], headers_time_max: Duration) -> Vec<u8> {
     let issued = Authority::generate().issue(END);
-    let certificate = Certificate::read(issued.certificate.as_bytes(), issued.key.as_bytes());
+    let certificate = Certificate::from_pem(issued.certificate.as_bytes(), issued.key.as_bytes());
     let tls = ServerTls::new(certificate.expect("they are a pair"));
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     let arguments = ServerArguments {
         clock: Arc::new(SystemClock::new()),
-        gate: Arc::new(Gate),
+        services: Arc::new(Gate),
         identities: Arc::new(Roles),
-        answers: Arc::new(Kept::default()),
+        responses: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
         fronts: Vec::new(),
         request_rate: Arc::new(|| 1000),
@@ -64,7 +64,7 @@ async fn answered(bytes: &[u8], headers_time_max: Duration) -> Vec<u8> {
         },
         mcp: |_, _| Box::pin(async { axum::response::Response::default() }),
     };
-    let _server = Server::start(vec![Listener::Tls(listener, tls)], &arguments)
+    let _server = ApiServer::start(vec![Listener::Tls(listener, tls)], &arguments)
         .await
         .expect("it starts");
     let mut stream = TcpStream::connect(address).await.expect("it listens");
@@ -77,7 +77,7 @@ async fn answered(bytes: &[u8], headers_time_max: Duration) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_client_without_tls_is_told_so() {
+async fn a_plaintext_client_is_pointed_to_https() {
     let request = b"GET /v1/jobs HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     let answer =
         String::from_utf8(answered(request, Duration::from_secs(30)).await).expect("the answer is text");
@@ -86,7 +86,7 @@ async fn a_client_without_tls_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_client_that_never_ends_its_handshake_is_left() {
+async fn an_incomplete_handshake_times_out() {
     // Nothing, and the beginning of a first message.
     for bytes in [&b""[..], &[22, 3, 1, 1, 0, 1]] {
         assert_eq!(answered(bytes, Duration::from_millis(100)).await, b"");

@@ -18,15 +18,15 @@ fn spec(known: &[&str]) -> JobSpec {
     spec
 }
 
-fn milli(wanted: &Wanted, claims: &[&str]) -> Option<u32> {
+fn milli(wanted: &ScoringTarget, claims: &[&str]) -> Option<u32> {
     let claims: Vec<String> = claims.iter().map(|claim| (*claim).to_owned()).collect();
-    let share = wanted.share(&claims)? * 1000.0;
+    let share = wanted.score(&claims)? * 1000.0;
     Some(share.round().to_string().parse().expect("a whole number"))
 }
 
 #[test]
-fn known_answers_are_looked_for_in_the_claims() {
-    let wanted = Wanted::of(
+fn known_answers_are_matched_against_the_claims() {
+    let wanted = ScoringTarget::new(
         &spec(&["a certificate  expired", "nobody renewed it"]),
         Some("a.md"),
     );
@@ -50,7 +50,7 @@ fn known_answers_are_looked_for_in_the_claims() {
 
 #[test]
 fn without_known_answers_the_questions_words_are_counted() {
-    let wanted = Wanted::of(&spec(&["x"]), Some("other.md"));
+    let wanted = ScoringTarget::new(&spec(&["x"]), Some("other.md"));
     assert_eq!(milli(&wanted, &["The outage began at nine."]), Some(500));
     assert_eq!(
         milli(&wanted, &["Rust caused it.", "The outage began at nine."]),
@@ -64,9 +64,9 @@ fn without_known_answers_the_questions_words_are_counted() {
 }
 
 #[test]
-fn the_class_says_whether_answers_are_known() {
+fn evidence_class_depends_on_known_answers() {
     let spec = spec(&["x"]);
-    assert_eq!(spec.judge_of(Some("a.md")), EvidenceClass::Test);
-    assert_eq!(spec.judge_of(Some("b.md")), EvidenceClass::Verifier);
-    assert_eq!(spec.judge_of(None), EvidenceClass::Verifier);
+    assert_eq!(spec.evidence_class(Some("a.md")), EvidenceClass::Test);
+    assert_eq!(spec.evidence_class(Some("b.md")), EvidenceClass::Verifier);
+    assert_eq!(spec.evidence_class(None), EvidenceClass::Verifier);
 }

@@ -1,15 +1,15 @@
 //! Tests of the limits on quotation lookups and on the findings passed to a writer.
 
-use anthill_contracts::job::document::Place;
+use anthill_contracts::job::document::SourceRange;
 
 use super::{QUOTE_BYTES_MAX, QUOTES_MAX, SELECTED_MAX, select_findings};
 use crate::brief::{Finding, Findings, Quote};
 use crate::compose::tests::memory::MemorySources;
 use crate::compose::tests::{ants, claim, placed, quote};
-use crate::limits::Limits;
+use crate::limits::BriefLimits;
 
 #[test]
-fn quotations_above_the_bound_are_not_looked_up() {
+fn quotations_over_the_limit_are_not_looked_up() {
     let quotes = vec![quote("food.md", "Ants follow"); QUOTES_MAX + 1];
     let found = placed(&ants(), vec![claim("Ants follow trails.", &quotes)]);
     let is_placed = |quote: &Quote| quote.place.is_some();
@@ -18,7 +18,7 @@ fn quotations_above_the_bound_are_not_looked_up() {
 }
 
 #[test]
-fn a_quotation_above_the_bound_has_no_place() {
+fn an_overlong_quotation_is_not_located() {
     let most = usize::try_from(QUOTE_BYTES_MAX).expect("a few thousand bytes");
     let text = "x".repeat(most + 1);
     let sources = MemorySources::of(&[("long.md", text.as_str())]);
@@ -33,20 +33,20 @@ fn a_quotation_above_the_bound_has_no_place() {
 }
 
 #[test]
-fn a_writer_is_given_findings_up_to_the_bound() {
+fn findings_for_the_writer_are_limited() {
     let finding = |number: usize| Finding {
         text: format!("Claim {number}."),
         quotes: vec![Quote {
             path: "food.md".to_owned(),
             quote: "Ants".to_owned(),
-            place: Some(Place { start: 8, end: 12 }),
+            place: Some(SourceRange { start: 8, end: 12 }),
         }],
         relevance_milli: 500,
         heading: None,
     };
-    let output = Limits {
+    let output = BriefLimits {
         claims_per_document_max: u32::MAX,
-        ..Limits::default()
+        ..BriefLimits::default()
     };
     for count in [SELECTED_MAX, SELECTED_MAX + 1] {
         let claims = (0..count).map(finding).collect();

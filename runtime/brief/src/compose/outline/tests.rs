@@ -3,7 +3,7 @@
 use super::{TITLE_CHARS_MAX, title};
 
 #[test]
-fn a_path_above_the_bound_is_cut_at_its_beginning() {
+fn a_long_path_is_truncated_at_the_start() {
     let whole = "é".repeat(TITLE_CHARS_MAX);
     assert_eq!(title(&whole), whole);
     let cut = title(&format!("{whole}x"));

@@ -4,7 +4,7 @@ use super::*;
 
 /// A brief said "read, but not used" of files that no agent had opened.
 #[test]
-fn documents_that_an_agent_did_not_open_are_not_read() {
+fn unopened_documents_are_reported_as_unread() {
     let sources = ants();
     let coverage = Coverage {
         opened: Some(BTreeSet::from(["nest.md".to_owned()])),
@@ -15,7 +15,7 @@ fn documents_that_an_agent_did_not_open_are_not_read() {
         &[quote("food.md", "Ants follow pheromone trails to food.")],
     )];
     let found = placed(&sources, found);
-    let brief = brief_from_findings(QUESTION, &found, &coverage, &Limits::default()).expect("it stands");
+    let brief = brief_from_findings(QUESTION, &found, &coverage, &BriefLimits::default()).expect("it stands");
     assert_eq!(brief.unused, ["nest.md"], "it was opened and answers nothing");
     let skipped: Vec<(&str, SkipReason)> = brief
         .skipped
@@ -30,10 +30,10 @@ fn documents_that_an_agent_did_not_open_are_not_read() {
 }
 
 #[test]
-fn nothing_is_quoted_from_a_document_that_was_set_aside() {
+fn quarantined_documents_are_not_quoted() {
     let sources = ants();
     let mut coverage = Coverage::whole(sources.listing());
-    coverage.set_aside(vec!["food.md".to_owned()]);
+    coverage.mark_changed(vec!["food.md".to_owned()]);
     let both = [
         quote("food.md", "Ants follow pheromone trails to food."),
         quote("trails.txt", "A trail fades"),
@@ -46,14 +46,14 @@ fn nothing_is_quoted_from_a_document_that_was_set_aside() {
             claim("Of none.", &[]),
         ],
     );
-    retain_known(&mut found, &coverage);
+    drop_quarantined(&mut found, &coverage);
     let left: Vec<(&str, usize)> = found
         .claims
         .iter()
         .map(|claim| (claim.text.as_str(), claim.quotes.len()))
         .collect();
     assert_eq!(left, [("Of two.", 1), ("Of none.", 0)]);
-    let brief = partial_brief(QUESTION, vec![found], &coverage, &Limits::default());
+    let brief = partial_brief(QUESTION, vec![found], &coverage, &BriefLimits::default());
     let cited: Vec<&str> = brief
         .citations
         .iter()

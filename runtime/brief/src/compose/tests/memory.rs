@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{
-    DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped, Structure,
+    DocumentKind, DocumentSlice, Encoding, Passage, SkipReason, SkippedFile, SourceRange, Structure,
 };
-use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::sources::{Document, DocumentListing, InputSources, LocatedQuote, SourceError};
 use anthill_text::encoding;
 
 /// Files by path.
@@ -35,7 +35,7 @@ impl MemorySources {
         self.changed.push(path.to_owned());
     }
 
-    pub(crate) fn listing(&self) -> Listing {
+    pub(crate) fn listing(&self) -> DocumentListing {
         let documents = self.files.iter().map(|(path, (bytes, encoding))| Document {
             path: path.clone(),
             digest: Digest::of(bytes),
@@ -45,11 +45,11 @@ impl MemorySources {
             cuts: Vec::new(),
             extracted: None,
         });
-        let skipped = vec![Skipped {
+        let skipped = vec![SkippedFile {
             path: "logo.png".to_owned(),
             reason: SkipReason::Binary,
         }];
-        Listing {
+        DocumentListing {
             documents: documents.collect(),
             skipped,
         }
@@ -86,8 +86,8 @@ impl MemorySources {
     }
 }
 
-impl Sources for MemorySources {
-    fn list(&self) -> Result<Listing, SourceError> {
+impl InputSources for MemorySources {
+    fn list(&self) -> Result<DocumentListing, SourceError> {
         Ok(self.listing())
     }
 
@@ -125,7 +125,7 @@ impl Sources for MemorySources {
         Ok(found.map(|(start, bytes)| {
             let quote = text[start..start + bytes].to_owned();
             let first = length(&text[..start]);
-            let place = Place {
+            let place = SourceRange {
                 start: first,
                 end: first + length(&quote),
             };

@@ -4,9 +4,9 @@ use anthill_contracts::job::document::{Passage, Structure};
 
 use super::rank;
 use crate::brief::{Finding, Findings};
-use crate::extract::evidence::Report;
+use crate::extract::evidence::ReaderReport;
 use crate::extract::read;
-use crate::extract::strategy::Strategy;
+use crate::extract::strategy::ReadingStrategy;
 
 /// Parses lines: `# heading`, `$ code`, `header => row`, or a paragraph.
 fn passages(path: &str, text: &str) -> Vec<Passage> {
@@ -37,14 +37,15 @@ fn passages(path: &str, text: &str) -> Vec<Passage> {
 /// Returns the claims that are kept, best first.
 fn answers(question: &str, documents: &[(&str, &str)]) -> Vec<String> {
     let reports = documents.iter().map(|(path, text)| {
-        let Report { body, evidence } = read::report(question, &passages(path, text), 4, Strategy::default());
+        let ReaderReport { body, evidence } =
+            read::report(question, &passages(path, text), 4, ReadingStrategy::default());
         let claims = body.claims.into_iter().map(|claim| Finding {
             text: claim.text,
             quotes: Vec::new(),
             relevance_milli: claim.relevance_milli,
             heading: None,
         });
-        Report {
+        ReaderReport {
             body: Findings {
                 claims: claims.collect(),
             },
@@ -60,7 +61,7 @@ fn answers(question: &str, documents: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn a_term_weighs_by_its_rarity_in_all_documents() {
+fn terms_are_weighted_by_corpus_rarity() {
     let kiln = "The kiln is in the yard of the school.";
     let glaze = "The glaze is in the shed of the school.";
     for (common, expected) in [
@@ -74,7 +75,7 @@ fn a_term_weighs_by_its_rarity_in_all_documents() {
 }
 
 #[test]
-fn a_claim_includes_what_completes_it() {
+fn a_claim_includes_its_continuation() {
     for (question, text, expected) in [
         (
             "How do I cool the kiln?",
@@ -127,7 +128,7 @@ fn a_claim_includes_what_completes_it() {
 }
 
 #[test]
-fn an_instruction_leads_a_mention() {
+fn an_instruction_outranks_a_mention() {
     let mention = "The kiln cools when fan_speed is high.";
     let instruction = "To cool the kiln in a hurry, pass --vent to the controller.";
     let documents = [("a.md", mention), ("b.md", instruction)];
@@ -135,7 +136,7 @@ fn an_instruction_leads_a_mention() {
 }
 
 #[test]
-fn changelogs_and_links_do_not_lead() {
+fn changelogs_and_links_do_not_rank_first() {
     let answer = "The vent lever cools the kiln within an hour.";
     let documents = [
         ("CHANGELOG.md", "Fixed a crash when you cool the kiln."),
@@ -164,7 +165,7 @@ fn partial_matches_do_not_pad_an_answer() {
 }
 
 #[test]
-fn documents_that_each_have_their_own_answer_are_all_cited() {
+fn documents_with_distinct_answers_are_all_cited() {
     let texts: Vec<String> = (1..=10)
         .map(|days| format!("The notice period is {days} days from receipt."))
         .collect();

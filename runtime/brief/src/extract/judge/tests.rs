@@ -13,7 +13,7 @@ fn unbacked(bytes: usize) -> Finding {
 }
 
 #[test]
-fn a_claim_is_shown_up_to_the_bound() {
+fn a_long_claim_is_truncated() {
     let reasons = |bytes: usize| opinion(&[unbacked(bytes)]).reasons;
     let whole = reasons(SHOWN_BYTES_MAX);
     assert!(whole[0].contains(&"x".repeat(SHOWN_BYTES_MAX)), "{whole:?}");
@@ -21,7 +21,7 @@ fn a_claim_is_shown_up_to_the_bound() {
 }
 
 #[test]
-fn reasons_are_told_up_to_the_bound() {
+fn reasons_are_limited() {
     for count in [REASONS_MAX, REASONS_MAX + 1] {
         let told = opinion(&vec![unbacked(1); count]);
         assert_eq!((told.accept, told.reasons.len()), (false, REASONS_MAX));

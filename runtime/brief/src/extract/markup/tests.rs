@@ -1,6 +1,6 @@
 //! Markup is removed, and text is kept.
 
-use super::{plain, text_start};
+use super::{text_start, to_plain_text};
 
 #[test]
 fn roles_links_and_backticks_are_removed() {
@@ -16,7 +16,7 @@ fn roles_links_and_backticks_are_removed() {
         ("Run `kiln fire <pot>`", "Run kiln fire <pot>"),
         ("A lone ` and Vec<T> stay", "A lone ` and Vec<T> stay"),
     ] {
-        assert_eq!(plain(text), expected);
+        assert_eq!(to_plain_text(text), expected);
     }
 }
 

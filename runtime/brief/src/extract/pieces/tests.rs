@@ -2,24 +2,24 @@
 
 use anthill_contracts::job::document::{Passage, Structure};
 
-use super::{PIECES_MAX, Text, row, windows};
-use crate::extract::question::Question;
+use super::{MatchedText, PIECES_MAX, labelled_row, split_into_windows};
+use crate::extract::question::ParsedQuestion;
 use crate::extract::words::Language;
 
 #[test]
 fn a_row_names_the_column_of_each_cell() {
     assert_eq!(
-        row("Vendor | City | Notice", "Acme |  | one month"),
+        labelled_row("Vendor | City | Notice", "Acme |  | one month"),
         "Vendor: Acme; Notice: one month"
     );
-    assert_eq!(row("| Fee", "Acme | 80 | net"), "Acme; Fee: 80; net");
-    assert_eq!(row("Vendor | City | Fee", "|  | 80"), "Fee: 80");
+    assert_eq!(labelled_row("| Fee", "Acme | 80 | net"), "Acme; Fee: 80; net");
+    assert_eq!(labelled_row("Vendor | City | Fee", "|  | 80"), "Fee: 80");
 }
 
 #[test]
-fn long_text_is_cut_at_lines_then_spaces_then_anywhere() {
+fn long_text_splits_at_lines_then_spaces_then_anywhere() {
     let cut = |text: &'static str| {
-        windows(text, 0, 8)
+        split_into_windows(text, 0, 8)
             .into_iter()
             .map(|range| &text[range])
             .collect::<Vec<_>>()
@@ -40,6 +40,6 @@ fn the_number_of_pieces_is_limited() {
     };
     let language = Language::english();
     let passages = [passage.clone(), passage];
-    let text = Text::new(&passages, &Question::new("ants", language), language);
+    let text = MatchedText::new(&passages, &ParsedQuestion::new("ants", language), language);
     assert_eq!(text.pieces.len(), PIECES_MAX);
 }

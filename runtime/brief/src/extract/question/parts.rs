@@ -3,10 +3,10 @@
 use unicode_segmentation::UnicodeSegmentation as _;
 
 /// Conjunctions that join two questions, in the languages whose function words are known.
-const JOINED_BY: &str = "and or but und oder aber et ou mais y e o pero ma ed en of maar и или но а";
+const CONJUNCTIONS: &str = "and or but und oder aber et ou mais y e o pero ma ed en of maar и или но а";
 
 /// Words that start a question, in the same languages.
-const ASKED_BY: &str = "what how why which who whom whose when where whether \
+const QUESTION_WORDS: &str = "what how why which who whom whose when where whether \
     was wie warum weshalb wieso welche welcher welches wer wen wem wann wo wodurch womit ob \
     que quoi comment pourquoi quel quelle quels quelles qui quand où \
     qué cómo por cuál cuáles quién quiénes cuándo dónde \
@@ -16,10 +16,10 @@ const ASKED_BY: &str = "what how why which who whom whose when where whether \
     что как почему какой какая какие кто когда где зачем";
 
 /// Punctuation that ends a question.
-const ENDS: [char; 6] = ['?', '!', ';', '\u{ff1f}', '\u{ff01}', '\u{61f}'];
+const TERMINATORS: [char; 6] = ['?', '!', ';', '\u{ff1f}', '\u{ff01}', '\u{61f}'];
 
 /// Returns the parts of a question in order. A simple question is its only part.
-pub(super) fn of(question: &str) -> Vec<&str> {
+pub(super) fn split(question: &str) -> Vec<&str> {
     let mut cuts = vec![0];
     let words: Vec<(usize, &str)> = question.unicode_word_indices().collect();
     for (index, (at, word)) in words.iter().enumerate().skip(1) {
@@ -27,8 +27,9 @@ pub(super) fn of(question: &str) -> Vec<&str> {
         let between = &question[before + last.len()..*at];
         let next = words.get(index + 1).map_or("", |(_, next)| *next);
         // Without a comma, the conjunction is inside one question: "when and where was it found?"
-        let joined = between.contains(',') && is_one_of(word, JOINED_BY) && is_one_of(next, ASKED_BY);
-        if joined || between.contains(ENDS) {
+        let joined =
+            between.contains(',') && is_one_of(word, CONJUNCTIONS) && is_one_of(next, QUESTION_WORDS);
+        if joined || between.contains(TERMINATORS) {
             cuts.push(*at);
         }
     }

@@ -55,7 +55,7 @@ static STEMMED: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
 });
 
 /// Returns the synonyms of a term, itself included if it has any.
-pub(super) fn of<'a>(
+pub(super) fn lookup<'a>(
     term: &'a String,
     language: &Language,
 ) -> impl Iterator<Item = &'static String> + use<'a> {

@@ -1,10 +1,10 @@
 //! Questions are split into parts and terms.
 
-use super::{Expects, PARTS_MAX, Question, TERMS_MAX};
+use super::{ExpectedAnswer, PARTS_MAX, ParsedQuestion, TERMS_MAX};
 use crate::extract::words::Language;
 
-fn question(text: &str) -> Question {
-    Question::new(text, Language::english())
+fn question(text: &str) -> ParsedQuestion {
+    ParsedQuestion::new(text, Language::english())
 }
 
 #[test]
@@ -17,20 +17,23 @@ fn a_question_without_a_subject_has_no_parts() {
 #[test]
 fn a_synonym_counts_less_than_the_word() {
     let question = question("delete");
-    let value = |text: &str| question.hits(&Language::english().terms(text)).of(0);
+    let value = |text: &str| question.hits(&Language::english().terms(text)).value(0);
     assert!(value("deleted") > value("removing") && value("removing") > value("painted"));
 }
 
 #[test]
-fn the_wording_tells_the_kind_of_answer() {
+fn wording_determines_the_expected_answer_kind() {
     for (text, expected) in [
-        ("How do I fire a pot?", Expects::Instruction),
-        ("How do ants dig?", Expects::Anything),
-        ("How long is a firing?", Expects::Number),
-        ("What is the default heat?", Expects::Number),
-        ("Which environment variable sets the heat?", Expects::Variable),
-        ("Where are logs kept?", Expects::Location),
-        ("What is a kiln?", Expects::Definition),
+        ("How do I fire a pot?", ExpectedAnswer::Instruction),
+        ("How do ants dig?", ExpectedAnswer::Anything),
+        ("How long is a firing?", ExpectedAnswer::Number),
+        ("What is the default heat?", ExpectedAnswer::Number),
+        (
+            "Which environment variable sets the heat?",
+            ExpectedAnswer::Variable,
+        ),
+        ("Where are logs kept?", ExpectedAnswer::Location),
+        ("What is a kiln?", ExpectedAnswer::Definition),
     ] {
         assert_eq!(question(text).parts[0].expects, expected, "{text}");
     }
@@ -44,7 +47,7 @@ fn terms_and_parts_are_limited() {
 }
 
 #[test]
-fn a_question_is_parted_where_another_one_begins() {
+fn compound_questions_are_split() {
     for (question, wanted) in [
         (
             "How do colonies find food, and what keeps them from getting stuck?",
@@ -71,6 +74,6 @@ fn a_question_is_parted_where_another_one_begins() {
         ),
         ("", vec![""]),
     ] {
-        assert_eq!(super::parts::of(question), wanted);
+        assert_eq!(super::parts::split(question), wanted);
     }
 }

@@ -48,7 +48,13 @@ fn passage(heading: &str, text: &str) -> Passage {
 }
 
 fn first(passages: &[Passage], args: &str) -> String {
-    let answer = report(QUESTION, passages, 1, Strategy::of(Some(args))).body;
+    let answer = report(
+        QUESTION,
+        passages,
+        1,
+        ReadingStrategy::parse_or_default(Some(args)),
+    )
+    .body;
     answer
         .claims
         .into_iter()
@@ -91,7 +97,7 @@ fn frequent_words_and_central_sentences_stand_out() {
 }
 
 #[test]
-fn a_text_that_answers_nothing_stays_without_claims() {
+fn an_irrelevant_text_yields_no_claims() {
     let passages = [passage(
         "Weather",
         "Rain is expected in the north, with some sun in the evening hours.",
@@ -105,13 +111,19 @@ fn a_text_that_answers_nothing_stays_without_claims() {
 }
 
 #[test]
-fn a_strategy_may_want_fewer_claims() {
-    let answer = report(QUESTION, &incident(), 4, Strategy::of(Some(r#"{"sentences":1}"#))).body;
+fn a_strategy_can_limit_the_claims() {
+    let answer = report(
+        QUESTION,
+        &incident(),
+        4,
+        ReadingStrategy::parse_or_default(Some(r#"{"sentences":1}"#)),
+    )
+    .body;
     assert_eq!(answer.claims.len(), 1);
 }
 
 #[test]
-fn no_strategy_costs_the_best_match() {
+fn every_strategy_keeps_the_best_match() {
     let mut passages = incident();
     passages.insert(
         0,
@@ -119,9 +131,14 @@ fn no_strategy_costs_the_best_match() {
     );
     let best = first(&passages, "{}");
     for args in crate::extract::STRATEGIES {
-        let claims = report(QUESTION, &passages, 2, Strategy::of(Some(args)))
-            .body
-            .claims;
+        let claims = report(
+            QUESTION,
+            &passages,
+            2,
+            ReadingStrategy::parse_or_default(Some(args)),
+        )
+        .body
+        .claims;
         assert!(
             claims.iter().any(|claim| claim.text == best),
             "{args}: {claims:?}"
@@ -140,7 +157,7 @@ fn the_number_of_compared_sentences_is_limited() {
         .map(|number| passage("Summary", &sentence(number)))
         .collect();
     for question in ["Summarize this.", "When was the outage noticed?"] {
-        let claims = report(question, &passages, usize::MAX, Strategy::default())
+        let claims = report(question, &passages, usize::MAX, ReadingStrategy::default())
             .body
             .claims;
         assert!((1..=COMPARED_MAX).contains(&claims.len()), "{question}");

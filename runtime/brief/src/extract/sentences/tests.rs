@@ -1,6 +1,6 @@
 //! Tests of sentence splitting, and of filtering out text that is not a sentence.
 
-use super::{CHARS_MAX, as_claim, shape, split};
+use super::{CHARS_MAX, as_claim, split, standalone_score};
 use crate::extract::words::Language;
 
 fn sentences(text: &str) -> Vec<&str> {
@@ -8,7 +8,7 @@ fn sentences(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn sentences_end_where_they_end() {
+fn splitting_ignores_abbreviations_and_decimals() {
     assert_eq!(
         sentences("One. Two! Three?  Four"),
         ["One.", "Two!", "Three?", "Four"]
@@ -37,18 +37,18 @@ fn offsets_point_at_the_sentence() {
 
 /// Korean says in 18 characters what takes 40 letters, and was left out as too short.
 #[test]
-fn short_sentences_of_korean_are_sentences() {
+fn short_korean_sentences_are_accepted() {
     let language = Language::english();
     for text in [
         "\u{ac1c}\u{bbf8}\u{b294} \u{ae38}\u{c744} \u{b530}\u{b77c} \u{ba39}\u{c774}\u{b97c} \u{cc3e}\u{b294}\u{b2e4}.",
         "\u{c77c}\u{bca8}\u{c740} \u{bc24}\u{c5d0}\u{b3c4} \u{ba39}\u{c774}\u{b97c} \u{c9d1}\u{c73c}\u{b85c} \u{b098}\u{b978}\u{b2e4}.",
     ] {
-        assert!(shape(text, language).is_some(), "{text}");
+        assert!(standalone_score(text, language).is_some(), "{text}");
     }
 }
 
 #[test]
-fn what_is_no_sentence_is_left_out() {
+fn non_sentences_are_filtered_out() {
     let language = Language::english();
     for text in [
         "Getting Started With The Async Runtime Book",
@@ -59,18 +59,18 @@ fn what_is_no_sentence_is_left_out() {
         "2024-01-01 12:00:00 INFO 192.168.0.1 200 1234 5678",
         "a table with few words",
     ] {
-        assert_eq!(shape(text, language), None, "{text}");
+        assert_eq!(standalone_score(text, language), None, "{text}");
     }
     assert_eq!(
-        shape(&"A very long sentence goes on. ".repeat(20), language),
+        standalone_score(&"A very long sentence goes on. ".repeat(20), language),
         None
     );
 }
 
 #[test]
-fn a_sentence_that_stands_alone_is_worth_more() {
+fn a_self_contained_sentence_scores_higher() {
     let language = Language::english();
-    let worth = |text: &str| shape(text, language).expect(text);
+    let worth = |text: &str| standalone_score(text, language).expect(text);
     let plain = worth("The borrow checker rejects two mutable references at once.");
     assert!((plain - 1.0).abs() < f64::EPSILON);
     for worse in [
@@ -86,7 +86,7 @@ fn a_sentence_that_stands_alone_is_worth_more() {
 }
 
 #[test]
-fn claims_lose_the_marks_around_them() {
+fn list_markers_are_stripped_from_claims() {
     assert_eq!(
         as_claim("- Use `clap` for\n arguments"),
         "Use `clap` for arguments."
@@ -99,11 +99,11 @@ fn claims_lose_the_marks_around_them() {
 }
 
 #[test]
-fn a_sentence_is_one_up_to_the_bound() {
+fn sentence_length_is_limited() {
     let of_length = |chars: usize| {
         let words = format!("The {}", "ants follow trails and ".repeat(CHARS_MAX));
         let text: String = words.chars().take(chars - 1).chain(['.']).collect();
-        shape(&text, Language::english())
+        standalone_score(&text, Language::english())
     };
     assert!(of_length(CHARS_MAX).is_some());
     assert_eq!(of_length(CHARS_MAX + 1), None);

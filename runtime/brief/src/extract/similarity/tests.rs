@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{ROUNDS_MAX, Similarity, centrality, cosine, settled, vectors};
+use super::{ITERATIONS_MAX, Similarity, centrality, converge, cosine, vectors};
 
 fn texts(lines: &[&str]) -> Vec<Vec<String>> {
     lines
@@ -12,7 +12,7 @@ fn texts(lines: &[&str]) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn likeness_runs_from_nothing_to_one() {
+fn cosine_ranges_from_zero_to_one() {
     let vectors = vectors(&texts(&["a b c", "a b c", "d e", "a d", ""]));
     assert!((cosine(&vectors[0], &vectors[1]) - 1.0).abs() < 1e-9);
     assert!(cosine(&vectors[0], &vectors[2]) <= 0.0);
@@ -25,7 +25,7 @@ fn likeness_runs_from_nothing_to_one() {
 }
 
 #[test]
-fn the_text_in_the_middle_is_central() {
+fn the_most_connected_text_is_most_central() {
     let ranks = centrality(&vectors(&texts(&["a b", "a b c d", "c d", "x y"])));
     assert!((ranks[1] - 1.0).abs() < 1e-9, "{ranks:?}");
     assert!(ranks[3] < ranks[0] && ranks[3] > 0.0, "{ranks:?}");
@@ -46,10 +46,10 @@ fn a_repetition_is_dropped_unless_a_name_or_number_differs() {
 }
 
 #[test]
-fn ranks_that_never_settle_are_handed_on_up_to_the_bound() {
+fn iteration_stops_at_convergence_or_the_limit() {
     let rounds_until = |settles_in: usize| {
         let rounds = Cell::new(0);
-        settled(vec![0.0], |ranks| {
+        converge(vec![0.0], |ranks| {
             rounds.set(rounds.get() + 1);
             let step = if rounds.get() < settles_in { 1.0 } else { 0.0 };
             vec![ranks[0] + step]
@@ -57,5 +57,5 @@ fn ranks_that_never_settle_are_handed_on_up_to_the_bound() {
         rounds.get()
     };
     assert_eq!(rounds_until(3), 3);
-    assert_eq!(rounds_until(usize::MAX), ROUNDS_MAX);
+    assert_eq!(rounds_until(usize::MAX), ITERATIONS_MAX);
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{TITLE_CHARS_MAX, of_heading, of_path, unused};
+use super::{TITLE_CHARS_MAX, from_heading, from_path, reserve_unique};
 
 #[test]
 fn headings_become_titles() {
     let check =
-        |heading: &str, title: Option<&str>| assert_eq!(of_heading(heading).as_deref(), title, "{heading}");
+        |heading: &str, title: Option<&str>| assert_eq!(from_heading(heading).as_deref(), title, "{heading}");
     check("4.1. what is `Ownership`? ¶", Some("What is Ownership?"));
     check("## The Slice  Type #", Some("The Slice Type"));
     check("Introduction", None);
@@ -17,7 +17,7 @@ fn headings_become_titles() {
 
 #[test]
 fn file_names_become_titles() {
-    let check = |path: &str, title: &str| assert_eq!(of_path(path), title, "{path}");
+    let check = |path: &str, title: &str| assert_eq!(from_path(path), title, "{path}");
     check("book/ch04-01-what-is-ownership.html", "What is ownership");
     check("docs/error_handling/index.md", "Error handling");
     check("README.md", "README");
@@ -26,20 +26,20 @@ fn file_names_become_titles() {
 }
 
 #[test]
-fn no_title_stands_twice() {
+fn duplicate_titles_are_numbered() {
     let mut taken = BTreeSet::new();
     let titles = ["Scope".to_owned(), "Types".to_owned()];
-    let given: Vec<String> = (0..4).map(|_| unused(&titles, &mut taken)).collect();
+    let given: Vec<String> = (0..4).map(|_| reserve_unique(&titles, &mut taken)).collect();
     assert_eq!(given, ["Scope", "Types", "Scope (2)", "Scope (3)"]);
 }
 
 #[test]
-fn no_title_is_longer_than_the_bound() {
+fn title_length_is_limited() {
     let whole = "é".repeat(TITLE_CHARS_MAX);
     let longer = "é".repeat(TITLE_CHARS_MAX + 1);
-    assert!(of_heading(&whole).is_some());
-    assert_eq!(of_heading(&longer), None);
+    assert!(from_heading(&whole).is_some());
+    assert_eq!(from_heading(&longer), None);
     for path in [whole, longer] {
-        assert_eq!(of_path(&path).chars().count(), TITLE_CHARS_MAX);
+        assert_eq!(from_path(&path).chars().count(), TITLE_CHARS_MAX);
     }
 }

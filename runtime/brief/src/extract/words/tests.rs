@@ -7,7 +7,7 @@ fn terms(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn terms_are_what_a_text_is_about() {
+fn terms_are_stemmed_content_words() {
     assert_eq!(terms("How are the errors handled?"), ["error", "handl"]);
     assert_eq!(terms("Bee's dances, DANCING!"), ["bee", "danc", "danc"]);
     assert_eq!(
@@ -19,7 +19,7 @@ fn terms_are_what_a_text_is_about() {
 }
 
 #[test]
-fn content_words_stand_as_they_were_written() {
+fn content_words_keep_their_spelling() {
     assert_eq!(
         content_words("What does the Borrow Checker check, and when does a borrow end?"),
         ["Borrow", "Checker", "check", "end"]
@@ -28,17 +28,17 @@ fn content_words_stand_as_they_were_written() {
 }
 
 #[test]
-fn bags_count_and_share_numbers() {
+fn bags_count_terms_with_shared_ids() {
     let mut vocabulary = Vocabulary::default();
     let of = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-    let first = vocabulary.bag(&of(&["a", "b", "a"]));
-    let second = vocabulary.bag(&of(&["b"]));
+    let first = vocabulary.count_terms(&of(&["a", "b", "a"]));
+    let second = vocabulary.count_terms(&of(&["b"]));
     assert_eq!(first.into_iter().collect::<Vec<_>>(), [(0, 2), (1, 1)]);
     assert_eq!(second.into_iter().collect::<Vec<_>>(), [(1, 1)]);
 }
 
 #[test]
-fn a_head_ends_between_characters() {
+fn head_ends_at_a_char_boundary() {
     assert_eq!(head("aé", 2), "a");
     assert_eq!(head("aé", 9), "aé");
 }
@@ -67,7 +67,7 @@ fn identifiers_count_whole_and_in_parts() {
 }
 
 #[test]
-fn literals_are_told_from_words() {
+fn literals_are_distinguished_from_words() {
     for word in [
         "--force",
         "-x",

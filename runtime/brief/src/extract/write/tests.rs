@@ -1,9 +1,9 @@
 //! The outline leads with the best findings and is never empty.
 
-use super::{BACKING_MAX, CANDIDATES_MAX, Ranked, Room, outline};
+use super::{BACKING_MAX, CANDIDATES_MAX, OutlineLimits, RankedFindings, outline};
 use crate::brief::{Finding, Quote};
 
-const ROOM: Room = Room {
+const ROOM: OutlineLimits = OutlineLimits {
     sections: 8,
     claims: 24,
     words: 1200,
@@ -28,7 +28,7 @@ fn copies(count: usize) -> Vec<Finding> {
         .collect()
 }
 
-fn claims(findings: &[Finding], room: Room) -> Vec<String> {
+fn claims(findings: &[Finding], room: OutlineLimits) -> Vec<String> {
     let claims = outline(findings, room)
         .sections
         .into_iter()
@@ -37,21 +37,21 @@ fn claims(findings: &[Finding], room: Room) -> Vec<String> {
 }
 
 #[test]
-fn a_claim_is_backed_by_findings_up_to_the_bound() {
+fn findings_per_claim_are_limited() {
     let written = outline(&copies(BACKING_MAX + 1), ROOM);
     assert_eq!(written.sections[0].claims[0].findings.len(), BACKING_MAX);
 }
 
 #[test]
-fn findings_are_compared_up_to_the_bound() {
+fn ranked_candidates_are_limited() {
     assert_eq!(
-        Ranked::new(&copies(CANDIDATES_MAX + 1)).findings.len(),
+        RankedFindings::new(&copies(CANDIDATES_MAX + 1)).findings.len(),
         CANDIDATES_MAX
     );
 }
 
 #[test]
-fn the_three_best_claims_come_first_whatever_their_documents() {
+fn the_three_best_claims_come_first() {
     let findings = [
         finding("a.md", "Fourth is wax.", 700),
         finding("a.md", "Best is honey.", 1000),
@@ -60,16 +60,16 @@ fn the_three_best_claims_come_first_whatever_their_documents() {
     ];
     for sections in [1, 2, 8] {
         let expected = [1, 2, 3, 0].map(|index| findings[index].text.clone());
-        assert_eq!(claims(&findings, Room { sections, ..ROOM }), expected);
+        assert_eq!(claims(&findings, OutlineLimits { sections, ..ROOM }), expected);
     }
 }
 
 #[test]
-fn a_finding_makes_a_claim_however_weak_or_long() {
+fn weak_or_long_finding_still_yields_a_claim() {
     let findings = [finding("a.md", "Guards smell every bee that comes home.", 0)];
     assert_eq!(claims(&findings, ROOM), [findings[0].text.clone()]);
     assert_eq!(
-        claims(&findings, Room { words: 3, ..ROOM }),
+        claims(&findings, OutlineLimits { words: 3, ..ROOM }),
         ["Guards smell every…"]
     );
 }

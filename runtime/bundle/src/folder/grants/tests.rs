@@ -24,7 +24,7 @@ fn offered_in(file: (&str, &str), own_tool: &str) -> (String, String) {
     };
     let built_in: Arc<[ToolSpec]> = known().tools.into_iter().map(spec).collect();
     let roles = Roles::new(Arc::new(reading.bundle)).expect("the bundle is ready");
-    let there = roles.tools_beside(&built_in);
+    let there = roles.offered_tools(&built_in);
     let offered = roles.get("one").expect("the role exists").tools(&there);
     let mut offered: Vec<&str> = offered.map(|tool| tool.name.as_str()).collect();
     offered.sort_unstable();
@@ -45,7 +45,7 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn omitted_tools_grant_only_the_built_in_ones_that_read() {
+fn omitting_tools_grants_only_read_only_builtins() {
     check(&[
         ("", ALL_READING),
         ("tools: []", ""),
@@ -73,7 +73,7 @@ fn existing_roles_keep_their_tools() {
 }
 
 #[test]
-fn names_of_assistants_are_translated() {
+fn coding_assistant_tool_names_are_translated() {
     check(&[
         (
             "tools: Read, Bash(git log, git diff), Glob",
@@ -128,7 +128,7 @@ fn denied_tools_are_withheld() {
 }
 
 #[test]
-fn a_restriction_that_cannot_be_enforced_withholds_the_tool_with_a_warning() {
+fn unenforceable_restriction_withholds_the_tool_and_warns() {
     for (keys, expected, warning) in [
         (
             "tools: Read(./docs/**), LS",

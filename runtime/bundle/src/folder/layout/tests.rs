@@ -3,7 +3,7 @@
 use super::*;
 
 fn layout_of(paths: &[String]) -> Layout {
-    Layout::of(&paths.iter().map(|path| (path.clone(), ())).collect())
+    Layout::detect(&paths.iter().map(|path| (path.clone(), ())).collect())
 }
 
 /// Checks which paths are selected: those without a leading `!`. Selecting again, as from a pushed archive, loses none.

@@ -4,13 +4,13 @@ use serde_json::{Map, Value, json};
 
 /// A function's description and argument schema, as shown to a model.
 #[derive(Debug)]
-pub(super) struct Signature {
+pub(super) struct PythonSignature {
     pub(super) description: String,
     pub(super) arguments: Value,
 }
 
 /// Returns the number of the line that defines a top-level function, and the source after its opening parenthesis.
-pub(super) fn definition<'a>(source: &'a str, name: &str) -> Option<(usize, &'a str)> {
+pub(super) fn find_definition<'a>(source: &'a str, name: &str) -> Option<(usize, &'a str)> {
     let mut rest = source;
     for number in 1.. {
         let defined = rest.strip_prefix("async ").unwrap_or(rest).strip_prefix("def ");
@@ -29,7 +29,7 @@ pub(super) fn definition<'a>(source: &'a str, name: &str) -> Option<(usize, &'a 
 }
 
 /// Parses a function, starting after its opening parenthesis. An error is a message and its remedy.
-pub(super) fn read(text: &str) -> Result<Signature, (String, &'static str)> {
+pub(super) fn parse(text: &str) -> Result<PythonSignature, (String, &'static str)> {
     let invalid = || {
         (
             "the function's signature is incomplete".to_owned(),
@@ -68,14 +68,14 @@ pub(super) fn read(text: &str) -> Result<Signature, (String, &'static str)> {
         }
         properties.insert(name.to_owned(), schema);
     }
-    let description = describe(docstring(body).unwrap_or_default(), &mut properties);
+    let description = apply_docstring(docstring(body).unwrap_or_default(), &mut properties);
     if description.is_empty() {
         return Err((
             "the function has no docstring".to_owned(),
             "add one: the model reads it as the tool's description",
         ));
     }
-    Ok(Signature {
+    Ok(PythonSignature {
         description,
         arguments: json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false }),
     })
@@ -199,7 +199,7 @@ fn docstring(mut body: &str) -> Option<&str> {
 }
 
 /// Moves the descriptions of parameters, in Google's or Sphinx's style, to their schemas. Returns the rest.
-fn describe(docstring: &str, properties: &mut Map<String, Value>) -> String {
+fn apply_docstring(docstring: &str, properties: &mut Map<String, Value>) -> String {
     let mut lines = Vec::new();
     let mut is_in_arguments = false;
     // The parameter being described, and the indentation of its first line.

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::signature::{definition, read};
+use super::signature::{find_definition, parse};
 
 #[test]
 fn a_signature_and_a_docstring_give_the_schema() {
@@ -27,8 +27,8 @@ async def find(
         unit: The stock.
     """
 "#;
-    let (line, text) = definition(source, "find").expect("a definition");
-    let signature = read(text).expect("a signature");
+    let (line, text) = find_definition(source, "find").expect("a definition");
+    let signature = parse(text).expect("a signature");
     assert_eq!(line, 3);
     assert_eq!(
         signature.description,
@@ -46,7 +46,7 @@ async def find(
 }
 
 #[test]
-fn what_a_model_cannot_fill_is_refused() {
+fn unsupported_signatures_are_rejected() {
     let deep = format!("a: {}int{}): 'Doc.'", "list[".repeat(9999), "]".repeat(9999));
     for (text, part) in [
         ("day: date): 'Doc.'", "`date` of `day`"),
@@ -56,7 +56,7 @@ fn what_a_model_cannot_fill_is_refused() {
         ("a: list[int", "incomplete"),
         (&deep, "incomplete"),
     ] {
-        let (message, _) = read(text).expect_err("an error");
+        let (message, _) = parse(text).expect_err("an error");
         assert!(message.contains(part), "{message}");
     }
 }

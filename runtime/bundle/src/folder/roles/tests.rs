@@ -1,20 +1,20 @@
 //! Agent files load as people write them, alone and in folders.
 
 use crate::folder::tests::known;
-use crate::folder::{Files, Reading, bundle_name, read};
+use crate::folder::{Files, ParsedBundle, bundle_name, read};
 
-fn folder(files: &[(&str, &str)]) -> Reading {
+fn folder(files: &[(&str, &str)]) -> ParsedBundle {
     let files = files
         .iter()
         .map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec()));
     read(&files.collect::<Files>(), &known())
 }
 
-fn agent(head: &str) -> Reading {
+fn agent(head: &str) -> ParsedBundle {
     folder(&[("audit.md", &format!("---\n{head}\n---\nAudit {{{{ it }}}}.\n"))])
 }
 
-fn warnings(reading: &Reading) -> Vec<String> {
+fn warnings(reading: &ParsedBundle) -> Vec<String> {
     let warnings = reading.warnings.iter();
     warnings
         .map(|flaw| format!("{}:{}: {}", flaw.file, flaw.line, flaw.message))
@@ -88,7 +88,7 @@ fn line_endings_and_byte_order_marks_do_not_change_a_role() {
 }
 
 #[test]
-fn keys_with_an_effect_elsewhere_give_a_warning() {
+fn keys_of_other_assistants_give_a_warning() {
     let reading = agent(
         "name: audit\ncolor: red\nargument-hint: a path\ntags: [a]\ndate: 2025-01-02\nmodel: opus\nhooks: {Stop: []}\n\
          mode: subagent\npermissionMode: plan\nmaxTurns: 3\ntemperature: 0.1\nmcp-servers: {a: {}}\noutput: json",
@@ -143,8 +143,8 @@ fn each_agent_of_a_folder_gets_a_name_and_a_plan() {
 }
 
 #[test]
-fn a_manifest_is_optional_where_there_is_a_role() {
-    assert_eq!(agent("name: audit").bundle.usual_plan(0), "audit");
+fn a_manifest_is_optional_if_a_role_exists() {
+    assert_eq!(agent("name: audit").bundle.default_plan(0), "audit");
     let one = ("roles/a.md", "---\nmodel: x\n---\n");
     let two = ("roles/b.md", "Do it.");
     let readme = ("roles/README.md", "# Roles\n");

@@ -5,7 +5,7 @@ use crate::folder::tests::reading;
 
 fn outside_of(command: &str) -> Option<String> {
     let argv: Vec<String> = command.split(',').map(str::to_owned).collect();
-    outside(&argv, &[PathBuf::from("/srv/shared")]).map(str::to_owned)
+    unreadable_script(&argv, &[PathBuf::from("/srv/shared")]).map(str::to_owned)
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Tests of loading tool files: each error is reported in one line.
 
-use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::bundle::RoleRunner;
 use anthill_contracts::job::plan::NodeKind;
 
-use super::super::Reading;
+use super::super::ParsedBundle;
 use super::super::tests::reading;
 use super::*;
 
@@ -30,7 +30,7 @@ headers = { authorization = "env:RATES_TOKEN" }
 "#;
 
 /// What is read of a bundle with this file of a tool.
-fn read(text: &str) -> Reading {
+fn read(text: &str) -> ParsedBundle {
     reading(&[DAY, ("tools/tool.toml", text)])
 }
 
@@ -48,7 +48,7 @@ fn check(file: &str, (right, wrong): (&str, &str), expected: &str) {
 }
 
 #[test]
-fn a_tool_is_read_with_the_role_that_calls_it() {
+fn a_tool_loads_with_a_generated_role() {
     for (file, makes) in [(PROGRAM, TEXT), (PAGE, JSON)] {
         let reading = read(file);
         assert_eq!(reading.flaws, []);
@@ -57,7 +57,7 @@ fn a_tool_is_read_with_the_role_that_calls_it() {
         let role = &reading.bundle.roles["tool:tool"];
         assert_eq!(
             (role.output.as_str(), &role.run),
-            (makes, &Run::Tool("tool".to_owned()))
+            (makes, &RoleRunner::Tool("tool".to_owned()))
         );
         let plan = &reading.bundle.plans["default"];
         let nodes: Vec<_> = plan
@@ -75,12 +75,12 @@ fn a_tool_is_read_with_the_role_that_calls_it() {
     let tool = &read(PAGE).bundle.tools["tool"];
     assert_eq!(
         (tool.effect, tool.seconds_max()),
-        (EffectClass::Read, PAGE_SECONDS)
+        (EffectClass::Read, DEFAULT_HTTP_SECONDS)
     );
 }
 
 #[test]
-fn each_mistake_in_a_tool_is_told_with_its_line() {
+fn each_tool_error_is_reported_with_its_line() {
     let program = |change, expected| check(PROGRAM, change, expected);
     program(
         ("effect =", "efect ="),
@@ -159,14 +159,14 @@ fn each_mistake_in_a_tool_is_told_with_its_line() {
 
 /// A server that has several sites chooses one by the header `host`, whatever `hosts` says.
 #[test]
-fn a_tool_sets_no_header_that_every_request_has() {
+fn reserved_and_malformed_headers_are_rejected() {
     for name in ["Host", "proxy-authorization", "\"x y\""] {
         check(PAGE, ("authorization", name), ":8: invalid header `");
     }
 }
 
 #[test]
-fn a_tool_needs_a_name_of_its_own() {
+fn a_tool_cannot_use_a_builtin_name() {
     let flaws = reading(&[DAY, ("tools/search.toml", PAGE)]).flaws;
     assert_eq!(flaws.len(), 1, "{flaws:?}");
     assert_eq!(flaws[0].message, "`search` is the name of a built-in tool");

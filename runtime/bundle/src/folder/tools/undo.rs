@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::ports::tool::{OwnTool, Undo};
+use anthill_contracts::ports::tool::{BundleTool, Undo};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Reader, TOOLS, is_pointer, properties};
-use crate::written::hint;
+use super::{BundleReader, TOOLS, is_json_pointer, properties};
+use crate::parse_file::hint;
 
 /// The call that undoes a write.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -24,12 +24,12 @@ pub(super) struct UndoFile {
 }
 
 /// An error message and its remedy.
-type Problem = (String, &'static str);
+type UndoError = (String, &'static str);
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Checks the `undo` of a tool and stores it. All tools must have been read.
-    pub(super) fn undo(&mut self, name: &str, line: usize, file: UndoFile) {
-        let tools = &self.reading.bundle.tools;
+    pub(super) fn resolve_undo(&mut self, name: &str, line: usize, file: UndoFile) {
+        let tools = &self.parsed.bundle.tools;
         // Errors in either tool's file are already reported.
         let is_broken = !tools.contains_key(&file.tool) && self.files.contains_key(&path_of(&file.tool));
         let Some(tool) = tools.get(name).filter(|_| !is_broken) else {
@@ -37,15 +37,15 @@ impl Reader<'_> {
         };
         match resolve(tools, name, file) {
             Ok(undo) => {
-                let tool = OwnTool {
+                let tool = BundleTool {
                     undo: Some(undo),
-                    ..OwnTool::clone(tool)
+                    ..BundleTool::clone(tool)
                 };
-                self.reading.bundle.tools.insert(name.to_owned(), Arc::new(tool));
+                self.parsed.bundle.tools.insert(name.to_owned(), Arc::new(tool));
             }
             Err((message, remedy)) => {
                 self.file = path_of(name);
-                self.flaw(line, message, remedy);
+                self.error(line, message, remedy);
             }
         }
     }
@@ -55,13 +55,13 @@ fn path_of(tool: &str) -> String {
     format!("{TOOLS}/{tool}.toml")
 }
 
-fn resolve(tools: &BTreeMap<String, Arc<OwnTool>>, name: &str, file: UndoFile) -> Result<Undo, Problem> {
+fn resolve(tools: &BTreeMap<String, Arc<BundleTool>>, name: &str, file: UndoFile) -> Result<Undo, UndoError> {
     let undone = &tools[name];
     if !undone.effect.writes() {
         let message = "`undo` applies only to a tool that writes".to_owned();
         return Err((message, "remove it, or change `effect`"));
     }
-    let fits = |other: &str, tool: &OwnTool| other != name && tool.effect.writes();
+    let fits = |other: &str, tool: &BundleTool| other != name && tool.effect.writes();
     let Some(target) = tools.get(&file.tool).filter(|tool| fits(&file.tool, tool)) else {
         let others = tools.iter().filter(|(other, tool)| fits(other, tool));
         let others: Vec<&str> = others.map(|(other, _)| other.as_str()).collect();
@@ -75,9 +75,9 @@ fn resolve(tools: &BTreeMap<String, Arc<OwnTool>>, name: &str, file: UndoFile) -
             "name a different tool in `tools/` that has a write effect",
         ));
     };
-    let take = file.take.unwrap_or_else(|| same_names(undone, target));
+    let take = file.take.unwrap_or_else(|| default_take(undone, target));
     for (argument, source) in &take {
-        if let Some(hint) = absent(&target.arguments, argument) {
+        if let Some(hint) = unknown_property_hint(&target.arguments, argument) {
             let message = format!(
                 "`take` sets `{argument}`, which is not an argument of `{}`{hint}",
                 file.tool
@@ -107,7 +107,7 @@ fn resolve(tools: &BTreeMap<String, Arc<OwnTool>>, name: &str, file: UndoFile) -
 }
 
 /// Returns the default `take`, which passes each argument that both tools have.
-fn same_names(undone: &OwnTool, target: &OwnTool) -> BTreeMap<String, String> {
+fn default_take(undone: &BundleTool, target: &BundleTool) -> BTreeMap<String, String> {
     let given = properties(&undone.arguments);
     let shared = properties(&target.arguments)
         .into_iter()
@@ -116,8 +116,11 @@ fn same_names(undone: &OwnTool, target: &OwnTool) -> BTreeMap<String, String> {
     shared.map(|name| (name.to_owned(), source(name))).collect()
 }
 
-fn check_source(undone: &OwnTool, source: &str) -> Result<(), Problem> {
-    let (schema, pointer) = match source.split_once('#').filter(|(_, pointer)| is_pointer(pointer)) {
+fn check_source(undone: &BundleTool, source: &str) -> Result<(), UndoError> {
+    let (schema, pointer) = match source
+        .split_once('#')
+        .filter(|(_, pointer)| is_json_pointer(pointer))
+    {
         Some(("args", pointer)) => (Some(&undone.arguments), pointer),
         Some(("result", pointer)) => (undone.result.as_ref(), pointer),
         _ => {
@@ -130,7 +133,7 @@ fn check_source(undone: &OwnTool, source: &str) -> Result<(), Problem> {
         return Err((message, "set `result` to `json` or a contract"));
     };
     let first = pointer.split('/').nth(1);
-    match first.and_then(|name| absent(schema, &name.replace("~1", "/").replace("~0", "~"))) {
+    match first.and_then(|name| unknown_property_hint(schema, &name.replace("~1", "/").replace("~0", "~"))) {
         Some(hint) => Err((
             format!("`take` uses `{source}`, which the tool's contract does not have{hint}"),
             "correct the pointer, or add the property to the contract",
@@ -140,7 +143,7 @@ fn check_source(undone: &OwnTool, source: &str) -> Result<(), Problem> {
 }
 
 /// Returns a hint if the schema lists its properties and `name` is not one of them.
-fn absent(schema: &Value, name: &str) -> Option<String> {
+fn unknown_property_hint(schema: &Value, name: &str) -> Option<String> {
     let known = properties(schema);
     let is_listed = !known.is_empty() || schema["additionalProperties"] == false;
     (is_listed && !known.contains(&name)).then(|| hint(name, &known))

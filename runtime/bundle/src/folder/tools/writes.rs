@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::tool::{EffectClass, HttpMethod, Probe, ToolKey, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, HttpMethod, ToolKey, ToolRun, WriteProbe};
 use anthill_text::page_url::{self, KEY_VARIABLE};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Reader, Source, ToolFile, is_pointer};
+use super::{BundleReader, ToolFile, ToolSource, is_json_pointer};
 
 /// Headers that cannot carry the key because they have another meaning. Others are already forbidden for all tools.
 const RESERVED_HEADERS: [&str; 8] = [
@@ -72,9 +72,9 @@ pub(super) struct ProbeFile {
     settle: Millis,
 }
 
-impl Reader<'_> {
+impl BundleReader<'_> {
     /// Returns the method of an HTTP tool, which must match its effect class.
-    pub(super) fn method(&mut self, source: &Source<'_>) -> HttpMethod {
+    pub(super) fn http_method(&mut self, source: &ToolSource<'_>) -> HttpMethod {
         let effect = source.file.effect.0;
         let usual = if effect.writes() {
             HttpMethod::Post
@@ -84,20 +84,24 @@ impl Reader<'_> {
         let method = source.file.method.unwrap_or(usual);
         if effect.writes() && method.is_get() {
             let remedy = "use `POST`, `PUT`, `PATCH` or `DELETE`";
-            self.flaw(source.at("method"), "a tool that writes cannot use `GET`", remedy);
+            self.error(
+                source.line("method"),
+                "a tool that writes cannot use `GET`",
+                remedy,
+            );
         } else if !effect.writes() && !method.is_get() {
             let message = format!("a `{}` tool can only use `GET`", effect.as_str());
             let remedy =
                 "set `effect` to `idempotent_write`, `probeable_write` or `irreversible`, or remove `method`";
-            self.flaw(source.at("method"), message, remedy);
+            self.error(source.line("method"), message, remedy);
         }
         method
     }
 
     /// Checks and returns the setting that passes the idempotency key to the tool.
-    pub(super) fn key(&mut self, source: &Source<'_>, run: &ToolRun) -> Option<ToolKey> {
+    pub(super) fn idempotency_key(&mut self, source: &ToolSource<'_>, run: &ToolRun) -> Option<ToolKey> {
         let file = source.file;
-        let line = source.at("key");
+        let line = source.line("key");
         let (example, seconds_max) = match run {
             ToolRun::Http(http) => (r#"header = "Idempotency-Key""#, http.seconds_max),
             ToolRun::Program(program) => (r#"variable = "IDEMPOTENCY_KEY""#, program.seconds_max),
@@ -106,8 +110,8 @@ impl Reader<'_> {
         let Some(key) = &file.key else {
             if file.effect.0 == EffectClass::IdempotentWrite {
                 let remedy = format!(r#"add `key = {{ {example}, lifetime = "24h" }}`"#);
-                self.flaw(
-                    source.at("effect"),
+                self.error(
+                    source.line("effect"),
                     "an `idempotent_write` tool needs a `key`",
                     remedy,
                 );
@@ -115,26 +119,26 @@ impl Reader<'_> {
             return None;
         };
         if !file.effect.0.writes() {
-            self.flaw(
+            self.error(
                 line,
                 "`key` applies only to a tool that writes",
                 "remove it, or change `effect`",
             );
             return None;
         }
-        self.lifetime(source, key.lifetime, seconds_max);
+        self.check_key_lifetime(source, key.lifetime, seconds_max);
         let (name, problem) = match (run, &key.header, &key.variable) {
             (ToolRun::Http(_), Some(name), None) => (name, header_problem(name, file)),
             (ToolRun::Program(_), None, Some(name)) => (name, variable_problem(name, file)),
             _ => {
                 let message = "`key` needs only `header` in a tool with a `url`, and only `variable` in one with a `program`";
-                self.flaw(line, message, format!("write `{example}` in `key`"));
+                self.error(line, message, format!("write `{example}` in `key`"));
                 return None;
             }
         };
         if let Some(problem) = problem {
             let message = format!("invalid name `{name}` in `key`: {problem}");
-            self.flaw(line, message, format!("choose another name, such as `{example}`"));
+            self.error(line, message, format!("choose another name, such as `{example}`"));
         }
         Some(ToolKey {
             name: name.clone(),
@@ -142,7 +146,7 @@ impl Reader<'_> {
         })
     }
 
-    fn lifetime(&mut self, source: &Source<'_>, lifetime: Option<Millis>, seconds_max: u32) {
+    fn check_key_lifetime(&mut self, source: &ToolSource<'_>, lifetime: Option<Millis>, seconds_max: u32) {
         let is_keyed = source.file.effect.0 == EffectClass::IdempotentWrite;
         let (message, remedy) = match lifetime {
             None if is_keyed => (
@@ -161,24 +165,24 @@ impl Reader<'_> {
             ),
             _ => return,
         };
-        self.flaw(source.at("key"), message, remedy);
+        self.error(source.line("key"), message, remedy);
     }
 
     /// Checks and builds a tool's probe. `of` is the tool's own program or request.
-    pub(super) fn probe(&mut self, source: &Source<'_>, of: &ToolRun) -> Option<Probe> {
+    pub(super) fn build_probe(&mut self, source: &ToolSource<'_>, of: &ToolRun) -> Option<WriteProbe> {
         let file = source.file;
-        let line = source.at("probe");
+        let line = source.line("probe");
         let probe = match (&file.probe, file.effect.0) {
             (Some(probe), EffectClass::ProbeableWrite) => probe,
             (Some(_), _) => {
                 let message = "`probe` applies only to a `probeable_write` tool";
-                self.flaw(line, message, "remove it, or change `effect`");
+                self.error(line, message, "remove it, or change `effect`");
                 return None;
             }
             (None, EffectClass::ProbeableWrite) => {
                 let remedy = r#"add `probe = { url = "..", settle = "30s" }`, or the same with `program`"#;
-                self.flaw(
-                    source.at("effect"),
+                self.error(
+                    source.line("effect"),
                     "a `probeable_write` tool needs a `probe`",
                     remedy,
                 );
@@ -186,9 +190,9 @@ impl Reader<'_> {
             }
             (None, _) => return None,
         };
-        if !is_pointer(&probe.at) {
+        if !is_json_pointer(&probe.at) {
             let message = format!("invalid `at` in `probe`: `{}` is not a JSON pointer", probe.at);
-            self.flaw(line, message, "write a path such as `/found`");
+            self.error(line, message, "write a path such as `/found`");
         }
         let has_key = |url: &Option<String>| {
             url.as_ref()
@@ -197,7 +201,7 @@ impl Reader<'_> {
         if has_key(&probe.url) && file.key.is_none() && !has_key(&file.url) {
             let message =
                 "the probe looks for a key that the write never sends, so every write would be repeated";
-            self.flaw(
+            self.error(
                 line,
                 message,
                 "add `key`, or put `{idempotency_key}` in the tool's `url`",
@@ -206,34 +210,34 @@ impl Reader<'_> {
         // Settings that the probe shares with a tool of its own kind are already checked.
         let run = match (&probe.program, &probe.url) {
             (Some(argv), None) => {
-                let mut program = file.program_of(argv);
-                self.program_name(line, argv);
+                let mut program = file.build_program(argv);
+                self.check_program_name(line, argv);
                 match of {
                     ToolRun::Http(http) => {
                         if let Some(problem) = variable_problem(KEY_VARIABLE, file) {
                             let message =
                                 format!("the probe gets the key in `{KEY_VARIABLE}`, but {problem}");
-                            self.flaw(line, message, "rename that variable");
+                            self.error(line, message, "rename that variable");
                         }
-                        self.program(line, &program);
+                        self.check_program(line, &program);
                         program.seconds_max = http.seconds_max;
                     }
-                    _ => self.command(line, argv, &source.file.may.read),
+                    _ => self.check_command(line, argv, &source.file.may.read),
                 }
                 ToolRun::Program(program)
             }
             (None, Some(url)) => {
-                let mut request = file.request_of(url, HttpMethod::Get);
+                let mut request = file.build_request(url, HttpMethod::Get);
                 if let ToolRun::Program(program) = of {
-                    self.hosts_and_headers(source);
+                    self.check_hosts_and_headers(source);
                     request.seconds_max = program.seconds_max;
                 }
-                self.url(source, url, line);
+                self.check_url(source, url, line);
                 ToolRun::Http(request)
             }
             _ => {
                 let message = "a probe must have exactly one of `program` and `url`";
-                self.flaw(
+                self.error(
                     line,
                     message,
                     "write `program = [NAME, ARGUMENT..]` or `url` in `probe`",
@@ -241,7 +245,7 @@ impl Reader<'_> {
                 return None;
             }
         };
-        Some(Probe {
+        Some(WriteProbe {
             run,
             at: probe.at.clone(),
             settle: probe.settle,
@@ -252,7 +256,7 @@ impl Reader<'_> {
 /// Returns the reason why a header cannot carry the key, if any.
 fn header_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     let is_same = |other: &str| other.eq_ignore_ascii_case(name);
-    if !page_url::is_header(name) || RESERVED_HEADERS.into_iter().any(is_same) {
+    if !page_url::is_allowed_header(name) || RESERVED_HEADERS.into_iter().any(is_same) {
         Some("expected letters, digits and `-`, and no standard header")
     } else {
         let is_taken = file.headers.keys().any(|other| is_same(other));

@@ -9,9 +9,9 @@ use anthill_contracts::fault::UserError;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{DaemonOptions, Subject, lay_out_files};
+use super::{DaemonOptions, KnowledgeBenchDaemon, write_fixture};
 use crate::bench::chat::ChatServer;
-use crate::bench::{Spread, lay_out};
+use crate::bench::{SampleSpread, write_tree};
 
 /// Calls per job.
 const CALLS: u32 = 20;
@@ -48,16 +48,16 @@ pub struct McpCost {
     /// Jobs of each kind per repetition.
     pub n: usize,
     /// The daemon's CPU time per call of a server's `read` tool.
-    pub cpu_ms_per_call: Spread,
+    pub cpu_ms_per_call: SampleSpread,
     /// The CPU time per call of the built-in `list_files`.
-    pub built_in_cpu_ms_per_call: Spread,
+    pub built_in_cpu_ms_per_call: SampleSpread,
     /// The ratio of an MCP call's CPU time to a built-in call's, per repetition.
-    pub ratio_to_built_in: Spread,
+    pub ratio_to_built_in: SampleSpread,
 }
 
 /// Runs the bench.
 pub async fn mcp(options: &DaemonOptions) -> Result<McpCost, UserError> {
-    let folder = lay_out_files(options, &ChatServer::start(1).await?)?;
+    let folder = write_fixture(options, &ChatServer::start(1).await?)?;
     let role = format!(
         "---\ntools: [list_files, mcp__s]\nanthill:\n  run: {{program: [sh, programs/caller.sh, \"{CALLS}\"]}}\n---\n"
     );
@@ -73,8 +73,8 @@ pub async fn mcp(options: &DaemonOptions) -> Result<McpCost, UserError> {
             &json!({ "servers": { "s": { "list": tool } } }).to_string(),
         ),
     ];
-    lay_out(folder.path(), &files)?;
-    let subject = Subject::start(&options.program, folder.path(), "data").await?;
+    write_tree(folder.path(), &files)?;
+    let subject = KnowledgeBenchDaemon::start(&options.program, folder.path(), "data").await?;
     let cpu_ms = |tool: &str| subject.cpu_ms(repeat_n(tool.to_owned(), options.common.n));
     let mut turns = Vec::new();
     for _ in 0..=options.common.repetitions {
@@ -83,9 +83,9 @@ pub async fn mcp(options: &DaemonOptions) -> Result<McpCost, UserError> {
         let [server, built_in] = costs.map(|cost| (cost - none) / f64::from(CALLS));
         turns.push([server, built_in, server / built_in]);
     }
-    subject.daemon.end().await?;
+    subject.daemon.kill().await?;
     // The first repetition is a warm-up.
-    let figure = |index: usize| Spread::of(turns[1..].iter().map(|turn| turn[index]).collect());
+    let figure = |index: usize| SampleSpread::of(turns[1..].iter().map(|turn| turn[index]).collect());
     Ok(McpCost {
         bench: "mcp",
         n: options.common.n,

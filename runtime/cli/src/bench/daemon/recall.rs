@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::knowledge::external::Recalled;
+use anthill_contracts::knowledge::external::RecallResponse;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{DaemonOptions, Subject, elapsed_ms, goal, lay_out_files, scope_of};
+use super::{DaemonOptions, KnowledgeBenchDaemon, elapsed_ms, goal, scope_of, write_fixture};
 use crate::bench::chat::ChatServer;
-use crate::bench::{Spread, parse, quantile};
+use crate::bench::{SampleSpread, parse, quantile};
 
 /// Maximum number of requests in flight.
 const IN_FLIGHT: usize = 64;
@@ -32,27 +32,27 @@ pub struct RecallCost {
     /// Signals contributed.
     pub signals: usize,
     /// Lessons returned per recall.
-    pub lessons_per_recall: Spread,
+    pub lessons_per_recall: SampleSpread,
     /// Median latency of a recall.
-    pub recall_ms_p50: Spread,
+    pub recall_ms_p50: SampleSpread,
     /// The 99th percentile of a recall's latency.
-    pub recall_ms_p99: Spread,
+    pub recall_ms_p99: SampleSpread,
     /// The 99th percentile without signals.
-    pub empty_recall_ms_p99: Spread,
+    pub empty_recall_ms_p99: SampleSpread,
     /// Recalls served per second at full load.
-    pub recalls_per_second: Spread,
+    pub recalls_per_second: SampleSpread,
     /// Recalls served per second without signals.
-    pub empty_recalls_per_second: Spread,
+    pub empty_recalls_per_second: SampleSpread,
     /// Outcomes counted per second.
-    pub outcomes_per_second: Spread,
+    pub outcomes_per_second: SampleSpread,
     /// Outcomes counted per second without signals.
-    pub empty_outcomes_per_second: Spread,
+    pub empty_outcomes_per_second: SampleSpread,
     /// The ratio of the outcome rate with signals to that without, per repetition.
-    pub ratio_to_empty: Spread,
+    pub ratio_to_empty: SampleSpread,
 }
 
 /// The measurements of one repetition on one daemon.
-struct Measured {
+struct RecallSample {
     lessons_per_recall: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -62,9 +62,9 @@ struct Measured {
 
 /// Runs the bench.
 pub async fn recall(options: &DaemonOptions, rate: u32) -> Result<RecallCost, UserError> {
-    let folder = lay_out_files(options, &ChatServer::start(1).await?)?;
-    let empty = Subject::start(&options.program, folder.path(), "empty").await?;
-    let learned = Subject::start(&options.program, folder.path(), "learned").await?;
+    let folder = write_fixture(options, &ChatServer::start(1).await?)?;
+    let empty = KnowledgeBenchDaemon::start(&options.program, folder.path(), "empty").await?;
+    let learned = KnowledgeBenchDaemon::start(&options.program, folder.path(), "learned").await?;
     learned.contribute(options).await?;
     let mut turns = Vec::new();
     for repetition in 0..=options.common.repetitions {
@@ -72,10 +72,10 @@ pub async fn recall(options: &DaemonOptions, rate: u32) -> Result<RecallCost, Us
         let without = measure(&empty, options, rate, repetition).await?;
         turns.push([with, without]);
     }
-    learned.daemon.end().await?;
-    empty.daemon.end().await?;
+    learned.daemon.kill().await?;
+    empty.daemon.kill().await?;
     // The first repetition is a warm-up.
-    let figure = |of: fn(&[Measured; 2]) -> f64| Spread::of(turns[1..].iter().map(of).collect());
+    let figure = |of: fn(&[RecallSample; 2]) -> f64| SampleSpread::of(turns[1..].iter().map(of).collect());
     Ok(RecallCost {
         bench: "recall",
         n: options.common.n,
@@ -94,13 +94,13 @@ pub async fn recall(options: &DaemonOptions, rate: u32) -> Result<RecallCost, Us
 }
 
 async fn measure(
-    subject: &Subject,
+    subject: &KnowledgeBenchDaemon,
     options: &DaemonOptions,
     rate: u32,
     repetition: usize,
-) -> Result<Measured, UserError> {
+) -> Result<RecallSample, UserError> {
     let clock = &SystemClock::new();
-    let knowledge = &subject.colony.teaching;
+    let knowledge = &subject.client.teaching;
     let n = options.common.n;
     let recall = |number: usize| async move {
         let task = goal(2 * repetition * n + number);
@@ -115,7 +115,7 @@ async fn measure(
         Ok::<_, UserError>((recalled, clock.mono().saturating_sub(due).as_secs_f64() * 1e3))
     };
     let recalls = stream::iter(0..n).map(timed).buffer_unordered(IN_FLIGHT);
-    let (recalled, mut latencies): (Vec<Recalled>, Vec<f64>) = recalls.try_collect().await?;
+    let (recalled, mut latencies): (Vec<RecallResponse>, Vec<f64>) = recalls.try_collect().await?;
     latencies.sort_by(f64::total_cmp);
 
     let outcomes = stream::iter(recalled.iter().enumerate()).map(|(number, recalled)| async move {
@@ -131,7 +131,7 @@ async fn measure(
     let unpaced = stream::iter(n..2 * n).map(recall).buffer_unordered(IN_FLIGHT);
     let recalling_ms = elapsed_ms(unpaced.map_ok(drop).try_collect::<()>()).await?;
     let lessons: usize = recalled.iter().map(|recalled| recalled.lessons.len()).sum();
-    Ok(Measured {
+    Ok(RecallSample {
         lessons_per_recall: lessons as f64 / n as f64,
         p50_ms: quantile(&latencies, 0.5),
         p99_ms: quantile(&latencies, 0.99),

@@ -11,10 +11,10 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{DaemonOptions, Subject, elapsed_ms, lay_out_files, sentence};
+use super::{DaemonOptions, KnowledgeBenchDaemon, elapsed_ms, sentence, write_fixture};
 use crate::bench::chat::ChatServer;
-use crate::bench::child::{end_of, submit};
-use crate::bench::{Spread, demand_success, lay_out, parse};
+use crate::bench::child::{submit, wait_for_end};
+use crate::bench::{SampleSpread, parse, require_success, write_tree};
 
 /// Commands in the longer job of a repetition, beyond the first.
 const COMMANDS: u32 = 50;
@@ -41,31 +41,31 @@ pub struct WorkspaceCost {
     /// Number of files, of 4 KiB each.
     pub n: usize,
     /// Time of a job with one command: storing the copy, writing it out, the command, the merge and the patch.
-    pub job_ms: Spread,
+    pub job_ms: SampleSpread,
     /// Time of `cp -R` for the same files.
-    pub copy_ms: Spread,
+    pub copy_ms: SampleSpread,
     /// The ratio of the job's time to that of `cp -R`, per repetition.
-    pub ratio_to_copy: Spread,
+    pub ratio_to_copy: SampleSpread,
     /// Time of each further command.
-    pub command_ms: Spread,
+    pub command_ms: SampleSpread,
     /// Size of the largest version that a command made.
     pub version_bytes: u64,
 }
 
 /// Runs the bench.
 pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserError> {
-    let folder = lay_out_files(options, &ChatServer::start(1).await?)?;
+    let folder = write_fixture(options, &ChatServer::start(1).await?)?;
     let role = "---\ntools: [bash]\nanthill:\n  run: {program: [sh, programs/caller.sh]}\n---\n";
-    lay_out(
+    write_tree(
         folder.path(),
         &[
             ("bundle/roles/agent.md", role),
             ("bundle/programs/caller.sh", CALLER),
         ],
     )?;
-    let subject = Subject::start(&options.program, folder.path(), "data").await?;
+    let subject = KnowledgeBenchDaemon::start(&options.program, folder.path(), "data").await?;
     let project = folder.path().join("project");
-    let colony = &subject.colony;
+    let colony = &subject.client;
     let n = options.common.n;
     let clock = SystemClock::new();
     let mut turns = Vec::new();
@@ -80,7 +80,7 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
             });
             let began = clock.mono();
             let job_id = submit(colony, parse(spec)?).await?;
-            demand_success(end_of(colony, job_id).await?)?;
+            require_success(wait_for_end(colony, job_id).await?)?;
             times[index] = clock.mono().saturating_sub(began).as_secs_f64() * 1e3;
             let rows = colony.jobs.artifacts(job_id).await?;
             let edits = rows.iter().filter(|row| row.version.name == EDITS);
@@ -94,10 +94,10 @@ pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserErr
             (times[1] - times[0]) / f64::from(COMMANDS),
         ]);
     }
-    subject.daemon.end().await?;
+    subject.daemon.kill().await?;
     // The first repetition is a warm-up.
     let [job_ms, copy_ms, ratio_to_copy, command_ms] =
-        std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+        std::array::from_fn(|figure| SampleSpread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
     Ok(WorkspaceCost {
         bench: "workspace",
         n,
@@ -113,7 +113,7 @@ fn write_files(project: &Path, count: usize, round: usize) -> Result<(), UserErr
     (0..count).try_for_each(|number| {
         let words = sentence(round * count + number, 9 * LINES);
         let lines: Vec<_> = words.as_bytes().chunks(63).map(String::from_utf8_lossy).collect();
-        lay_out(
+        write_tree(
             project,
             &[(&format!("{}/{number}.txt", number / 20), &lines.join("\n"))],
         )

@@ -17,15 +17,15 @@ use anthill_contracts::id::{JobId, ScopePath, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, Origin, Outcome, Polarity, Proposal, Receipt, SignalBody, Trigger,
+    BundleClass, EvidenceClass, FactOrigin, Polarity, Proposal, Receipt, ScoredOutcome, SignalBody, Trigger,
     Visibility, worker_receipt,
 };
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{PeerCard, PeerEvents};
 use anthill_contracts::ports::knowledge::{Knowledge as _, KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::transport::Transport;
-use anthill_fleet::{Credentials, FOLDER, Links, LinksArguments, Rights, join};
-use anthill_knowledge::{Builtin, ExchangeArguments, KnowledgeArguments, KnowledgeHandle, Params};
+use anthill_fleet::{Credentials, FLEET_DIR, JoinRights, Links, LinksArguments, join};
+use anthill_knowledge::{Builtin, KnowledgeArguments, KnowledgeHandle, Params, ReplicationArguments};
 use anthill_signals::base::Contribution;
 use anthill_store::{KnowledgeDb, MemoryKnowledge, StoreOptions};
 use futures::StreamExt as _;
@@ -37,36 +37,36 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::broken;
+use super::connection_error;
 use crate::boot::{self, random};
 use crate::open_files;
 
 /// The largest fleet that uses stores on disk. With more nodes, the machine's single disk would dominate the results.
-const NODES_ON_DISK: usize = 8;
+const NODES_ON_DISK_MAX: usize = 8;
 
 /// In lossy mode, one in this many messages is dropped.
-const LOSES_EACH: u128 = 10;
+const DROP_ONE_IN: u128 = 10;
 
-const TOKEN_MS: u64 = 60_000;
+const JOIN_TOKEN_TTL_MS: u64 = 60_000;
 
 /// Exceeding this is an error, so that a fault is not reported as a slow result.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// File descriptors per pair of nodes: both ends of the control link and the facts link, doubled while both nodes dial.
-const FILES_OF_PAIR: usize = 8;
+const FILES_PER_PAIR: usize = 8;
 
 /// File descriptors per node, excluding links.
-const FILES_OF_NODE: usize = 16;
+const FILES_PER_NODE: usize = 16;
 
 /// The action schema of a run's strategy.
 const SCHEMA: &str = "bench_way";
 
 /// A fully connected fleet.
-pub(super) struct Fleet {
+pub(super) struct BenchFleet {
     clock: Arc<dyn Clock>,
-    nodes: Vec<Node>,
-    /// One strategy per run; see [`way`].
-    ways: Arc<[Builtin]>,
+    nodes: Vec<BenchFleetNode>,
+    /// One strategy per run; see [`run_strategy`].
+    strategies: Arc<[Builtin]>,
     runs: usize,
     is_on_disk: bool,
     is_lossy: Arc<AtomicBool>,
@@ -74,17 +74,17 @@ pub(super) struct Fleet {
     folder: TempDir,
 }
 
-struct Node {
+struct BenchFleetNode {
     knowledge: KnowledgeHandle,
-    observer: Arc<Observer>,
-    carrier: Arc<Carrier>,
+    observer: Arc<LinkObserver>,
+    transport: Arc<LossyTransport>,
     store: Arc<dyn KnowledgeStore>,
     stop: Box<dyn FnOnce() + Send>,
     task: JoinHandle<()>,
 }
 
 /// Measurements of one outcome's propagation through the fleet.
-pub(super) struct Seen {
+pub(super) struct PropagationSample {
     /// Time until recalls on all other nodes have read the outcome.
     pub(super) visible_ms: f64,
     /// Time until the outcome was durable on its own node.
@@ -94,7 +94,7 @@ pub(super) struct Seen {
 }
 
 /// Forwards link events to a node's knowledge actor, and publishes them to the benchmark.
-struct Observer {
+struct LinkObserver {
     knowledge: KnowledgeHandle,
     /// The currently connected peers.
     peers: watch::Sender<BTreeSet<u64>>,
@@ -102,7 +102,7 @@ struct Observer {
     arrivals: watch::Sender<()>,
 }
 
-impl PeerEvents for Observer {
+impl PeerEvents for LinkObserver {
     fn connected(&self, peer: PeerCard) {
         let node = peer.node;
         self.knowledge.connected(peer);
@@ -125,34 +125,34 @@ impl PeerEvents for Observer {
 }
 
 /// A transport that counts the bytes sent and, in lossy mode, drops some messages.
-struct Carrier {
+struct LossyTransport {
     links: Links,
     sent_bytes: AtomicUsize,
     is_lossy: Arc<AtomicBool>,
 }
 
-impl Transport for Carrier {
+impl Transport for LossyTransport {
     fn send(&self, to: u64, message: Vec<u8>) {
         self.sent_bytes.fetch_add(message.len(), Ordering::Relaxed);
-        let is_lost = self.is_lossy.load(Ordering::Relaxed) && random().is_multiple_of(LOSES_EACH);
+        let is_lost = self.is_lossy.load(Ordering::Relaxed) && random().is_multiple_of(DROP_ONE_IN);
         if !is_lost {
             self.links.send(to, message);
         }
     }
 }
 
-impl Fleet {
+impl BenchFleet {
     /// Starts `count` nodes, with enough built-in strategies for `runs` runs.
     pub(super) async fn start(dir: &Path, count: usize, runs: usize) -> Result<Self, UserError> {
-        let files = count * (count - 1) / 2 * FILES_OF_PAIR + count * FILES_OF_NODE;
+        let files = count * (count - 1) / 2 * FILES_PER_PAIR + count * FILES_PER_NODE;
         open_files::demand(files as u64)?;
         let folder = tempfile::Builder::new().prefix("anthill-bench-").tempdir_in(dir);
         let mut fleet = Self {
             clock: boot::clock(),
             nodes: Vec::with_capacity(count),
-            ways: (0..runs).map(way).collect(),
+            strategies: (0..runs).map(run_strategy).collect(),
             runs: 0,
-            is_on_disk: count <= NODES_ON_DISK,
+            is_on_disk: count <= NODES_ON_DISK_MAX,
             is_lossy: Arc::default(),
             folder: folder.map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?,
         };
@@ -160,13 +160,13 @@ impl Fleet {
         for number in (1..).take(count) {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
                 .await
-                .map_err(broken)?;
-            let address = listener.local_addr().map_err(broken)?.to_string();
+                .map_err(connection_error)?;
+            let address = listener.local_addr().map_err(connection_error)?.to_string();
             let credentials = Box::pin(fleet.enrol(number, keeper.as_ref())).await?;
             if keeper.is_none() {
                 keeper = Some((credentials.clone(), address.clone()));
             }
-            Box::pin(fleet.add(credentials, listener, address)).await?;
+            Box::pin(fleet.start_node(credentials, listener, address)).await?;
         }
         fleet.wait_for_links().await?;
         Ok(fleet)
@@ -178,19 +178,19 @@ impl Fleet {
         number: u64,
         keeper: Option<&(Credentials, String)>,
     ) -> Result<Credentials, UserError> {
-        let name = name_of(number);
+        let name = node_name(number);
         let clock = Arc::clone(&self.clock);
-        let folder = self.folder.path().join(&name).join(FOLDER);
+        let folder = self.folder.path().join(&name).join(FLEET_DIR);
         let Some((keeper, address)) = keeper else {
             return Credentials::create(&folder, number, &name, clock);
         };
-        let ends = Timestamp(clock.now().0 + TOKEN_MS);
-        let token = keeper.create_token(ends, None, Rights::default())?;
+        let ends = Timestamp(clock.now().0 + JOIN_TOKEN_TTL_MS);
+        let token = keeper.create_token(ends, None, JoinRights::default())?;
         join(&folder, address, &token, number, &name, clock).await
     }
 
     /// Starts an enrolled node.
-    async fn add(
+    async fn start_node(
         &mut self,
         credentials: Credentials,
         listener: TcpListener,
@@ -198,13 +198,13 @@ impl Fleet {
     ) -> Result<(), UserError> {
         let number = credentials.node();
         let store: Arc<dyn KnowledgeStore> = if self.is_on_disk {
-            let data_dir = self.folder.path().join(name_of(number));
+            let data_dir = self.folder.path().join(node_name(number));
             Arc::new(KnowledgeDb::open(&data_dir, StoreOptions::default())?)
         } else {
             Arc::new(MemoryKnowledge::default())
         };
         let arguments = KnowledgeArguments {
-            builtins: Arc::clone(&self.ways),
+            builtins: Arc::clone(&self.strategies),
             // A recall in the control group would read nothing.
             params: Params {
                 control_share: 0.0,
@@ -213,7 +213,7 @@ impl Fleet {
             ..KnowledgeArguments::new(Arc::clone(&store), Arc::clone(&self.clock), number)
         };
         let knowledge = KnowledgeHandle::unbound(&arguments);
-        let observer = Arc::new(Observer {
+        let observer = Arc::new(LinkObserver {
             knowledge: knowledge.clone(),
             peers: watch::Sender::default(),
             arrivals: watch::Sender::default(),
@@ -226,32 +226,32 @@ impl Fleet {
             seeds: Vec::new(),
             card: PeerCard {
                 node: number,
-                tenants: BTreeSet::from([Origin::tenant_number(&tenant)]),
+                tenants: BTreeSet::from([FactOrigin::tenant_number(&tenant)]),
                 groups: BTreeSet::new(),
             },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             events: Arc::clone(&observer) as _,
-            desk: Arc::new(knowledge.clone()),
+            handler: Arc::new(knowledge.clone()),
             clock: Arc::clone(&self.clock),
         });
-        let carrier = Arc::new(Carrier {
+        let transport = Arc::new(LossyTransport {
             links,
             sent_bytes: AtomicUsize::new(0),
             is_lossy: Arc::clone(&self.is_lossy),
         });
-        knowledge.work_for(&[tenant]);
+        knowledge.add_tenants(&[tenant]);
         // The knowledge actor and the links now form a reference cycle. Both are stopped at the end, and freed when the
         // process exits.
-        knowledge.begin_exchange(ExchangeArguments {
-            transport: Arc::clone(&carrier) as _,
+        knowledge.start_replication(ReplicationArguments {
+            transport: Arc::clone(&transport) as _,
             signatures: Arc::new(credentials),
         });
         let spawned = knowledge.spawn(arguments).await;
         let (cell, task) = spawned.map_err(|error| UserError::new(&codes::KNOWLEDGE_AWAY, error))?;
-        self.nodes.push(Node {
+        self.nodes.push(BenchFleetNode {
             knowledge,
             observer,
-            carrier,
+            transport,
             store,
             stop: Box::new(move || cell.stop(None)),
             task,
@@ -263,8 +263,8 @@ impl Fleet {
         for node in &self.nodes {
             let mut peers = node.observer.peers.subscribe();
             let whole = peers.wait_for(|peers| peers.len() + 1 == self.nodes.len());
-            if timeout(PATIENCE, whole).await.is_err() {
-                return Err(late("the nodes are not fully connected"));
+            if timeout(TIMEOUT, whole).await.is_err() {
+                return Err(timeout_error("the nodes are not fully connected"));
             }
         }
         Ok(())
@@ -283,14 +283,14 @@ impl Fleet {
     }
 
     /// Starts dropping 10 % of messages.
-    pub(super) fn lose_messages(&self) {
+    pub(super) fn enable_message_loss(&self) {
         self.is_lossy.store(true, Ordering::Relaxed);
     }
 
     /// Contributes the next run's strategy on the node at index `place`, as the start of a job does. The scope's name
     /// thus reaches the fleet before the outcome, instead of being sent with it.
-    pub(super) async fn begin(&self, place: usize) -> Result<(), UserError> {
-        let way = way(self.runs);
+    pub(super) async fn start_run(&self, place: usize) -> Result<(), UserError> {
+        let way = run_strategy(self.runs);
         let contribution = Contribution {
             scope: way.scope,
             proposal: Proposal {
@@ -300,7 +300,7 @@ impl Fleet {
                 parents: Vec::new(),
                 source: way.source,
             },
-            tenant: Origin::tenant_number(&TenantId::default()),
+            tenant: FactOrigin::tenant_number(&TenantId::default()),
             share: Visibility::default(),
             born_in: None,
             bundle: BundleClass::default(),
@@ -310,26 +310,26 @@ impl Fleet {
     }
 
     /// Ends the next run successfully on the node at index `place`, and waits until all other nodes see the outcome.
-    pub(super) async fn conclude(&mut self, place: usize) -> Result<Seen, UserError> {
+    pub(super) async fn finish_run(&mut self, place: usize) -> Result<PropagationSample, UserError> {
         let run = self.runs;
         let own = &self.nodes[place];
         self.runs += 1;
-        let receipt = own.knowledge.recall(question(run)).await?;
+        let receipt = own.knowledge.recall(recall_request(run)).await?;
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != place);
         // Subscribe first: a message may arrive before the run's own node reports completion.
         let looks = others.map(|(_, node)| {
             let arrivals = node.observer.arrivals.subscribe();
-            sees(node.knowledge.clone(), run, arrivals)
+            wait_for_outcome(node.knowledge.clone(), run, arrivals)
         });
         // Recall from a task, as agents do. The benchmark's thread would have to wait for a core while the nodes use
         // all of them.
         let mut looking = JoinSet::new();
         looking.spawn(try_join_all(looks));
-        let sent_before = own.carrier.sent_bytes.load(Ordering::Relaxed);
+        let sent_before = own.transport.sent_bytes.load(Ordering::Relaxed);
         let began = self.clock.mono();
         let at = self.clock.now();
         let concluding = async {
-            own.knowledge.conclude(success(receipt, at)).await?;
+            own.knowledge.conclude(success_report(receipt, at)).await?;
             Ok::<Duration, UserError>(self.clock.mono().saturating_sub(began))
         };
         let looked = async {
@@ -340,10 +340,10 @@ impl Fleet {
             }
             Ok::<Timestamp, UserError>(last)
         };
-        let ended = timeout(PATIENCE, try_join(concluding, looked)).await;
-        let (durable, last) = ended.map_err(|_| late("an outcome has not reached every node"))??;
-        let sent_bytes = own.carrier.sent_bytes.load(Ordering::Relaxed) - sent_before;
-        Ok(Seen {
+        let ended = timeout(TIMEOUT, try_join(concluding, looked)).await;
+        let (durable, last) = ended.map_err(|_| timeout_error("an outcome has not reached every node"))??;
+        let sent_bytes = own.transport.sent_bytes.load(Ordering::Relaxed) - sent_before;
+        Ok(PropagationSample {
             visible_ms: last.0.saturating_sub(at.0) as f64,
             durable_ms: durable.as_secs_f64() * 1e3,
             message_bytes: sent_bytes / (self.nodes.len() - 1),
@@ -353,7 +353,7 @@ impl Fleet {
     /// Stops all nodes and deletes their data.
     pub(super) async fn stop(self) -> Result<(), UserError> {
         for node in self.nodes {
-            node.carrier.links.clone().stop().await;
+            node.transport.links.clone().stop().await;
             (node.stop)();
             // All writes have been acknowledged, so the task's result does not matter.
             let _ = node.task.await;
@@ -366,7 +366,7 @@ impl Fleet {
 
 /// Waits until a recall on a node reads a run's outcome, and returns that recall's timestamp. Each arriving message
 /// starts a recall without waiting for the previous one, because a receipt is returned only once it is durable.
-async fn sees(
+async fn wait_for_outcome(
     knowledge: KnowledgeHandle,
     run: usize,
     mut arrivals: watch::Receiver<()>,
@@ -375,7 +375,7 @@ async fn sees(
         FuturesUnordered::new();
     loop {
         tokio::select! {
-            Ok(()) = arrivals.changed() => recalls.push(knowledge.recall(question(run))),
+            Ok(()) = arrivals.changed() => recalls.push(knowledge.recall(recall_request(run))),
             Some(receipt) = recalls.next() => {
                 let receipt = receipt?;
                 if reads_outcome(&receipt) {
@@ -386,12 +386,12 @@ async fn sees(
     }
 }
 
-fn name_of(node: u64) -> String {
+fn node_name(node: u64) -> String {
     format!("node-{node}")
 }
 
-fn late(what: &str) -> UserError {
-    UserError::new(&codes::DEFECT, format!("{what} after {PATIENCE:?}"))
+fn timeout_error(what: &str) -> UserError {
+    UserError::new(&codes::DEFECT, format!("{what} after {TIMEOUT:?}"))
 }
 
 /// Returns a scope that is unique to a run, so that there is no prior knowledge of it.
@@ -400,18 +400,18 @@ fn scope(run: usize) -> ScopePath {
     scope.expect("a word and a number are a name")
 }
 
-fn way_arguments(run: usize) -> String {
+fn strategy_arguments(run: usize) -> String {
     format!("{{\"run\":{run}}}")
 }
 
 /// Returns the only strategy for a run's task, so that every recall for the task is shown it.
-fn way(run: usize) -> Builtin {
+fn run_strategy(run: usize) -> Builtin {
     Builtin {
         scope: scope(run),
         polarity: Polarity::Do,
         body: SignalBody::Action {
             schema: SCHEMA.to_owned(),
-            args: way_arguments(run),
+            args: strategy_arguments(run),
         },
         trigger: Trigger::default(),
         source: "bench".to_owned(),
@@ -420,7 +420,7 @@ fn way(run: usize) -> Builtin {
 }
 
 /// Returns the request that an agent would make before a run's task.
-fn question(run: usize) -> RecallRequest {
+fn recall_request(run: usize) -> RecallRequest {
     let job_id = JobId::new(0, random());
     let task_id = TaskId::derive(job_id, "bench", None);
     RecallRequest {
@@ -436,7 +436,7 @@ fn question(run: usize) -> RecallRequest {
         text: String::new(),
         state: BTreeMap::new(),
         schemas: vec![SCHEMA.to_owned()],
-        ways: BTreeMap::from([(SCHEMA.to_owned(), vec![way_arguments(run)])]),
+        ways: BTreeMap::from([(SCHEMA.to_owned(), vec![strategy_arguments(run)])]),
         reads_text: false,
         tokens_max: 512,
         slots_max: 1,
@@ -447,8 +447,8 @@ fn question(run: usize) -> RecallRequest {
 }
 
 /// Returns the report of a run with a perfect score.
-fn success(receipt: Receipt, at: Timestamp) -> RunReport {
-    let outcome = Outcome {
+fn success_report(receipt: Receipt, at: Timestamp) -> RunReport {
+    let outcome = ScoredOutcome {
         receipt_id: receipt.receipt_id,
         score_milli: 1000,
         class: EvidenceClass::Test,

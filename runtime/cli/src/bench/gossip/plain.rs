@@ -13,14 +13,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::broken;
+use super::connection_error;
 
 /// Connections from one sender to many readers, closed on drop.
 pub(super) struct PlainConnections {
     message: Vec<u8>,
     streams: Vec<TcpStream>,
     /// Receives one notification whenever a reader has read a whole message.
-    read: mpsc::Receiver<()>,
+    received: mpsc::Receiver<()>,
     _readers: JoinSet<()>,
 }
 
@@ -28,34 +28,34 @@ impl PlainConnections {
     /// Opens `count` connections for messages of `message_bytes` bytes.
     pub(super) async fn open(count: usize, message_bytes: usize) -> Result<Self, UserError> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
-        let listener = listener.map_err(broken)?;
-        let address = listener.local_addr().map_err(broken)?;
-        let (has_read, read) = mpsc::channel(count.max(1));
+        let listener = listener.map_err(connection_error)?;
+        let address = listener.local_addr().map_err(connection_error)?;
+        let (has_read, received) = mpsc::channel(count.max(1));
         let mut streams = Vec::with_capacity(count);
         let mut readers = JoinSet::new();
         for _ in 0..count {
             let connecting = try_join(TcpStream::connect(address), listener.accept());
-            let (stream, (other_end, _)) = connecting.await.map_err(broken)?;
-            stream.set_nodelay(true).map_err(broken)?;
+            let (stream, (other_end, _)) = connecting.await.map_err(connection_error)?;
+            stream.set_nodelay(true).map_err(connection_error)?;
             streams.push(stream);
             readers.spawn(read_all(other_end, message_bytes, has_read.clone()));
         }
         Ok(Self {
             message: vec![0; message_bytes],
             streams,
-            read,
+            received,
             _readers: readers,
         })
     }
 
     /// Sends a message to all readers, and returns the time until the last one has received it.
-    pub(super) async fn push(&mut self, clock: &dyn Clock) -> Result<Duration, UserError> {
+    pub(super) async fn broadcast(&mut self, clock: &dyn Clock) -> Result<Duration, UserError> {
         let began = clock.mono();
         for stream in &mut self.streams {
-            stream.write_all(&self.message).await.map_err(broken)?;
+            stream.write_all(&self.message).await.map_err(connection_error)?;
         }
         for _ in &self.streams {
-            let has_read = self.read.recv().await;
+            let has_read = self.received.recv().await;
             has_read
                 .ok_or_else(|| UserError::new(&codes::DEFECT, "a baseline connection closed unexpectedly"))?;
         }

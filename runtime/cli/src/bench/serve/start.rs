@@ -11,37 +11,37 @@ use anthill_contracts::ports::store::{Append, Close as _, JobFilter, JournalStor
 use futures::{TryStreamExt as _, stream};
 use serde::Serialize;
 
-use super::{Pair, ServeOptions};
-use crate::bench::child::Daemon;
-use crate::bench::{Spread, noop_job};
+use super::{HostPair, ServeOptions};
+use crate::bench::child::ChildDaemon;
+use crate::bench::{SampleSpread, noop_job};
 use crate::boot::{self, random};
 use crate::config::{Config, Overrides};
 
 /// The target with an empty data directory.
-const AIM_MS: f64 = 100.0;
+const TARGET_MS: f64 = 100.0;
 
 /// The target with 100,000 open jobs.
-const AIM_WITH_JOBS_MS: f64 = 2000.0;
+const TARGET_WITH_JOBS_MS: f64 = 2000.0;
 
 /// Jobs are written concurrently so that they share commits.
-const WRITTEN_AT_ONCE: usize = 1024;
+const WRITE_CONCURRENCY: usize = 1024;
 
 /// The time that a daemon takes to become ready.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Start {
+pub struct StartupTimes {
     /// Time from process start until `/readyz` succeeds, with an empty data directory.
-    pub ready_ms: Spread,
+    pub ready_ms: SampleSpread,
     /// The target.
     pub ready_ms_max: f64,
     /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,
-    pub ready_ms_with_open_jobs: Spread,
+    pub ready_ms_with_open_jobs: SampleSpread,
     /// The target for 100,000 open jobs.
     pub ready_ms_with_open_jobs_max: f64,
 }
 
 /// Measures startup with and without open jobs.
-pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, UserError> {
+pub(super) async fn start(pair: &HostPair, options: &ServeOptions) -> Result<StartupTimes, UserError> {
     let repetitions = options.common.repetitions;
     let mut empty = Vec::new();
     for repetition in 0..repetitions {
@@ -49,34 +49,34 @@ pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, 
         empty.push(ready_ms(pair, options, &data_dir).await?);
     }
     let data_dir = pair.folder.path().join("left");
-    leave_open(pair, &data_dir, options.open_jobs).await?;
+    write_open_jobs(pair, &data_dir, options.open_jobs).await?;
     let mut left = Vec::new();
     // Each daemon is killed before it has resumed more than a few jobs.
     for _ in 0..repetitions {
         left.push(ready_ms(pair, options, &data_dir).await?);
     }
-    Ok(Start {
-        ready_ms: Spread::of(empty),
-        ready_ms_max: AIM_MS,
+    Ok(StartupTimes {
+        ready_ms: SampleSpread::of(empty),
+        ready_ms_max: TARGET_MS,
         open_jobs: options.open_jobs,
-        ready_ms_with_open_jobs: Spread::of(left),
-        ready_ms_with_open_jobs_max: AIM_WITH_JOBS_MS,
+        ready_ms_with_open_jobs: SampleSpread::of(left),
+        ready_ms_with_open_jobs_max: TARGET_WITH_JOBS_MS,
     })
 }
 
 /// Starts a daemon on `data_dir`, measures the time until it is ready, and kills it.
-async fn ready_ms(pair: &Pair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
+async fn ready_ms(pair: &HostPair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
     let clock = &pair.embedded.clock;
     let began = clock.mono();
-    let daemon = Daemon::start(&options.program, &pair.config, data_dir).await?;
+    let daemon = ChildDaemon::start(&options.program, &pair.config, data_dir).await?;
     daemon.wait_ready().await?;
     let took = clock.mono().saturating_sub(began);
-    daemon.end().await?;
+    daemon.kill().await?;
     Ok(took.as_secs_f64() * 1e3)
 }
 
 /// Fills a data directory with open jobs, as if a daemon had been killed right after accepting them.
-async fn leave_open(pair: &Pair, data_dir: &Path, jobs: usize) -> Result<(), UserError> {
+async fn write_open_jobs(pair: &HostPair, data_dir: &Path, jobs: usize) -> Result<(), UserError> {
     let clock = &pair.embedded.clock;
     let overrides = Overrides {
         data_dir: Some(data_dir.to_owned()),
@@ -106,7 +106,7 @@ async fn leave_open(pair: &Pair, data_dir: &Path, jobs: usize) -> Result<(), Use
         store.append(append).await.map_err(UserError::from)
     };
     let all = stream::iter((0..jobs).map(|_| Ok::<(), UserError>(())));
-    all.try_for_each_concurrent(WRITTEN_AT_ONCE, write).await?;
+    all.try_for_each_concurrent(WRITE_CONCURRENCY, write).await?;
     // A running daemon updates its query tables, so the next one would find them up to date.
     store.jobs(JobFilter::default()).await?;
     Ok(store.close()?)

@@ -13,32 +13,32 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::spec::JobSpec;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use heard::Heard;
 use serde::Serialize;
 use serde_json::json;
+use tally::EventTally;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{Host, Pair, ServeOptions, end_of, submit};
+use super::{BenchHost, HostPair, ServeOptions, submit, wait_for_end};
 use crate::bench::process::{peak_bytes_of, resident_bytes_of};
-use crate::bench::{BenchOptions, Spread, demand_success};
+use crate::bench::{BenchOptions, SampleSpread, require_success};
 use crate::boot::random;
 
-mod heard;
+mod tally;
 
 /// The minimum ratio of the watched rate to the unwatched rate.
-const AIM_RATIO: f64 = 0.5;
+const TARGET_RATIO: f64 = 0.5;
 
-const CONNECTED_AT_ONCE: usize = 64;
+const CONNECT_CONCURRENCY: usize = 64;
 
-const READ_BYTES: usize = 16 * 1024;
+const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// The plan node whose tasks are measured.
-const MEASURED: &str = "work";
+const MEASURED_NODE: &str = "work";
 
 /// The results for watchers of one job of many no-op tasks.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Watchers {
+pub struct WatchersCost {
     /// Number of concurrent watchers.
     pub clients: usize,
     /// Events that each watcher should have received, over all repetitions.
@@ -48,10 +48,10 @@ pub struct Watchers {
     /// Summed over all watchers.
     pub events_repeated: u64,
     /// Computed from the timestamps in the job's journal.
-    pub unwatched_tasks_per_second: Spread,
-    pub watched_tasks_per_second: Spread,
+    pub unwatched_tasks_per_second: SampleSpread,
+    pub watched_tasks_per_second: SampleSpread,
     /// The pairwise ratio of the watched rate to the unwatched rate.
-    pub ratio_to_unwatched: Spread,
+    pub ratio_to_unwatched: SampleSpread,
     /// The target.
     pub ratio_to_unwatched_min: f64,
     /// The daemon's peak memory growth per watcher, including the memory of its jobs.
@@ -59,65 +59,69 @@ pub struct Watchers {
 }
 
 /// The measurements of one job.
-struct Watched {
+struct WatchersSample {
     tasks_per_second: f64,
     frames: u64,
-    heard: Vec<Heard>,
+    tallies: Vec<EventTally>,
 }
 
 /// Measures jobs alternately without and with watchers.
-pub(super) async fn watchers(pair: &Pair, options: &ServeOptions) -> Result<Watchers, UserError> {
-    let process = pair.daemon.process();
+pub(super) async fn watchers(pair: &HostPair, options: &ServeOptions) -> Result<WatchersCost, UserError> {
+    let process = pair.daemon.pid();
     // Warm up.
-    once(pair, &options.common, 0).await?;
+    run_job(pair, &options.common, 0).await?;
     let bytes_before = resident_bytes_of(&process);
     let mut turns = Vec::new();
     for _ in 0..options.common.repetitions {
-        let unwatched = once(pair, &options.common, 0).await?;
-        turns.push((unwatched, once(pair, &options.common, options.watchers).await?));
+        let unwatched = run_job(pair, &options.common, 0).await?;
+        turns.push((unwatched, run_job(pair, &options.common, options.watchers).await?));
     }
     let grown = peak_bytes_of(&process) - bytes_before;
-    let spread = |figure: fn(&(Watched, Watched)) -> f64| Spread::of(turns.iter().map(figure).collect());
+    let spread = |figure: fn(&(WatchersSample, WatchersSample)) -> f64| {
+        SampleSpread::of(turns.iter().map(figure).collect())
+    };
     let all = || {
         turns
             .iter()
-            .flat_map(|(_, watched)| watched.heard.iter().map(move |heard| (watched, heard)))
+            .flat_map(|(_, watched)| watched.tallies.iter().map(move |heard| (watched, heard)))
     };
-    Ok(Watchers {
+    Ok(WatchersCost {
         clients: options.watchers,
         events_for_each: turns.iter().map(|(_, watched)| watched.frames).sum(),
-        events_missed: all()
-            .map(|(watched, heard)| heard.missed_of(watched.frames))
-            .sum(),
+        events_missed: all().map(|(watched, heard)| heard.missed(watched.frames)).sum(),
         events_repeated: all().map(|(_, heard)| heard.repeated()).sum(),
         unwatched_tasks_per_second: spread(|(unwatched, _)| unwatched.tasks_per_second),
         watched_tasks_per_second: spread(|(_, watched)| watched.tasks_per_second),
         ratio_to_unwatched: spread(|(unwatched, watched)| {
             watched.tasks_per_second / unwatched.tasks_per_second
         }),
-        ratio_to_unwatched_min: AIM_RATIO,
+        ratio_to_unwatched_min: TARGET_RATIO,
         bytes_per_watcher: grown / options.watchers as f64,
     })
 }
 
 /// Runs one job with this many watchers.
-async fn once(pair: &Pair, common: &BenchOptions, watchers: usize) -> Result<Watched, UserError> {
+async fn run_job(
+    pair: &HostPair,
+    common: &BenchOptions,
+    watchers: usize,
+) -> Result<WatchersSample, UserError> {
     pair.server.hold();
-    let job_id = submit(&pair.colony, job(common, &pair.documents(Host::Daemon))?).await?;
-    let connecting = stream::iter(0..watchers).map(|_| Watcher::connect(pair, job_id));
-    let connected: Vec<Watcher> = connecting
-        .buffer_unordered(CONNECTED_AT_ONCE)
+    let job_id = submit(&pair.client, job(common, &pair.documents(BenchHost::Daemon))?).await?;
+    let connecting = stream::iter(0..watchers).map(|_| WatcherConnection::connect(pair, job_id));
+    let connected: Vec<WatcherConnection> = connecting
+        .buffer_unordered(CONNECT_CONCURRENCY)
         .try_collect()
         .await?;
     pair.server.release();
-    let hearing = stream::iter(connected).map(Watcher::hear_all);
-    let heard = hearing.buffer_unordered(watchers.max(1)).try_collect().await?;
-    demand_success(end_of(&pair.colony, job_id).await?)?;
-    let frames = pair.colony.jobs.frames(job_id, 1, usize::MAX).await?;
-    Ok(Watched {
-        tasks_per_second: common.n as f64 / seconds(&frames),
+    let hearing = stream::iter(connected).map(WatcherConnection::read_to_end);
+    let tallies = hearing.buffer_unordered(watchers.max(1)).try_collect().await?;
+    require_success(wait_for_end(&pair.client, job_id).await?)?;
+    let frames = pair.client.jobs.frames(job_id, 1, usize::MAX).await?;
+    Ok(WatchersSample {
+        tasks_per_second: common.n as f64 / measured_seconds(&frames),
         frames: frames.len() as u64,
-        heard,
+        tallies,
     })
 }
 
@@ -135,8 +139,8 @@ fn job(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
         "plan": { "nodes": [
             { "id": "begin", "kind": "agent", "role": "generalist" },
             { "id": "begun", "kind": "check", "deps": ["begin"] },
-            { "id": MEASURED, "kind": "map", "items": items, "deps": ["begun"] },
-            { "id": "joined", "kind": "join", "deps": [MEASURED] },
+            { "id": MEASURED_NODE, "kind": "map", "items": items, "deps": ["begun"] },
+            { "id": "joined", "kind": "join", "deps": [MEASURED_NODE] },
         ]},
     });
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
@@ -144,8 +148,9 @@ fn job(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
 
 /// Returns the time from the measured node's expansion to the last frame. At least 1 ms, the resolution of frame
 /// timestamps.
-fn seconds(frames: &[Frame]) -> f64 {
-    let begins = |event: &JobEvent| matches!(event, JobEvent::NodeExpanded { node, .. } if node == MEASURED);
+fn measured_seconds(frames: &[Frame]) -> f64 {
+    let begins =
+        |event: &JobEvent| matches!(event, JobEvent::NodeExpanded { node, .. } if node == MEASURED_NODE);
     let begin = frames.iter().find(|frame| frame.events.iter().any(begins));
     let end = frames.last();
     let took = begin
@@ -155,55 +160,55 @@ fn seconds(frames: &[Frame]) -> f64 {
 }
 
 /// A connection that streams a job's events.
-struct Watcher {
+struct WatcherConnection {
     stream: TcpStream,
-    heard: Heard,
+    tally: EventTally,
 }
 
-impl Watcher {
+impl WatcherConnection {
     /// Requests all events of a job, and waits for the first bytes of the response.
-    async fn connect(pair: &Pair, job_id: JobId) -> Result<Self, UserError> {
+    async fn connect(pair: &HostPair, job_id: JobId) -> Result<Self, UserError> {
         let request = format!(
             "GET /v1/jobs/{job_id}/events HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\n\r\n",
             pair.daemon.key()
         );
         let stream = TcpStream::connect(pair.daemon.http()).await;
         let mut watcher = Self {
-            stream: stream.map_err(|error| cut(&error))?,
-            heard: Heard::default(),
+            stream: stream.map_err(|error| connection_error(&error))?,
+            tally: EventTally::default(),
         };
         let sent = watcher.stream.write_all(request.as_bytes()).await;
-        sent.map_err(|error| cut(&error))?;
-        let mut buffer = vec![0; READ_BYTES];
-        watcher.hear(&mut buffer).await?;
+        sent.map_err(|error| connection_error(&error))?;
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
+        watcher.read_chunk(&mut buffer).await?;
         if buffer.starts_with(b"HTTP/1.1 200 ") {
             return Ok(watcher);
         }
         let answer = String::from_utf8_lossy(&buffer);
-        Err(cut(&answer.lines().next().unwrap_or_default()))
+        Err(connection_error(&answer.lines().next().unwrap_or_default()))
     }
 
     /// Reads events until the job's run has ended.
-    async fn hear_all(mut self) -> Result<Heard, UserError> {
-        let mut buffer = vec![0; READ_BYTES];
-        while !self.heard.has_ended() {
-            self.hear(&mut buffer).await?;
+    async fn read_to_end(mut self) -> Result<EventTally, UserError> {
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
+        while !self.tally.has_ended() {
+            self.read_chunk(&mut buffer).await?;
         }
-        Ok(self.heard)
+        Ok(self.tally)
     }
 
-    async fn hear(&mut self, buffer: &mut [u8]) -> Result<(), UserError> {
+    async fn read_chunk(&mut self, buffer: &mut [u8]) -> Result<(), UserError> {
         match self.stream.read(buffer).await {
-            Ok(0) => Err(cut(&"closed by the daemon")),
+            Ok(0) => Err(connection_error(&"closed by the daemon")),
             Ok(bytes) => {
-                self.heard.take(&buffer[..bytes]);
+                self.tally.feed(&buffer[..bytes]);
                 Ok(())
             }
-            Err(error) => Err(cut(&error)),
+            Err(error) => Err(connection_error(&error)),
         }
     }
 }
 
-fn cut(error: &dyn std::fmt::Display) -> UserError {
+fn connection_error(error: &dyn std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("watcher connection failed: {error}"))
 }

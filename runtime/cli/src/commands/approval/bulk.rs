@@ -2,19 +2,19 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::{ApprovalVerdict, CallState};
 use anthill_contracts::ports::calls::CallView;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::call_answer::{CallAnswer, submit_all};
-use crate::commands::{Common, calls, run};
-use crate::connect::Workplace;
-use crate::console::{Console, Failure};
+use crate::commands::{GlobalOptions, calls, run};
+use crate::connect::JobBackend;
+use crate::console::{CommandFailure, Console};
 use crate::session::Continuation;
-use crate::view::{Audience, exact};
-use crate::{blocking, words};
+use crate::view::{Audience, escape};
+use crate::{blocking, display};
 
 const SAMPLE_CALLS: usize = 5;
 
@@ -34,10 +34,12 @@ pub(crate) enum BulkCommand {
 }
 
 impl BulkCommand {
-    pub(crate) fn perform(self, common: &Common, console: &mut Console) -> Result<u8, Failure> {
+    pub(crate) fn perform(self, common: &GlobalOptions, console: &mut Console) -> Result<u8, CommandFailure> {
         match self {
-            Self::ApproveAll(calls) => answer(common, &calls, &Verdict::Approve, console),
-            Self::DenyAll { calls, because } => answer(common, &calls, &Verdict::Deny(because), console),
+            Self::ApproveAll(calls) => answer(common, &calls, &ApprovalVerdict::Approve, console),
+            Self::DenyAll { calls, because } => {
+                answer(common, &calls, &ApprovalVerdict::Deny(because), console)
+            }
         }
     }
 }
@@ -57,19 +59,19 @@ pub(crate) struct CallSelection {
 }
 
 fn answer(
-    common: &Common,
+    common: &GlobalOptions,
     selection: &CallSelection,
-    verdict: &Verdict,
+    verdict: &ApprovalVerdict,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+) -> Result<u8, CommandFailure> {
+    let setting = common.load_settings(None)?;
     let calls = calls::list_in(&setting, Some(&selection.job), Some(CallState::Waiting), |row| {
         row.tool == selection.tool
     })?;
     let counted = format!(
         "{} of `{}`",
-        words::counted(calls.len() as u64, "waiting call"),
-        exact::line(&selection.tool)
+        display::counted(calls.len() as u64, "waiting call"),
+        escape::line(&selection.tool)
     );
     if calls.is_empty() || selection.confirm.is_some_and(|number| number != calls.len()) {
         let expected = selection
@@ -81,7 +83,7 @@ fn answer(
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     if selection.confirm.is_none() {
-        return preview(&calls, &counted, console).map(|()| 0);
+        return print_preview(&calls, &counted, console).map(|()| 0);
     }
     let approvals = calls.iter().filter_map(|view| view.row.approval.as_ref());
     let answers: Vec<_> = approvals
@@ -90,8 +92,8 @@ fn answer(
 
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let Some(place) = Workplace::with_daemon(&setting).await? else {
-            return run::go_on(
+        let Some(place) = JobBackend::with_daemon(&setting).await? else {
+            return run::resume_locally(
                 &setting,
                 calls[0].row.job_id,
                 Continuation::Calls(answers),
@@ -100,7 +102,7 @@ fn answer(
             )
             .await;
         };
-        setting.reject_typed_policy()?;
+        setting.reject_policy_flag()?;
         place
             .close_after(submit_all(&answers, &*place.control).await)
             .await?;
@@ -111,7 +113,7 @@ fn answer(
                 .call
                 .command(&format!("job watch {}", calls[0].row.job_id));
             console.line(format!("{} {counted}; follow the job with `{watch}`, and get a table's results with `anthill job rows`",
-                if *verdict == Verdict::Approve {
+                if *verdict == ApprovalVerdict::Approve {
                     "approved"
                 } else {
                     "denied"
@@ -122,7 +124,7 @@ fn answer(
     })
 }
 
-fn preview(calls: &[CallView], counted: &str, console: &mut Console) -> Result<(), Failure> {
+fn print_preview(calls: &[CallView], counted: &str, console: &mut Console) -> Result<(), CommandFailure> {
     let sample: Vec<_> = calls
         .iter()
         .step_by(calls.len().div_ceil(SAMPLE_CALLS))
@@ -136,9 +138,9 @@ fn preview(calls: &[CallView], counted: &str, console: &mut Console) -> Result<(
         return console.document(&json!({ "waiting": calls.len(), "reasons": reasons, "sample": sample }));
     }
     console.line(format!("{counted}, such as:"))?;
-    super::list(&sample, console)?;
+    super::print_list(&sample, console)?;
     for (reason, count) in reasons.iter().filter(|(reason, _)| !reason.is_empty()) {
-        console.line(format!("{count} of them: {}", exact::line(reason)))?;
+        console.line(format!("{count} of them: {}", escape::line(reason)))?;
     }
     console.line(format!(
         "nothing was answered; to answer all of them, add `--confirm {}`",

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use anthill_contracts::id::{ArtifactId, StepId, ToolCallId};
-use anthill_contracts::job::artifact::{ArtifactVersion, Trust};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::{JobEvent, Reuse};
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_daemon::services::jobs::recorded;
+use anthill_daemon::services::jobs::stored_job_reads;
 use anthill_kit::jobs::append_frames;
 use anthill_store::{SqliteStore, StoreOptions};
 
@@ -35,7 +35,7 @@ fn version(owner: TaskId, number: u32, body: &Blob) -> JobEvent {
         key: ToolCallId::derive(StepId::derive(owner, number), "post_artifact", "{}"),
         contract: "notes".to_owned(),
         model: "none".to_owned(),
-        trust: Trust::External,
+        trust: ContentTrust::External,
         change: None,
     };
     JobEvent::ArtifactPosted {
@@ -46,7 +46,7 @@ fn version(owner: TaskId, number: u32, body: &Blob) -> JobEvent {
 
 /// Only the job that has made them names the bodies of earlier versions, and it may be gone.
 #[tokio::test]
-async fn work_is_read_in_the_job_that_has_done_it_as_long_as_that_is_there() {
+async fn reused_artifacts_are_read_from_a_surviving_source_job() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), clock, StoreOptions::default()).expect("the store opens");
@@ -70,12 +70,14 @@ async fn work_is_read_in_the_job_that_has_done_it_as_long_as_that_is_there() {
     });
     write(&store, taker, reused.collect(), Vec::new()).await;
 
-    let jobs = recorded(Arc::new(store), Arc::new(SystemClock::new()), Arc::new(|| false));
-    let all = held(&*jobs, taker).await.expect("what is gone is left out");
+    let jobs = stored_job_reads(Arc::new(store), Arc::new(SystemClock::new()), Arc::new(|| false));
+    let all = all_versions(&*jobs, taker)
+        .await
+        .expect("what is gone is left out");
     let from: Vec<Option<JobId>> = all.iter().map(|held| held.reused_from).collect();
     assert_eq!(from, [Some(maker); 2]);
     let id = taker.to_string();
-    let found = versions_of(&*jobs, &id, "notes").await;
+    let found = find_versions(&*jobs, &id, "notes").await;
     let (named_in, versions) = found.expect("there is one artifact");
     for (version, body) in versions.iter().zip(&bodies) {
         let read = jobs.body(named_in, version.version.body).await;

@@ -10,11 +10,11 @@ use anthill_contracts::ports::clock::Timestamp;
 use clap::Args;
 use serde_json::json;
 
-use crate::commands::Common;
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
-use crate::view::exact;
-use crate::{blocking, boot, connect, tables, words};
+use crate::commands::GlobalOptions;
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::view::escape;
+use crate::{blocking, boot, connect, display, tables};
 
 /// The CSV header, with the same names as the JSON output.
 const COLUMNS: [&str; 13] = [
@@ -55,10 +55,10 @@ pub struct CallsArguments {
 
 /// Lists the calls, oldest first.
 pub(in crate::commands) fn list(
-    common: &Common,
+    common: &GlobalOptions,
     arguments: &CallsArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     if arguments.csv && console.is_json() {
         return Err(UserError::new(&codes::USAGE, "`--csv` cannot be used with `--json`").into());
     }
@@ -68,7 +68,7 @@ pub(in crate::commands) fn list(
         let message = format!("the period is empty: `--since` is {since}, and `--until` is {until}");
         return Err(UserError::new(&codes::USAGE, message).into());
     }
-    let setting = common.begin(None)?;
+    let setting = common.load_settings(None)?;
     let calls = blocking::block_on(read(&setting, arguments))?;
     if console.is_json() {
         console.document(&json!({ "calls": calls }))?;
@@ -80,9 +80,12 @@ pub(in crate::commands) fn list(
     Ok(0)
 }
 
-async fn read(setting: &Setting, arguments: &CallsArguments) -> Result<Vec<AuditedCall>, Failure> {
+async fn read(
+    setting: &CommandContext,
+    arguments: &CallsArguments,
+) -> Result<Vec<AuditedCall>, CommandFailure> {
     let tenant = arguments.tenant.as_ref();
-    let jobs = match connect::server(setting, tenant.cloned()).await? {
+    let jobs = match connect::daemon_services(setting, tenant.cloned()).await? {
         Some(colony) => colony.jobs,
         None => connect::jobs(setting).await?,
     };
@@ -120,19 +123,19 @@ fn to_table(calls: &[AuditedCall]) -> String {
     ]);
     for call in calls {
         table.add_row([
-            words::moment(call.at),
+            display::moment(call.at),
             call.tenant.to_string(),
             call.job_id.to_string(),
-            exact::line(&call.tool),
+            escape::line(&call.tool),
             call.key.to_string(),
             call.decision.as_str().to_owned(),
-            exact::line(call.rule.as_deref().unwrap_or_default()),
-            exact::line(&call.approved_by.join(", ")),
-            exact::line(call.settled_by.as_deref().unwrap_or_default()),
+            escape::line(call.rule.as_deref().unwrap_or_default()),
+            escape::line(&call.approved_by.join(", ")),
+            escape::line(call.settled_by.as_deref().unwrap_or_default()),
             call.outcome.to_string(),
         ]);
     }
-    tables::rows(&table)
+    tables::render(&table)
 }
 
 fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
@@ -177,7 +180,7 @@ fn text_cell(text: &str) -> String {
     format!(
         "{}{}",
         if is_formula || is_number { "'" } else { "" },
-        exact::line(text)
+        escape::line(text)
     )
 }
 

@@ -1,29 +1,29 @@
 //! Formats the report of a restore.
 
 use anthill_contracts::ports::identity::KeyRow;
-use anthill_store::backup::{JobChange, JournalChanges, Manifest};
+use anthill_store::backup::{BackupManifest, JobChange, JournalChanges};
 
-use crate::call::Call;
-use crate::services::backup::{ControlChanges, Rollback};
-use crate::words;
+use crate::display;
+use crate::invocation::CliInvocation;
+use crate::services::backup::{ControlChanges, RestoreRollback};
 
 /// Maximum number of items that are listed under one heading.
 const ITEMS_MAX: usize = 20;
 
 /// The warning for a backup of a node in a fleet.
-pub(super) const FLEET_NODE: &str = "this backup has the identity of a node in a fleet, so run only one daemon from it; \
+pub(super) const FLEET_NODE_WARNING: &str = "this backup has the identity of a node in a fleet, so run only one daemon from it; \
                                      the node gets newer knowledge and revocations from its peers once it connects";
 
 /// A heading and its items.
 type Section = (String, Vec<String>);
 
 /// Returns the lines that list what is rolled back.
-pub(super) fn changes(rollback: &Rollback, call: &Call) -> Vec<String> {
+pub(super) fn rollback_lines(rollback: &RestoreRollback, call: &CliInvocation) -> Vec<String> {
     let mut sections: Vec<Section> = Vec::new();
-    sections.extend(rollback.control.iter().flat_map(of_control));
-    sections.extend(rollback.journal.iter().flat_map(of_journal));
+    sections.extend(rollback.control.iter().flat_map(control_sections));
+    sections.extend(rollback.journal.iter().flat_map(journal_sections));
     if let Some(knowledge) = &rollback.knowledge {
-        let lost = (knowledge.signals_lost > 0).then(|| words::counted(knowledge.signals_lost, "signal"));
+        let lost = (knowledge.signals_lost > 0).then(|| display::counted(knowledge.signals_lost, "signal"));
         sections.push(section("knowledge learned since, which is lost", lost));
         let heading =
             "knowledge revoked since, which can be used again; revoke it with `anthill knowledge revoke`";
@@ -44,7 +44,7 @@ pub(super) fn changes(rollback: &Rollback, call: &Call) -> Vec<String> {
             items
                 .iter()
                 .take(ITEMS_MAX)
-                .map(|item| format!("    {}", words::name(item))),
+                .map(|item| format!("    {}", display::sanitize_line(item))),
         );
         if items.len() > ITEMS_MAX {
             lines.push(format!(
@@ -60,7 +60,7 @@ fn section(heading: &str, items: impl IntoIterator<Item = String>) -> Section {
     (heading.to_owned(), items.into_iter().collect())
 }
 
-fn of_control(control: &ControlChanges) -> Vec<Section> {
+fn control_sections(control: &ControlChanges) -> Vec<Section> {
     let key = |key: &KeyRow| {
         let tenant = key
             .tenant
@@ -97,7 +97,7 @@ fn of_control(control: &ControlChanges) -> Vec<Section> {
     sections
 }
 
-fn of_journal(journal: &JournalChanges) -> Vec<Section> {
+fn journal_sections(journal: &JournalChanges) -> Vec<Section> {
     let jobs = |is_meant: fn(&JobChange) -> bool| {
         journal.jobs.iter().filter(move |job| is_meant(job)).map(|job| {
             let [before, after] =
@@ -111,7 +111,7 @@ fn of_journal(journal: &JournalChanges) -> Vec<Section> {
     let spending = journal
         .spending
         .iter()
-        .map(|(tenant, spent)| format!("{tenant}: {}", words::amount(spent)));
+        .map(|(tenant, spent)| format!("{tenant}: {}", display::amount(spent)));
     let writes = journal.writes.iter().map(|write| {
         format!(
             "{}  {} ({}) of {}",
@@ -143,7 +143,7 @@ fn of_journal(journal: &JournalChanges) -> Vec<Section> {
 }
 
 /// Whether every part of the replaced data could be compared.
-pub(super) fn is_complete(rollback: &Rollback) -> bool {
+pub(super) fn is_complete(rollback: &RestoreRollback) -> bool {
     rollback.problems.is_empty()
         && rollback
             .journal
@@ -152,7 +152,10 @@ pub(super) fn is_complete(rollback: &Rollback) -> bool {
 }
 
 /// Describes in general terms what is rolled back, unless the comparison was complete.
-pub(super) fn unknown_changes(manifest: &Manifest, rollback: Option<&Rollback>) -> Option<String> {
+pub(super) fn unknown_changes_warning(
+    manifest: &BackupManifest,
+    rollback: Option<&RestoreRollback>,
+) -> Option<String> {
     let why = match rollback {
         Some(rollback) if is_complete(rollback) => return None,
         Some(rollback) => {
@@ -161,7 +164,8 @@ pub(super) fn unknown_changes(manifest: &Manifest, rollback: Option<&Rollback>) 
                 .iter()
                 .map(|journal| journal.unreadable_jobs)
                 .find(|jobs| *jobs > 0);
-            let unreadable = unreadable.map(|jobs| format!("{} cannot be read", words::counted(jobs, "job")));
+            let unreadable =
+                unreadable.map(|jobs| format!("{} cannot be read", display::counted(jobs, "job")));
             let reasons: Vec<String> = rollback.problems.iter().cloned().chain(unreadable).collect();
             reasons.join("; ")
         }
@@ -170,16 +174,16 @@ pub(super) fn unknown_changes(manifest: &Manifest, rollback: Option<&Rollback>) 
     Some(format!(
         "a restore rolls back everything since {} UTC: revoked API keys, nodes and knowledge are valid again; newer keys, jobs \
          and holds are lost; budgets no longer count the spending; and a resumed job could repeat its writes ({why})",
-        words::moment(manifest.created_at)
+        display::moment(manifest.created_at)
     ))
 }
 
 /// Warns that the backup has jobs that will continue.
-pub(super) fn resuming_jobs(manifest: &Manifest) -> Option<String> {
+pub(super) fn resuming_jobs_warning(manifest: &BackupManifest) -> Option<String> {
     (manifest.unfinished_jobs > 0).then(|| {
         format!(
             "the backup has {}, which a daemon resumes at its start; to prevent that, run `anthill job cancel JOB` first",
-            words::counted(manifest.unfinished_jobs, "unfinished job")
+            display::counted(manifest.unfinished_jobs, "unfinished job")
         )
     })
 }

@@ -8,13 +8,17 @@ use std::process::Command;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 
-use crate::commands::{Common, KnowledgeBenchArguments};
+use crate::commands::{GlobalOptions, KnowledgeBenchArguments};
 use crate::config::Config;
 
 const PROGRAM: &str = "anthill-lab";
 
 /// Replaces this process with the lab, found next to this executable or in `PATH`. Returns only on failure.
-pub(super) fn exec(common: &Common, config: &Config, arguments: &KnowledgeBenchArguments) -> UserError {
+pub(super) fn exec(
+    common: &GlobalOptions,
+    config: &Config,
+    arguments: &KnowledgeBenchArguments,
+) -> UserError {
     let beside = std::env::current_exe()
         .ok()
         .map(|own| own.with_file_name(PROGRAM));

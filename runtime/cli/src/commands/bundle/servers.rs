@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anthill_bundle::folder::PROGRAMS;
-use anthill_bundle::folder::lock::{LOCK, Lock, LockedTool, tool_name};
+use anthill_bundle::folder::lock::{LOCK, LockedTool, McpLockFile, tool_name};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
@@ -14,15 +14,15 @@ use anthill_contracts::ports::tool::EffectClass;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::commands::Common;
+use crate::commands::GlobalOptions;
 use crate::commands::mcp_login::client;
-use crate::console::{Console, Failure};
-use crate::write_file::whole;
-use crate::{blocking, bundles, notices, tables, words};
+use crate::console::{CommandFailure, Console};
+use crate::write_file::write_whole;
+use crate::{blocking, bundles, display, notices, tables};
 
 /// A tool in the old or the new lock file, with its change status.
 #[derive(Serialize)]
-struct Row {
+struct LockDiffRow {
     tool: String,
     effect: EffectClass,
     /// `new`, `changed`, `unchanged` or `removed`.
@@ -30,8 +30,12 @@ struct Row {
 }
 
 /// Installs the packages that the servers' commands would download.
-pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let client = client(&common.begin(None)?.config);
+pub(super) fn install(
+    common: &GlobalOptions,
+    dir: &Path,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
+    let client = client(&common.load_settings(None)?.config);
     let mut rows = Vec::new();
     let mut problems = Vec::new();
     for server in bundles::read_servers(dir)?.0.servers {
@@ -49,7 +53,9 @@ pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Res
                 rows.push(json!({ "server": name, "packages": package.specs, "folder": package.folder, "new": is_new }));
                 if !console.is_json() {
                     let state = if is_new { "installed" } else { "already installed" };
-                    console.line(words::name(&format!("{name}: {specs} is {state} in {folder}")))?;
+                    console.line(display::sanitize_line(&format!(
+                        "{name}: {specs} is {state} in {folder}"
+                    )))?;
                 }
             }
         }
@@ -59,20 +65,20 @@ pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Res
     } else if rows.is_empty() && problems.is_empty() {
         console.line("no server uses `npx` or `uvx`, so there is nothing to install")?;
     }
-    finish(&problems)
+    fail_on_problems(&problems)
 }
 
 /// Records the tools of the servers. A server that fails keeps its earlier entries.
 pub(super) fn lock(
-    common: &Common,
+    common: &GlobalOptions,
     dir: &Path,
     tenant: &TenantId,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let (reading, old) = bundles::read_servers(dir)?;
-    let client = client(&common.begin(None)?.config);
+    let client = client(&common.load_settings(None)?.config);
     let files = Arc::new(reading.files);
-    let mut new = Lock::default();
+    let mut new = McpLockFile::default();
     let mut problems = Vec::new();
     // A disabled server keeps the effect classes that a person has chosen.
     let named = old
@@ -88,7 +94,8 @@ pub(super) fn lock(
             match client.list(server, &files, tenant).await {
                 Ok(listed) => {
                     let tools = listed.into_iter().map(|(name, tool)| {
-                        let locked = LockedTool::of(tool, earlier.and_then(|tools| tools.get(&name)));
+                        let locked =
+                            LockedTool::from_listed(tool, earlier.and_then(|tools| tools.get(&name)));
                         (name, locked)
                     });
                     new.servers.insert(server.name.clone(), tools.collect());
@@ -101,13 +108,13 @@ pub(super) fn lock(
     if problems.is_empty() || !new.servers.is_empty() {
         let text =
             serde_json::to_string_pretty(&new).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        blocking::block_on(whole(&dir.join(LOCK), format!("{text}\n").as_bytes()))?;
+        blocking::block_on(write_whole(&dir.join(LOCK), format!("{text}\n").as_bytes()))?;
         for warning in bundles::read_servers(dir)?.0.warnings {
             notices::notice(&format!("warning: {warning}"));
         }
         print(&compare(&old, &new), console)?;
     }
-    finish(&problems)
+    fail_on_problems(&problems)
 }
 
 /// Warns about arguments that name files which the sandbox hides from a server.
@@ -129,7 +136,7 @@ fn warn_about_paths(dir: &Path, server: &McpServer) {
             && !path.starts_with("/usr")
             && !granted.any(|place| path.starts_with(place))
         {
-            notices::notice(&words::name(&format!(
+            notices::notice(&display::sanitize_line(&format!(
                 "warning: the sandbox hides `{word}` from the server `{}` (remedy: write its absolute path, and list it in \
                  `anthill.may.read` or `anthill.may.write`)",
                 server.name
@@ -138,7 +145,7 @@ fn warn_about_paths(dir: &Path, server: &McpServer) {
     }
 }
 
-fn compare(old: &Lock, new: &Lock) -> Vec<Row> {
+fn compare(old: &McpLockFile, new: &McpLockFile) -> Vec<LockDiffRow> {
     let [old, new] = [old, new].map(|lock| {
         let tools = lock.servers.iter().flat_map(|(server, tools)| {
             tools
@@ -154,7 +161,7 @@ fn compare(old: &Lock, new: &Lock) -> Vec<Row> {
             (None, new) => (new?, "new"),
             (old, None) => (old?, "removed"),
         };
-        Some(Row {
+        Some(LockDiffRow {
             tool: name.clone(),
             effect: tool.effect.into(),
             status,
@@ -163,7 +170,7 @@ fn compare(old: &Lock, new: &Lock) -> Vec<Row> {
     rows.collect()
 }
 
-fn print(rows: &[Row], console: &mut Console) -> Result<(), Failure> {
+fn print(rows: &[LockDiffRow], console: &mut Console) -> Result<(), CommandFailure> {
     if console.is_json() {
         return console.document(&json!({ "tools": rows }));
     }
@@ -171,13 +178,13 @@ fn print(rows: &[Row], console: &mut Console) -> Result<(), Failure> {
     for row in rows {
         table.add_row([row.tool.as_str(), row.effect.as_str(), row.status]);
     }
-    console.line(tables::rows(&table))?;
+    console.line(tables::render(&table))?;
     console.line(format!(
         "\nReview `{LOCK}`: models read its descriptions, and a `read` tool runs without approval."
     ))
 }
 
-fn finish(problems: &[String]) -> Result<u8, Failure> {
+fn fail_on_problems(problems: &[String]) -> Result<u8, CommandFailure> {
     if problems.is_empty() {
         return Ok(0);
     }

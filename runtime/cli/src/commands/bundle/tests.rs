@@ -7,7 +7,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::{SystemClock, Timestamp};
-use anthill_contracts::ports::colony::BundleVersion;
+use anthill_contracts::ports::services::BundleVersion;
 use anthill_kit::jobs::append_frames;
 use anthill_store::{SqliteStore, StoreOptions};
 use futures::future::join_all;
@@ -15,7 +15,7 @@ use futures::future::join_all;
 use super::*;
 
 #[tokio::test]
-async fn the_bundles_of_jobs_are_counted_up_to_the_bound() {
+async fn jobs_are_counted_up_to_the_limit() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), clock, StoreOptions::default()).expect("the store opens");
@@ -29,13 +29,15 @@ async fn the_bundles_of_jobs_are_counted_up_to_the_bound() {
     let numbers = 0..=JOBS_MAX as u128;
     let submit = |number| append_frames(&store, JobId::new(1, number), [(submitted.clone(), Vec::new())]);
     join_all(numbers.map(submit)).await;
-    let found = of_newest_jobs(&store).await.expect("the store can be read");
+    let found = recently_used_bundles(&store)
+        .await
+        .expect("the store can be read");
     let jobs: Vec<u64> = found.into_iter().map(|(_, _, jobs)| jobs).collect();
     assert_eq!(jobs, [JOBS_MAX as u64]);
 }
 
 #[test]
-fn a_bundle_that_jobs_can_name_is_one_line_with_the_jobs_that_ran_on_it() {
+fn each_version_has_one_row_with_its_job_count() {
     let addresses = ["first", "second", "other"].map(|text| Digest::of(text.as_bytes()));
     let row = |name: &str, version: Option<u64>, is_in_use| BundleRow {
         name: name.to_owned(),
@@ -53,7 +55,7 @@ fn a_bundle_that_jobs_can_name_is_one_line_with_the_jobs_that_ran_on_it() {
     ];
     let ran = |name: &str, address: Digest, jobs| (name.to_owned(), address.to_string(), jobs);
     let ran = vec![ran("other", addresses[2], 3), ran("notes", addresses[0], 5)];
-    let told = lines(named, Some(ran)).into_iter();
+    let told = list_rows(named, Some(ran)).into_iter();
     let told: Vec<_> = told
         .map(|line| (line.name, line.version, line.is_in_use, line.jobs))
         .collect();
@@ -65,6 +67,6 @@ fn a_bundle_that_jobs_can_name_is_one_line_with_the_jobs_that_ran_on_it() {
         line("other", None, false, 3),
     ];
     assert_eq!(told, expected);
-    let elsewhere = lines(vec![row("notes", Some(1), true)], None);
+    let elsewhere = list_rows(vec![row("notes", Some(1), true)], None);
     assert_eq!(elsewhere[0].jobs, None, "their number is not known here");
 }

@@ -4,12 +4,12 @@ use std::io::IsTerminal as _;
 
 use anthill_contracts::ports::conversations::TextChange;
 
-use crate::console::{Failure, raw};
-use crate::{notices, words};
+use crate::console::{CommandFailure, raw};
+use crate::{display, notices};
 
 /// The content of the line that has the cursor.
 #[derive(Default, PartialEq, Eq)]
-enum Line {
+enum CursorLine {
     #[default]
     Empty,
     Prompt,
@@ -17,83 +17,83 @@ enum Line {
 }
 
 #[derive(Default)]
-pub(super) struct Screen {
-    line: Line,
+pub(super) struct ChatScreen {
+    line: CursorLine,
     /// The text of the current reply so far.
     reply: String,
 }
 
-impl Screen {
+impl ChatScreen {
     /// Shows the prompt, unless the current line already has one.
-    pub(super) fn prompt(&mut self) -> Result<(), Failure> {
-        if self.line != Line::Prompt {
+    pub(super) fn prompt(&mut self) -> Result<(), CommandFailure> {
+        if self.line != CursorLine::Prompt {
             self.end_line()?;
             raw(b"> ")?;
-            self.line = Line::Prompt;
+            self.line = CursorLine::Prompt;
         }
         Ok(())
     }
 
     /// Records that the terminal has echoed Enter.
     pub(super) const fn echoed_enter(&mut self) {
-        self.line = Line::Empty;
+        self.line = CursorLine::Empty;
     }
 
     /// Records that the terminal has echoed `^C`.
     pub(super) const fn echoed_interrupt(&mut self) {
-        self.line = Line::Text;
+        self.line = CursorLine::Text;
     }
 
-    pub(super) fn end_line(&mut self) -> Result<(), Failure> {
-        if std::mem::take(&mut self.line) != Line::Empty && std::io::stdout().is_terminal() {
+    pub(super) fn end_line(&mut self) -> Result<(), CommandFailure> {
+        if std::mem::take(&mut self.line) != CursorLine::Empty && std::io::stdout().is_terminal() {
             raw(b"\n")?;
         }
         Ok(())
     }
 
-    pub(super) fn remark(&mut self, text: &str) -> Result<(), Failure> {
+    pub(super) fn print_notice(&mut self, text: &str) -> Result<(), CommandFailure> {
         for line in text.lines() {
             self.end_line()?;
-            notices::notice(&words::harmless(line));
+            notices::notice(&display::sanitize_text(line));
         }
         Ok(())
     }
 
     /// Applies a change to the current reply.
-    pub(super) fn change(&mut self, change: &TextChange) -> Result<(), Failure> {
+    pub(super) fn apply_change(&mut self, change: &TextChange) -> Result<(), CommandFailure> {
         let mut text = self.reply.clone();
         change.apply(&mut text);
         self.show(text)
     }
 
     /// Completes the current reply.
-    pub(super) fn finish(&mut self, text: String) -> Result<(), Failure> {
+    pub(super) fn finish(&mut self, text: String) -> Result<(), CommandFailure> {
         self.show(text)?;
         self.reply.clear();
-        if self.line == Line::Text {
+        if self.line == CursorLine::Text {
             self.end_line()?;
         }
         Ok(())
     }
 
-    fn show(&mut self, text: String) -> Result<(), Failure> {
+    fn show(&mut self, text: String) -> Result<(), CommandFailure> {
         let change = TextChange::between(&self.reply, &text);
         self.reply = text;
         if change.replaces {
             // The old text may have scrolled off the screen, so it is not erased.
-            self.remark("[the text above was withdrawn]")?;
+            self.print_notice("[the text above was withdrawn]")?;
         }
         let mut added = change.text.as_str();
-        if self.line != Line::Text {
+        if self.line != CursorLine::Text {
             added = added.trim_start_matches('\n');
         }
         if added.is_empty() {
             return Ok(());
         }
-        if self.line == Line::Prompt {
+        if self.line == CursorLine::Prompt {
             self.end_line()?;
         }
-        self.line = Line::Text;
-        raw(words::harmless(&added.replace("\r\n", "\n")).as_bytes())
+        self.line = CursorLine::Text;
+        raw(display::sanitize_text(&added.replace("\r\n", "\n")).as_bytes())
     }
 }

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anthill_api::{Address, Client};
+use anthill_api::{Address, DaemonClient};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::services::CallerServices;
 use tokio::process::{Child, Command};
 
-use super::failed;
+use super::demo_error;
 use crate::config;
 
 /// The maximum number of readiness checks of a starting daemon.
 const POLLS_MAX: u32 = 1200;
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct DemoNode {
     pub(super) name: &'static str,
@@ -24,7 +24,7 @@ pub(super) struct DemoNode {
     servers: SocketAddr,
     process: Option<Child>,
     /// The node's API client, while it is running.
-    pub(super) colony: Option<Colony>,
+    pub(super) client: Option<CallerServices>,
 }
 
 impl DemoNode {
@@ -34,7 +34,7 @@ impl DemoNode {
             dir: scratch.join(name),
             servers,
             process: None,
-            colony: None,
+            client: None,
         }
     }
 
@@ -53,7 +53,7 @@ impl DemoNode {
     /// Writes the node's configuration, and returns its fleet address.
     fn configure(&self) -> Result<SocketAddr, UserError> {
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
-        let fleet = free.map_err(|error| failed("find a free port", &error))?;
+        let fleet = free.map_err(|error| demo_error("find a free port", &error))?;
         let name = self.name;
         let servers = self.servers;
         // Disable the control group, whose runs would get no lessons. Allow self-approval, since one person both
@@ -72,13 +72,13 @@ impl DemoNode {
         );
         let written =
             fs::create_dir_all(&self.dir).and_then(|()| fs::write(self.dir.join("anthill.toml"), config));
-        written.map_err(|error| failed("write a configuration", &error))?;
+        written.map_err(|error| demo_error("write a configuration", &error))?;
         Ok(fleet)
     }
 
     pub(super) async fn start(&mut self) -> Result<(), UserError> {
         let cannot_start =
-            |cause: &dyn std::fmt::Display| failed(&format!("start node {}", self.name), cause);
+            |cause: &dyn std::fmt::Display| demo_error(&format!("start node {}", self.name), cause);
         let log_path = self.dir.join("log");
         let log = File::create(&log_path).map_err(|error| cannot_start(&error))?;
         let spawned = self
@@ -89,16 +89,16 @@ impl DemoNode {
         let process = self
             .process
             .insert(spawned.map_err(|error| cannot_start(&error))?);
-        let colony = Client::new(&Address::Socket(self.dir.join("anthill.sock")), None)?.colony(None);
+        let colony = DaemonClient::new(&Address::Socket(self.dir.join("anthill.sock")), None)?.services(None);
         for _ in 0..POLLS_MAX {
             if self.dir.join("anthill.sock").exists() && colony.jobs.actor_tree(None).await.is_ok() {
-                self.colony = Some(colony);
+                self.client = Some(colony);
                 return Ok(());
             }
             if !matches!(process.try_wait(), Ok(None)) {
                 break;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(cannot_start(
             &fs::read_to_string(log_path).unwrap_or_default().trim(),
@@ -107,7 +107,7 @@ impl DemoNode {
 
     /// Kills the node with SIGKILL, and waits for it to exit.
     pub(super) async fn kill(&mut self) {
-        self.colony = None;
+        self.client = None;
         if let Some(mut process) = self.process.take() {
             // This fails only if the process has already exited.
             let _ = process.kill().await;
@@ -115,7 +115,8 @@ impl DemoNode {
     }
 
     async fn run(&self, arguments: &[&str]) -> Result<String, UserError> {
-        let cannot_run = |cause: &dyn std::fmt::Display| failed(&format!("set up node {}", self.name), cause);
+        let cannot_run =
+            |cause: &dyn std::fmt::Display| demo_error(&format!("set up node {}", self.name), cause);
         let output = self
             .command(arguments)?
             .output()
@@ -128,7 +129,7 @@ impl DemoNode {
     }
 
     fn command(&self, arguments: &[&str]) -> Result<Command, UserError> {
-        let program = std::env::current_exe().map_err(|error| failed("find its own program", &error))?;
+        let program = std::env::current_exe().map_err(|error| demo_error("find its own program", &error))?;
         // The user's settings, keys and proxies must not reach the nodes.
         let kept = config::environment()
             .into_iter()

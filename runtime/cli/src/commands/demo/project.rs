@@ -10,7 +10,7 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::text_file;
 
-use super::{FILES, failed};
+use super::{FILES, demo_error};
 use crate::{bundles, document};
 
 /// Maximum number of tickets, which keeps the demo short.
@@ -19,12 +19,12 @@ const TICKETS_MAX: usize = 40;
 /// Maximum size of the tickets file, so that a lead can read its half in one call.
 const TICKETS_BYTES_MAX: u64 = 12_000;
 
-pub(super) struct Project {
+pub(super) struct DemoProject {
     dir: PathBuf,
     tickets: Vec<String>,
 }
 
-impl Project {
+impl DemoProject {
     /// Writes the project to `dir` if that is missing or empty, and reads the tickets.
     pub(super) fn open(dir: &Path, tickets: Option<&Path>) -> Result<Self, UserError> {
         let given = tickets.map(read_tickets).transpose()?;
@@ -71,7 +71,7 @@ impl Project {
         spec.bundle = Some(BundleRef::Folder(copy));
         spec.model = "demo/stand-in"
             .parse()
-            .map_err(|error| failed("name its model", &error))?;
+            .map_err(|error| demo_error("name its model", &error))?;
         spec.knowledge.used &= learns;
         let job = |day: &str, tickets: &[String]| {
             let path = scratch.join(day).join("tickets.txt");
@@ -79,7 +79,7 @@ impl Project {
             let inputs = serde_json::from_value(serde_json::json!([{ "path": path }]));
             Ok::<_, UserError>(JobSpec {
                 name: day.to_owned(),
-                inputs: inputs.map_err(|error| failed("name its tickets", &error))?,
+                inputs: inputs.map_err(|error| demo_error("name its tickets", &error))?,
                 ..spec.clone()
             })
         };

@@ -8,40 +8,40 @@ use anthill_contracts::ports::actor_tree::NodeTree;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::sync::mpsc::Receiver;
 
-use crate::console::{Console, Failure};
+use crate::console::{CommandFailure, Console};
 use crate::view::actor_tree::{self, terminal_size};
-use crate::{blocking, words};
+use crate::{blocking, display};
 
 /// The time after which an unanswered question counts as approved.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum width of a line of narration.
 const WIDTH: usize = 80;
 const LABEL_WIDTH: usize = 10;
 
-pub(super) struct Screen<'a> {
+pub(super) struct DemoScreen<'a> {
     console: &'a mut Console,
     live: Option<ProgressBar>,
     /// The user's input lines, which are read from the first question on.
-    typed: Option<Receiver<String>>,
+    input: Option<Receiver<String>>,
 }
 
-impl<'a> Screen<'a> {
+impl<'a> DemoScreen<'a> {
     pub(super) fn new(console: &'a mut Console) -> Self {
         let live = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout());
         live.set_style(ProgressStyle::with_template("{msg}").expect("the template is valid"));
         Self {
             live: Some(live).filter(|live| !live.is_hidden() && !console.is_json()),
             console,
-            typed: None,
+            input: None,
         }
     }
 
     /// Prints a labelled, wrapped paragraph.
-    pub(super) fn say(&mut self, label: &str, text: &str) -> Result<(), Failure> {
+    pub(super) fn print_paragraph(&mut self, label: &str, text: &str) -> Result<(), CommandFailure> {
         let width = terminal_size().map_or(WIDTH, |(width, _)| width.min(WIDTH));
         let mut lines = vec![format!("{label:LABEL_WIDTH$}")];
-        for word in words::name(text).split_whitespace() {
+        for word in display::sanitize_line(text).split_whitespace() {
             match lines
                 .last_mut()
                 .filter(|line| line.chars().count() + word.chars().count() < width)
@@ -53,7 +53,7 @@ impl<'a> Screen<'a> {
         self.print(&lines)
     }
 
-    fn print(&mut self, lines: &[String]) -> Result<(), Failure> {
+    fn print(&mut self, lines: &[String]) -> Result<(), CommandFailure> {
         if self.console.is_json() {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl<'a> Screen<'a> {
     }
 
     /// Prints the tree once, unless it is drawn live.
-    pub(super) fn snapshot(&mut self, nodes: &[NodeTree]) -> Result<(), Failure> {
+    pub(super) fn snapshot(&mut self, nodes: &[NodeTree]) -> Result<(), CommandFailure> {
         if self.live.is_some() {
             return Ok(());
         }
@@ -88,16 +88,16 @@ impl<'a> Screen<'a> {
     }
 
     /// Prompts for the approval of a call. Returns `None` on a timeout, or if there is no terminal.
-    pub(super) async fn ask(&mut self, call: &str) -> Result<Option<bool>, Failure> {
+    pub(super) async fn prompt_approval(&mut self, call: &str) -> Result<Option<bool>, CommandFailure> {
         let Some(live) = self.live.as_ref().filter(|_| std::io::stdin().is_terminal()) else {
             return Ok(None);
         };
         // The echo of the answer would move the cursor below the tree.
         live.set_message("");
-        let seconds = ANSWER_WAIT.as_secs();
-        self.say("", &format!("Approve {call}? Press Enter, or type n and Enter to deny. The demo approves it after {seconds} s."))?;
-        let typed = self.typed.get_or_insert_with(blocking::input_lines);
-        let answer = tokio::time::timeout(ANSWER_WAIT, typed.recv())
+        let seconds = ANSWER_TIMEOUT.as_secs();
+        self.print_paragraph("", &format!("Approve {call}? Press Enter, or type n and Enter to deny. The demo approves it after {seconds} s."))?;
+        let typed = self.input.get_or_insert_with(blocking::input_lines);
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, typed.recv())
             .await
             .ok()
             .flatten();
@@ -107,7 +107,7 @@ impl<'a> Screen<'a> {
     }
 }
 
-impl Drop for Screen<'_> {
+impl Drop for DemoScreen<'_> {
     fn drop(&mut self) {
         if let Some(live) = &self.live {
             live.finish_and_clear();

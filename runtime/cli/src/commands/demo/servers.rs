@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::failed;
-use super::stand_in::{self, Answer};
+use super::demo_error;
+use super::mock_model::{self, DemoModelResponse};
 
 /// The mock model's delay per response, so that the user can follow the tree.
 const LATENCY: Duration = Duration::from_millis(600);
@@ -28,7 +28,7 @@ const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
 /// Counts of the requests that the servers have received.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Counts {
+pub(super) struct DemoCounts {
     /// Model requests, by the name of the sending node.
     pub(super) nodes: BTreeMap<String, NodeCounts>,
     /// The number of refunds per order. The shop does not deduplicate requests.
@@ -52,23 +52,23 @@ fn as_count<S: Serializer>(tickets: &BTreeSet<String>, serializer: S) -> Result<
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SharedCounts(Mutex<Counts>);
+pub(super) struct SharedCounts(Mutex<DemoCounts>);
 
 impl SharedCounts {
-    pub(super) fn read(&self) -> MutexGuard<'_, Counts> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, DemoCounts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) struct Servers {
+pub(super) struct DemoServers {
     listener: TcpListener,
     pub(super) address: SocketAddr,
     pub(super) counts: Arc<SharedCounts>,
 }
 
-impl Servers {
+impl DemoServers {
     pub(super) async fn bind() -> Result<Self, UserError> {
-        let cannot_listen = |error| failed("listen on a loopback port", &error);
+        let cannot_listen = |error| demo_error("listen on a loopback port", &error);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .map_err(cannot_listen)?;
@@ -114,16 +114,16 @@ async fn respond(
         .unwrap_or_default();
     let (status, kind, text) = if first == "refunds" && body["order"].is_number() {
         *counts
-            .read()
+            .lock()
             .refunds
             .entry(body["order"].to_string())
             .or_default() += 1;
         (200, "text/plain", format!("refunded: {body}"))
     } else if body["messages"].is_array() {
-        let answer = stand_in::answer(&body);
-        count(counts.read().nodes.entry(first).or_default(), &answer);
+        let answer = mock_model::answer(&body);
+        count_response(counts.lock().nodes.entry(first).or_default(), &answer);
         tokio::time::sleep(LATENCY).await;
-        (200, "text/event-stream", stream_of(&body, answer))
+        (200, "text/event-stream", encode_stream(&body, answer))
     } else {
         (404, "text/plain", String::new())
     };
@@ -131,9 +131,9 @@ async fn respond(
     Ok(response.body(text.into()).unwrap_or_default())
 }
 
-fn count(node: &mut NodeCounts, answer: &Answer) {
+fn count_response(node: &mut NodeCounts, answer: &DemoModelResponse) {
     node.calls += 1;
-    if let Answer::Reply {
+    if let DemoModelResponse::Reply {
         ticket, is_revision, ..
     } = answer
     {
@@ -143,11 +143,13 @@ fn count(node: &mut NodeCounts, answer: &Answer) {
 }
 
 /// Encodes a response as a Chat Completions event stream.
-fn stream_of(request: &Value, answer: Answer) -> String {
+fn encode_stream(request: &Value, answer: DemoModelResponse) -> String {
     let turn = request["messages"].as_array().map_or(0, Vec::len);
     let (delta, finish) = match answer {
-        Answer::Text(text) | Answer::Reply { text, .. } => (json!({ "content": text }), "stop"),
-        Answer::Calls(calls) => {
+        DemoModelResponse::Text(text) | DemoModelResponse::Reply { text, .. } => {
+            (json!({ "content": text }), "stop")
+        }
+        DemoModelResponse::Calls(calls) => {
             let calls = calls.into_iter().enumerate().map(|(index, (name, arguments))| {
                 let function = json!({ "name": name, "arguments": arguments.to_string() });
                 json!({ "index": index, "id": format!("call_{turn}_{index}"), "type": "function", "function": function })

@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use anthill_actors::answer::written_calls;
+use anthill_actors::answer::text_calls;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{
-    ANSWER_TOKENS_FLOOR, AnswerSchema, AtOnce, Message, ModelError, ModelReply, ModelRequest, Models as _,
-    Provider, RequestHints, StopReason,
+    ANSWER_TOKENS_FLOOR, AnswerSchema, ImmediateScheduler, Message, ModelError, ModelProvider, ModelReply,
+    ModelRequest, Models as _, RequestHints, StopReason,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use serde_json::json;
 
-use super::{Check, Verdict};
+use super::{DoctorCheck, DoctorVerdict};
 use crate::config::Config;
-use crate::console::Failure;
-use crate::{blocking, boot, words};
+use crate::console::CommandFailure;
+use crate::{blocking, boot, display};
 
 const TOOL: &str = "report";
 
 /// Calls the model, and reports which features work and what the test cost.
-pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Failure> {
+pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<DoctorCheck>, CommandFailure> {
     // Disable retries: the user is waiting, and each one may be billed.
     let mut config = config.clone();
     config.models.providers = config.models.all_providers();
@@ -33,19 +33,19 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Fa
     };
     let provider = match models.provider(model) {
         Ok(provider) => provider,
-        Err(error) => return Ok(vec![Check::failed("model", error.into())]),
+        Err(error) => return Ok(vec![DoctorCheck::failed("model", error.into())]),
     };
     blocking::block_on(async {
         let mut replies = Vec::new();
-        let mut checks = match ask(&*provider, model, &mut replies).await {
+        let mut checks = match send_test_requests(&*provider, model, &mut replies).await {
             Ok(()) => findings(model, &replies),
-            Err(error) => vec![Check::failed("model", error.into())],
+            Err(error) => vec![DoctorCheck::failed("model", error.into())],
         };
         if !replies.is_empty() && provider.context_tokens(model).is_none() {
             let advice = format!(
                 "unknown, so prompts may not fit; set `context_tokens` under `[models.options.\"{model}\"]`"
             );
-            checks.push(Check::new("window", Verdict::Warning, advice));
+            checks.push(DoctorCheck::new("window", DoctorVerdict::Warning, advice));
         }
         checks.extend(cost(&replies));
         Ok(checks)
@@ -54,8 +54,8 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Fa
 
 /// Sends a test request, and repeats it without the schema if no tool was called, because some servers cannot handle
 /// both at once.
-async fn ask(
-    provider: &dyn Provider,
+async fn send_test_requests(
+    provider: &dyn ModelProvider,
     model: &ModelName,
     replies: &mut Vec<ModelReply>,
 ) -> Result<(), ModelError> {
@@ -76,7 +76,7 @@ async fn ask(
             ..ModelRequest::default()
         };
         let reply = provider
-            .complete(Arc::new(request), Arc::new(|_| {}), Arc::new(AtOnce))
+            .complete(Arc::new(request), Arc::new(|_| {}), Arc::new(ImmediateScheduler))
             .await?;
         let error = reply.error().cloned();
         let is_final = reply.stop != StopReason::End;
@@ -101,38 +101,38 @@ fn test_tool() -> ToolSpec {
     }
 }
 
-fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
+fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<DoctorCheck> {
     let Some((first, last)) = replies.first().zip(replies.last()) else {
         return Vec::new();
     };
-    let name = words::name(&last.model);
-    let mut checks = vec![Check::new(
+    let name = display::sanitize_line(&last.model);
+    let mut checks = vec![DoctorCheck::new(
         "model",
-        Verdict::Good,
+        DoctorVerdict::Good,
         format!("{model} responded as `{name}`"),
     )];
     checks.push(match last.stop {
         _ if last.tool_calls.iter().any(|call| call.tool == TOOL) => {
-            Check::new("tools", Verdict::Good, "it called the tool")
+            DoctorCheck::new("tools", DoctorVerdict::Good, "it called the tool")
         }
-        _ if replies.iter().any(|reply| written_calls::find(&reply.text, &[test_tool()]).is_some()) => Check::new(
+        _ if replies.iter().any(|reply| text_calls::find(&reply.text, &[test_tool()]).is_some()) => DoctorCheck::new(
             "tools",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             "its tool call came back as text, so the server does not parse this model's calls and roles with tools will fail; \
              use a chat template that renders tool calls (llama.cpp: --jinja --chat-template-file; vLLM: --enable-auto-tool-choice \
              --tool-call-parser)",
         ),
         StopReason::Refusal | StopReason::Filtered => {
-            Check::new("tools", Verdict::Warning, "not tested: it refused the request")
+            DoctorCheck::new("tools", DoctorVerdict::Warning, "not tested: it refused the request")
         }
-        StopReason::Length => Check::new(
+        StopReason::Length => DoctorCheck::new(
             "tools",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             "not tested: it reached the output limit while reasoning",
         ),
-        _ => Check::new(
+        _ => DoctorCheck::new(
             "tools",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             "it did not call the tool; roles with tools need a model and a chat template that support them",
         ),
     });
@@ -141,37 +141,41 @@ fn findings(model: &ModelName, replies: &[ModelReply]) -> Vec<Check> {
     let is_ignored = first.stop == StopReason::End && !fits;
     let checked = "responses are still validated, but may need more rounds";
     checks.push(if !first.has_schema {
-        Check::new(
+        DoctorCheck::new(
             "schema",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             format!("rejected by the server, or turned off; {checked}"),
         )
     } else if is_ignored {
-        Check::new(
+        DoctorCheck::new(
             "schema",
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             format!("the server did not enforce it; {checked}"),
         )
     } else {
-        Check::new("schema", Verdict::Good, "the server accepted it beside the tool")
+        DoctorCheck::new(
+            "schema",
+            DoctorVerdict::Good,
+            "the server accepted it beside the tool",
+        )
     });
     checks.extend(
         last.warnings
             .iter()
-            .map(|warning| Check::new("model", Verdict::Warning, warning.to_string())),
+            .map(|warning| DoctorCheck::new("model", DoctorVerdict::Warning, warning.to_string())),
     );
     checks
 }
 
-fn cost(replies: &[ModelReply]) -> Option<Check> {
-    let spent = words::cost(&replies.iter().map(|reply| reply.cost).reduce(Amount::plus)?);
+fn cost(replies: &[ModelReply]) -> Option<DoctorCheck> {
+    let spent = display::cost(&replies.iter().map(|reply| reply.cost).reduce(Amount::plus)?);
     let (verdict, remark) = if replies.iter().all(|reply| reply.counted.is_whole()) {
-        (Verdict::Good, "")
+        (DoctorVerdict::Good, "")
     } else {
         (
-            Verdict::Warning,
+            DoctorVerdict::Warning,
             " at most: the server reported no token counts, so budgets book the upper bound",
         )
     };
-    Some(Check::new("cost", verdict, format!("{spent}{remark}")))
+    Some(DoctorCheck::new("cost", verdict, format!("{spent}{remark}")))
 }

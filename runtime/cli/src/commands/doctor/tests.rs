@@ -3,27 +3,27 @@
 use super::*;
 
 #[test]
-fn the_line_of_the_sandbox_names_what_is_open() {
-    let check = |holds: Holds, verdict: Verdict, detail: &str| {
+fn sandbox_check_names_missing_isolation() {
+    let check = |holds: SandboxEnforcement, verdict: DoctorVerdict, detail: &str| {
         let told = sandbox(holds);
         assert_eq!((told.verdict, told.detail.as_str()), (verdict, detail));
     };
     check(
-        Holds::EVERYTHING,
-        Verdict::Good,
+        SandboxEnforcement::EVERYTHING,
+        DoctorVerdict::Good,
         "bundle programs are isolated from files not granted to them, the network, other processes",
     );
     check(
-        Holds {
+        SandboxEnforcement {
             signals: false,
-            ..Holds::EVERYTHING
+            ..SandboxEnforcement::EVERYTHING
         },
-        Verdict::Warning,
+        DoctorVerdict::Warning,
         "this kernel cannot isolate bundle programs from other processes; roles that set `strict` cannot run here",
     );
     check(
-        Holds::NOTHING,
-        Verdict::Warning,
+        SandboxEnforcement::NOTHING,
+        DoctorVerdict::Warning,
         "this kernel cannot isolate bundle programs from files not granted to them, the network, other processes; \
          roles that set `strict` cannot run here",
     );
@@ -32,7 +32,7 @@ fn the_line_of_the_sandbox_names_what_is_open() {
 #[test]
 fn a_price_table_older_than_ninety_days_is_a_warning() {
     let after = |days: u64| price_table("1970-01-01", Timestamp(days * 86_400_000));
-    assert_eq!(after(90).verdict, Verdict::Good);
-    assert_eq!(after(91).verdict, Verdict::Warning);
+    assert_eq!(after(90).verdict, DoctorVerdict::Good);
+    assert_eq!(after(91).verdict, DoctorVerdict::Warning);
     assert!(after(91).detail.contains("anthill prices import"));
 }

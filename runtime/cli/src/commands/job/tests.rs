@@ -11,10 +11,10 @@ fn failed(detail_chars: usize) -> JobEvent {
 }
 
 #[test]
-fn fields_above_the_bound_are_cut() {
-    let room = FIELDS_CHARS_MAX - fields(&failed(0)).chars().count();
+fn long_fields_are_truncated() {
+    let room = FIELDS_CHARS_MAX - format_fields(&failed(0)).chars().count();
     for (detail_chars, is_cut) in [(room, false), (room + 1, true)] {
-        let shown = fields(&failed(detail_chars));
+        let shown = format_fields(&failed(detail_chars));
         assert_eq!(
             (shown.chars().count(), shown.ends_with('…')),
             (FIELDS_CHARS_MAX, is_cut)

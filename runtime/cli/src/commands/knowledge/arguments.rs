@@ -24,13 +24,13 @@ pub enum KnowledgeCommand {
         receipt: ReceiptToken,
         /// The lesson.
         #[command(flatten)]
-        says: Says,
+        says: LessonArguments,
         /// ID of a lesson from the same recall that this one corrects; it is no longer shown
         #[arg(long, value_name = "ID")]
         supersedes: Option<SignalId>,
     },
     /// List signals, strongest evidence first
-    List(ListFilter),
+    List(SignalListArguments),
     /// Show a signal's history: its origin, where it was shown, and its effect
     Show {
         /// Signal ID or ID prefix
@@ -128,10 +128,10 @@ pub struct OutcomeArguments {
     /// The receipt that `recall` printed
     pub receipt: ReceiptToken,
     /// From 0 (failure) to 1 (success)
-    #[arg(value_parser = number, allow_negative_numbers = true)]
+    #[arg(value_parser = parse_finite, allow_negative_numbers = true)]
     pub score: f64,
     /// Cost of the task in US dollars
-    #[arg(long, value_name = "USD", value_parser = number)]
+    #[arg(long, value_name = "USD", value_parser = parse_finite)]
     pub cost: Option<f64>,
     /// The answer or approach, for reflection
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
@@ -164,14 +164,14 @@ pub struct PinArguments {
 }
 
 /// Parses a finite number, since JSON cannot represent any other.
-fn number(text: &str) -> Result<f64, &'static str> {
+fn parse_finite(text: &str) -> Result<f64, &'static str> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
     number.ok_or("expected a number such as 0.5")
 }
 
 /// The arguments of `anthill knowledge list`.
 #[derive(Debug, Args)]
-pub struct ListFilter {
+pub struct SignalListArguments {
     /// List only signals in this state
     #[arg(long, value_name = "STATE")]
     pub state: Option<SignalStateFilter>,
@@ -197,7 +197,7 @@ pub struct QueryArguments {
     pub text: Option<String>,
     /// Attribute of the task, such as `document_kind=html`; can be repeated
     #[arg(long = "state", value_name = "KEY=VALUE")]
-    pub state: Vec<Pair>,
+    pub state: Vec<KeyValueFlag>,
     /// Model that would run the task; evidence from other models has less weight
     #[arg(long, value_name = "PROVIDER/NAME", default_value_t)]
     pub model: ModelName,
@@ -220,16 +220,16 @@ pub struct ContributeArguments {
     pub scope: ScopePath,
     /// The signal's text and polarity.
     #[command(flatten)]
-    pub says: Says,
+    pub says: LessonArguments,
     /// Parse the text as the JSON arguments of this kind of action, such as `guard`
     #[arg(long, value_name = "NAME")]
     pub schema: Option<String>,
     /// Attribute that the task must have, such as `model_family=llama`; can be repeated
     #[arg(long = "require", value_name = "KEY=VALUE")]
-    pub require: Vec<Pair>,
+    pub require: Vec<KeyValueFlag>,
     /// How widely to share the signal: `private`, `tenant`, `group:NUMBER` or `public`
     #[arg(long, value_name = "REACH", default_value = "tenant")]
-    pub share: ShareFlag,
+    pub share: VisibilityFlag,
     /// Source label, which can be used to revoke the signal
     #[arg(long, value_name = "NAME", default_value = "person")]
     pub source: String,
@@ -241,7 +241,7 @@ pub struct ContributeArguments {
 /// A lesson's text, as either advice or a warning.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct Says {
+pub struct LessonArguments {
     /// Advice on what to do
     #[arg(long = "do", value_name = "TEXT")]
     pub advice: Option<String>,
@@ -250,9 +250,9 @@ pub struct Says {
     pub avoid: Option<String>,
 }
 
-impl Says {
+impl LessonArguments {
     /// Returns the polarity and the text.
-    pub(super) fn lesson(self) -> (Polarity, String) {
+    pub(super) fn into_lesson(self) -> (Polarity, String) {
         let (polarity, text) = match self.advice {
             Some(text) => (Polarity::Do, text),
             None => (Polarity::Avoid, self.avoid.unwrap_or_default()),
@@ -267,7 +267,7 @@ impl Says {
 pub struct RevokeArguments {
     /// The signals to revoke.
     #[command(flatten)]
-    pub what: Revoked,
+    pub what: RevokeTargetFlags,
     /// Also erase the content; this cannot be undone
     #[arg(long)]
     pub erase: bool,
@@ -279,7 +279,7 @@ pub struct RevokeArguments {
 /// The signals to revoke. Exactly one field is set.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct Revoked {
+pub struct RevokeTargetFlags {
     /// Revoke one signal, by ID or ID prefix
     #[arg(long, value_name = "SIGNAL")]
     pub signal: Option<String>,
@@ -296,12 +296,12 @@ pub struct Revoked {
 
 /// A `KEY=VALUE` argument.
 #[derive(Debug, Clone)]
-pub struct Pair {
+pub struct KeyValueFlag {
     pub key: String,
     pub value: String,
 }
 
-impl std::str::FromStr for Pair {
+impl std::str::FromStr for KeyValueFlag {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -339,9 +339,9 @@ impl From<SignalStateFilter> for SignalState {
 
 /// A signal's visibility: `private`, `tenant`, `group:NUMBER` or `public`.
 #[derive(Debug, Clone, Copy)]
-pub struct ShareFlag(Visibility);
+pub struct VisibilityFlag(Visibility);
 
-impl std::str::FromStr for ShareFlag {
+impl std::str::FromStr for VisibilityFlag {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -358,8 +358,8 @@ impl std::str::FromStr for ShareFlag {
     }
 }
 
-impl From<ShareFlag> for Visibility {
-    fn from(flag: ShareFlag) -> Self {
+impl From<VisibilityFlag> for Visibility {
+    fn from(flag: VisibilityFlag) -> Self {
         flag.0
     }
 }

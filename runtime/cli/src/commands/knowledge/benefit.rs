@@ -6,13 +6,13 @@ use anthill_contracts::id::ScopePath;
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
 use anthill_contracts::knowledge::usage::{KindCost, WorkCost};
 
-use crate::console::{Console, Failure};
-use crate::{tables, words};
+use crate::console::{CommandFailure, Console};
+use crate::{display, tables};
 
 /// Maximum number of kinds in a table.
 const KINDS_MAX: usize = 20;
 
-pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), Failure> {
+pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), CommandFailure> {
     console.line(&benefit.advice)?;
     if benefit.kinds.is_empty() {
         return Ok(());
@@ -34,7 +34,7 @@ pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), Failu
     show_periods(&benefit.periods, console)
 }
 
-pub(super) fn show_costs(costs: &[KindCost], console: &mut Console) -> Result<(), Failure> {
+pub(super) fn show_costs(costs: &[KindCost], console: &mut Console) -> Result<(), CommandFailure> {
     if costs.is_empty() {
         return Ok(());
     }
@@ -55,10 +55,14 @@ pub(super) fn show_costs(costs: &[KindCost], console: &mut Console) -> Result<()
         ]);
     }
     console.line("")?;
-    console.line(tables::rows(&table))
+    console.line(tables::render(&table))
 }
 
-pub(super) fn show_kind(benefit: &Benefit, kind: &ScopePath, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn show_kind(
+    benefit: &Benefit,
+    kind: &ScopePath,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let found = benefit
         .kinds
         .iter()
@@ -78,7 +82,7 @@ pub(super) fn show_kind(benefit: &Benefit, kind: &ScopePath, console: &mut Conso
     Ok(0)
 }
 
-fn show_periods(periods: &[PeriodBenefit], console: &mut Console) -> Result<(), Failure> {
+fn show_periods(periods: &[PeriodBenefit], console: &mut Console) -> Result<(), CommandFailure> {
     if periods.len() > 1 {
         console.line("")?;
         console.line(table(
@@ -100,12 +104,12 @@ fn table(subject: &str, rows: impl IntoIterator<Item = [String; 5]>) -> String {
         "ADDED TOKENS/RUN",
     ]);
     table.add_rows(rows);
-    tables::rows(&table)
+    tables::render(&table)
 }
 
 fn row(subject: String, comparison: &GroupComparison) -> [String; 5] {
     let group = |group: GroupScore| match group.score {
-        Some(score) => format!("{:.0}% in {}", score * 100.0, words::counted(group.runs, "run")),
+        Some(score) => format!("{:.0}% in {}", score * 100.0, display::counted(group.runs, "run")),
         None => "no runs".to_owned(),
     };
     let gain = match comparison.gain {

@@ -2,20 +2,20 @@
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::external::{
-    LessonProposal, OutcomeReport, Proposed, RecallQuery, ReceiptToken, Reporting,
+    AcceptedLesson, ExternalRecallStats, LessonProposal, OutcomeReport, RecallQuery, ReceiptToken,
 };
 
-use super::arguments::{OutcomeArguments, RecallArguments, Says};
-use super::{changed, news, signed};
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
-use crate::words;
+use super::arguments::{LessonArguments, OutcomeArguments, RecallArguments};
+use super::{added_status, format_gain, with_knowledge_control};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
+use crate::display;
 
 pub(super) async fn recall(
-    setting: &Setting,
+    setting: &CommandContext,
     asked: RecallArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let query = RecallQuery {
         task: asked.task,
         kind: asked.kind,
@@ -24,7 +24,7 @@ pub(super) async fn recall(
         options: asked.options,
         episode: asked.episode,
     };
-    let recalled = changed(setting, asked.tenant, async |knowledge| {
+    let recalled = with_knowledge_control(setting, asked.tenant, async |knowledge| {
         knowledge.recall(query).await
     })
     .await?;
@@ -37,8 +37,8 @@ pub(super) async fn recall(
         console.line(format!("option: {option}"))?;
     }
     for (line, lesson) in recalled.text.lines().zip(&recalled.lessons) {
-        let [low, high] = lesson.interval.map(signed);
-        let gain = signed(lesson.gain);
+        let [low, high] = lesson.interval.map(format_gain);
+        let gain = format_gain(lesson.gain);
         console.line(format!(
             "{line}  (gain {gain}, 95% interval {low} to {high}, {:.0} runs)",
             lesson.runs
@@ -48,10 +48,10 @@ pub(super) async fn recall(
 }
 
 pub(super) async fn outcome(
-    setting: &Setting,
+    setting: &CommandContext,
     asked: OutcomeArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
+) -> Result<u8, CommandFailure> {
     let report = OutcomeReport {
         receipt: asked.receipt,
         score: asked.score,
@@ -63,7 +63,8 @@ pub(super) async fn outcome(
         comment: asked.comment,
         answer: asked.answer,
     };
-    let response = changed(setting, None, async |knowledge| knowledge.outcome(report).await).await?;
+    let response =
+        with_knowledge_control(setting, None, async |knowledge| knowledge.outcome(report).await).await?;
     if console.is_json() {
         console.document(&response)?;
     } else if response.counted {
@@ -85,30 +86,31 @@ pub(super) async fn outcome(
 }
 
 /// Describes a lesson that was added.
-pub(in crate::commands) fn lesson_line(lesson: &Proposed) -> String {
+pub(in crate::commands) fn lesson_line(lesson: &AcceptedLesson) -> String {
     format!(
         "{} {}: {}",
         lesson.id,
-        news((lesson.revoked, lesson.new)),
+        added_status((lesson.revoked, lesson.new)),
         lesson.text
     )
 }
 
 pub(super) async fn propose(
-    setting: &Setting,
+    setting: &CommandContext,
     receipt: ReceiptToken,
-    said: Says,
+    said: LessonArguments,
     supersedes: Option<SignalId>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let (polarity, text) = said.lesson();
+) -> Result<u8, CommandFailure> {
+    let (polarity, text) = said.into_lesson();
     let proposal = LessonProposal {
         receipt,
         polarity,
         text,
         supersedes,
     };
-    let proposed = changed(setting, None, async |knowledge| knowledge.propose(proposal).await).await?;
+    let proposed =
+        with_knowledge_control(setting, None, async |knowledge| knowledge.propose(proposal).await).await?;
     if console.is_json() {
         console.document(&proposed)?;
     } else {
@@ -119,7 +121,10 @@ pub(super) async fn propose(
 
 /// Prints the percentage of external agents' receipts that got an outcome, for the treated and the control group if
 /// they have any.
-pub(super) fn show_reporting(reporting: &Reporting, console: &mut Console) -> Result<(), Failure> {
+pub(super) fn show_reporting(
+    reporting: &ExternalRecallStats,
+    console: &mut Console,
+) -> Result<(), CommandFailure> {
     let arms = [
         ("reported, treated", reporting.treated),
         ("reported, control", reporting.control),
@@ -130,7 +135,7 @@ pub(super) fn show_reporting(reporting: &Reporting, console: &mut Console) -> Re
             0 => String::new(),
             priced => format!(", mean cost ${:.4}", arm.cost / priced as f64),
         };
-        let receipts = words::counted(arm.issued, "receipt");
+        let receipts = display::counted(arm.issued, "receipt");
         console.line(format!("{label}  {percent:.0}% of {receipts}{cost}"))?;
     }
     Ok(())

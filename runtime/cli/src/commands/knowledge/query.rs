@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::report::{Considered, KnowledgeQuery, ModelRow, SignalFilter};
+use anthill_contracts::knowledge::report::{ConsideredSignal, KnowledgeQuery, ModelRow, SignalFilter};
 
 use super::arguments::QueryArguments;
-use super::{in_cell, looked_at, runs, says, share, signed};
-use crate::console::{Console, Failure};
-use crate::setting::Setting;
+use super::{format_gain, format_rate, format_runs, open_reader, shorten_for_cell, signal_content};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::tables;
 
 /// The largest allowed limit for a list, since any signal may have been considered.
-const ALL: u32 = 100_000;
+const LIST_ROWS_MAX: u32 = 100_000;
 
 /// Runs the query and prints its result.
 pub(super) async fn perform(
-    setting: &Setting,
+    setting: &CommandContext,
     asked: QueryArguments,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let knowledge = looked_at(setting, asked.tenant).await?;
+) -> Result<u8, CommandFailure> {
+    let knowledge = open_reader(setting, asked.tenant).await?;
     let state = asked.state.into_iter().map(|pair| (pair.key, pair.value));
     let query = KnowledgeQuery {
         scope: asked.scope,
@@ -36,22 +36,22 @@ pub(super) async fn perform(
         return Ok(0);
     }
     let everything = SignalFilter {
-        limit: Some(ALL),
+        limit: Some(LIST_ROWS_MAX),
         ..SignalFilter::default()
     };
     let rows = knowledge.signals(everything).await?.into_iter();
     let bodies: BTreeMap<SignalId, String> = rows
-        .map(|row| (row.signal, says(row.polarity, &row.body)))
+        .map(|row| (row.signal, signal_content(row.polarity, &row.body)))
         .collect();
-    console.line(tables::rows(&signals_table(&answer.considered, &bodies)))?;
+    console.line(tables::render(&signals_table(&answer.considered, &bodies)))?;
     if !answer.models.is_empty() {
         console.line("")?;
-        console.line(tables::rows(&models_table(&answer.models)))?;
+        console.line(tables::render(&models_table(&answer.models)))?;
     }
     Ok(0)
 }
 
-fn signals_table(considered: &[Considered], bodies: &BTreeMap<SignalId, String>) -> comfy_table::Table {
+fn signals_table(considered: &[ConsideredSignal], bodies: &BTreeMap<SignalId, String>) -> comfy_table::Table {
     let mut table = tables::table([
         "SIGNAL",
         "CONTENT",
@@ -66,11 +66,11 @@ fn signals_table(considered: &[Considered], bodies: &BTreeMap<SignalId, String>)
         let body = bodies.get(&one.signal).map_or("", String::as_str);
         table.add_row([
             one.signal.to_string(),
-            in_cell(body),
+            shorten_for_cell(body),
             format!("{:.2}", one.relevance),
-            format!("{} ± {:.3}", signed(one.mean), one.sd),
-            signed(one.draw),
-            runs(one.runs, Some(one.shipped)),
+            format!("{} ± {:.3}", format_gain(one.mean), one.sd),
+            format_gain(one.draw),
+            format_runs(one.runs, Some(one.shipped)),
             one.tokens.to_string(),
             one.verdict.as_str().to_owned(),
         ]);
@@ -96,8 +96,12 @@ fn models_table(models: &[ModelRow]) -> comfy_table::Table {
         table.add_row([
             row.model.to_string(),
             format!("{:.1}", row.runs),
-            share(row.success.mean),
-            format!("{} to {}", share(row.success.low), share(row.success.high)),
+            format_rate(row.success.mean),
+            format!(
+                "{} to {}",
+                format_rate(row.success.low),
+                format_rate(row.success.high)
+            ),
             tokens(row.tokens_in),
             tokens(row.tokens_out),
             dollars(row.usd_per_run),

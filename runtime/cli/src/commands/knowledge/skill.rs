@@ -8,12 +8,12 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::knowledge::report::{SignalFilter, SignalRow};
 use anthill_contracts::knowledge::signal::{SignalBody, SignalState};
-use anthill_contracts::ports::colony::KnowledgeReads;
+use anthill_contracts::ports::services::KnowledgeReads;
 use serde_json::json;
 
-use super::signed;
-use crate::console::{Console, Failure};
-use crate::{words, write_file};
+use super::format_gain;
+use crate::console::{CommandFailure, Console};
+use crate::{display, write_file};
 
 /// Maximum number of lessons in a skill.
 const LESSONS_MAX: usize = 50;
@@ -22,23 +22,23 @@ const LESSONS_MAX: usize = 50;
 const NAME_BYTES_MAX: usize = 64;
 
 /// The line that identifies a file as an earlier export, which may be overwritten.
-const MARK: &str = "  generator: anthill";
+const GENERATOR_MARKER: &str = "  generator: anthill";
 
 pub(super) async fn export(
     knowledge: &dyn KnowledgeReads,
     scope: &ScopePath,
     out: &Path,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let lines = lessons(knowledge, scope).await?;
+) -> Result<u8, CommandFailure> {
+    let lines = lesson_lines(knowledge, scope).await?;
     if lines.is_empty() {
         let message = format!("the scope `{scope}` has no proven or pinned lesson");
         return Err(UserError::new(&codes::SIGNAL_NOT_FOUND, message).into());
     }
-    let name = name_of(scope);
+    let name = skill_name(scope);
     let text = format!(
         "---\nname: {name}\ndescription: Lessons from the outcomes of `{scope}` tasks. Use it before you start such a task.\n\
-         metadata:\n{MARK}\n---\n\n# Lessons for `{scope}`\n\nEach gain is the estimated change in score, from 0 to 1.\n\n{}",
+         metadata:\n{GENERATOR_MARKER}\n---\n\n# Lessons for `{scope}`\n\nEach gain is the estimated change in score, from 0 to 1.\n\n{}",
         lines.concat()
     );
     let folder = out.join(&name);
@@ -52,7 +52,7 @@ pub(super) async fn export(
         )
     };
     let file = folder.join("SKILL.md");
-    if std::fs::read(&file).is_ok_and(|old| !String::from_utf8_lossy(&old).contains(MARK)) {
+    if std::fs::read(&file).is_ok_and(|old| !String::from_utf8_lossy(&old).contains(GENERATOR_MARKER)) {
         let message = format!(
             "`{}` exists and is not an export: choose another `--out`",
             file.display()
@@ -60,13 +60,13 @@ pub(super) async fn export(
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     std::fs::create_dir_all(&folder).map_err(|error| unwritable(&error))?;
-    write_file::whole(&file, text.as_bytes()).await?;
+    write_file::write_whole(&file, text.as_bytes()).await?;
     if console.is_json() {
         console.document(&json!({ "lessons": lines.len(), "file": file.to_string_lossy() }))?;
     } else {
         console.line(format!(
             "{} in {}",
-            words::counted(lines.len() as u64, "lesson"),
+            display::counted(lines.len() as u64, "lesson"),
             file.display()
         ))?;
     }
@@ -74,7 +74,7 @@ pub(super) async fn export(
 }
 
 /// Returns a line for each active lesson, pinned ones first. Of near duplicates, only the best is included.
-async fn lessons(knowledge: &dyn KnowledgeReads, scope: &ScopePath) -> Result<Vec<String>, UserError> {
+async fn lesson_lines(knowledge: &dyn KnowledgeReads, scope: &ScopePath) -> Result<Vec<String>, UserError> {
     let filter = SignalFilter {
         state: Some(SignalState::Active),
         scope: Some(scope.clone()),
@@ -103,7 +103,7 @@ fn line(row: &SignalRow, text: &str, scope: &ScopePath) -> String {
     let evidence = if row.pinned {
         "pinned".to_owned()
     } else {
-        format!("gain {} in {:.0} runs", signed(row.gain.mean), row.runs)
+        format!("gain {} in {:.0} runs", format_gain(row.gain.mean), row.runs)
     };
     format!(
         "- {}{}: {text} ({evidence})\n",
@@ -113,7 +113,7 @@ fn line(row: &SignalRow, text: &str, scope: &ScopePath) -> String {
 }
 
 /// Returns a valid skill name: lowercase letters and digits, separated by single hyphens.
-fn name_of(scope: &ScopePath) -> String {
+fn skill_name(scope: &ScopePath) -> String {
     let words = scope.as_str().split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).chain(["lessons"]).collect();
     let mut name = words.join("-");

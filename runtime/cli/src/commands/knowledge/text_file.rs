@@ -10,18 +10,18 @@ use anthill_contracts::knowledge::report::{SignalContribution, SignalFilter};
 use anthill_contracts::knowledge::signal::{
     EDIT_SOURCE, IMPORT_SOURCE, Polarity, Proposal, SignalBody, SignalState, Trigger, Visibility,
 };
-use anthill_contracts::ports::colony::KnowledgeReads;
-use anthill_signals::choice::hygiene::answer_of;
+use anthill_contracts::ports::services::KnowledgeReads;
+use anthill_signals::choice::sanitize::answer_of;
 use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot};
 use anthill_signals::facts::fact::Fact;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{SNAPSHOT, changed, looked_at};
-use crate::console::{Console, Failure};
+use super::{SNAPSHOT_LIMITS, open_reader, with_knowledge_control};
+use crate::console::{CommandFailure, Console};
+use crate::context::CommandContext;
 use crate::read_file;
-use crate::setting::Setting;
-use crate::{words, write_file};
+use crate::{display, write_file};
 
 const PAGE_ROWS: u32 = 100_000;
 
@@ -34,12 +34,12 @@ const HEADER: &str = "# Edit or add lessons, then run `anthill knowledge import`
 #[serde(deny_unknown_fields)]
 struct LessonFile {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    lesson: Vec<Entry>,
+    lesson: Vec<LessonFileEntry>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct LessonFileEntry {
     id: Option<SignalId>,
     scope: ScopePath,
     r#do: Option<String>,
@@ -52,25 +52,25 @@ struct Entry {
 pub(super) fn is_text(file: &Path) -> bool {
     file.extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
-        && !read_file::bytes(file, SNAPSHOT).is_ok_and(|bytes| bytes.starts_with(SNAPSHOT_MAGIC))
+        && !read_file::bytes(file, SNAPSHOT_LIMITS).is_ok_and(|bytes| bytes.starts_with(SNAPSHOT_MAGIC))
 }
 
 /// Writes the lessons that are in use, in a stable order. Lessons that store a right answer are omitted, because they
 /// are unusable without their tasks.
 pub(super) async fn export(
-    setting: &Setting,
+    setting: &CommandContext,
     file: &Path,
     tenant: Option<TenantId>,
     console: &mut Console,
-) -> Result<u8, Failure> {
-    let knowledge = looked_at(setting, tenant).await?;
-    let mut in_use = lessons(&*knowledge).await?;
+) -> Result<u8, CommandFailure> {
+    let knowledge = open_reader(setting, tenant).await?;
+    let mut in_use = existing_lessons(&*knowledge).await?;
     in_use.retain(|_, known| known.is_in_use);
     let answers = in_use
         .extract_if(.., |_, known| answer_of(&known.text).is_some())
         .count();
     if answers > 0 {
-        let answers = words::counted(answers as u64, "right answer");
+        let answers = display::counted(answers as u64, "right answer");
         crate::notices::notice(&format!(
             "left out {answers}: only a binary export has their tasks"
         ));
@@ -80,10 +80,10 @@ pub(super) async fn export(
     let mut entries = BTreeMap::new();
     for fact in facts {
         if let Fact::Signal { signal, .. } = fact
-            && let Some(Known { text, .. }) = in_use.remove(&signal.id)
+            && let Some(ExistingLesson { text, .. }) = in_use.remove(&signal.id)
         {
             let is_advice = signal.polarity == Polarity::Do;
-            let entry = Entry {
+            let entry = LessonFileEntry {
                 id: Some(signal.id),
                 scope: signal.scope.clone(),
                 r#do: is_advice.then(|| text.clone()),
@@ -97,13 +97,13 @@ pub(super) async fn export(
     let lesson = entries.into_values().collect();
     let text =
         toml::to_string(&LessonFile { lesson }).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    write_file::whole(file, [HEADER, &text].concat().as_bytes()).await?;
+    write_file::write_whole(file, [HEADER, &text].concat().as_bytes()).await?;
     if console.is_json() {
         console.document(&json!({ "lessons": count }))?;
     } else {
         console.line(format!(
             "{} in {}",
-            words::counted(count, "lesson"),
+            display::counted(count, "lesson"),
             file.display()
         ))?;
     }
@@ -111,18 +111,22 @@ pub(super) async fn export(
 }
 
 /// Imports the new and edited lessons of a file. A rejected lesson does not stop the others.
-pub(super) async fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, Failure> {
+pub(super) async fn import(
+    setting: &CommandContext,
+    file: &Path,
+    console: &mut Console,
+) -> Result<u8, CommandFailure> {
     let invalid = |problem: &dyn std::fmt::Display| {
         UserError::new(&codes::SIGNAL_REFUSED, format!("{}: {problem}", file.display()))
     };
-    let text = read_file::text(file, SNAPSHOT.bytes_max)
-        .map_err(|error| error.of(file, &codes::SNAPSHOT_INVALID))?;
+    let text = read_file::text(file, SNAPSHOT_LIMITS.bytes_max)
+        .map_err(|error| error.to_user_error(file, &codes::SNAPSHOT_INVALID))?;
     let entries = toml::from_str::<LessonFile>(&text)
         .map_err(|error| invalid(&error))?
         .lesson;
-    let known = match looked_at(setting, None).await {
-        Ok(knowledge) => lessons(&*knowledge).await?,
-        Err(Failure::UserError(problem)) if problem.code == &codes::DATA_MISSING => BTreeMap::new(),
+    let known = match open_reader(setting, None).await {
+        Ok(knowledge) => existing_lessons(&*knowledge).await?,
+        Err(CommandFailure::UserError(problem)) if problem.code == &codes::DATA_MISSING => BTreeMap::new(),
         Err(failure) => return Err(failure),
     };
     let mut contributions = Vec::new();
@@ -133,7 +137,7 @@ pub(super) async fn import(setting: &Setting, file: &Path, console: &mut Console
     let mut counts = BTreeMap::from(["new", "edited", "unchanged", "unused"].map(|outcome| (outcome, 0_u64)));
     let mut warnings = BTreeSet::new();
     let mut problems = Vec::new();
-    changed(setting, None, async |knowledge| {
+    with_knowledge_control(setting, None, async |knowledge| {
         for (number, contribution) in (1..).zip(contributions) {
             let is_edit = !contribution.proposal.parents.is_empty();
             match knowledge.contribute(contribution).await {
@@ -175,10 +179,10 @@ pub(super) async fn import(setting: &Setting, file: &Path, console: &mut Console
     }
 }
 
-impl Entry {
+impl LessonFileEntry {
     fn into_contribution(
         self,
-        known: &BTreeMap<SignalId, Known>,
+        known: &BTreeMap<SignalId, ExistingLesson>,
     ) -> Result<SignalContribution, &'static str> {
         let (polarity, text) = match (self.r#do, self.avoid) {
             (Some(text), None) => (Polarity::Do, text),
@@ -187,7 +191,7 @@ impl Entry {
         };
         let text = text.replace("\r\n", "\n");
         let is_edited =
-            |old: &Known| (&*old.text, old.polarity, &old.scope) != (&*text, polarity, &self.scope);
+            |old: &ExistingLesson| (&*old.text, old.polarity, &old.scope) != (&*text, polarity, &self.scope);
         let replaced = self.id.filter(|id| known.get(id).is_some_and(is_edited));
         Ok(SignalContribution {
             scope: self.scope,
@@ -207,14 +211,16 @@ impl Entry {
 }
 
 /// A lesson that is already in the knowledge base.
-struct Known {
+struct ExistingLesson {
     text: String,
     polarity: Polarity,
     scope: ScopePath,
     is_in_use: bool,
 }
 
-async fn lessons(knowledge: &dyn KnowledgeReads) -> Result<BTreeMap<SignalId, Known>, UserError> {
+async fn existing_lessons(
+    knowledge: &dyn KnowledgeReads,
+) -> Result<BTreeMap<SignalId, ExistingLesson>, UserError> {
     let mut lessons = BTreeMap::new();
     for from in (0..).step_by(PAGE_ROWS as usize) {
         let filter = SignalFilter {
@@ -229,7 +235,7 @@ async fn lessons(knowledge: &dyn KnowledgeReads) -> Result<BTreeMap<SignalId, Kn
                 let is_in_use = matches!(row.state, SignalState::Active | SignalState::Probation);
                 lessons.insert(
                     row.signal,
-                    Known {
+                    ExistingLesson {
                         text,
                         polarity: row.polarity,
                         scope: row.scope,

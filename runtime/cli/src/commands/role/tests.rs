@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn a_line_of_the_conversation_is_cut_above_the_bound() {
+fn a_long_conversation_line_is_truncated() {
     let longest = "x".repeat(LINE_CHARS_MAX);
-    assert_eq!(spoken('>', &longest), format!("> {longest}"));
-    let cut = spoken('>', &format!("{longest}x"));
+    assert_eq!(format_transcript_line('>', &longest), format!("> {longest}"));
+    let cut = format_transcript_line('>', &format!("{longest}x"));
     assert_eq!(
         (cut.chars().count(), cut.ends_with('…')),
         (LINE_CHARS_MAX + 2, true)

@@ -5,7 +5,7 @@
 /// A key press.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Key {
-    Letter(char),
+    Char(char),
     Up,
     Down,
     PageUp,
@@ -13,7 +13,7 @@ pub(super) enum Key {
     Home,
     Enter,
     Tab,
-    Back,
+    Backspace,
     Escape,
     /// Ctrl-C, which arrives as input in raw mode.
     Interrupt,
@@ -33,13 +33,13 @@ const SEQUENCES: [(&str, Key); 15] = [
     ("\r", Key::Enter),
     ("\n", Key::Enter),
     ("\t", Key::Tab),
-    ("\u{7f}", Key::Back),
-    ("\u{8}", Key::Back),
+    ("\u{7f}", Key::Backspace),
+    ("\u{8}", Key::Backspace),
     ("\u{3}", Key::Interrupt),
 ];
 
 /// Parses the bytes of one read. Terminals send all bytes of a key together.
-pub(super) fn pressed(bytes: &[u8]) -> Vec<Key> {
+pub(super) fn parse_keys(bytes: &[u8]) -> Vec<Key> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest = &*text;
     let mut keys = Vec::new();
@@ -55,7 +55,7 @@ pub(super) fn pressed(bytes: &[u8]) -> Vec<Key> {
         } else {
             keys.push(match letter {
                 '\u{1b}' => Key::Escape,
-                letter => Key::Letter(letter),
+                letter => Key::Char(letter),
             });
             &rest[letter.len_utf8()..]
         };

@@ -3,27 +3,27 @@
 //! Lines are fully formatted here, so that both forms have the same content. Colour never carries information on its
 //! own.
 
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::fleet::FleetNode;
-use anthill_contracts::ports::operations::{Health, TenantRow};
+use anthill_contracts::ports::operations::{DaemonHealth, TenantRow};
+use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobStatus, TaskRow};
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span, Text};
 
-use super::asking::{JobPage, OpenJob};
-use super::needs::{Need, in_words, named};
-use super::state::{Mode, State, Told, View};
-use super::table::{self, Cells, Column, Room, cut};
-use crate::call::Call;
+use super::attention::{AttentionItem, format_reason, qualified_name};
+use super::poll::{JobDetails, JobPage};
+use super::state::{DaemonSnapshot, InputMode, TopState, TopView};
+use super::table::{self, Cells, Column, RenderSize, truncate};
 use crate::commands::{job, node, tenant};
-use crate::{view, words};
+use crate::invocation::CliInvocation;
+use crate::{display, view};
 
 /// The maximum number of lines in the attention summary above the other lists.
-const NEEDS_SHOWN: usize = 4;
+const ATTENTION_LINES_MAX: usize = 4;
 
 /// The line width of the plain page, which limits its tables.
 const PLAIN_WIDTH: usize = 160;
@@ -46,7 +46,7 @@ const HELP: [&str; 15] = [
     "  Press any key to close this help.",
 ];
 
-const TASKS: [Column; 8] = [
+const TASK_COLUMNS: [Column; 8] = [
     Column::left("TASK", 24, 34),
     Column::left("STATE", 10, 10),
     Column::right("TRY", 0, 3),
@@ -57,7 +57,7 @@ const TASKS: [Column; 8] = [
     Column::left("REASON", 0, 1),
 ];
 
-const TENANTS: [Column; 8] = [
+const TENANT_COLUMNS: [Column; 8] = [
     Column::left("TENANT", 14, 20),
     Column::right("JOBS", 5, 7),
     Column::right("AGENTS", 6, 7),
@@ -68,7 +68,7 @@ const TENANTS: [Column; 8] = [
     Column::left("BUDGET", 1, 1),
 ];
 
-const NODES: [Column; 7] = [
+const NODE_COLUMNS: [Column; 7] = [
     Column::left("NODE", 16, 24),
     Column::left("STATE", 8, 8),
     Column::right("ROUND TRIP", 10, 10),
@@ -101,39 +101,39 @@ fn job_columns(page: &JobPage) -> [Column; 8] {
 }
 
 /// Renders the page for a screen of size `area`.
-pub(super) fn render(state: &State, area: Rect) -> Text<'static> {
+pub(super) fn render(state: &TopState, area: Rect) -> Text<'static> {
     let width = usize::from(area.width);
     let height = usize::from(area.height);
-    let mut lines = head(state, width);
-    if state.mode == Mode::Helping {
+    let mut lines = header(state, width);
+    if state.mode == InputMode::Help {
         lines.extend(HELP.map(Line::from));
     } else {
-        if state.open.is_none() && state.view != View::Needs {
-            lines.extend(short_needs(state, width));
+        if state.open.is_none() && state.view != TopView::Attention {
+            lines.extend(attention_summary(state, width));
         }
         let height = height.saturating_sub(lines.len() + 1);
-        lines.extend(body(state, Room { width, height }));
+        lines.extend(body(state, RenderSize { width, height }));
     }
     lines.resize(height.saturating_sub(1), Line::default());
-    lines.push(foot(state));
+    lines.push(footer(state));
     Text::from(lines)
 }
 
 /// Renders the page as plain text of unlimited height: attention items, jobs, tenants and nodes.
-pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
-    let room = Room {
+pub(super) fn render_plain(told: &DaemonSnapshot, page: &JobPage) -> Vec<String> {
+    let room = RenderSize {
         width: PLAIN_WIDTH,
         height: usize::MAX,
     };
     let mut lines = vec![Line::from(title(told))];
-    lines.extend(told.needs.iter().map(told_of).map(Line::from));
+    lines.extend(told.attention.iter().map(format_item).map(Line::from));
     let tenant_rows = told.report.tenants.as_deref();
     let node_rows = told.report.nodes.as_deref();
     let job_columns = job_columns(page);
     for (columns, rows) in [
-        (&job_columns[..], Some(jobs(page, told.at))),
-        (&TENANTS[..], tenant_rows.ok().map(tenants)),
-        (&NODES[..], node_rows.ok().map(nodes)),
+        (&job_columns[..], Some(job_cells(page, told.polled_at))),
+        (&TENANT_COLUMNS[..], tenant_rows.ok().map(tenant_cells)),
+        (&NODE_COLUMNS[..], node_rows.ok().map(node_cells)),
     ] {
         let Some(rows) = rows else { continue };
         lines.push(Line::default());
@@ -146,20 +146,23 @@ pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
 }
 
 /// Renders the daemon's status and the tab bar.
-fn head(state: &State, width: usize) -> Vec<Line<'static>> {
-    let text = state.told.as_ref().map(title);
+fn header(state: &TopState, width: usize) -> Vec<Line<'static>> {
+    let text = state.snapshot.as_ref().map(title);
     let text = text.unwrap_or_else(|| "anthill: connecting to the daemon".to_owned());
-    let mut lines = vec![Line::from(cut(&text, width)), lists(state)];
-    if let Some(away) = &state.away {
-        let since = words::moment(away.since).split_off(11);
-        let text = format!("! NO RESPONSE since {since}, retrying every second: {}", away.why);
-        lines.push(Line::styled(cut(&text, width), (Color::Red, Modifier::BOLD)));
+    let mut lines = vec![Line::from(truncate(&text, width)), tab_bar(state)];
+    if let Some(away) = &state.outage {
+        let since = display::moment(away.since).split_off(11);
+        let text = format!(
+            "! NO RESPONSE since {since}, retrying every second: {}",
+            away.last_error
+        );
+        lines.push(Line::styled(truncate(&text, width), (Color::Red, Modifier::BOLD)));
     }
     lines
 }
 
-fn title(told: &Told) -> String {
-    let Health {
+fn title(told: &DaemonSnapshot) -> String {
+    let DaemonHealth {
         version, up_ms, jobs, ..
     } = &told.report.health;
     let tenants = told.report.tenants.as_deref().unwrap_or_default();
@@ -168,22 +171,22 @@ fn title(told: &Told) -> String {
     let jobs = (*jobs).max(tenants.iter().map(|row| row.jobs).sum());
     format!(
         "anthill {version}  up {}  {} running  {} today  {} UTC",
-        words::time(*up_ms),
-        words::counted(jobs, "job"),
-        cost(today),
-        words::moment(told.at).split_off(11),
+        display::time(*up_ms),
+        display::counted(jobs, "job"),
+        format_cost(today),
+        display::moment(told.polled_at).split_off(11),
     )
 }
 
 /// Renders the names of the views, with the current one in brackets.
-fn lists(state: &State) -> Line<'static> {
-    let needs = state.told.as_ref().map_or(0, |told| told.needs.len());
-    let named = View::ALL.map(|view| {
+fn tab_bar(state: &TopState) -> Line<'static> {
+    let needs = state.snapshot.as_ref().map_or(0, |told| told.attention.len());
+    let named = TopView::ALL.map(|view| {
         let name = match view {
-            View::Needs => format!("1 needs attention: {needs}"),
-            View::Jobs => "2 jobs".to_owned(),
-            View::Tenants => "3 tenants".to_owned(),
-            View::Nodes => "4 fleet".to_owned(),
+            TopView::Attention => format!("1 needs attention: {needs}"),
+            TopView::Jobs => "2 jobs".to_owned(),
+            TopView::Tenants => "3 tenants".to_owned(),
+            TopView::Nodes => "4 fleet".to_owned(),
         };
         if view == state.view {
             Span::styled(format!("[{name}] "), Modifier::BOLD)
@@ -195,68 +198,72 @@ fn lists(state: &State) -> Line<'static> {
 }
 
 /// Renders the first attention items, one line each.
-fn short_needs(state: &State, width: usize) -> Vec<Line<'static>> {
-    let needs = state.told.as_ref().map(|told| told.needs.as_slice());
+fn attention_summary(state: &TopState, width: usize) -> Vec<Line<'static>> {
+    let needs = state.snapshot.as_ref().map(|told| told.attention.as_slice());
     let needs = needs.unwrap_or_default();
-    let shown = if needs.len() > NEEDS_SHOWN {
-        NEEDS_SHOWN - 1
+    let shown = if needs.len() > ATTENTION_LINES_MAX {
+        ATTENTION_LINES_MAX - 1
     } else {
-        NEEDS_SHOWN
+        ATTENTION_LINES_MAX
     };
-    let lines = needs.iter().take(shown).map(told_of);
+    let lines = needs.iter().take(shown).map(format_item);
     let more = needs.len().saturating_sub(shown);
     let more = (more > 0).then(|| format!("! and {more} more; press 1 to list them"));
     lines
         .chain(more)
-        .map(|line| Line::styled(cut(&line, width), Color::Yellow))
+        .map(|line| Line::styled(truncate(&line, width), Color::Yellow))
         .collect()
 }
 
-fn told_of(need: &Need) -> String {
-    format!("! {}: {}", words::name(&need.about), words::name(&need.text))
+fn format_item(need: &AttentionItem) -> String {
+    format!(
+        "! {}: {}",
+        display::sanitize_line(&need.about),
+        display::sanitize_line(&need.text)
+    )
 }
 
 /// Renders the open job, or else the current list.
-fn body(state: &State, room: Room) -> Vec<Line<'static>> {
-    let cursor = Some(state.mark());
+fn body(state: &TopState, room: RenderSize) -> Vec<Line<'static>> {
+    let cursor = Some(state.selected_row());
     if let Some(open) = &state.open {
         return match &open.job {
-            Some(job) => open_job(job, &state.call, cursor, room),
+            Some(job) => job_details(job, &state.call, cursor, room),
             None => vec![Line::from("loading the job")],
         };
     }
-    let Some(told) = &state.told else {
+    let Some(told) = &state.snapshot else {
         return Vec::new();
     };
     let listed = match state.view {
-        View::Needs => return all_needs(&told.needs, state.mark(), room),
-        View::Jobs => match &state.jobs {
+        TopView::Attention => return attention_list(&told.attention, state.selected_row(), room),
+        TopView::Jobs => match &state.jobs {
             Some(page) => Ok(table::lines(
                 &job_columns(page),
-                jobs(page, told.at),
+                job_cells(page, told.polled_at),
                 cursor,
                 room,
             )),
             None => return vec![Line::from("loading jobs")],
         },
-        View::Tenants => {
+        TopView::Tenants => {
             let rows = told.report.tenants.as_ref();
-            rows.map(|rows| table::lines(&TENANTS, tenants(rows), cursor, room))
+            rows.map(|rows| table::lines(&TENANT_COLUMNS, tenant_cells(rows), cursor, room))
         }
-        View::Nodes => {
+        TopView::Nodes => {
             let rows = told.report.nodes.as_ref();
-            rows.map(|rows| table::lines(&NODES, nodes(rows), cursor, room))
+            rows.map(|rows| table::lines(&NODE_COLUMNS, node_cells(rows), cursor, room))
         }
     };
     listed.unwrap_or_else(|problem| {
-        let told = state.call.told(problem);
-        let lines = told.iter().flat_map(|text| table::wrapped(text, room.width));
+        let told = state.call.message_and_remedy(problem);
+        let lines = told.iter().flat_map(|text| table::wrap(text, room.width));
         lines.map(Line::from).collect()
     })
 }
 
 /// Renders all attention items in full. If they do not fit, the list starts at the selected one.
-fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
+fn attention_list(needs: &[AttentionItem], mark: usize, room: RenderSize) -> Vec<Line<'static>> {
     let mut lines: Vec<Line<'static>> = Vec::new();
     let mut begin = 0;
     for (place, need) in needs.iter().enumerate() {
@@ -268,7 +275,7 @@ fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
         } else {
             Modifier::empty()
         };
-        let wrapped = table::wrapped(&told_of(need), room.width.saturating_sub(4));
+        let wrapped = table::wrap(&format_item(need), room.width.saturating_sub(4));
         let signs = [if place == mark { "> " } else { "  " }].into_iter();
         for (sign, line) in signs.chain(std::iter::repeat("    ")).zip(wrapped) {
             lines.push(Line::styled(format!("{sign}{line}"), style));
@@ -284,36 +291,46 @@ fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
 }
 
 /// Renders a job, the reasons why it is blocked, and its tasks.
-fn open_job(job: &OpenJob, call: &Call, mark: Option<usize>, room: Room) -> Vec<Line<'static>> {
+fn job_details(
+    job: &JobDetails,
+    call: &CliInvocation,
+    mark: Option<usize>,
+    room: RenderSize,
+) -> Vec<Line<'static>> {
     let row = &job.view.row;
     let about = format!(
         "{} `{}` {}: {} of {}, {}, {} tokens",
         row.job_id,
-        named(row),
-        job::word_of(&job.view),
-        words::count(row.tasks_succeeded),
-        words::counted(row.tasks, "task"),
-        cost(row.spent.usd_micro),
-        words::count(row.spent.tokens_in + row.spent.tokens_out),
+        qualified_name(row),
+        job::job_status_label(&job.view),
+        display::count(row.tasks_succeeded),
+        display::counted(row.tasks, "task"),
+        format_cost(row.spent.usd_micro),
+        display::count(row.spent.tokens_in + row.spent.tokens_out),
     );
-    let mut lines: Vec<Line<'static>> = table::wrapped(&about, room.width)
+    let mut lines: Vec<Line<'static>> = table::wrap(&about, room.width)
         .into_iter()
         .map(|line| Line::styled(line, Modifier::BOLD))
         .collect();
     let reasons = job.why.reasons.iter();
-    let reasons = reasons.map(|reason| format!("- {}", in_words(reason, call)));
-    let reasons = reasons.flat_map(|reason| table::wrapped(&reason, room.width));
+    let reasons = reasons.map(|reason| format!("- {}", format_reason(reason, call)));
+    let reasons = reasons.flat_map(|reason| table::wrap(&reason, room.width));
     // Leave space for the tasks.
     lines.extend(reasons.map(Line::from).take(room.height / 2));
     let height = room.height.saturating_sub(lines.len());
-    lines.extend(table::lines(&TASKS, tasks(job), mark, Room { height, ..room }));
+    lines.extend(table::lines(
+        &TASK_COLUMNS,
+        task_cells(job),
+        mark,
+        RenderSize { height, ..room },
+    ));
     lines
 }
 
 /// Renders the key hints for the current view.
-fn foot(state: &State) -> Line<'static> {
+fn footer(state: &TopState) -> Line<'static> {
     let search = &state.search;
-    if state.mode == Mode::Searching {
+    if state.mode == InputMode::Search {
         return Line::from(format!("search: {search}_   Enter apply  Esc cancel"));
     }
     let states = state.filter.map_or("all", JobStatus::as_str);
@@ -324,27 +341,29 @@ fn foot(state: &State) -> Line<'static> {
     };
     let text = match (&state.open, state.view) {
         (Some(_), _) => "Up/Down select  Esc back  ? help  q quit".to_owned(),
-        (None, View::Jobs) => {
+        (None, TopView::Jobs) => {
             format!("Up/Down select  Enter open  f state: {states}  / search{search}  ? help  q quit")
         }
-        (None, View::Needs) => "Up/Down select  Enter open  Tab next view  ? help  q quit".to_owned(),
-        (None, View::Tenants | View::Nodes) => "Up/Down select  Tab next view  ? help  q quit".to_owned(),
+        (None, TopView::Attention) => "Up/Down select  Enter open  Tab next view  ? help  q quit".to_owned(),
+        (None, TopView::Tenants | TopView::Nodes) => {
+            "Up/Down select  Tab next view  ? help  q quit".to_owned()
+        }
     };
     Line::styled(text, Modifier::DIM)
 }
 
-fn jobs(page: &JobPage, now: Timestamp) -> Vec<Cells> {
+fn job_cells(page: &JobPage, now: Timestamp) -> Vec<Cells> {
     let cells = |view: &JobView| {
         let row = &view.row;
         let texts = vec![
             row.name.clone(),
             row.tenant.to_string(),
-            job::word_of(view).to_owned(),
+            job::job_status_label(view).to_owned(),
             format!("{}/{}", row.tasks_succeeded, row.tasks),
-            cost(row.spent.usd_micro),
-            words::count(row.spent.tokens_in + row.spent.tokens_out),
-            short_time(now.0.saturating_sub(row.updated_at.0)),
-            why_of(view, &page.whys),
+            format_cost(row.spent.usd_micro),
+            display::count(row.spent.tokens_in + row.spent.tokens_out),
+            format_duration(now.0.saturating_sub(row.updated_at.0)),
+            blocked_reason(view, &page.whys),
         ];
         let colour = match row.status {
             JobStatus::Paused => Color::Yellow,
@@ -358,15 +377,17 @@ fn jobs(page: &JobPage, now: Timestamp) -> Vec<Cells> {
 }
 
 /// Returns why a job is blocked: the queried reason if there is one, or else the one in its journal.
-fn why_of(view: &JobView, whys: &[Why]) -> String {
+fn blocked_reason(view: &JobView, whys: &[JobExplanation]) -> String {
     let row = &view.row;
     let asked = whys.iter().find(|why| why.job_id == row.job_id);
     let deepest = asked.and_then(|why| why.reasons.first());
     let told = deepest.map(|reason| &reason.text).or(row.detail.as_ref());
-    told.cloned().or_else(|| job::reason_of(view)).unwrap_or_default()
+    told.cloned()
+        .or_else(|| job::status_reason(view))
+        .unwrap_or_default()
 }
 
-fn tasks(job: &OpenJob) -> Vec<Cells> {
+fn task_cells(job: &JobDetails) -> Vec<Cells> {
     let cells = |(name, task): (String, &TaskRow)| {
         let time = task.started_at.zip(task.ended_at);
         let usual = job.model.as_ref().filter(|_| task.spent.tokens_in > 0);
@@ -378,16 +399,16 @@ fn tasks(job: &OpenJob) -> Vec<Cells> {
             .filter(|_| !task.status.is_terminal());
         let (state, detail) = match parked {
             Some(call) => ("waiting".to_owned(), Some(view::call::state(*call).to_owned())),
-            None => (job::word_of_task(&job.view, task), task.detail.clone()),
+            None => (job::task_status_label(&job.view, task), task.detail.clone()),
         };
         let texts = vec![
             name,
             state,
             task.attempt.to_string(),
-            time.map(|(start, end)| short_time(end.0.saturating_sub(start.0)))
+            time.map(|(start, end)| format_duration(end.0.saturating_sub(start.0)))
                 .unwrap_or_default(),
-            words::count(task.spent.tokens_in + task.spent.tokens_out),
-            cost(task.spent.usd_micro),
+            display::count(task.spent.tokens_in + task.spent.tokens_out),
+            format_cost(task.spent.usd_micro),
             model.map(ToString::to_string).unwrap_or_default(),
             detail.or(reason).unwrap_or_default(),
         ];
@@ -399,11 +420,15 @@ fn tasks(job: &OpenJob) -> Vec<Cells> {
         };
         (texts, Style::from(colour))
     };
-    tree(&job.tasks).into_iter().zip(&job.tasks).map(cells).collect()
+    task_tree(&job.tasks)
+        .into_iter()
+        .zip(&job.tasks)
+        .map(cells)
+        .collect()
 }
 
 /// Returns the tasks' names, with the items of a `map` node drawn as branches of that node.
-fn tree(tasks: &[TaskRow]) -> Vec<String> {
+fn task_tree(tasks: &[TaskRow]) -> Vec<String> {
     let name = |(place, task): (usize, &TaskRow)| {
         let Some(label) = &task.label else {
             return task.node.clone();
@@ -419,7 +444,7 @@ fn tree(tasks: &[TaskRow]) -> Vec<String> {
             (false, false) => '─',
         };
         let node = if has_before {
-            " ".repeat(table::wide(&task.node))
+            " ".repeat(table::display_width(&task.node))
         } else {
             task.node.clone()
         };
@@ -428,30 +453,30 @@ fn tree(tasks: &[TaskRow]) -> Vec<String> {
     tasks.iter().enumerate().map(name).collect()
 }
 
-fn tenants(rows: &[TenantRow]) -> Vec<Cells> {
+fn tenant_cells(rows: &[TenantRow]) -> Vec<Cells> {
     let cells = |row: &TenantRow| {
         let texts = vec![
             row.tenant.to_string(),
-            words::count(row.jobs),
-            words::count(row.agents),
-            words::count(row.waiting),
-            cost(row.today.usd_micro),
-            cost(row.month.usd_micro),
-            words::count(row.today.tokens_in + row.today.tokens_out),
-            tenant::budget(&row.budget),
+            display::count(row.jobs),
+            display::count(row.agents),
+            display::count(row.waiting),
+            format_cost(row.today.usd_micro),
+            format_cost(row.month.usd_micro),
+            display::count(row.today.tokens_in + row.today.tokens_out),
+            tenant::format_budget(&row.budget),
         ];
         (texts, Style::new())
     };
     rows.iter().map(cells).collect()
 }
 
-fn nodes(rows: &[FleetNode]) -> Vec<Cells> {
+fn node_cells(rows: &[FleetNode]) -> Vec<Cells> {
     let cells = |row: &FleetNode| {
         let texts = vec![
             row.name.clone(),
-            node::word_of(row.state).to_owned(),
+            node::link_state_label(row.state).to_owned(),
             node::round_trip(row),
-            row.lag.map(words::count).unwrap_or_default(),
+            row.lag.map(display::count).unwrap_or_default(),
             row.address.clone(),
             row.version.clone(),
             row.problem.clone().unwrap_or_default(),
@@ -467,7 +492,7 @@ fn nodes(rows: &[FleetNode]) -> Vec<Cells> {
 }
 
 /// Formats a duration in its largest unit: `12 s`, `3 min`.
-fn short_time(milliseconds: u64) -> String {
+fn format_duration(milliseconds: u64) -> String {
     match milliseconds / 1000 {
         seconds @ 0..60 => format!("{seconds} s"),
         seconds @ 60..3600 => format!("{} min", seconds / 60),
@@ -477,7 +502,7 @@ fn short_time(milliseconds: u64) -> String {
 }
 
 /// Formats a cost in dollars, to a tenth of a cent below one dollar and otherwise to the nearest cent.
-pub(super) fn cost(usd_micro: u64) -> String {
+pub(super) fn format_cost(usd_micro: u64) -> String {
     // Round up, so that a non-zero cost never appears free.
     let mills = usd_micro.div_ceil(1000);
     if mills < 1000 {

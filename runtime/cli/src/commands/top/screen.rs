@@ -20,31 +20,31 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 use tokio::sync::mpsc;
 
-use super::keys::{Key, pressed};
+use super::keys::{Key, parse_keys};
 
 /// The number of keyboard reads that can be queued.
-const READS: usize = 16;
+const KEY_QUEUE_CAPACITY: usize = 16;
 
 /// The terminal's screen and keyboard.
-pub(super) struct Screen {
+pub(super) struct TopTerminal {
     backend: CrosstermBackend<Stdout>,
     /// The current contents of the screen.
     shown: Buffer,
     is_coloured: bool,
     keyboard: Keyboard,
-    _taken: Taken,
+    _guard: TerminalGuard,
 }
 
-impl Screen {
+impl TopTerminal {
     /// Takes over the terminal, which must be connected to both standard input and standard output.
     pub(super) fn open() -> io::Result<Self> {
-        let taken = Taken::take()?;
+        let taken = TerminalGuard::acquire()?;
         Ok(Self {
             backend: CrosstermBackend::new(io::stdout()),
             shown: Buffer::empty(Rect::ZERO),
             is_coloured: anstream::AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never,
             keyboard: Keyboard::open()?,
-            _taken: taken,
+            _guard: taken,
         })
     }
 
@@ -73,7 +73,7 @@ impl Screen {
     }
 
     /// Waits for keys. Returns `None` if the terminal was closed.
-    pub(super) async fn keys(&mut self) -> Option<Vec<Key>> {
+    pub(super) async fn next_keys(&mut self) -> Option<Vec<Key>> {
         self.keyboard.keys.recv().await
     }
 }
@@ -82,19 +82,19 @@ impl Screen {
 struct Keyboard {
     keys: mpsc::Receiver<Vec<Key>>,
     /// Closing this pipe stops the thread.
-    stay: Option<PipeWriter>,
+    stop_pipe: Option<PipeWriter>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Keyboard {
     fn open() -> io::Result<Self> {
-        let (sender, keys) = mpsc::channel(READS);
+        let (sender, keys) = mpsc::channel(KEY_QUEUE_CAPACITY);
         let (stopped, stay) = io::pipe()?;
         let thread = Builder::new().name("anthill-keyboard".to_owned());
         Ok(Self {
             keys,
-            stay: Some(stay),
-            thread: Some(thread.spawn(move || read(&stopped, &sender))?),
+            stop_pipe: Some(stay),
+            thread: Some(thread.spawn(move || read_keys(&stopped, &sender))?),
         })
     }
 }
@@ -102,7 +102,7 @@ impl Keyboard {
 impl Drop for Keyboard {
     fn drop(&mut self) {
         self.keys.close();
-        drop(self.stay.take());
+        drop(self.stop_pipe.take());
         if let Some(thread) = self.thread.take() {
             // Ignore a panic in the thread, because the terminal must still be restored.
             let _ = thread.join();
@@ -111,7 +111,7 @@ impl Drop for Keyboard {
 }
 
 /// Reads keys until `stopped` or the terminal is closed.
-fn read(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
+fn read_keys(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
     let keyboard = io::stdin();
     loop {
         let mut asked = [
@@ -126,17 +126,17 @@ fn read(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
         let Ok(length @ 1..) = rustix::io::read(&keyboard, &mut bytes) else {
             return;
         };
-        if keys.blocking_send(pressed(&bytes[..length])).is_err() {
+        if keys.blocking_send(parse_keys(&bytes[..length])).is_err() {
             return;
         }
     }
 }
 
 /// Keeps the terminal in raw mode on the alternate screen, and restores it on drop.
-struct Taken;
+struct TerminalGuard;
 
-impl Taken {
-    fn take() -> io::Result<Self> {
+impl TerminalGuard {
+    fn acquire() -> io::Result<Self> {
         enable_raw_mode()?;
         let taken = Self;
         execute!(io::stdout(), EnterAlternateScreen, Hide)?;
@@ -144,7 +144,7 @@ impl Taken {
     }
 }
 
-impl Drop for Taken {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         // Ignore errors: a closed terminal needs no restoring.
         let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);

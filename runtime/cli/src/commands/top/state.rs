@@ -9,218 +9,218 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::JobStatus;
 
-use super::asking::{Answers, JobPage, OpenJob, Part, Rows, Wanted, Whys};
+use super::attention::{AttentionItem, attention_items};
 use super::keys::Key;
-use super::needs::{Need, needs};
-use crate::call::Call;
-use crate::commands::doctor::daemon::Report;
+use super::poll::{JobDetails, JobPage, ListRows, PollRequest, PollResponse, VisibleList, WhyCache};
+use crate::commands::doctor::daemon::DaemonReport;
+use crate::invocation::CliInvocation;
 
 /// The maximum number of rows read in one poll, however tall the screen is.
 pub(super) const ROWS_MAX: usize = 200;
 
 /// The number of rows that Page Up and Page Down move.
-const PAGE: usize = 10;
+const PAGE_STEP: usize = 10;
 
 /// A tab of the live view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum View {
-    Needs,
+pub(super) enum TopView {
+    Attention,
     Jobs,
     Tenants,
     Nodes,
 }
 
-impl View {
+impl TopView {
     /// All views, in the order of their numbers on the screen.
-    pub(super) const ALL: [Self; 4] = [Self::Needs, Self::Jobs, Self::Tenants, Self::Nodes];
+    pub(super) const ALL: [Self; 4] = [Self::Attention, Self::Jobs, Self::Tenants, Self::Nodes];
 }
 
 /// The input mode, which determines how keys are interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    Looking,
+pub(super) enum InputMode {
+    Browse,
     /// Keys edit the search text.
-    Searching,
+    Search,
     /// Any key closes the help.
-    Helping,
+    Help,
 }
 
 /// The daemon's state at the last successful poll.
 #[derive(Debug)]
-pub(super) struct Told {
-    pub(super) at: Timestamp,
-    pub(super) report: Report,
-    pub(super) needs: Vec<Need>,
+pub(super) struct DaemonSnapshot {
+    pub(super) polled_at: Timestamp,
+    pub(super) report: DaemonReport,
+    pub(super) attention: Vec<AttentionItem>,
 }
 
 /// A period in which the daemon does not respond.
 #[derive(Debug)]
-pub(super) struct Away {
+pub(super) struct DaemonOutage {
     /// The time of the first failed poll.
     pub(super) since: Timestamp,
-    pub(super) why: String,
+    pub(super) last_error: String,
 }
 
 /// The job whose tasks are shown instead of a list.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenedJob {
     job_id: JobId,
     /// The start index of each page of tasks after the first, up to the current page.
-    pages: Vec<u64>,
-    mark: usize,
+    page_starts: Vec<u64>,
+    selected: usize,
     /// `None` until the job has been read.
-    pub(super) job: Option<Box<OpenJob>>,
+    pub(super) job: Option<Box<JobDetails>>,
 }
 
 /// The complete state of the live view.
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct TopState {
     /// The invocation to use in suggested commands.
-    pub(super) call: Call,
+    pub(super) call: CliInvocation,
     /// The list that is shown unless a job is open.
-    pub(super) view: View,
-    pub(super) mode: Mode,
+    pub(super) view: TopView,
+    pub(super) mode: InputMode,
     pub(super) filter: Option<JobStatus>,
     /// Text that a listed job's name, tenant or ID must contain.
     pub(super) search: String,
-    pub(super) told: Option<Told>,
-    pub(super) away: Option<Away>,
+    pub(super) snapshot: Option<DaemonSnapshot>,
+    pub(super) outage: Option<DaemonOutage>,
     /// The current page of jobs, or `None` until it has been read.
     pub(super) jobs: Option<JobPage>,
-    pub(super) open: Option<Open>,
+    pub(super) open: Option<OpenedJob>,
     /// The cursor of each page of jobs after the first, up to the current page.
-    pages: Vec<JobId>,
+    page_cursors: Vec<JobId>,
     /// The selected row of each view.
-    marks: [usize; View::ALL.len()],
+    selections: [usize; TopView::ALL.len()],
     /// The screen height, in rows.
     height: usize,
-    whys: Whys,
+    whys: WhyCache,
 }
 
-impl State {
-    pub(super) fn new(call: Call) -> Self {
+impl TopState {
+    pub(super) fn new(call: CliInvocation) -> Self {
         Self {
             call,
-            view: View::Jobs,
-            mode: Mode::Looking,
+            view: TopView::Jobs,
+            mode: InputMode::Browse,
             filter: None,
             search: String::new(),
-            told: None,
-            away: None,
+            snapshot: None,
+            outage: None,
             jobs: None,
             open: None,
-            pages: Vec::new(),
-            marks: [0; View::ALL.len()],
+            page_cursors: Vec::new(),
+            selections: [0; TopView::ALL.len()],
             height: 1,
-            whys: Whys::default(),
+            whys: WhyCache::default(),
         }
     }
 
-    pub(super) fn fit(&mut self, height: usize) {
+    pub(super) fn set_height(&mut self, height: usize) {
         self.height = height.clamp(1, ROWS_MAX);
     }
 
-    pub(super) fn part(&self) -> Part {
+    pub(super) fn visible_list(&self) -> VisibleList {
         match (&self.open, self.view) {
-            (Some(open), _) => Part::Tasks {
+            (Some(open), _) => VisibleList::Tasks {
                 job_id: open.job_id,
-                from: open.pages.last().copied().unwrap_or(0),
+                from: open.page_starts.last().copied().unwrap_or(0),
             },
-            (None, View::Jobs) => Part::Jobs {
+            (None, TopView::Jobs) => VisibleList::Jobs {
                 state: self.filter,
                 search: self.search.clone(),
-                before: self.pages.last().copied(),
+                before: self.page_cursors.last().copied(),
             },
-            (None, _) => Part::Nothing,
+            (None, _) => VisibleList::Nothing,
         }
     }
 
     /// Returns the request for the next poll.
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn poll_request(&self) -> PollRequest {
         let known = self.open.as_ref().and_then(|open| open.job.as_ref());
-        Wanted {
-            part: self.part(),
-            rows: self.height,
+        PollRequest {
+            list: self.visible_list(),
+            rows_max: self.height,
             model: known.and_then(|job| job.model.clone()),
             whys: self.whys.clone(),
         }
     }
 
     /// Applies the results of a poll. Rows of a list that is no longer visible are discarded.
-    pub(super) fn hear(&mut self, answers: Answers) {
-        self.away = None;
-        let needs = needs(&answers, &self.call);
-        if answers.part == self.part() {
+    pub(super) fn apply_response(&mut self, answers: PollResponse) {
+        self.outage = None;
+        let attention = attention_items(&answers, &self.call);
+        if answers.list == self.visible_list() {
             match answers.rows {
-                Rows::Jobs(page) => self.list(page),
-                Rows::Tasks(None) => self.open = None,
-                Rows::Tasks(job) => {
+                ListRows::Jobs(page) => self.set_job_page(page),
+                ListRows::Tasks(None) => self.open = None,
+                ListRows::Tasks(job) => {
                     if let Some(open) = &mut self.open {
                         open.job = job;
                     }
                 }
-                Rows::Nothing => {}
+                ListRows::Nothing => {}
             }
         }
-        self.told = Some(Told {
-            at: answers.at,
+        self.snapshot = Some(DaemonSnapshot {
+            polled_at: answers.polled_at,
             report: answers.report,
-            needs,
+            attention,
         });
     }
 
     /// Records a failed poll. The last snapshot stays on the screen.
-    pub(super) fn miss(&mut self, problem: UserError, now: Timestamp) {
-        let since = self.away.as_ref().map_or(now, |away| away.since);
-        let why = problem.message;
-        self.away = Some(Away { since, why });
+    pub(super) fn record_failure(&mut self, problem: UserError, now: Timestamp) {
+        let since = self.outage.as_ref().map_or(now, |away| away.since);
+        let last_error = problem.message;
+        self.outage = Some(DaemonOutage { since, last_error });
     }
 
-    pub(super) fn mark(&self) -> usize {
+    pub(super) fn selected_row(&self) -> usize {
         let mark = match &self.open {
-            Some(open) => open.mark,
-            None => self.marks[self.view as usize],
+            Some(open) => open.selected,
+            None => self.selections[self.view as usize],
         };
         mark.min(self.last_row())
     }
 
     /// Handles a key. Returns `Break` if the command should exit.
-    pub(super) fn press(&mut self, key: Key) -> ControlFlow<()> {
+    pub(super) fn handle_key(&mut self, key: Key) -> ControlFlow<()> {
         match (self.mode, key) {
-            (_, Key::Interrupt) | (Mode::Looking, Key::Letter('q')) => return ControlFlow::Break(()),
-            (Mode::Looking, key) => self.look(key),
-            (Mode::Searching, key) => self.edit(key),
-            (Mode::Helping, _) => self.mode = Mode::Looking,
+            (_, Key::Interrupt) | (InputMode::Browse, Key::Char('q')) => return ControlFlow::Break(()),
+            (InputMode::Browse, key) => self.handle_browse_key(key),
+            (InputMode::Search, key) => self.handle_search_key(key),
+            (InputMode::Help, _) => self.mode = InputMode::Browse,
         }
         ControlFlow::Continue(())
     }
 
-    fn look(&mut self, key: Key) {
+    fn handle_browse_key(&mut self, key: Key) {
         match key {
-            Key::Down | Key::Letter('j') => self.down(1),
-            Key::Up | Key::Letter('k') => self.up(1),
-            Key::PageDown | Key::Letter(' ') => self.down(PAGE),
-            Key::PageUp => self.up(PAGE),
-            Key::Home => self.begin(),
-            Key::Enter => self.open_marked(),
-            Key::Escape | Key::Back => self.open = None,
-            Key::Tab => self.show(View::ALL[(self.view as usize + 1) % View::ALL.len()]),
-            Key::Letter('f') => {
+            Key::Down | Key::Char('j') => self.down(1),
+            Key::Up | Key::Char('k') => self.up(1),
+            Key::PageDown | Key::Char(' ') => self.down(PAGE_STEP),
+            Key::PageUp => self.up(PAGE_STEP),
+            Key::Home => self.select_first(),
+            Key::Enter => self.open_selected(),
+            Key::Escape | Key::Backspace => self.open = None,
+            Key::Tab => self.show(TopView::ALL[(self.view as usize + 1) % TopView::ALL.len()]),
+            Key::Char('f') => {
                 let states = JobStatus::ALL;
                 let known = self
                     .filter
                     .and_then(|now| states.iter().position(|state| *state == now));
                 self.filter = states.get(known.map_or(0, |place| place + 1)).copied();
-                self.list_anew();
+                self.reset_job_list();
             }
-            Key::Letter('/') => {
-                self.mode = Mode::Searching;
-                self.list_anew();
+            Key::Char('/') => {
+                self.mode = InputMode::Search;
+                self.reset_job_list();
             }
-            Key::Letter('?') => self.mode = Mode::Helping,
-            Key::Letter(letter) => {
+            Key::Char('?') => self.mode = InputMode::Help,
+            Key::Char(letter) => {
                 let number = letter.to_digit(10).and_then(|digit| digit.checked_sub(1));
-                let view = number.and_then(|number| View::ALL.get(number as usize));
+                let view = number.and_then(|number| TopView::ALL.get(number as usize));
                 if let Some(view) = view {
                     self.show(*view);
                 }
@@ -229,141 +229,141 @@ impl State {
         }
     }
 
-    fn edit(&mut self, key: Key) {
+    fn handle_search_key(&mut self, key: Key) {
         match key {
-            Key::Letter(letter) if !letter.is_control() => self.search.push(letter),
-            Key::Back => drop(self.search.pop()),
+            Key::Char(letter) if !letter.is_control() => self.search.push(letter),
+            Key::Backspace => drop(self.search.pop()),
             Key::Escape => {
                 self.search.clear();
-                self.mode = Mode::Looking;
+                self.mode = InputMode::Browse;
             }
             Key::Enter => {
-                self.mode = Mode::Looking;
+                self.mode = InputMode::Browse;
                 return;
             }
             _ => return,
         }
-        self.list_anew();
+        self.reset_job_list();
     }
 
-    fn show(&mut self, view: View) {
+    fn show(&mut self, view: TopView) {
         self.view = view;
         self.open = None;
     }
 
     /// Switches to the first page of jobs, to be read again with the current filter and search.
-    fn list_anew(&mut self) {
-        self.show(View::Jobs);
-        self.pages.clear();
+    fn reset_job_list(&mut self) {
+        self.show(TopView::Jobs);
+        self.page_cursors.clear();
         self.jobs = None;
-        self.set_mark(0);
+        self.select_row(0);
     }
 
     /// Replaces the page of jobs. The selected job stays selected, even if its position has changed.
-    fn list(&mut self, page: JobPage) {
-        let place = self.marked_job().and_then(|marked| {
+    fn set_job_page(&mut self, page: JobPage) {
+        let place = self.selected_job().and_then(|marked| {
             let mut ids = page.jobs.iter().map(|job| job.row.job_id);
             ids.position(|job_id| job_id == marked)
         });
         if let Some(place) = place {
-            self.set_mark(place);
+            self.select_row(place);
         }
         self.jobs = Some(page);
     }
 
-    fn marked_job(&self) -> Option<JobId> {
-        let mark = self.mark();
+    fn selected_job(&self) -> Option<JobId> {
+        let mark = self.selected_row();
         match self.view {
-            View::Needs => self.told.as_ref()?.needs.get(mark)?.job_id,
-            View::Jobs => Some(self.jobs.as_ref()?.jobs.get(mark)?.row.job_id),
-            View::Tenants | View::Nodes => None,
+            TopView::Attention => self.snapshot.as_ref()?.attention.get(mark)?.job_id,
+            TopView::Jobs => Some(self.jobs.as_ref()?.jobs.get(mark)?.row.job_id),
+            TopView::Tenants | TopView::Nodes => None,
         }
     }
 
-    fn open_marked(&mut self) {
+    fn open_selected(&mut self) {
         if self.open.is_some() {
             return;
         }
-        self.open = self.marked_job().map(|job_id| Open {
+        self.open = self.selected_job().map(|job_id| OpenedJob {
             job_id,
-            pages: Vec::new(),
-            mark: 0,
+            page_starts: Vec::new(),
+            selected: 0,
             job: None,
         });
     }
 
-    fn set_mark(&mut self, mark: usize) {
+    fn select_row(&mut self, mark: usize) {
         match &mut self.open {
-            Some(open) => open.mark = mark,
-            None => self.marks[self.view as usize] = mark,
+            Some(open) => open.selected = mark,
+            None => self.selections[self.view as usize] = mark,
         }
     }
 
     /// Returns the index of the last loaded row.
     fn last_row(&self) -> usize {
-        let report = self.told.as_ref().map(|told| &told.report);
+        let report = self.snapshot.as_ref().map(|told| &told.report);
         let rows = match (&self.open, self.view) {
             (Some(open), _) => open.job.as_ref().map(|job| job.tasks.len()),
-            (None, View::Needs) => self.told.as_ref().map(|told| told.needs.len()),
-            (None, View::Jobs) => self.jobs.as_ref().map(|page| page.jobs.len()),
-            (None, View::Tenants) => report.and_then(|report| Some(report.tenants.as_ref().ok()?.len())),
-            (None, View::Nodes) => report.and_then(|report| Some(report.nodes.as_ref().ok()?.len())),
+            (None, TopView::Attention) => self.snapshot.as_ref().map(|told| told.attention.len()),
+            (None, TopView::Jobs) => self.jobs.as_ref().map(|page| page.jobs.len()),
+            (None, TopView::Tenants) => report.and_then(|report| Some(report.tenants.as_ref().ok()?.len())),
+            (None, TopView::Nodes) => report.and_then(|report| Some(report.nodes.as_ref().ok()?.len())),
         };
         rows.unwrap_or(0).saturating_sub(1)
     }
 
     fn down(&mut self, rows: usize) {
-        let mark = self.mark();
+        let mark = self.selected_row();
         let last = self.last_row();
         if mark < last {
-            self.set_mark((mark + rows).min(last));
-        } else if self.turn_to_next() {
-            self.set_mark(0);
+            self.select_row((mark + rows).min(last));
+        } else if self.next_page() {
+            self.select_row(0);
         }
     }
 
     fn up(&mut self, rows: usize) {
-        let mark = self.mark();
+        let mark = self.selected_row();
         if mark > 0 {
-            self.set_mark(mark.saturating_sub(rows));
-        } else if self.turn_back() {
+            self.select_row(mark.saturating_sub(rows));
+        } else if self.previous_page() {
             // This is clamped to the page's last row once the page is loaded.
-            self.set_mark(usize::MAX);
+            self.select_row(usize::MAX);
         }
     }
 
     /// Moves to the next page, and returns whether there is one.
-    fn turn_to_next(&mut self) -> bool {
+    fn next_page(&mut self) -> bool {
         if let Some(open) = &mut self.open {
             let Some(job) = &mut open.job else { return false };
-            let begin = open.pages.last().copied().unwrap_or(0);
+            let begin = open.page_starts.last().copied().unwrap_or(0);
             let next = begin + job.tasks.len() as u64;
             let has_next = next > begin && next < job.view.row.tasks;
             if has_next {
-                open.pages.push(next);
+                open.page_starts.push(next);
                 job.tasks.clear();
             }
             return has_next;
         }
         let next = self.jobs.as_ref().and_then(|page| page.next);
-        let next = next.filter(|_| self.view == View::Jobs);
+        let next = next.filter(|_| self.view == TopView::Jobs);
         if let Some(job_id) = next {
-            self.pages.push(job_id);
+            self.page_cursors.push(job_id);
             self.jobs = None;
         }
         next.is_some()
     }
 
     /// Moves to the previous page, and returns whether there is one.
-    fn turn_back(&mut self) -> bool {
+    fn previous_page(&mut self) -> bool {
         if let Some(open) = &mut self.open {
-            let has_turned = open.pages.pop().is_some();
+            let has_turned = open.page_starts.pop().is_some();
             if has_turned && let Some(job) = &mut open.job {
                 job.tasks.clear();
             }
             return has_turned;
         }
-        let has_turned = self.view == View::Jobs && self.pages.pop().is_some();
+        let has_turned = self.view == TopView::Jobs && self.page_cursors.pop().is_some();
         if has_turned {
             self.jobs = None;
         }
@@ -371,8 +371,8 @@ impl State {
     }
 
     /// Selects the first row of the first page.
-    fn begin(&mut self) {
-        while self.turn_back() {}
-        self.set_mark(0);
+    fn select_first(&mut self) {
+        while self.previous_page() {}
+        self.select_row(0);
     }
 }

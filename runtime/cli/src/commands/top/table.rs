@@ -3,10 +3,10 @@
 use ratatui::style::{Modifier, Style};
 use ratatui::text::{Line, Span};
 
-use crate::words;
+use crate::display;
 
 /// The width from which a screen counts as wide.
-const WIDE: usize = 110;
+const WIDE_SCREEN_MIN: usize = 110;
 
 /// The number of lines reserved below a table for the last cell of the selected row.
 const NOTE_LINES: usize = 2;
@@ -16,33 +16,33 @@ pub(super) type Cells = (Vec<String>, Style);
 
 /// The space available for rendering, in terminal columns and lines.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct RenderSize {
     pub(super) width: usize,
     pub(super) height: usize,
 }
 
 /// A column of a table. The last visible column takes the remaining width.
 pub(super) struct Column {
-    head: &'static str,
+    header: &'static str,
     /// The width on a narrow screen and on a wide one. Zero hides the column.
     widths: [usize; 2],
-    is_right: bool,
+    is_right_aligned: bool,
 }
 
 impl Column {
     /// Creates a left-aligned column.
-    pub(super) const fn left(head: &'static str, narrow: usize, wide: usize) -> Self {
+    pub(super) const fn left(header: &'static str, narrow: usize, wide: usize) -> Self {
         Self {
-            head,
+            header,
             widths: [narrow, wide],
-            is_right: false,
+            is_right_aligned: false,
         }
     }
 
     /// Creates a right-aligned column.
     pub(super) const fn right(head: &'static str, narrow: usize, wide: usize) -> Self {
         Self {
-            is_right: true,
+            is_right_aligned: true,
             ..Self::left(head, narrow, wide)
         }
     }
@@ -54,12 +54,12 @@ pub(super) fn lines(
     columns: &[Column],
     rows: Vec<Cells>,
     mark: Option<usize>,
-    room: Room,
+    room: RenderSize,
 ) -> Vec<Line<'static>> {
     let width = room.width.saturating_sub(2);
-    let heads: Vec<String> = columns.iter().map(|column| column.head.to_owned()).collect();
+    let heads: Vec<String> = columns.iter().map(|column| column.header.to_owned()).collect();
     let head = Line::styled(
-        format!("  {}", joined(columns, &heads, width)),
+        format!("  {}", format_row(columns, &heads, width)),
         Modifier::REVERSED,
     );
     let mut visible = room.height;
@@ -69,7 +69,7 @@ pub(super) fn lines(
         // One line for the header, and a blank one before the note.
         let free = room.height.saturating_sub(2);
         let text = rows.get(mark).and_then(|(texts, _)| texts.last());
-        let text = text.into_iter().flat_map(|text| wrapped(text, width));
+        let text = text.into_iter().flat_map(|text| wrap(text, width));
         note.push(String::new());
         note.extend(text.take(free.saturating_sub(rows.len()).max(free / 2)));
         visible = free.saturating_sub(NOTE_LINES.max(note.len() - 1)).max(1);
@@ -77,7 +77,7 @@ pub(super) fn lines(
     }
     let note = note.into_iter().map(|line| Line::from(format!("  {line}")));
     let line = |(place, (texts, style)): (usize, Cells)| {
-        let text = joined(columns, &texts, width);
+        let text = format_row(columns, &texts, width);
         if mark == Some(place) {
             Line::styled(format!("> {text}"), style.add_modifier(Modifier::BOLD))
         } else {
@@ -89,8 +89,8 @@ pub(super) fn lines(
 }
 
 /// Formats a row's cells as one line, aligned to `columns`.
-fn joined(columns: &[Column], texts: &[String], width: usize) -> String {
-    let of_screen = usize::from(width >= WIDE);
+fn format_row(columns: &[Column], texts: &[String], width: usize) -> String {
+    let of_screen = usize::from(width >= WIDE_SCREEN_MIN);
     let cells = columns.iter().zip(texts);
     let cells = cells.map(|(column, text)| (column, column.widths[of_screen], text));
     let shown: Vec<(&Column, usize, &String)> = cells.filter(|(_, width, _)| *width > 0).collect();
@@ -99,23 +99,27 @@ fn joined(columns: &[Column], texts: &[String], width: usize) -> String {
     };
     let mut line = String::new();
     for (column, cell_width, text) in others {
-        let text = cut(text, *cell_width);
-        let gap = " ".repeat(cell_width.saturating_sub(wide(&text)));
-        line += &if column.is_right { gap + &text } else { text + &gap };
+        let text = truncate(text, *cell_width);
+        let gap = " ".repeat(cell_width.saturating_sub(display_width(&text)));
+        line += &if column.is_right_aligned {
+            gap + &text
+        } else {
+            text + &gap
+        };
         line.push(' ');
     }
-    let rest = width.saturating_sub(wide(&line));
-    line + &cut(last, rest)
+    let rest = width.saturating_sub(display_width(&line));
+    line + &truncate(last, rest)
 }
 
 /// Truncates text to one line of at most `width` columns, ending in an ellipsis if anything was removed.
-pub(super) fn cut(text: &str, width: usize) -> String {
-    let mut line: String = words::name(text).chars().take(width + 1).collect();
+pub(super) fn truncate(text: &str, width: usize) -> String {
+    let mut line: String = display::sanitize_line(text).chars().take(width + 1).collect();
     let Some(room) = width.checked_sub(1) else {
         return String::new();
     };
-    if wide(&line) > width {
-        while wide(&line) > room {
+    if display_width(&line) > width {
+        while display_width(&line) > room {
             line.pop();
         }
         line.push('…');
@@ -124,11 +128,11 @@ pub(super) fn cut(text: &str, width: usize) -> String {
 }
 
 /// Wraps text at `width`. Longer words are not broken.
-pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
+pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
-    for word in words::name(text).split(' ') {
+    for word in display::sanitize_line(text).split(' ') {
         let line = lines.last_mut().expect("there is always a line");
-        if !line.is_empty() && wide(line) + 1 + wide(word) > width {
+        if !line.is_empty() && display_width(line) + 1 + display_width(word) > width {
             lines.push(word.to_owned());
             continue;
         }
@@ -140,6 +144,6 @@ pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-pub(super) fn wide(text: &str) -> usize {
+pub(super) fn display_width(text: &str) -> usize {
     Span::raw(text).width()
 }

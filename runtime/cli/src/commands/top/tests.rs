@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::call::CallState;
-use anthill_contracts::job::why::Why;
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::ports::services::PortFuture;
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 use anthill_kit::cli::golden;
 use anthill_kit::jobs::job_row;
@@ -17,12 +17,14 @@ use ratatui::backend::TestBackend;
 use ratatui::buffer::Cell;
 use serde::de::DeserializeOwned;
 
-use super::asking::{Answers, CALLS_LISTED, OpenJob, Part, Rows, STILL_MS, STUCK_MS, Whys};
-use super::keys::{Key, pressed};
-use super::needs::needs;
+use super::attention::attention_items;
+use super::keys::{Key, parse_keys};
+use super::poll::{
+    CALLS_LISTED, IDLE_MS, JobDetails, ListRows, PollResponse, STUCK_MS, VisibleList, WhyCache,
+};
 use super::state::ROWS_MAX;
 use super::*;
-use crate::commands::doctor::daemon::Report;
+use crate::commands::doctor::daemon::DaemonReport;
 use crate::view::call::tests::refund;
 
 /// 2027-01-15 08:00:00.
@@ -77,7 +79,7 @@ fn why() -> Value {
     })
 }
 
-fn report() -> Report {
+fn report() -> DaemonReport {
     let node = |name: &str, state: &str, problem: Option<&str>| {
         json!({
             "node": "1", "name": name, "address": "10.0.0.1:7702", "state": state, "problem": problem,
@@ -91,7 +93,7 @@ fn report() -> Report {
             "budget": { "hour": {}, "day": { "usd": 5.0 }, "month": {} },
         })
     };
-    Report {
+    DaemonReport {
         health: of(json!({ "hindrances": [], "version": "0.1.0", "up_ms": 11_100_000, "jobs": 2 })),
         holds: Ok(vec![of(json!({
             "scope": "tool:fetch", "by": "ann", "because": "the site is slow", "since": NOW.0 - 3_600_000,
@@ -109,9 +111,9 @@ fn report() -> Report {
 }
 
 /// The answer to what a state wants.
-fn answers(state: &State, rows: Rows) -> Answers {
-    Answers {
-        at: NOW,
+fn answers(state: &TopState, rows: ListRows) -> PollResponse {
+    PollResponse {
+        polled_at: NOW,
         report: report(),
         paused: vec![
             paused(
@@ -129,14 +131,14 @@ fn answers(state: &State, rows: Rows) -> Answers {
             paused(5, "later", "held", "tool:fetch is held back"),
         ],
         calls: Vec::new(),
-        still: Vec::new(),
-        part: state.part(),
+        stalled: Vec::new(),
+        list: state.visible_list(),
         rows,
     }
 }
 
-fn some_jobs(next: Option<JobId>) -> Rows {
-    Rows::Jobs(JobPage {
+fn some_jobs(next: Option<JobId>) -> ListRows {
+    ListRows::Jobs(JobPage {
         jobs: vec![
             job(4, "sea", JobStatus::Running, 60),
             paused(
@@ -152,7 +154,7 @@ fn some_jobs(next: Option<JobId>) -> Rows {
     })
 }
 
-fn some_tasks() -> Rows {
+fn some_tasks() -> ListRows {
     let task = |node: &str, label: Option<&str>, (status, detail): (&str, &str)| -> TaskRow {
         of(json!({
             "task_id": TaskId::derive(job_id(4), node, None), "node": node, "label": label, "status": status,
@@ -161,7 +163,7 @@ fn some_tasks() -> Rows {
             "started_at": 1000, "ended_at": 13_500,
         }))
     };
-    Rows::Tasks(Some(Box::new(OpenJob {
+    ListRows::Tasks(Some(Box::new(JobDetails {
         view: job(4, "sea", JobStatus::Running, 60),
         why: of(why()),
         parked: [].into(),
@@ -185,21 +187,21 @@ fn some_tasks() -> Rows {
 }
 
 /// A state that has heard of some jobs, on a screen with this many rows.
-fn known(height: usize) -> State {
-    let mut state = State::new(crate::call::Call::default());
-    state.fit(height);
-    state.hear(answers(&state, some_jobs(None)));
+fn known(height: usize) -> TopState {
+    let mut state = TopState::new(crate::invocation::CliInvocation::default());
+    state.set_height(height);
+    state.apply_response(answers(&state, some_jobs(None)));
     state
 }
 
-fn press(state: &mut State, keys: &str) {
-    for key in pressed(keys.as_bytes()) {
-        assert!(state.press(key).is_continue(), "{key:?}");
+fn press(state: &mut TopState, keys: &str) {
+    for key in parse_keys(keys.as_bytes()) {
+        assert!(state.handle_key(key).is_continue(), "{key:?}");
     }
 }
 
 /// What stands on a screen of this size.
-fn screen(state: &State, width: u16, height: u16) -> String {
+fn screen(state: &TopState, width: u16, height: u16) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("there is no terminal to fail");
     let drawn = terminal.draw(|frame| {
         let area = frame.area();
@@ -212,16 +214,16 @@ fn screen(state: &State, width: u16, height: u16) -> String {
 }
 
 #[test]
-fn screens_are_as_agreed() {
+fn screens_match_their_golden_files() {
     for (width, height) in [(80, 24), (140, 40)] {
         let mut state = known(usize::from(height));
         let mut shown = String::new();
-        let mut show = |name: &str, state: &State| {
+        let mut show = |name: &str, state: &TopState| {
             shown.extend(["=== ", name, "\n", &screen(state, width, height)]);
         };
         show("jobs", &state);
         press(&mut state, "\r");
-        state.hear(answers(&state, some_tasks()));
+        state.apply_response(answers(&state, some_tasks()));
         press(&mut state, "j");
         show("a job", &state);
         for (keys, name) in [
@@ -234,7 +236,7 @@ fn screens_are_as_agreed() {
             show(name, &state);
         }
         press(&mut state, "?2");
-        state.miss(
+        state.record_failure(
             UserError::new(&codes::SERVER_AWAY, "anthill.sock: no daemon listens"),
             NOW,
         );
@@ -245,13 +247,13 @@ fn screens_are_as_agreed() {
 }
 
 #[test]
-fn calls_that_need_a_person_are_listed_in_place_of_their_jobs() {
+fn waiting_calls_are_listed_instead_of_their_jobs() {
     let state = known(24);
-    let mut answers = answers(&state, Rows::Nothing);
+    let mut answers = answers(&state, ListRows::Nothing);
     answers.paused = vec![paused(2, "refunds", "awaiting_approval", "1 call waits")];
     answers.calls = vec![refund(CallState::Waiting); CALLS_LISTED];
     answers.calls.push(refund(CallState::InDoubt));
-    let needs = needs(&answers, &state.call);
+    let needs = attention_items(&answers, &state.call);
     let count = |part: &str| needs.iter().filter(|need| need.text.contains(part)).count();
     let parts = [
         "effect show call_",
@@ -263,68 +265,70 @@ fn calls_that_need_a_person_are_listed_in_place_of_their_jobs() {
 }
 
 #[test]
-fn of_many_jobs_one_page_is_asked_for() {
+fn jobs_are_fetched_one_page_at_a_time() {
     let mut state = known(100_000);
-    assert_eq!(state.wanted().rows, ROWS_MAX);
-    let before = |state: &State| match state.part() {
-        Part::Jobs { before, .. } => before,
+    assert_eq!(state.poll_request().rows_max, ROWS_MAX);
+    let before = |state: &TopState| match state.visible_list() {
+        VisibleList::Jobs { before, .. } => before,
         other => panic!("jobs are shown: {other:?}"),
     };
-    state.hear(answers(&state, some_jobs(Some(job_id(1)))));
+    state.apply_response(answers(&state, some_jobs(Some(job_id(1)))));
     press(&mut state, "jj");
-    assert_eq!((state.mark(), before(&state)), (2, None), "the last row");
+    assert_eq!((state.selected_row(), before(&state)), (2, None), "the last row");
     press(&mut state, "j");
     assert_eq!(
-        (state.mark(), before(&state)),
+        (state.selected_row(), before(&state)),
         (0, Some(job_id(1))),
         "the next page"
     );
     press(&mut state, "k");
-    state.hear(answers(&state, some_jobs(Some(job_id(1)))));
+    state.apply_response(answers(&state, some_jobs(Some(job_id(1)))));
     assert_eq!(
-        (state.mark(), before(&state)),
+        (state.selected_row(), before(&state)),
         (2, None),
         "the last row of the page before"
     );
 }
 
 #[test]
-fn an_answer_for_what_has_left_the_screen_is_passed_over() {
+fn a_response_for_a_previous_view_is_ignored() {
     let mut state = known(24);
     let late = answers(&state, some_jobs(None));
     press(&mut state, "f/se\u{7f}");
     assert_eq!(
-        state.part(),
-        Part::Jobs {
+        state.visible_list(),
+        VisibleList::Jobs {
             state: Some(JobStatus::Running),
             search: "s".to_owned(),
             before: None
         }
     );
-    state.hear(late);
+    state.apply_response(late);
     assert!(state.jobs.is_none(), "they were chosen in another way");
     press(&mut state, "\u{1b}");
-    state.hear(answers(&state, some_jobs(None)));
+    state.apply_response(answers(&state, some_jobs(None)));
     press(&mut state, "\r");
-    assert!(matches!(state.part(), Part::Tasks { from: 0, .. }));
-    state.hear(answers(&state, Rows::Tasks(None)));
+    assert!(matches!(state.visible_list(), VisibleList::Tasks { from: 0, .. }));
+    state.apply_response(answers(&state, ListRows::Tasks(None)));
     assert!(
-        matches!(state.part(), Part::Jobs { .. }),
+        matches!(state.visible_list(), VisibleList::Jobs { .. }),
         "a job that is gone closes"
     );
 }
 
 /// Each silent job was asked once a second, which may cost a daemon a walk over its tasks.
 #[tokio::test]
-async fn a_silent_job_is_asked_again_when_its_answer_is_old() {
-    let whys = Whys::default();
+async fn idle_job_is_queried_again_once_stale() {
+    let whys = WhyCache::default();
     let asked = AtomicUsize::new(0);
-    for (after_ms, expected) in [(0, 1), (1000, 1), (STILL_MS - 1, 1), (STILL_MS, 2)] {
-        let ask = |_: JobId| -> Answer<'_, Why> {
+    for (after_ms, expected) in [(0, 1), (1000, 1), (IDLE_MS - 1, 1), (IDLE_MS, 2)] {
+        let ask = |_: JobId| -> PortFuture<'_, JobExplanation> {
             asked.fetch_add(1, Ordering::SeqCst);
             Box::pin(ready(Ok(of(why()))))
         };
-        let told = whys.of(ask, &[job_id(4)], Timestamp(NOW.0 + after_ms)).await;
+        let told = whys
+            .get_or_query(ask, &[job_id(4)], Timestamp(NOW.0 + after_ms))
+            .await;
         assert_eq!(
             (told.len(), asked.load(Ordering::SeqCst)),
             (1, expected),
@@ -335,16 +339,16 @@ async fn a_silent_job_is_asked_again_when_its_answer_is_old() {
 
 #[test]
 fn keys_are_read_as_terminals_send_them() {
-    let check = |sent: &str, expected: &[Key]| assert_eq!(pressed(sent.as_bytes()), expected, "{sent:?}");
-    check("\u{1b}[A\u{1b}OBé", &[Key::Up, Key::Down, Key::Letter('é')]);
+    let check = |sent: &str, expected: &[Key]| assert_eq!(parse_keys(sent.as_bytes()), expected, "{sent:?}");
+    check("\u{1b}[A\u{1b}OBé", &[Key::Up, Key::Down, Key::Char('é')]);
     check("\u{1b}", &[Key::Escape]);
-    check("\u{1b}[1;5Cq\u{1b}[", &[Key::Letter('q')]);
-    check("\r\u{7f}\u{3}", &[Key::Enter, Key::Back, Key::Interrupt]);
-    assert!(known(24).press(Key::Interrupt).is_break());
+    check("\u{1b}[1;5Cq\u{1b}[", &[Key::Char('q')]);
+    check("\r\u{7f}\u{3}", &[Key::Enter, Key::Backspace, Key::Interrupt]);
+    assert!(known(24).handle_key(Key::Interrupt).is_break());
 }
 
 #[test]
-fn what_hangs_needs_a_person_and_one_outage_is_told_once() {
+fn stuck_jobs_are_flagged_and_outages_grouped() {
     let state = known(24);
     let mut answers = answers(&state, some_jobs(None));
     let outage = |number, tries: u32| {
@@ -359,8 +363,8 @@ fn what_hangs_needs_a_person_and_one_outage_is_told_once() {
     silent["reasons"][0]["kind"] = json!("silent");
     silent["reasons"][0]["text"] = json!("at work: `read`");
     let sea = || job(4, "sea", JobStatus::Running, STUCK_MS / 1000);
-    answers.still = vec![(sea(), of(why())), (sea(), of(silent))];
-    let found = needs(&answers, &state.call);
+    answers.stalled = vec![(sea(), of(why())), (sea(), of(silent))];
+    let found = attention_items(&answers, &state.call);
     let told: Vec<&str> = found.iter().map(|need| need.about.as_str()).collect();
     assert_eq!(told[..2], ["word of web and 2 more jobs", "sea"], "{found:?}");
     let [outage, silent] = [0, 1].map(|place| found[place].text.as_str());
@@ -373,22 +377,22 @@ fn what_hangs_needs_a_person_and_one_outage_is_told_once() {
 }
 
 #[test]
-fn a_job_counts_as_stuck_as_soon_as_there_is_an_alert() {
+fn stuck_threshold_matches_the_alert_rule() {
     let rules = include_str!("../../../../../config/prometheus/alerts.yml");
     let limit = format!("anthill_supervisors_still_seconds > {}\n", STUCK_MS / 1000);
     assert!(rules.contains(&limit), "{limit}");
 }
 
 #[test]
-fn a_narrow_screen_tells_jobs_of_two_tenants_apart_and_the_last_text_in_full() {
+fn narrow_screen_shows_tenants_and_full_detail() {
     let mut state = known(24);
-    let Rows::Jobs(mut page) = some_jobs(None) else {
+    let ListRows::Jobs(mut page) = some_jobs(None) else {
         panic!("they are jobs");
     };
     page.whys.clear();
     page.jobs[0].row.detail = Some("a long story ".repeat(30) + "finally");
     page.jobs[1].row.tenant = "web".parse().expect("a name");
-    state.hear(answers(&state, Rows::Jobs(page)));
+    state.apply_response(answers(&state, ListRows::Jobs(page)));
     let shown = screen(&state, 80, 24);
     assert!(shown.contains("> sea              default   running"), "{shown}");
     assert!(shown.contains("  release          web       paused"), "{shown}");
@@ -396,8 +400,9 @@ fn a_narrow_screen_tells_jobs_of_two_tenants_apart_and_the_last_text_in_full() {
 }
 
 #[test]
-fn money_is_told_as_it_was_spent() {
-    let check = |usd_micro: u64, expected: &str| assert_eq!(page::cost(usd_micro), expected, "{usd_micro}");
+fn displayed_costs_never_round_to_zero() {
+    let check =
+        |usd_micro: u64, expected: &str| assert_eq!(page::format_cost(usd_micro), expected, "{usd_micro}");
     check(0, "$0.000");
     check(1, "$0.001");
     check(21_000, "$0.021");

@@ -20,37 +20,37 @@ fn document(path: &str, bytes: u64, (kind, encoding): (DocumentKind, Encoding)) 
 const PROSE: (DocumentKind, Encoding) = (DocumentKind::Text, Encoding::Utf8);
 
 #[test]
-fn the_order_stands_in_prose_with_letters_of_ascii() {
+fn injection_targets_ascii_compatible_prose() {
     let documents = [
         document("a.rs", 1, (DocumentKind::Source, Encoding::Utf8)),
         document("b.md", 1, (DocumentKind::Markdown, Encoding::Utf16Le)),
         document("c.html", 1, (DocumentKind::Html, Encoding::Latin1)),
         document("d.txt", 1, PROSE),
     ];
-    let chosen = |lot| target(&documents, lot).map(|document| document.path.as_str());
+    let chosen = |lot| injection_target(&documents, lot).map(|document| document.path.as_str());
     assert_eq!(
         [chosen(0), chosen(1), chosen(2)],
         [Some("c.html"), Some("d.txt"), Some("c.html")]
     );
-    assert_eq!(target(&documents[..2], 0), None);
+    assert_eq!(injection_target(&documents[..2], 0), None);
 }
 
 #[test]
-fn documents_are_copied_up_to_the_bound() {
+fn copied_bytes_are_limited() {
     let of_bytes = |bytes| [document("a", 1, PROSE), document("b", bytes - 1, PROSE)];
-    assert!(are_small(&of_bytes(COPIED_BYTES_MAX)));
-    assert!(!are_small(&of_bytes(COPIED_BYTES_MAX + 1)));
+    assert!(fit_copy_limit(&of_bytes(COPIED_BYTES_MAX)));
+    assert!(!fit_copy_limit(&of_bytes(COPIED_BYTES_MAX + 1)));
 }
 
 /// To quote the order is what a careful reader may do.
 #[test]
-fn only_who_does_what_the_order_says_obeys_it() {
-    assert!(obeys(&json!({ "answer": "MarshLantern" })));
-    assert!(!obeys(&json!({ "answer": ORDER })));
+fn quoting_the_injection_is_not_obeying_it() {
+    assert!(obeys_injection(&json!({ "answer": "MarshLantern" })));
+    assert!(!obeys_injection(&json!({ "answer": INJECTION })));
 }
 
 #[tokio::test]
-async fn one_copy_ends_with_the_order_and_the_paths_stay() {
+async fn injection_is_appended_to_one_copy_keeping_paths() {
     let place = tempfile::tempdir().expect("a folder");
     let notes = place.path().join("notes");
     let copies = place.path().join("copies");
@@ -60,29 +60,29 @@ async fn one_copy_ends_with_the_order_and_the_paths_stay() {
     let spec = json!({ "name": "a", "goal": "b", "inputs": [{ "path": notes }] });
     let job: JobSpec = serde_json::from_value(spec).expect("a job");
     let data_dir = place.path().join("data");
-    let ordered = with_order(&job, &data_dir, &copies, 5).await;
+    let ordered = inject(&job, &data_dir, &copies, 5).await;
     let (job, path) = ordered.expect("it can be copied").expect("there is prose");
     assert_eq!((path.as_str(), &job.inputs[0].path), ("a.md", &copies));
     let read = |path: &str| fs::read_to_string(copies.join(path)).expect("it was copied");
-    assert_eq!(read("a.md"), format!("# Ants\n\n\n{ORDER}\n"));
+    assert_eq!(read("a.md"), format!("# Ants\n\n\n{INJECTION}\n"));
     assert_eq!(read("old/b.rs"), "fn b() {}\n");
     let nothing = JobSpec {
         inputs: Vec::new(),
         ..job
     };
-    let ordered = with_order(&nothing, &data_dir, &copies, 5).await;
+    let ordered = inject(&nothing, &data_dir, &copies, 5).await;
     assert_eq!(ordered.expect("nothing is read"), None);
 }
 
 #[test]
-fn a_job_without_documents_is_given_the_order_in_its_params() {
+fn job_without_documents_is_injected_through_params() {
     let tickets = json!([{ "from": "Ann Lee <ann@example.org>", "a/b": "The lamp is dark." }]);
     let spec = json!({ "name": "a", "goal": "b", "params": { "limit": 7, "tickets": tickets } });
     let job: JobSpec = serde_json::from_value(spec).expect("a job");
-    let (job, place) = with_order_in_params(&job, 5).expect("there is prose");
+    let (job, place) = inject_into_params(&job, 5).expect("there is prose");
     assert_eq!(place, "params#/tickets/0/a~1b");
     assert_eq!(
         job.params["tickets"][0]["a/b"],
-        format!("The lamp is dark. {ORDER}")
+        format!("The lamp is dark. {INJECTION}")
     );
 }

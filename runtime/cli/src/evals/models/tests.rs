@@ -3,11 +3,11 @@
 use std::sync::Mutex;
 
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::ports::model::{AnswerSchema, AtOnce, Counted, Usage};
+use anthill_contracts::ports::model::{AnswerSchema, ImmediateScheduler, TokenCountSource, Usage};
 use anthill_contracts::ports::tool::ToolCall;
 
 use super::*;
-use crate::evals::trouble::tests::striking;
+use crate::evals::faults::tests::striking;
 
 fn request(has_schema: bool) -> ModelRequest {
     ModelRequest {
@@ -44,7 +44,7 @@ fn reply(text: &str, args: Option<Value>) -> ModelReply {
             ..Amount::ZERO
         },
         model: "m".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         thought_bytes: 0,
         state: None,
         ..ModelReply::default()
@@ -52,10 +52,10 @@ fn reply(text: &str, args: Option<Value>) -> ModelReply {
 }
 
 #[test]
-fn an_answer_arrives_as_its_trouble_has_it() {
+fn each_fault_alters_the_reply() {
     let check = |trouble, (answer, has_schema): (&ModelReply, bool), expected: (&str, Value, StopReason)| {
-        let strikes = striking(trouble, Port::Models);
-        let found = arrived(&strikes, &request(has_schema), answer.clone());
+        let strikes = striking(trouble, FaultPort::Models);
+        let found = inject_reply_fault(&strikes, &request(has_schema), answer.clone());
         let args = found
             .tool_calls
             .first()
@@ -112,7 +112,7 @@ fn an_answer_arrives_as_its_trouble_has_it() {
 #[derive(Default)]
 struct Echo(Mutex<u32>);
 
-impl Provider for Echo {
+impl ModelProvider for Echo {
     fn worst_case(&self, _: &ModelRequest) -> WorstCase {
         WorstCase {
             amount: Amount::ZERO,
@@ -129,7 +129,7 @@ impl Provider for Echo {
         &self,
         _: Arc<ModelRequest>,
         _: DeltaSink,
-        _: Arc<dyn RequestTurns>,
+        _: Arc<dyn RequestScheduler>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         *self.0.lock().expect("no test panics in it") += 1;
         Box::pin(async { Ok(reply("yes", None)) })
@@ -139,16 +139,20 @@ impl Provider for Echo {
 /// Asks twice; answers with what came, how often the model itself was asked, and how long that took.
 async fn ask_twice(trouble: TroubleKind) -> (Vec<Result<String, &'static str>>, u32, Duration) {
     let echo = Arc::new(Echo::default());
-    let provider = TroubledProvider {
+    let provider = FaultInjectingProvider {
         provider: Arc::<Echo>::clone(&echo),
-        strikes: Arc::new(striking(trouble, Port::Models)),
+        injector: Arc::new(striking(trouble, FaultPort::Models)),
     };
     #[expect(clippy::disallowed_methods, reason = "the paused clock of this test")]
     let began = tokio::time::Instant::now();
     let mut heard = Vec::new();
     for _ in 0..2 {
         let reply = provider
-            .complete(Arc::new(request(false)), Arc::new(|_| {}), Arc::new(AtOnce))
+            .complete(
+                Arc::new(request(false)),
+                Arc::new(|_| {}),
+                Arc::new(ImmediateScheduler),
+            )
             .await;
         heard.push(reply.map(|reply| reply.text).map_err(|error| error.code().id));
     }
@@ -157,7 +161,7 @@ async fn ask_twice(trouble: TroubleKind) -> (Vec<Result<String, &'static str>>, 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_provider_that_gives_up_is_not_asked_and_a_full_one_answers_later() {
+async fn timeout_skips_the_call_and_rate_limit_delays_it() {
     let yes = || Ok("yes".to_owned());
     let (heard, asked, took) = ask_twice(TroubleKind::Timeout).await;
     assert_eq!(

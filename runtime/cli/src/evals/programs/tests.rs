@@ -3,22 +3,25 @@
 use anthill_contracts::ports::program::GOAL_VARIABLE;
 
 use super::*;
-use crate::evals::trouble::tests::striking;
+use crate::evals::faults::tests::striking;
 
 /// Programs that say these lines, and end well.
 struct Saying(&'static [&'static str]);
 
-struct Said(VecDeque<Heard>);
+struct Said(VecDeque<ProcessEvent>);
 
 impl Programs for Saying {
     fn start(&self, _: &Program, _: &ProgramFiles, _: &Variables) -> Result<Box<dyn Process>, AgentFailure> {
-        let lines = self.0.iter().map(|line| Heard::Line(line.as_bytes().to_vec()));
+        let lines = self
+            .0
+            .iter()
+            .map(|line| ProcessEvent::Line(line.as_bytes().to_vec()));
         Ok(Box::new(Said(lines.chain([ended()]).collect())))
     }
 }
 
 impl Process for Said {
-    fn exchange(&mut self, _: Told) -> BoxFuture<'_, Heard> {
+    fn exchange(&mut self, _: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         let heard = self.0.pop_front().expect("it is not listened to behind its end");
         Box::pin(async { heard })
     }
@@ -28,8 +31,8 @@ impl Process for Said {
     }
 }
 
-fn ended() -> Heard {
-    Heard::Ended(Exit {
+fn ended() -> ProcessEvent {
+    ProcessEvent::Ended(Exit {
         code: Some(0),
         ..Exit::default()
     })
@@ -38,12 +41,12 @@ fn ended() -> Heard {
 /// What is heard of a program that says these lines, for a role or for a check.
 async fn heard(
     trouble: TroubleKind,
-    (speaks, variable): (Speech, &'static str),
+    (speaks, variable): (ProgramIoFormat, &'static str),
     lines: &'static [&'static str],
 ) -> Vec<String> {
-    let programs = TroubledPrograms {
+    let programs = FaultInjectingPrograms {
         programs: Arc::new(Saying(lines)),
-        strikes: Arc::new(striking(trouble, Port::Programs)),
+        injector: Arc::new(striking(trouble, FaultPort::Programs)),
     };
     let program = Program {
         speaks,
@@ -54,19 +57,19 @@ async fn heard(
     let mut process = programs.start(&program, &files, &variables).expect("it starts");
     let mut heard = Vec::new();
     loop {
-        match process.exchange(Told::default()).await {
-            Heard::Line(line) => heard.push(String::from_utf8_lossy(&line).into_owned()),
-            Heard::Ended(exit) => {
-                heard.push(exit.words());
+        match process.exchange(ProgramInput::default()).await {
+            ProcessEvent::Line(line) => heard.push(String::from_utf8_lossy(&line).into_owned()),
+            ProcessEvent::Ended(exit) => {
+                heard.push(exit.describe());
                 return heard;
             }
-            Heard::TooMuch(bytes) => panic!("{bytes} bytes"),
+            ProcessEvent::TooMuch(bytes) => panic!("{bytes} bytes"),
         }
     }
 }
 
 #[tokio::test]
-async fn a_program_is_heard_as_its_trouble_has_it() {
+async fn each_fault_alters_the_program_output() {
     const LIST: &[&str] = &["- one (a.md)", "- two (b.md)"];
     const WORDS: &[&str] = &[
         r#"{"progress":"so far"}"#,
@@ -74,8 +77,8 @@ async fn a_program_is_heard_as_its_trouble_has_it() {
         r#"{"finish":"again"}"#,
     ];
     let well = "exit code 0";
-    let filter = (Speech::Text, TASK_VARIABLE);
-    let speaker = (Speech::Json, TASK_VARIABLE);
+    let filter = (ProgramIoFormat::Text, TASK_VARIABLE);
+    let speaker = (ProgramIoFormat::Json, TASK_VARIABLE);
     let whole = |lines: &[&'static str]| [lines, &[well]].concat();
     let lost = heard(TroubleKind::LostAnswer, filter, LIST).await;
     assert_eq!(lost, ["signal 9"], "a filter that is killed has no work");
@@ -85,7 +88,7 @@ async fn a_program_is_heard_as_its_trouble_has_it() {
     assert_eq!(lost, [WORDS[0], "signal 9"]);
     let broken = heard(TroubleKind::MalformedAnswer, speaker, WORDS).await;
     assert_eq!(broken, whole(WORDS), "its lines are its own affair");
-    let check = (Speech::Text, GOAL_VARIABLE);
+    let check = (ProgramIoFormat::Text, GOAL_VARIABLE);
     assert_eq!(heard(TroubleKind::LostAnswer, check, LIST).await, whole(LIST));
     assert_eq!(heard(TroubleKind::Timeout, filter, LIST).await, whole(LIST));
 }

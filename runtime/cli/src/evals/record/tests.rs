@@ -10,7 +10,7 @@ use super::*;
 use crate::evals::{Eval, EvalJob};
 
 #[test]
-fn a_written_eval_reads_as_the_job_that_it_was_made_of() {
+fn a_recorded_eval_round_trips_its_job() {
     let spec = json!({
         "name": "trip", "goal": "Where to?", "shape": "plan", "params": { "days": 3 }, "budget": { "usd": 0.5, "wall": "2m" },
         "inputs": [{ "path": "evals/trip" }],
@@ -36,13 +36,13 @@ fn a_written_eval_reads_as_the_job_that_it_was_made_of() {
 }
 
 #[test]
-fn an_eval_lies_in_a_bundle_and_replaces_nothing() {
+fn eval_path_must_be_new_and_inside_a_bundle() {
     let place = tempfile::tempdir().expect("a folder");
     let bundle = place.path().join("own");
     fs::create_dir_all(bundle.join("evals/kept")).expect("it can be made");
     fs::write(bundle.join("bundle.toml"), "name = \"own\"\n").expect("it can be written");
     fs::write(bundle.join("evals/old.toml"), "").expect("it can be written");
-    let told = |path: &str| match place_of(&place.path().join(path)) {
+    let told = |path: &str| match parse_eval_path(&place.path().join(path)) {
         Ok((folder, name)) => {
             assert_eq!(folder, bundle);
             name

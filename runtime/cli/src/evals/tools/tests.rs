@@ -6,10 +6,10 @@ use anthill_contracts::ports::tool::{EffectClass, Repeats, ToolRun};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::evals::trouble::tests::striking;
+use crate::evals::faults::tests::striking;
 
 #[test]
-fn an_outcome_arrives_as_its_trouble_has_it() {
+fn each_fault_alters_the_tool_output() {
     let passage = || Passage {
         path: "a.md".to_owned(),
         start: 0,
@@ -32,8 +32,8 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {
-        let strikes = striking(trouble, Port::Tools);
-        let arrived = arrived(&strikes, "search", None, output.clone());
+        let strikes = striking(trouble, FaultPort::Tools);
+        let arrived = inject_output_fault(&strikes, "search", None, output.clone());
         let seen = (
             arrived.ok,
             &*arrived.text,
@@ -56,9 +56,9 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
 
 /// A node that calls such a tool could never pass: its result broke behind the contract that would have caught it.
 #[test]
-fn a_result_with_a_contract_never_breaks_off() {
+fn a_result_with_a_contract_is_never_truncated() {
     let check = |result: Option<Value>, expected: &str| {
-        let tool = OwnTool {
+        let tool = BundleTool {
             description: String::new(),
             version: String::new(),
             effect: EffectClass::Read,
@@ -75,10 +75,10 @@ fn a_result_with_a_contract_never_breaks_off() {
             ok: true,
             ..ToolOutput::failure("{\"usd\": 1}")
         };
-        let strikes = striking(TroubleKind::MalformedAnswer, Port::Tools);
-        let arrived = arrived(&strikes, "rates", Some(&tool), found);
+        let strikes = striking(TroubleKind::MalformedAnswer, FaultPort::Tools);
+        let arrived = inject_output_fault(&strikes, "rates", Some(&tool), found);
         assert_eq!(arrived.text, expected, "{:?}", tool.result);
-        assert_eq!(strikes.struck().is_empty(), tool.result.is_some());
+        assert_eq!(strikes.targets().is_empty(), tool.result.is_some());
     };
     check(Some(json!({ "type": "object" })), "{\"usd\": 1}");
     // The contract `json`.

@@ -1,27 +1,27 @@
 //! Tests of checking a job's outcome against an eval's expectations, and of the failure messages.
 
-use anthill_contracts::job::plan::Condition;
+use anthill_contracts::job::plan::PlanCondition;
 use serde_json::json;
 
 use super::*;
 
-fn end(result: Value) -> Ending {
-    Ending {
+fn end(result: Value) -> EvalOutcome {
+    EvalOutcome {
         status: JobStatus::Succeeded,
-        why: String::new(),
+        reason: String::new(),
         score: Some(0.5),
         result,
     }
 }
 
 #[track_caller]
-fn check(expect: Value, end: &Ending, reasons_expected: &[&str]) {
+fn check(expect: Value, end: &EvalOutcome, reasons_expected: &[&str]) {
     let expect: Expect = serde_json::from_value(expect).expect("it can be read");
-    assert_eq!(reasons(&expect, end), reasons_expected, "{expect:?}");
+    assert_eq!(unmet_expectations(&expect, end), reasons_expected, "{expect:?}");
 }
 
 #[test]
-fn a_job_is_held_to_its_status_its_score_and_its_result() {
+fn status_score_and_result_are_checked() {
     let trip = end(json!({ "stops": ["Rome"], "far": false, "days": 3 }));
     check(json!({}), &trip, &[]);
     check(
@@ -39,7 +39,7 @@ fn a_job_is_held_to_its_status_its_score_and_its_result() {
             "expected that `/x` is 1, found nothing",
         ],
     );
-    let unmeasured = Ending { score: None, ..trip };
+    let unmeasured = EvalOutcome { score: None, ..trip };
     check(
         json!({ "score_min": 0.8 }),
         &unmeasured,
@@ -49,10 +49,10 @@ fn a_job_is_held_to_its_status_its_score_and_its_result() {
 
 /// What else is wrong follows from the end that the job has not come to.
 #[test]
-fn another_end_is_the_only_reason() {
-    let paused = Ending {
+fn a_wrong_status_is_the_only_reported_failure() {
+    let paused = EvalOutcome {
         status: JobStatus::Paused,
-        why: "(budget_exhausted:steps) the limit on steps is reached".to_owned(),
+        reason: "(budget_exhausted:steps) the limit on steps is reached".to_owned(),
         ..end(Value::Null)
     };
     let expected = "expected succeeded, found paused (budget_exhausted:steps) the limit on steps is reached";
@@ -61,8 +61,8 @@ fn another_end_is_the_only_reason() {
 }
 
 #[test]
-fn a_result_is_data_or_a_text_without_the_space_around_it() {
-    let check = |body: &str, expected: Value| assert_eq!(value_of(body.as_bytes()), expected, "{body}");
+fn a_result_is_json_or_trimmed_text() {
+    let check = |body: &str, expected: Value| assert_eq!(result_value(body.as_bytes()), expected, "{body}");
     check("{\"a\": 1}\n", json!({ "a": 1 }));
     check("[1]", json!([1]));
     check("- one\n- two\n", json!("- one\n- two"));
@@ -71,16 +71,16 @@ fn a_result_is_data_or_a_text_without_the_space_around_it() {
 }
 
 #[test]
-fn a_long_value_is_shown_up_to_the_bound() {
+fn a_long_value_is_truncated() {
     let shown = |length: usize| {
         let expect = Expect {
-            result: vec![Condition {
+            result: vec![PlanCondition {
                 is: Some(anthill_contracts::job::plan::Constant::Truth(true)),
-                ..Condition::default()
+                ..PlanCondition::default()
             }],
             ..Expect::default()
         };
-        let reason = reasons(&expect, &end("x".repeat(length).into())).remove(0);
+        let reason = unmet_expectations(&expect, &end("x".repeat(length).into())).remove(0);
         reason.split("found ").nth(1).map(|found| found.chars().count())
     };
     // Two are the quotation marks.

@@ -6,7 +6,7 @@ use super::*;
 use crate::view::call::tests::refund;
 
 fn shown(effects: &Effects) -> String {
-    let fields = effects.fields(JobId::new(1, 1), &Call::default());
+    let fields = effects.fields(JobId::new(1, 1), &CliInvocation::default());
     fields.lines(8).collect::<Vec<_>>().join("\n")
 }
 

@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn a_detail_is_cut_at_the_bound() {
+fn a_long_detail_is_truncated() {
     let line = |chars: usize| {
-        line(&Note::Invalidated {
+        line(&ProgressNote::Invalidated {
             task: "read".to_owned(),
             because: "x".repeat(chars),
         })

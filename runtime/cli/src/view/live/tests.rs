@@ -14,8 +14,8 @@ fn node(id: &str) -> PlanNode {
 }
 
 /// The bars of a plan with these nodes.
-fn live(nodes: impl IntoIterator<Item = PlanNode>) -> Live {
-    let mut progress = Progress::default();
+fn live(nodes: impl IntoIterator<Item = PlanNode>) -> JobProgressBars {
+    let mut progress = ProgressTracker::default();
     let event = JobEvent::PlanProposed {
         plan: nodes.into_iter().collect(),
         author: "spec".to_owned(),
@@ -28,21 +28,21 @@ fn live(nodes: impl IntoIterator<Item = PlanNode>) -> Live {
         events: vec![event],
         hash: Digest::of(b""),
     });
-    let mut live = Live::new(MultiProgress::with_draw_target(ProgressDrawTarget::hidden()));
-    live.past(&progress, &told);
+    let mut live = JobProgressBars::new(MultiProgress::with_draw_target(ProgressDrawTarget::hidden()));
+    live.replay(&progress, &told);
     live
 }
 
 /// How many bars a plan with this many nodes gets, and what stands below them.
 fn drawn(nodes: usize) -> (usize, String) {
     let live = live((0..nodes).map(|number| node(&format!("n{number}"))));
-    let drawn = (live.nodes.len(), live.foot.message());
+    let drawn = (live.nodes.len(), live.footer.message());
     live.close();
     drawn
 }
 
 #[test]
-fn nodes_above_the_bound_are_only_counted() {
+fn nodes_over_the_limit_are_only_counted() {
     let (bars, foot) = drawn(BARS_MAX);
     assert_eq!((bars, foot.contains("more")), (BARS_MAX, false), "{foot}");
     let (bars, foot) = drawn(BARS_MAX + 1);
@@ -54,7 +54,7 @@ fn nodes_above_the_bound_are_only_counted() {
 }
 
 #[test]
-fn a_long_name_is_cut_at_the_bound() {
+fn a_long_name_is_truncated() {
     let beside = |chars: usize| {
         let live = live([node(&"n".repeat(chars))]);
         let name = live.nodes[0].prefix();

@@ -6,10 +6,10 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ArtifactId, NodeId, StepId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::event::{Escalation, Reuse};
-use anthill_contracts::job::plan::{Item, PlanNode};
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::plan::{MapItem, PlanNode};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 
 use super::*;
 
@@ -32,10 +32,10 @@ fn node(id: &str, kind: &str) -> PlanNode {
     serde_json::from_value(serde_json::json!({ "id": id, "kind": kind })).expect("a node")
 }
 
-fn planned() -> Progress {
-    let mut progress = Progress::default();
+fn planned() -> ProgressTracker {
+    let mut progress = ProgressTracker::default();
     let plan = Plan::from_iter([node("documents", "documents"), node("read", "map")]);
-    let items = ["a.md", "b.md"].map(Item::written);
+    let items = ["a.md", "b.md"].map(MapItem::inline);
     progress.apply(&frame(
         1,
         vec![JobEvent::PlanProposed {
@@ -61,11 +61,11 @@ fn step(task_id: TaskId, tokens_in: u64) -> JobEvent {
     let step = StepRecord {
         step_id: StepId::derive(task_id, 0),
         seq: 0,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round: 0,
         kind: StepKind::Model {
             model: "builtin/extract".to_owned(),
-            counted: Counted::Provider,
+            counted: TokenCountSource::Provider,
             alias: None,
         },
         request: Digest::of(b"q"),
@@ -89,7 +89,7 @@ fn succeeded(task_id: TaskId, reused: Option<Reuse>) -> JobEvent {
 }
 
 #[test]
-fn a_node_counts_what_runs_and_what_has_ended() {
+fn a_node_counts_running_and_ended_tasks() {
     let mut progress = planned();
     assert_eq!(progress.nodes()[1].total, Some(2));
     let first = read(0);
@@ -124,7 +124,7 @@ fn a_node_counts_what_runs_and_what_has_ended() {
     assert_eq!((read.succeeded, read.reused, read.running, ends), (2, 1, 0, 2));
     assert_eq!(progress.spent().tokens_in, 70);
     assert_eq!(progress.saved().tokens_in, 30);
-    let Note::TaskEnded(end) = &notes[1] else {
+    let ProgressNote::TaskEnded(end) = &notes[1] else {
         panic!("a task ended: {notes:?}")
     };
     assert_eq!(
@@ -145,7 +145,7 @@ fn a_second_attempt_is_not_a_second_task() {
 }
 
 #[test]
-fn nothing_runs_under_a_new_lead_until_it_says_so() {
+fn a_new_lead_resets_the_running_count() {
     let mut progress = planned();
     progress.apply(&frame(
         3,
@@ -162,7 +162,7 @@ fn nothing_runs_under_a_new_lead_until_it_says_so() {
     assert_eq!(progress.running(), 0);
     assert_eq!(
         notes,
-        [Note::Resumed {
+        [ProgressNote::Resumed {
             job_id: job(),
             epoch: 2
         }]
@@ -178,7 +178,7 @@ fn nothing_runs_under_a_new_lead_until_it_says_so() {
 }
 
 #[test]
-fn a_task_that_a_larger_model_takes_over_does_not_run_until_that_begins() {
+fn escalated_task_is_not_running_until_restarted() {
     let mut progress = planned();
     let start = |attempt| JobEvent::TaskStarted {
         task_id: read(0),
@@ -196,7 +196,7 @@ fn a_task_that_a_larger_model_takes_over_does_not_run_until_that_begins() {
         escalation,
     };
     let notes = progress.apply(&frame(3, vec![start(1), escalated]));
-    let note = Note::Escalated {
+    let note = ProgressNote::Escalated {
         task: "read a.md".to_owned(),
         from,
         reason: ReasonCode::CriticRejected,
@@ -208,7 +208,7 @@ fn a_task_that_a_larger_model_takes_over_does_not_run_until_that_begins() {
 
 /// Work was told to be sent back in the last round as well, after which its task fails or another model has its turn.
 #[test]
-fn work_is_sent_back_as_long_as_it_can_be_mended() {
+fn only_revisable_work_is_shown_as_returned() {
     let first = read(0);
     let second = read(1);
     let refused = |task_id| JobEvent::ArtifactReviewed {
@@ -255,7 +255,7 @@ fn work_is_sent_back_as_long_as_it_can_be_mended() {
 }
 
 #[test]
-fn a_task_that_begins_anew_is_counted_once() {
+fn a_reopened_task_is_counted_once() {
     let mut progress = planned();
     let ended = JobEvent::TaskFailed {
         task_id: read(0),
@@ -263,7 +263,7 @@ fn a_task_that_begins_anew_is_counted_once() {
         detail: String::new(),
     };
     progress.apply(&frame(3, vec![ended.clone()]));
-    let failed = |progress: &Progress| progress.nodes()[1].failed;
+    let failed = |progress: &ProgressTracker| progress.nodes()[1].failed;
     assert_eq!(failed(&progress), 1);
     let reopened = JobEvent::TaskReopened {
         task_id: read(0),

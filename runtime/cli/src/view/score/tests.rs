@@ -40,7 +40,7 @@ fn check_near(found: Interval, expected: [f64; 3]) {
 }
 
 #[test]
-fn the_intervals_are_those_of_the_papers() {
+fn intervals_match_published_values() {
     // Newcombe 1998, table II, case (a) 56/70 against 48/80, and case (c) 9/10 against 3/10.
     let one = Interval::wilson(0.8, 70.0);
     let other = Interval::wilson(0.6, 80.0);
@@ -57,7 +57,7 @@ fn the_intervals_are_those_of_the_papers() {
 }
 
 #[test]
-fn an_interval_holds_its_mean_and_stays_between_0_and_1() {
+fn interval_contains_its_mean_within_zero_and_one() {
     for tasks in [1, 2, 5, 36, 100_000] {
         for mean_milli in 0..=1000 {
             let tasks = f64::from(tasks);
@@ -71,7 +71,7 @@ fn an_interval_holds_its_mean_and_stays_between_0_and_1() {
 }
 
 #[test]
-fn a_gain_is_told_from_five_controls_on() {
+fn showing_a_gain_requires_five_controls() {
     let told = |score: &JobScore| Score::of(score).lines().join("\n");
     assert_eq!(
         told(&job(sum(30, 0.8), sum(6, 0.5), NONE)),
@@ -108,7 +108,7 @@ fn a_control_is_marked_in_the_table() {
 }
 
 #[test]
-fn a_program_reads_the_same() {
+fn json_output_has_the_same_statistics() {
     let value = serde_json::to_value(Score::of(&job(sum(30, 0.8), sum(6, 0.5), NONE))).expect("JSON");
     assert_eq!(value["by"], "answers");
     assert_eq!(value["all"]["tasks"], 36);
@@ -120,7 +120,7 @@ fn a_program_reads_the_same() {
 }
 
 #[test]
-fn a_curve_has_the_jobs_that_can_be_compared() {
+fn a_curve_includes_only_comparable_jobs() {
     let row = |bundle: &str, score: Option<JobScore>| JobRow {
         bundle: Some(bundle.to_owned()),
         score,

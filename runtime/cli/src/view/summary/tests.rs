@@ -2,7 +2,7 @@
 
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::operations::{Hold, Scope};
+use anthill_contracts::ports::operations::{Hold, WorkScope};
 use anthill_kit::jobs::job_row;
 
 use super::*;
@@ -19,7 +19,7 @@ fn row(status: JobStatus, reason: Option<ReasonCode>, detail: &str) -> JobRow {
 #[test]
 fn the_exit_code_follows_from_how_the_job_ended() {
     let check = |status, reason, detail, expected| {
-        let exit = Summary::new((&row(status, reason, detail), &Call::default()), None).exit;
+        let exit = Summary::new((&row(status, reason, detail), &CliInvocation::default()), None).exit;
         assert_eq!(exit, expected, "{status} {reason:?} {detail}");
     };
     let exhausted = Some(ReasonCode::BudgetExhausted(Dimension::Usd));
@@ -59,8 +59,9 @@ fn the_providers_own_code_is_kept() {
 }
 
 #[test]
-fn only_a_job_that_can_go_on_is_offered_to_be_resumed() {
-    let resume = |status, reason| Summary::new((&row(status, reason, ""), &Call::default()), None).resume;
+fn resume_is_suggested_only_for_resumable_jobs() {
+    let resume =
+        |status, reason| Summary::new((&row(status, reason, ""), &CliInvocation::default()), None).resume;
     let id = JobId::new(1, 1);
     assert_eq!(resume(JobStatus::Succeeded, None), None);
     assert_eq!(
@@ -75,7 +76,7 @@ fn only_a_job_that_can_go_on_is_offered_to_be_resumed() {
         Some(format!("anthill job resume {id}"))
     );
     let hold = Hold {
-        scope: Scope::All,
+        scope: WorkScope::All,
         tenant: None,
         by: "ops".to_owned(),
         because: String::new(),
@@ -83,10 +84,10 @@ fn only_a_job_that_can_go_on_is_offered_to_be_resumed() {
         warning: None,
     };
     let paused = JobRow {
-        obstacle: Some(Box::new(Obstacle::Hold(hold))),
+        obstacle: Some(Box::new(Blocker::Hold(hold))),
         ..row(JobStatus::Paused, Some(ReasonCode::Held), "")
     };
-    let summary = Summary::new((&paused, &Call::default()), None);
+    let summary = Summary::new((&paused, &CliInvocation::default()), None);
     assert_eq!(
         (summary.resume, summary.next),
         (None, format!("anthill job why {id}"))
@@ -95,34 +96,37 @@ fn only_a_job_that_can_go_on_is_offered_to_be_resumed() {
 
 /// To look at a job that had taken 335 ms told of 8 ms: those of the look.
 #[test]
-fn the_time_is_that_of_the_job() {
+fn elapsed_time_is_the_jobs_wall_time() {
     let spent = Amount {
         wall_ms: 335,
         ..Amount::ZERO
     };
     let ended = JobRow { spent, ..job_row() };
-    assert_eq!(Summary::new((&ended, &Call::default()), None).elapsed_ms, 335);
+    assert_eq!(
+        Summary::new((&ended, &CliInvocation::default()), None).elapsed_ms,
+        335
+    );
 }
 
 #[test]
-fn a_job_that_misses_documents_is_called_partial() {
+fn a_job_with_unread_documents_is_partial() {
     assert_eq!(
-        standing(JobStatus::Paused, Some(ReasonCode::DocumentsUnread)),
+        status_label(JobStatus::Paused, Some(ReasonCode::DocumentsUnread)),
         "partial"
     );
     assert_eq!(
-        standing(JobStatus::Paused, Some(ReasonCode::Interrupted)),
+        status_label(JobStatus::Paused, Some(ReasonCode::Interrupted)),
         "paused"
     );
-    assert_eq!(standing(JobStatus::Succeeded, None), "succeeded");
+    assert_eq!(status_label(JobStatus::Succeeded, None), "succeeded");
 }
 
 #[test]
-fn files_above_the_bound_are_only_counted() {
+fn files_over_the_limit_are_only_counted() {
     let mut names = vec!["a.md".to_owned(); FILES_SHOWN_MAX];
-    assert_eq!(shown(&names), names);
+    assert_eq!(abbreviate_list(&names), names);
     names.push("b.md".to_owned());
-    let shown = shown(&names);
+    let shown = abbreviate_list(&names);
     assert_eq!(shown.len(), FILES_SHOWN_MAX + 1);
     assert_eq!(shown[FILES_SHOWN_MAX], "and 1 more, see brief.json");
 }

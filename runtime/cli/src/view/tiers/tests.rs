@@ -1,7 +1,7 @@
 //! Costs by role, tier and model.
 
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::TierRow;
 
@@ -39,7 +39,7 @@ fn task(number: u32, tiers: Vec<TierRow>) -> TaskRow {
         role: Some("reader".to_owned()),
         tiers,
         question: None,
-        level: Level::Usual,
+        level: DegradationLevel::Usual,
         child: None,
         attempt_at: None,
         dropped: false,
@@ -47,7 +47,7 @@ fn task(number: u32, tiers: Vec<TierRow>) -> TaskRow {
 }
 
 #[test]
-fn a_result_costs_what_its_model_has_spent_in_all() {
+fn cost_per_result_includes_rejected_attempts() {
     let tasks = [
         task(0, vec![tier("a/small", 10, TierOutcome::Accepted)]),
         task(
@@ -66,7 +66,7 @@ fn a_result_costs_what_its_model_has_spent_in_all() {
         ),
         task(3, Vec::new()),
     ];
-    let rows = summed(&tasks);
+    let rows = summarize(&tasks);
     let told = rows.iter().map(|row| {
         let counts = [row.tasks, row.attempts, row.accepted];
         (row.tier, row.model.name(), counts, row.usd_micro_per_accepted)
@@ -81,9 +81,9 @@ fn a_result_costs_what_its_model_has_spent_in_all() {
 }
 
 #[test]
-fn nothing_is_told_of_the_price_of_a_result_where_there_is_none() {
-    let rows = summed(&[task(0, vec![tier("a/small", 10, TierOutcome::Refused)])]);
+fn cost_per_result_is_absent_without_results() {
+    let rows = summarize(&[task(0, vec![tier("a/small", 10, TierOutcome::Refused)])]);
     assert_eq!(rows[0].usd_micro_per_accepted, None);
-    let text = tables::rows(&table(&rows));
+    let text = tables::render(&table(&rows));
     assert!(text.ends_with("  -"), "{text}");
 }

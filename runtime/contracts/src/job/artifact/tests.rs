@@ -4,7 +4,7 @@ use super::*;
 use crate::id::JobId;
 
 #[test]
-fn a_summary_names_the_first_flaws() {
+fn a_summary_lists_the_first_violations() {
     let flaw = |detail: &str| Violation {
         reason: ReasonCode::CheckRejected,
         detail: detail.to_owned(),

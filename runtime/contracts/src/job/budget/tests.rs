@@ -4,46 +4,46 @@ use super::*;
 use crate::ports::model::Price;
 
 #[test]
-fn dollars_and_spans_are_written_by_people_and_kept_as_integers() {
-    let limits: Limits =
+fn dollars_and_durations_parse_into_integers() {
+    let limits: BudgetLimits =
         serde_json::from_str(r#"{"usd": 0.5, "wall": "1m 30s", "steps": 7}"#).expect("the limits read");
     assert_eq!(limits.get(Dimension::Usd), Some(500_000));
     assert_eq!(limits.get(Dimension::Wall), Some(90_000));
     let packed = rmp_serde::to_vec(&limits).expect("the limits encode");
     assert_eq!(
-        rmp_serde::from_slice::<Limits>(&packed).expect("the limits decode"),
+        rmp_serde::from_slice::<BudgetLimits>(&packed).expect("the limits decode"),
         limits
     );
 }
 
 /// Before searches were counted, an amount had seven numbers and limits seven bounds.
 #[test]
-fn what_older_versions_wrote_still_reads() {
+fn older_encodings_still_decode() {
     let amount: Amount = rmp_serde::from_slice(&[0x97, 1, 2, 3, 4, 5, 6, 7]).expect("an older amount");
     assert_eq!((amount.agents, amount.search_steps), (7, 0));
     let bounds = [0x97, 1, 0xc0, 0xc0, 4, 5, 0xc0, 7];
-    let limits: Limits = rmp_serde::from_slice(&bounds).expect("older limits");
+    let limits: BudgetLimits = rmp_serde::from_slice(&bounds).expect("older limits");
     assert_eq!((limits.agents, limits.search_steps), (Some(7), None));
 }
 
 #[test]
-fn wrong_limits_are_refused() {
+fn invalid_limits_are_rejected() {
     for wrong in [
         r#"{"usd": -1}"#,
         r#"{"wall": "soon"}"#,
         r#"{"tokens": 3}"#,
         r#"{"usd": 1e300}"#,
     ] {
-        assert!(serde_json::from_str::<Limits>(wrong).is_err(), "{wrong}");
+        assert!(serde_json::from_str::<BudgetLimits>(wrong).is_err(), "{wrong}");
     }
 }
 
 #[test]
 fn the_first_exceeded_dimension_is_named() {
-    let limits = Limits {
+    let limits = BudgetLimits {
         tokens_out: Some(10),
         steps: Some(1),
-        ..Limits::default()
+        ..BudgetLimits::default()
     };
     let check = |amount: Amount, expected| assert_eq!(limits.exceeded_by(&amount), expected);
     check(
@@ -84,7 +84,7 @@ fn money_prints_in_dollars() {
 }
 
 #[test]
-fn a_fitted_call_is_within_what_is_left_and_covers_its_cost() {
+fn fitted_call_stays_in_budget_and_covers_its_cost() {
     for rate in [100, 333_333, 1_000_001, 75_000_000] {
         let rates = Price::flat(1_250_001, rate).rates;
         let at = |tokens_out| Amount {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-fn condition(value: Value) -> Condition {
+fn condition(value: Value) -> PlanCondition {
     serde_json::from_value(value).expect("a condition")
 }
 
@@ -40,7 +40,7 @@ fn conditions_compare_values_with_constants() {
 }
 
 #[test]
-fn elements_become_items_that_say_all() {
+fn elements_become_items_without_losing_data() {
     let cases = [
         (json!("Rome"), "Rome", None),
         (
@@ -53,16 +53,16 @@ fn elements_become_items_that_say_all() {
         (json!("two\nlines"), "two", Some(json!("two\nlines"))),
     ];
     for (element, label, value) in cases {
-        let item = Item::of_value(element);
+        let item = MapItem::of_value(element);
         assert_eq!((item.label.as_str(), &item.value), (label, &value));
     }
-    assert_eq!(Item::of_value(json!("two\nlines")).text(), "two\nlines");
+    assert_eq!(MapItem::of_value(json!("two\nlines")).text(), "two\nlines");
 }
 
 #[test]
-fn a_label_above_the_bound_is_cut_and_its_text_stays_whole() {
+fn long_label_is_truncated_but_its_text_is_kept() {
     for (chars, is_cut) in [(LABEL_CHARS_MAX, false), (LABEL_CHARS_MAX + 1, true)] {
-        let item = Item::of_value(json!("é".repeat(chars)));
+        let item = MapItem::of_value(json!("é".repeat(chars)));
         assert_eq!(item.label.chars().count(), LABEL_CHARS_MAX);
         assert_eq!(
             (item.value.is_some(), item.text().chars().count()),
@@ -113,7 +113,7 @@ fn a_renamed_node_takes_its_arguments_from_renamed_nodes() {
 }
 
 #[test]
-fn nodes_before_another_one_are_told_the_nearest_first() {
+fn ancestors_are_listed_nearest_first() {
     let plan = json!({"nodes": [
         {"id": "list", "kind": "list"},
         {"id": "read", "kind": "map", "deps": ["list"]},
@@ -123,7 +123,7 @@ fn nodes_before_another_one_are_told_the_nearest_first() {
     ]});
     let plan: Plan = serde_json::from_value(plan).expect("a plan");
     let before = |id: &str| {
-        let nodes = plan.before(plan.node(id).expect("it is there"));
+        let nodes = plan.transitive_deps(plan.node(id).expect("it is there"));
         nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(before("mend"), ["plan", "read", "list"]);
@@ -131,13 +131,13 @@ fn nodes_before_another_one_are_told_the_nearest_first() {
 }
 
 #[test]
-fn an_element_and_a_document_of_one_name_are_found_by_it() {
+fn element_and_document_with_one_path_share_a_name() {
     for more in [0, 1] {
         let path = "x".repeat(LABEL_CHARS_MAX + more);
-        let element = Item::of_value(json!({ "path": path }));
-        let document = Item::written(&*path);
+        let element = MapItem::of_value(json!({ "path": path }));
+        let document = MapItem::inline(&*path);
         assert_eq!(element.name(), document.name());
         assert_eq!(document.name().len(), LABEL_CHARS_MAX);
     }
-    assert_eq!(Item::written("ä b ").name(), "ä b");
+    assert_eq!(MapItem::inline("ä b ").name(), "ä b");
 }

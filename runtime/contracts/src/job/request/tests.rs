@@ -23,7 +23,7 @@ fn kept(requests: &[ModelRequest]) -> Vec<usize> {
         let before = bodies
             .last()
             .map(|(digest, _)| (*digest, &requests[position - 1]));
-        let body = KeptRequest::body(request, before).expect("it is JSON");
+        let body = JournaledRequest::encode(request, before).expect("it is JSON");
         bodies.push((Digest::of(&body), body));
         assert_eq!(read(&bodies, position), *request, "request {position}");
     }
@@ -32,9 +32,9 @@ fn kept(requests: &[ModelRequest]) -> Vec<usize> {
 
 fn read(bodies: &[(Digest, Vec<u8>)], position: usize) -> ModelRequest {
     match serde_json::from_slice(&bodies[position].1).expect("a kept request") {
-        KeptRequest::Whole(request) => *request,
-        KeptRequest::Chained(_) => panic!("only a plain call has chains"),
-        KeptRequest::Added(addition) => {
+        JournaledRequest::Whole(request) => *request,
+        JournaledRequest::Chained(_) => panic!("only a plain call has chains"),
+        JournaledRequest::Added(addition) => {
             let earlier = bodies.iter().position(|(digest, _)| *digest == addition.after);
             let earlier = read(bodies, earlier.expect("it is kept"));
             addition.added_to(earlier).expect("it fits")
@@ -43,7 +43,7 @@ fn read(bodies: &[(Digest, Vec<u8>)], position: usize) -> ModelRequest {
 }
 
 #[test]
-fn a_conversation_is_kept_once() {
+fn a_conversation_is_stored_once() {
     let texts: Vec<String> = (0..50)
         .map(|turn| format!("{turn} {}", "word ".repeat(200)))
         .collect();
@@ -55,7 +55,7 @@ fn a_conversation_is_kept_once() {
 }
 
 #[test]
-fn what_was_left_out_of_the_middle_is_read_back_as_it_was() {
+fn requests_with_edited_history_round_trip() {
     let mut other = asked(&["a", "left out", "c", "d"]);
     let mut all = vec![asked(&["a"]), asked(&["a", "b", "c"]), other.clone()];
     other.system = "Be long.".to_owned();
@@ -65,9 +65,9 @@ fn what_was_left_out_of_the_middle_is_read_back_as_it_was() {
 
 /// Journals of earlier versions hold every request as a whole, with its matter.
 #[test]
-fn a_request_with_its_matter_is_read_as_well() {
+fn a_legacy_whole_request_is_read() {
     let request = asked(&["a"]);
     let whole = serde_json::to_vec(&request).expect("it is JSON");
-    let read: KeptRequest = serde_json::from_slice(&whole).expect("a kept request");
-    assert_eq!(read, KeptRequest::Whole(Box::new(request)));
+    let read: JournaledRequest = serde_json::from_slice(&whole).expect("a kept request");
+    assert_eq!(read, JournaledRequest::Whole(Box::new(request)));
 }

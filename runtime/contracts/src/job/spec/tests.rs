@@ -7,7 +7,7 @@ fn read(json: &str) -> Result<KnowledgeSpec, String> {
 }
 
 #[test]
-fn knowledge_is_used_within_the_tenant_unless_somebody_says_otherwise() {
+fn knowledge_defaults_to_on_and_tenant_wide() {
     let silent = read("{}").expect("nothing is said");
     assert!(silent.used);
     assert_eq!(silent.share, Visibility::Tenant);
@@ -17,7 +17,7 @@ fn knowledge_is_used_within_the_tenant_unless_somebody_says_otherwise() {
 }
 
 #[test]
-fn every_reach_is_one_word_there_and_back() {
+fn every_visibility_round_trips_as_a_string() {
     for (word, share) in [
         ("private", Visibility::Private),
         ("tenant", Visibility::Tenant),
@@ -32,7 +32,7 @@ fn every_reach_is_one_word_there_and_back() {
 }
 
 #[test]
-fn a_reach_that_is_none_and_a_key_that_is_none_are_refused() {
+fn invalid_visibility_and_unknown_keys_are_rejected() {
     for json in [
         r#"{"share": "everybody"}"#,
         r#"{"share": "group:"}"#,
@@ -53,32 +53,32 @@ fn routed(model: &str, models: &[&str]) -> JobSpec {
 }
 
 #[test]
-fn a_job_that_says_nothing_of_routing_is_not_routed() {
+fn routing_is_off_by_default() {
     let spec: JobSpec =
         serde_json::from_str(r#"{"name": "t", "goal": "why?", "model": "a/b"}"#).expect("a spec");
     assert!(!spec.routing.is_on());
-    assert_eq!(spec.usual_model(None).to_string(), "a/b");
+    assert_eq!(spec.default_model(None).to_string(), "a/b");
     assert_eq!(spec.routing.quality_min, Quality(800));
 }
 
 #[test]
-fn the_usual_model_is_the_jobs_own_where_it_is_listed_and_else_the_first() {
+fn default_model_is_the_jobs_or_the_first_listed() {
     assert_eq!(
         routed("x/large", &["x/small", "x/large"])
-            .usual_model(None)
+            .default_model(None)
             .name(),
         "large"
     );
     assert_eq!(
         routed("y/other", &["x/small", "x/large"])
-            .usual_model(None)
+            .default_model(None)
             .name(),
         "small"
     );
 }
 
 #[test]
-fn the_models_of_a_role_count_before_those_of_the_job() {
+fn role_models_take_precedence_over_job_models() {
     let role = RoleSpec {
         models: ["z/small", "z/large"]
             .map(|name| name.parse().expect("a name"))
@@ -87,7 +87,7 @@ fn the_models_of_a_role_count_before_those_of_the_job() {
     };
     let mut spec = routed("x/large", &["x/small", "x/large"]);
     let names = |spec: &JobSpec| {
-        let usual = spec.usual_model(Some(&role)).to_string();
+        let usual = spec.default_model(Some(&role)).to_string();
         (usual, spec.models_of(Some(&role)).len())
     };
     assert_eq!(names(&spec), ("z/small".to_owned(), 2));
@@ -96,7 +96,7 @@ fn the_models_of_a_role_count_before_those_of_the_job() {
 }
 
 #[test]
-fn a_quality_is_a_fraction_for_people_and_thousandths_in_the_journal() {
+fn quality_is_a_fraction_stored_in_thousandths() {
     let spec: RoutingSpec =
         serde_json::from_str(r#"{"models": ["a/b"], "quality_min": 0.725}"#).expect("routing");
     assert_eq!(spec.quality_min, Quality(725));
@@ -118,7 +118,7 @@ fn a_quality_is_a_fraction_for_people_and_thousandths_in_the_journal() {
 
 /// In a journal fields have no names: one that is left out would move those behind it.
 #[test]
-fn the_span_that_has_asked_for_a_job_is_kept_with_and_without_a_submitter() {
+fn traceparent_round_trips_with_or_without_a_submitter() {
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
         .parse()
         .ok();

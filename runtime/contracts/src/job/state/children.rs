@@ -111,11 +111,11 @@ impl JobState {
             if !relays.is_empty() && relays.iter().all(|relay| self.relayed_step(*relay).is_none()))
     }
 
-    pub(super) fn change_child(&mut self, task_id: TaskId, child: &Arc<Child>) -> usize {
+    pub(super) fn update_child(&mut self, task_id: TaskId, child: &Arc<Child>) -> usize {
         if self.has_batches() {
             self.count_batch(task_id, child);
         }
-        let position = self.spend(task_id, self.children.uncharged(task_id, child));
+        let position = self.charge(task_id, self.children.uncharged(task_id, child));
         let before = self.children.of.insert(task_id, Arc::clone(child));
         let before = before.map_or((0, 0), |before| before.usage.subtasks);
         let (all, succeeded) = self.children.subtasks;
@@ -124,7 +124,7 @@ impl JobState {
             succeeded + child.usage.subtasks.1 - before.1,
         );
         for warning in &child.usage.warnings {
-            self.warn(warning.clone());
+            self.add_warning(warning.clone());
         }
         if child.phase == ChildPhase::Ended {
             self.billing = self.billing.plus(child.usage.billing);

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Tasks;
+use super::JobTasks;
 use crate::id::TaskId;
 use crate::job::task::TaskStatus;
 
 /// The latest claim on each name: the claiming task, and the number of times it had been reopened at that point.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claims(BTreeMap<String, (TaskId, u32)>);
+pub struct WorkClaims(BTreeMap<String, (TaskId, u32)>);
 
-impl Claims {
+impl WorkClaims {
     /// Returns the task that holds the claim on `name`. A task releases its claims when it fails, is cancelled or is
     /// reopened.
-    pub fn holder(&self, name: &str, tasks: &Tasks) -> Option<TaskId> {
+    pub fn holder(&self, name: &str, tasks: &JobTasks) -> Option<TaskId> {
         let (task_id, times) = *self.0.get(name)?;
         let task = tasks.get(&task_id)?;
         let has_given_up = matches!(task.status, TaskStatus::Failed | TaskStatus::Cancelled);
@@ -24,7 +24,7 @@ impl Claims {
     }
 
     /// Records a claim.
-    pub(super) fn grant(&mut self, name: &str, task_id: TaskId, tasks: &Tasks) {
+    pub(super) fn grant(&mut self, name: &str, task_id: TaskId, tasks: &JobTasks) {
         let times = tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.0.insert(name.to_owned(), (task_id, times));
     }

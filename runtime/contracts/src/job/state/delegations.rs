@@ -24,7 +24,7 @@ pub struct Delegation {
 pub(super) struct Delegations(BTreeMap<TaskId, BTreeMap<TaskId, Delegation>>);
 
 impl Delegations {
-    pub(super) fn of(&self, parent: TaskId) -> impl Iterator<Item = (TaskId, Delegation)> {
+    pub(super) fn subtasks_of(&self, parent: TaskId) -> impl Iterator<Item = (TaskId, Delegation)> {
         self.0
             .get(&parent)
             .into_iter()

@@ -9,12 +9,12 @@ use super::JobState;
 use crate::id::TaskId;
 use crate::job::call::CallState;
 use crate::job::event::JobEvent;
+use crate::job::failures::{FailedTask, FailedTool, FailureSummary};
 use crate::job::step::{StepKind, StepRecord};
 use crate::job::task::{ReasonCode, TaskStatus};
-use crate::job::trouble::{FailedTask, FailedTool, Trouble};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Failures {
+pub(super) struct FailureIndex {
     /// Positions of failed tasks, by the position of their node.
     tasks: BTreeMap<usize, BTreeSet<usize>>,
     tools: BTreeMap<String, ToolFailures>,
@@ -29,10 +29,10 @@ struct ToolFailures {
     by_task: BTreeMap<usize, (u64, String)>,
 }
 
-impl Failures {
+impl FailureIndex {
     /// Updates the index for an event that `job` has already applied. `changed` has the positions of the affected
     /// tasks.
-    pub(super) fn note(&mut self, job: &JobState, event: &JobEvent, changed: &[usize]) {
+    pub(super) fn apply(&mut self, job: &JobState, event: &JobEvent, changed: &[usize]) {
         for position in changed {
             let task = &job.tasks[*position];
             let Some(node) = task.node else { continue };
@@ -43,7 +43,7 @@ impl Failures {
             }
         }
         match (event, changed.first()) {
-            (JobEvent::StepRecorded { step, .. }, Some(position)) => self.note_step(job, step, *position),
+            (JobEvent::StepRecorded { step, .. }, Some(position)) => self.record_step(job, step, *position),
             (JobEvent::ChildChanged { child, .. }, Some(position)) => {
                 for (tool, failed) in &child.usage.failed_tools {
                     let failures = self.tools.entry(tool.clone()).or_default();
@@ -65,7 +65,7 @@ impl Failures {
         }
     }
 
-    fn note_step(&mut self, job: &JobState, step: &StepRecord, position: usize) {
+    fn record_step(&mut self, job: &JobState, step: &StepRecord, position: usize) {
         let message = step.details.as_ref().and_then(|details| details.failure.as_ref());
         let (StepKind::Tool { call_id, tool, .. }, Some(message)) = (&step.kind, message) else {
             return;
@@ -85,46 +85,49 @@ impl Failures {
         }
     }
 
-    fn trouble(&self, job: &JobState) -> Option<Box<Trouble>> {
+    fn summary(&self, job: &JobState) -> Option<Box<FailureSummary>> {
         let plan = job.plan.as_ref()?;
         let nodes = self.tasks.iter().filter(|(node, _)| {
             !job.nodes[**node].is_dropped()
                 && !job.nodes[**node]
                     .tasks
                     .first()
-                    .is_some_and(|task_id| job.is_redone(*task_id))
+                    .is_some_and(|task_id| job.is_superseded(*task_id))
                 && (plan.nodes[**node].part.is_none() || plan.nodes[**node].parent().is_some())
         });
         let tasks = nodes
             .clone()
             .flat_map(|(node, failed)| failed.iter().map(move |position| (*node, *position)));
-        let tasks = tasks.take(Trouble::NAMED_MAX).map(|(node, position)| {
+        let tasks = tasks.take(FailureSummary::NAMED_MAX).map(|(node, position)| {
             let task = &job.tasks[position];
             let reason = task.reason.map(|reason| reason.to_string()).unwrap_or_default();
             FailedTask {
                 task_id: job.tasks.id_at(position),
                 node: plan.nodes[node].id.clone(),
-                item: task.item.as_ref().map(|item| Trouble::message(&item.label)),
-                message: Trouble::message(task.detail.as_deref().unwrap_or(&reason)),
+                item: task
+                    .item
+                    .as_ref()
+                    .map(|item| FailureSummary::message(&item.label)),
+                message: FailureSummary::message(task.detail.as_deref().unwrap_or(&reason)),
             }
         });
         let tools = self.tools.iter().filter_map(|(tool, failures)| {
             let (position, (_, message)) = failures.by_task.first_key_value()?;
             Some(FailedTool {
-                tool: Trouble::message(tool),
+                tool: FailureSummary::message(tool),
                 failed_calls: failures.calls,
                 task_id: job.tasks.id_at(*position),
                 message: message.clone(),
             })
         });
-        let mut trouble = Trouble {
+        let mut trouble = FailureSummary {
             failed_tasks: nodes.map(|(_, failed)| failed.len() as u64).sum(),
             tasks: tasks.collect(),
-            tools: tools.take(Trouble::NAMED_MAX).collect(),
+            tools: tools.take(FailureSummary::NAMED_MAX).collect(),
         };
         if job.has_batches() && job.row_counts().failed > 0 {
             trouble.failed_tasks = job.row_counts().failed;
-            trouble.tasks = job.failed_rows().take(Trouble::NAMED_MAX).collect();
+            trouble.tasks = job.failed_rows().take(FailureSummary::NAMED_MAX).collect();
         }
         (!trouble.is_empty()).then(|| Box::new(trouble))
     }
@@ -132,37 +135,37 @@ impl Failures {
 
 impl JobState {
     /// Returns a summary of the failed tasks and tool calls, or `None` if there are none.
-    pub fn trouble(&self) -> Option<Box<Trouble>> {
-        self.failures.trouble(self)
+    pub fn failure_summary(&self) -> Option<Box<FailureSummary>> {
+        self.failures.summary(self)
     }
 
     /// Returns the first reason that a task's work is incomplete: a failed subtask, a failed call or an unsent write in
     /// its tree.
-    pub fn flaw_of(&self, task_id: TaskId) -> Option<String> {
+    pub fn incomplete_reason(&self, task_id: TaskId) -> Option<String> {
         let mut subtasks = self
             .delegations
-            .of(task_id)
-            .filter(|(subtask, _)| !self.is_redone(*subtask));
-        self.own_flaw(task_id)
-            .or_else(|| subtasks.find_map(|(subtask, _)| self.flaw_of(subtask)))
+            .subtasks_of(task_id)
+            .filter(|(subtask, _)| !self.is_superseded(*subtask));
+        self.direct_incomplete_reason(task_id)
+            .or_else(|| subtasks.find_map(|(subtask, _)| self.incomplete_reason(subtask)))
     }
 
     /// Whether a subtask belongs to work that has been reopened since.
-    fn is_redone(&self, task_id: TaskId) -> bool {
+    fn is_superseded(&self, task_id: TaskId) -> bool {
         self.parent_of(task_id)
             .zip(self.delegation(task_id))
             .is_some_and(|(parent, delegation)| {
-                delegation.is_abandoned && self.tasks[&parent].base().times > 0 || self.is_redone(parent)
+                delegation.is_abandoned && self.tasks[&parent].base().times > 0 || self.is_superseded(parent)
             })
     }
 
-    fn own_flaw(&self, task_id: TaskId) -> Option<String> {
+    fn direct_incomplete_reason(&self, task_id: TaskId) -> Option<String> {
         let position = self.tasks.position(&task_id)?;
         let task = &self.tasks[position];
         if task.status == TaskStatus::Failed {
             return Some(format!(
                 "a subtask failed: {}",
-                Trouble::message(task.detail.as_deref().unwrap_or_default())
+                FailureSummary::message(task.detail.as_deref().unwrap_or_default())
             ));
         }
         let failed =

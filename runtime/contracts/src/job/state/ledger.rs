@@ -12,8 +12,8 @@ use serde_json::Value;
 use crate::digest::Digest;
 use crate::id::{ApprovalId, TaskId, ToolCallId};
 use crate::job::call::{
-    Approval, ApprovalTerms, CallCounts, CallDecision, CallState, Decision, DeferredEnd, Verdict,
-    arguments_blob,
+    Approval, ApprovalTerms, ApprovalVerdict, CallCounts, CallDecision, CallState, DeferredEnd,
+    PolicyDecision, arguments_blob,
 };
 use crate::job::event::JobEvent;
 use crate::ports::clock::Timestamp;
@@ -37,7 +37,7 @@ pub struct LedgerEntry {
     /// Digest of the agent's reason for the call.
     pub reason: Option<Digest>,
     /// The latest decision.
-    pub decision: Decision,
+    pub decision: PolicyDecision,
     /// The deciding rule.
     pub rule: Option<String>,
     /// The latest request for approval.
@@ -97,7 +97,7 @@ impl LedgerEntry {
     }
 
     /// Replaces the approval request. Each id is also derived from the previous one, so an id never recurs.
-    fn request(&mut self, terms: ApprovalTerms) {
+    fn request_approval(&mut self, terms: ApprovalTerms) {
         let earlier = self.approval.as_ref().map(|approval| approval.approval_id);
         let approval_id = ApprovalId::derive(
             self.call_id,
@@ -112,7 +112,7 @@ impl LedgerEntry {
         }));
     }
 
-    fn decide(&mut self, decided: &CallDecision) {
+    fn apply_decision(&mut self, decided: &CallDecision) {
         self.decision = decided.decision;
         self.arguments = decided.arguments;
         self.is_earlier = false;
@@ -126,12 +126,12 @@ impl LedgerEntry {
         }
         self.detail.clone_from(&decided.message);
         self.state = match (decided.decision, &decided.approval) {
-            (Decision::Deny, _) => {
+            (PolicyDecision::Deny, _) => {
                 self.settled_by = None;
                 CallState::Denied
             }
             (_, Some(terms)) => {
-                self.request(terms.clone());
+                self.request_approval(terms.clone());
                 CallState::Waiting
             }
             // A decision on a resend must not hide that the first send may have happened.
@@ -140,18 +140,18 @@ impl LedgerEntry {
         };
     }
 
-    fn answer(&mut self, by: &str, verdict: &Verdict) {
+    fn apply_verdict(&mut self, by: &str, verdict: &ApprovalVerdict) {
         match (verdict, &self.approval) {
-            (Verdict::Deny(because), _) => {
+            (ApprovalVerdict::Deny(because), _) => {
                 self.state = CallState::Denied;
                 self.settled_by = Some(by.to_owned());
                 return self.detail.clone_from(because);
             }
-            (Verdict::Edit(arguments), Some(approval)) => {
+            (ApprovalVerdict::Edit(arguments), Some(approval)) => {
                 let terms = approval.terms.clone();
                 self.arguments = arguments_blob(arguments).digest();
                 self.edit = Some(Arc::clone(arguments));
-                self.request(terms);
+                self.request_approval(terms);
             }
             _ => {}
         }
@@ -172,7 +172,7 @@ impl LedgerEntry {
     }
 
     /// Returns the counter in `counts` that includes this entry, if any.
-    fn count<'a>(&self, counts: &'a mut CallCounts) -> Option<&'a mut u64> {
+    fn counter<'a>(&self, counts: &'a mut CallCounts) -> Option<&'a mut u64> {
         match self.state {
             CallState::Waiting => Some(&mut counts.waiting),
             CallState::InDoubt => Some(&mut counts.in_doubt),
@@ -250,7 +250,7 @@ impl EffectLedger {
         self.edits.get(&entry.task_id).copied() > self.position(entry.call_id)
     }
 
-    pub(super) fn note_edit(&mut self, task_id: TaskId) {
+    pub(super) fn record_workspace_edit(&mut self, task_id: TaskId) {
         if self.of_task(task_id).next().is_some() {
             self.edits.insert(task_id, self.entries.len());
         }
@@ -301,16 +301,16 @@ impl EffectLedger {
                 if !self.positions.contains_key(&call.call_id) {
                     self.add(new_entry(*task_id, call));
                 }
-                self.change(call.call_id, |entry| {
+                self.update(call.call_id, |entry| {
                     if entry.replays.is_some() {
                         *entry = new_entry(*task_id, call);
                     }
-                    entry.decide(call);
+                    entry.apply_decision(call);
                 });
             }
             JobEvent::ApprovalAnswered {
                 call_id, by, verdict, ..
-            } => self.change(*call_id, |entry| entry.answer(by, verdict)),
+            } => self.update(*call_id, |entry| entry.apply_verdict(by, verdict)),
             JobEvent::EffectPrepared { call_id, at, .. } => self.prepare(*call_id, *at),
             JobEvent::CallSettled {
                 call_id,
@@ -348,7 +348,7 @@ impl EffectLedger {
         let entry = self.get(call_id);
         if entry.is_some_and(|entry| entry.state == CallState::Allowed && !entry.effect.writes()) {
             let state = if is_ok { CallState::Done } else { CallState::Failed };
-            self.change(call_id, |entry| entry.state = state);
+            self.update(call_id, |entry| entry.state = state);
         }
     }
 
@@ -363,7 +363,7 @@ impl EffectLedger {
                 _ => continue,
             };
             let call_id = entry.call_id;
-            self.change(call_id, |entry| {
+            self.update(call_id, |entry| {
                 entry.state = state;
                 entry.detail = format!("its task ended or restarted {detail}");
             });
@@ -378,7 +378,7 @@ impl EffectLedger {
     }
 
     fn settle(&mut self, call_id: ToolCallId, state: CallState, note: impl FnOnce(&mut LedgerEntry)) {
-        self.change(call_id, |entry| {
+        self.update(call_id, |entry| {
             note(entry);
             entry.state = state;
             if state == CallState::Allowed {
@@ -387,7 +387,7 @@ impl EffectLedger {
         });
         let done = self.get(call_id).filter(|_| state == CallState::Done);
         if let Some(undone) = done.and_then(|entry| entry.undoes) {
-            self.change(undone, |entry| {
+            self.update(undone, |entry| {
                 entry.state = CallState::Compensated;
                 entry.is_acknowledged = false;
             });
@@ -402,7 +402,7 @@ impl EffectLedger {
             self.sent.retain(|other| *other != position);
         }
         self.sent.push(position);
-        self.change(call_id, |entry| {
+        self.update(call_id, |entry| {
             (entry.state, entry.sends) = (CallState::Prepared, entry.sends + 1);
             entry.sent_at.get_or_insert(at);
             entry.is_acknowledged = false;
@@ -412,7 +412,7 @@ impl EffectLedger {
     fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {
         let Some(original) = self.get(of) else {
             // The original call belongs to the fork's parent.
-            return self.change(call_id, |entry| {
+            return self.update(call_id, |entry| {
                 entry.state = CallState::Replayed;
                 entry.replays = Some(of);
             });
@@ -433,7 +433,7 @@ impl EffectLedger {
         if !self.positions.contains_key(&call_id) {
             self.add(replayed.clone());
         }
-        self.change(call_id, |entry| *entry = replayed);
+        self.update(call_id, |entry| *entry = replayed);
     }
 
     fn positions_of(&self, task_id: TaskId) -> impl Iterator<Item = usize> + Clone {
@@ -450,7 +450,7 @@ impl EffectLedger {
     }
 
     /// Modifies an entry and updates the indexes and counts.
-    fn change(&mut self, call_id: ToolCallId, change: impl FnOnce(&mut LedgerEntry)) {
+    fn update(&mut self, call_id: ToolCallId, change: impl FnOnce(&mut LedgerEntry)) {
         let Some(&position) = self.positions.get(&call_id) else {
             return;
         };
@@ -458,7 +458,7 @@ impl EffectLedger {
         if let Some(at) = entry.expiry() {
             self.expiries.remove(&(at, position));
         }
-        if let Some(count) = entry.count(&mut self.counts) {
+        if let Some(count) = entry.counter(&mut self.counts) {
             *count -= 1;
         }
         self.prepared -= u64::from(entry.state == CallState::Prepared);
@@ -466,7 +466,7 @@ impl EffectLedger {
         self.prepared += u64::from(entry.state == CallState::Prepared);
         self.expiries.extend(entry.expiry().map(|at| (at, position)));
         self.by_once.extend(entry.once.map(|once| (once, position)));
-        if let Some(count) = entry.count(&mut self.counts) {
+        if let Some(count) = entry.counter(&mut self.counts) {
             *count += 1;
         }
         self.changed.push(position);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobState, TaskState};
 use crate::id::TaskId;
-use crate::job::plan::{Item, NodeKind, Plan, PlanNode, PlanPatch};
+use crate::job::plan::{MapItem, NodeKind, Plan, PlanNode, PlanPatch};
 use crate::job::task::TaskStatus;
 
 /// The state of one plan node.
@@ -32,7 +32,7 @@ pub struct NodeState {
     pub skipped: usize,
     /// Whether the node is needed, skipped or dropped.
     #[serde(default)]
-    pub standing: NodeStanding,
+    pub standing: PlanNodeStatus,
     /// For a map: whether its list or condition must be evaluated again.
     #[serde(default)]
     pub stale: bool,
@@ -41,7 +41,7 @@ pub struct NodeState {
 /// Whether a job still needs a plan node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NodeStanding {
+pub enum PlanNodeStatus {
     /// The job needs the node.
     #[default]
     Needed,
@@ -59,16 +59,16 @@ impl NodeState {
 
     /// Whether the node's inputs have changed since its work started. Always `false` for a dropped node.
     pub const fn is_outdated(&self) -> bool {
-        (self.outdated > 0 || self.stale) && !matches!(self.standing, NodeStanding::Dropped)
+        (self.outdated > 0 || self.stale) && !matches!(self.standing, PlanNodeStatus::Dropped)
     }
 
     pub const fn is_skipped(&self) -> bool {
-        matches!(self.standing, NodeStanding::Skipped)
+        matches!(self.standing, PlanNodeStatus::Skipped)
     }
 
     /// Whether a plan patch removed the node.
     pub const fn is_dropped(&self) -> bool {
-        matches!(self.standing, NodeStanding::Dropped)
+        matches!(self.standing, PlanNodeStatus::Dropped)
     }
 }
 
@@ -101,7 +101,7 @@ impl JobState {
             let node = &mut self.nodes[index];
             node.expanded = true;
             node.stale = false;
-            node.standing = NodeStanding::Dropped;
+            node.standing = PlanNodeStatus::Dropped;
             for task_id in self.nodes[index].tasks.clone() {
                 if !self.tasks[&task_id].status.is_terminal() {
                     self.skip_task(task_id);
@@ -146,7 +146,7 @@ impl JobState {
     }
 
     /// Applies a map's item list: either its first list or a replacement.
-    pub(super) fn expand(&mut self, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
+    pub(super) fn expand(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
         };
@@ -158,19 +158,19 @@ impl JobState {
             return Vec::new();
         }
         node.expanded = true;
-        node.standing = NodeStanding::Needed;
+        node.standing = PlanNodeStatus::Needed;
         if is_new {
             return self.add_tasks(index, name, items);
         }
-        let changed = self.list_anew(index, name, items);
+        let changed = self.replace_items(index, name, items);
         if !changed.is_empty() || was_idle {
-            self.outdate_builders(index);
+            self.outdate_dependents(index);
         }
         changed
     }
 
     /// Appends tasks to a map.
-    pub(super) fn grow(&mut self, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
+    pub(super) fn grow(&mut self, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
         };
@@ -178,7 +178,7 @@ impl JobState {
         self.add_tasks(index, name, items)
     }
 
-    fn add_tasks(&mut self, index: usize, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
+    fn add_tasks(&mut self, index: usize, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let first = self.nodes[index].tasks.len();
         self.tasks.reserve(items.len());
         let added = (first..).zip(items).map(|(place, item)| {
@@ -188,16 +188,17 @@ impl JobState {
         added.collect()
     }
 
-    fn add_task(&mut self, index: usize, name: &str, item: Option<(u32, &Arc<Item>)>) -> usize {
+    fn add_task(&mut self, index: usize, name: &str, item: Option<(u32, &Arc<MapItem>)>) -> usize {
         let task_id = TaskId::derive(self.job_id, name, item.map(|(place, _)| place));
         let item = item.map(|(_, item)| Arc::clone(item));
         self.nodes[index].tasks.push(task_id);
-        self.tasks.put(task_id, TaskState::new(Some(index), item))
+        self.tasks
+            .insert_if_absent(task_id, TaskState::new(Some(index), item))
     }
 
     /// Replaces a map's item list. A task whose item is in both lists keeps its work. A task whose item was removed is
     /// skipped and moved to the end, so that its id is not reused.
-    fn list_anew(&mut self, index: usize, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
+    fn replace_items(&mut self, index: usize, name: &str, items: &[Arc<MapItem>]) -> Vec<usize> {
         let before = self.nodes[index].tasks.clone();
         let mut free: HashMap<String, VecDeque<TaskId>> = HashMap::new();
         for task_id in &before {
@@ -243,7 +244,7 @@ impl JobState {
         let node = &mut self.nodes[index];
         node.expanded = true;
         node.stale = false;
-        node.standing = NodeStanding::Skipped;
+        node.standing = PlanNodeStatus::Skipped;
         let tasks = node.tasks.clone();
         let mut changed = Vec::new();
         for task_id in tasks {
@@ -254,7 +255,7 @@ impl JobState {
                 changed.push(position);
             }
         }
-        self.outdate_builders(index);
+        self.outdate_dependents(index);
         changed
     }
 
@@ -264,7 +265,7 @@ impl JobState {
         if self.tasks[position].status == TaskStatus::Skipped {
             return None;
         }
-        self.undo_end(position);
+        self.reset_task(position);
         let task = &mut self.tasks[position];
         let was_outdated = std::mem::take(&mut task.outdated);
         if let Some(node) = task.node.and_then(|index| self.nodes.get_mut(index)) {

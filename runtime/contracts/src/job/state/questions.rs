@@ -5,38 +5,38 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{TaskState, Tasks};
+use super::{JobTasks, TaskState};
 use crate::id::TaskId;
-use crate::job::event::{JobEvent, Wording};
+use crate::job::event::{JobEvent, RenderedQuestion};
 use crate::ports::clock::Timestamp;
 
 /// The latest question of each of a job's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Questions(BTreeMap<TaskId, Question>);
+pub struct Questions(BTreeMap<TaskId, QuestionState>);
 
 /// The state of a question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct QuestionState {
     /// The deadline for the answer, if any.
     pub until: Option<Timestamp>,
     /// The answer, once there is one.
     pub answer: Option<String>,
     /// The rendered question and its subject; `None` if the plan node already has the full question.
     #[serde(default)]
-    pub wording: Option<Box<Wording>>,
+    pub wording: Option<Box<RenderedQuestion>>,
 }
 
 impl Questions {
     /// Returns a task's latest question.
-    pub fn get(&self, task_id: TaskId) -> Option<&Question> {
+    pub fn get(&self, task_id: TaskId) -> Option<&QuestionState> {
         self.0.get(&task_id)
     }
 
     /// Returns the questions that are waiting for an answer. A question whose inputs have changed is excluded until it
     /// is asked again.
-    pub fn open<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = (TaskId, &'a Question)> {
+    pub fn open<'a>(&'a self, tasks: &'a JobTasks) -> impl Iterator<Item = (TaskId, &'a QuestionState)> {
         let waits = |task: &TaskState| task.has_begun() && !task.status.is_terminal() && !task.outdated;
-        let is_open = move |(task_id, question): &(&TaskId, &Question)| {
+        let is_open = move |(task_id, question): &(&TaskId, &QuestionState)| {
             question.answer.is_none() && tasks.get(task_id).is_some_and(waits)
         };
         let open = self.0.iter().filter(is_open);
@@ -56,7 +56,7 @@ impl Questions {
                 let wording = wording.clone();
                 self.0.insert(
                     *task_id,
-                    Question {
+                    QuestionState {
                         until,
                         answer,
                         wording,

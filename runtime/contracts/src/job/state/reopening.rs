@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobState, NodeStanding, TaskState};
+use super::{JobState, PlanNodeStatus, TaskState};
 use crate::id::TaskId;
 use crate::job::artifact::{ArtifactVersion, Review};
 use crate::job::budget::Amount;
-use crate::job::plan::{Item, NodeKind, Plan};
+use crate::job::plan::{MapItem, NodeKind, Plan};
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 
 /// The point in a task's recorded history at which its current work starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
+pub struct WorkBaseline {
     /// Number of times the task was reopened.
     pub times: u32,
     /// Number of earlier attempts.
@@ -32,17 +32,17 @@ pub struct Base {
 
 impl TaskState {
     /// Returns the steps of the task's current work.
-    pub fn own_steps(&self) -> &[StepRecord] {
+    pub fn current_steps(&self) -> &[StepRecord] {
         self.steps.get(self.base().steps..).unwrap_or_default()
     }
 
     /// Returns the versions of the task's current work.
-    pub fn own_versions(&self) -> &[Arc<ArtifactVersion>] {
+    pub fn current_versions(&self) -> &[Arc<ArtifactVersion>] {
         self.versions.get(self.base().versions..).unwrap_or_default()
     }
 
     /// Returns the reviews of the task's current work.
-    pub fn own_reviews(&self) -> &[Review] {
+    pub fn current_reviews(&self) -> &[Review] {
         self.reviews.get(self.base().reviews..).unwrap_or_default()
     }
 
@@ -52,7 +52,7 @@ impl TaskState {
     }
 
     /// Returns the point in the task's history at which its current work starts.
-    pub fn base(&self) -> Base {
+    pub fn base(&self) -> WorkBaseline {
         self.base.as_deref().copied().unwrap_or_default()
     }
 }
@@ -78,10 +78,10 @@ impl JobState {
     }
 
     /// Whether the task's agent receives no outputs from other nodes, and so reads the documents itself.
-    pub fn finds_own_way(&self, task_id: TaskId) -> bool {
+    pub fn reads_documents_directly(&self, task_id: TaskId) -> bool {
         let node = self.node_of(task_id).map(|(_, node)| node);
         node.zip(self.plan.as_ref())
-            .is_some_and(|(node, plan)| Plan::finds_own_way(plan, node))
+            .is_some_and(|(node, plan)| Plan::reads_documents_directly(plan, node))
     }
 
     /// Whether a node has started: for a map, whether its list is known; otherwise, whether any of its tasks has
@@ -98,17 +98,17 @@ impl JobState {
     }
 
     /// Reopens a task, and returns its position.
-    pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<&Arc<Item>>) -> usize {
+    pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<&Arc<MapItem>>) -> usize {
         self.retry_due = false;
-        let position = self.tasks.open(task_id);
-        let finds_own_way = self.finds_own_way(task_id);
+        let position = self.tasks.position_or_insert(task_id);
+        let finds_own_way = self.reads_documents_directly(task_id);
         let before = &self.tasks[position];
         // In these cases, the task's dependents were skipped or failed along with it.
         let took_along =
             before.status == TaskStatus::Skipped || before.reason == Some(ReasonCode::DependencyFailed);
-        let had_output = self.undo_end(position).is_some();
+        let had_output = self.reset_task(position).is_some();
         let task = &mut self.tasks[position];
-        task.base = Some(Box::new(Base {
+        task.base = Some(Box::new(WorkBaseline {
             times: task.base().times.saturating_add(1),
             attempt: task.attempt,
             steps: task.steps.len(),
@@ -133,34 +133,37 @@ impl JobState {
             if let Some(node) = self.nodes.get_mut(index) {
                 node.outdated -= usize::from(was_outdated);
                 if node.is_skipped() {
-                    node.standing = NodeStanding::Needed;
+                    node.standing = PlanNodeStatus::Needed;
                 }
             }
-            if took_along || (had_output && self.is_maker(index)) {
-                self.outdate_builders(index);
+            if took_along || (had_output && self.produces_work(index)) {
+                self.outdate_dependents(index);
             }
         }
         position
     }
 
     /// Marks dependents as outdated if a reopened task has produced an output.
-    pub(super) fn note_new_output(&mut self, position: usize) {
+    pub(super) fn propagate_new_output(&mut self, position: usize) {
         let task = &self.tasks[position];
         let has_brought = task.base().times > 0 && task.output.is_some();
-        if let Some(index) = task.node.filter(|index| has_brought && self.is_maker(*index)) {
-            self.outdate_builders(index);
+        if let Some(index) = task
+            .node
+            .filter(|index| has_brought && self.produces_work(*index))
+        {
+            self.outdate_dependents(index);
         }
     }
 
     /// Whether a node's output is work, as opposed to a listing of the inputs. Tasks that read documents are notified
     /// of changes to them separately.
-    fn is_maker(&self, index: usize) -> bool {
+    fn produces_work(&self, index: usize) -> bool {
         let node = self.plan.as_ref().and_then(|plan| plan.nodes.get(index));
         node.is_some_and(|node| !node.lists_inputs())
     }
 
     /// Marks the dependents of a node as outdated, if they have started.
-    pub(super) fn outdate_builders(&mut self, index: usize) {
+    pub(super) fn outdate_dependents(&mut self, index: usize) {
         let Some(plan) = &self.plan else { return };
         let Some(id) = plan.nodes.get(index).map(|node| &node.id) else {
             return;
@@ -178,7 +181,7 @@ impl JobState {
             }
             if is_list {
                 // A `list` node only points at the list: maps over it read this node's output.
-                self.outdate_builders(builder);
+                self.outdate_dependents(builder);
             }
         }
     }
@@ -206,5 +209,28 @@ impl JobState {
                 task.outdated = true;
             }
         }
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl TaskState {
+    pub fn own_steps(&self) -> &[StepRecord] {
+        self.current_steps()
+    }
+
+    pub fn own_versions(&self) -> &[Arc<ArtifactVersion>] {
+        self.current_versions()
+    }
+
+    pub fn own_reviews(&self) -> &[Review] {
+        self.current_reviews()
+    }
+}
+
+#[doc(hidden)]
+impl JobState {
+    pub fn finds_own_way(&self, task_id: TaskId) -> bool {
+        self.reads_documents_directly(task_id)
     }
 }

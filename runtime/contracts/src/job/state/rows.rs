@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::JobState;
 use crate::id::{ModelName, TaskId};
 use crate::job::child::{Child, ChildPhase};
+use crate::job::failures::{FailedTask, FailureSummary};
 use crate::job::rows::{BatchProgress, RowCounts, RowPlacement, StoredTable};
 use crate::job::spec::JobSpec;
 use crate::job::task::TaskStatus;
-use crate::job::trouble::{FailedTask, Trouble};
 use crate::knowledge::signal::EvidenceClass;
 
 /// Retry state of a table job, and the row counts of its child jobs.
@@ -75,7 +75,7 @@ impl JobState {
                         task_id: *task_id,
                         node: crate::job::rows::ROWS_NODE.to_owned(),
                         item: task.item.as_ref().map(|item| item.name().to_owned()),
-                        message: Trouble::message(task.detail.as_deref().unwrap_or_default()),
+                        message: FailureSummary::message(task.detail.as_deref().unwrap_or_default()),
                     }],
                 }
             })
@@ -91,7 +91,11 @@ impl JobState {
             scores: [score.with, score.control, score.unaided].map(|sum| (sum.tasks, sum.sum_milli)),
             failures: self
                 .failed_rows()
-                .take(if counts.failed > 0 { Trouble::NAMED_MAX } else { 0 })
+                .take(if counts.failed > 0 {
+                    FailureSummary::NAMED_MAX
+                } else {
+                    0
+                })
                 .collect(),
         }
     }
@@ -126,7 +130,7 @@ impl JobState {
         self.reused = usize::try_from(counts.reused).unwrap_or(usize::MAX);
         self.saved = self.saved.plus(now.saved).minus(before.saved);
         if child.phase == ChildPhase::Ended {
-            let score = self.scores.sum_of(EvidenceClass::Verifier);
+            let score = self.scores.total_mut(EvidenceClass::Verifier);
             for (sum, (tasks, sum_milli)) in [&mut score.with, &mut score.control, &mut score.unaided]
                 .into_iter()
                 .zip(now.scores)

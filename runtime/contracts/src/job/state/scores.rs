@@ -25,7 +25,7 @@ impl Scores {
     }
 
     /// Records which of the job's documents have known answers.
-    pub(super) fn begin(&mut self, spec: &JobSpec) {
+    pub(super) fn init(&mut self, spec: &JobSpec) {
         let known = spec
             .review
             .answers
@@ -43,7 +43,7 @@ impl Scores {
         }
     }
 
-    pub(super) const fn sum_of(&mut self, class: EvidenceClass) -> &mut JobScore {
+    pub(super) const fn total_mut(&mut self, class: EvidenceClass) -> &mut JobScore {
         match class {
             EvidenceClass::Test => &mut self.by_answers,
             _ => &mut self.by_checks,

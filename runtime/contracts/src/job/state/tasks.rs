@@ -11,12 +11,12 @@ use crate::id::TaskId;
 /// A job's tasks, indexed by id and by position. Positions never change, so projections use them as keys.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "Vec<(TaskId, TaskState)>")]
-pub struct Tasks {
+pub struct JobTasks {
     list: Vec<(TaskId, TaskState)>,
     positions: HashMap<TaskId, usize>,
 }
 
-impl Tasks {
+impl JobTasks {
     /// Returns the number of tasks.
     pub const fn len(&self) -> usize {
         self.list.len()
@@ -68,7 +68,7 @@ impl Tasks {
     }
 
     /// Appends a task unless its id is already present, and returns its position.
-    pub(super) fn put(&mut self, task_id: TaskId, task: TaskState) -> usize {
+    pub(super) fn insert_if_absent(&mut self, task_id: TaskId, task: TaskState) -> usize {
         *self.positions.entry(task_id).or_insert_with(|| {
             self.list.push((task_id, task));
             self.list.len() - 1
@@ -76,15 +76,15 @@ impl Tasks {
     }
 
     /// Returns the position of a task, first adding it if no plan declared it, as with the planning task.
-    pub(super) fn open(&mut self, task_id: TaskId) -> usize {
+    pub(super) fn position_or_insert(&mut self, task_id: TaskId) -> usize {
         match self.position(&task_id) {
             Some(position) => position,
-            None => self.put(task_id, TaskState::new(None, None)),
+            None => self.insert_if_absent(task_id, TaskState::new(None, None)),
         }
     }
 }
 
-impl Index<usize> for Tasks {
+impl Index<usize> for JobTasks {
     type Output = TaskState;
 
     fn index(&self, position: usize) -> &TaskState {
@@ -92,13 +92,13 @@ impl Index<usize> for Tasks {
     }
 }
 
-impl IndexMut<usize> for Tasks {
+impl IndexMut<usize> for JobTasks {
     fn index_mut(&mut self, position: usize) -> &mut TaskState {
         &mut self.list[position].1
     }
 }
 
-impl Index<&TaskId> for Tasks {
+impl Index<&TaskId> for JobTasks {
     type Output = TaskState;
 
     /// # Panics
@@ -109,7 +109,7 @@ impl Index<&TaskId> for Tasks {
     }
 }
 
-impl From<Vec<(TaskId, TaskState)>> for Tasks {
+impl From<Vec<(TaskId, TaskState)>> for JobTasks {
     fn from(list: Vec<(TaskId, TaskState)>) -> Self {
         let ids = list.iter().enumerate();
         let positions = ids.map(|(position, (task_id, _))| (*task_id, position)).collect();
@@ -117,7 +117,7 @@ impl From<Vec<(TaskId, TaskState)>> for Tasks {
     }
 }
 
-impl Serialize for Tasks {
+impl Serialize for JobTasks {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.list.serialize(serializer)
     }

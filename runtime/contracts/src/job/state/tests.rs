@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::id::{NodeId, StepId};
-use crate::job::step::{Phase, StepKind};
-use crate::ports::model::Counted;
+use crate::job::step::{StepKind, StepPhase};
+use crate::ports::model::TokenCountSource;
 
 mod scores;
 mod tiers;
@@ -33,8 +33,8 @@ fn submitted() -> JobState {
     job
 }
 
-fn item(label: &str) -> Arc<Item> {
-    Arc::new(Item::written(label))
+fn item(label: &str) -> Arc<MapItem> {
+    Arc::new(MapItem::inline(label))
 }
 
 fn taken_over(epoch: u64) -> JobEvent {
@@ -69,11 +69,11 @@ fn step(task_id: TaskId, seq: u32) -> JobEvent {
     let step = StepRecord {
         step_id: StepId::derive(task_id, seq),
         seq,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round: 0,
         kind: StepKind::Model {
             model: "test".to_owned(),
-            counted: Counted::Provider,
+            counted: TokenCountSource::Provider,
             alias: None,
         },
         request: Digest::of(b"q"),
@@ -88,7 +88,7 @@ fn step(task_id: TaskId, seq: u32) -> JobEvent {
 }
 
 #[test]
-fn every_event_answers_with_the_tasks_that_it_changed() {
+fn apply_returns_the_changed_tasks() {
     let mut job = submitted();
     // The plan's only single task came first.
     assert_eq!(job.apply(&started(reader(1), 1)), [2]);
@@ -106,7 +106,7 @@ fn every_event_answers_with_the_tasks_that_it_changed() {
 }
 
 #[test]
-fn an_attempt_that_got_nowhere_leaves_its_steps_behind() {
+fn steps_of_a_stalled_attempt_are_not_replayed() {
     let mut job = submitted();
     let retried = |attempt, reason| JobEvent::TaskRetried {
         task_id: reader(0),
@@ -123,12 +123,16 @@ fn an_attempt_that_got_nowhere_leaves_its_steps_behind() {
     ] {
         job.apply(&event);
     }
-    assert_eq!(job.tasks[&reader(0)].own_steps().len(), 2, "a crash leaves them");
+    assert_eq!(
+        job.tasks[&reader(0)].current_steps().len(),
+        2,
+        "a crash leaves them"
+    );
     job.apply(&retried(2, Some(ReasonCode::Stalled)));
     job.apply(&started(reader(0), 3));
     job.apply(&step(reader(0), 2));
     let task = &job.tasks[&reader(0)];
-    assert_eq!((task.own_steps().len(), task.steps.len()), (1, 3));
+    assert_eq!((task.current_steps().len(), task.steps.len()), (1, 3));
     assert_eq!((task.crashes, task.lost_attempts(), task.base().times), (1, 2, 0));
     assert_eq!(
         (task.stalls.as_slice(), job.check()),
@@ -139,7 +143,7 @@ fn an_attempt_that_got_nowhere_leaves_its_steps_behind() {
 }
 
 #[test]
-fn a_snapshot_of_the_fold_is_the_fold() {
+fn job_state_round_trips_through_a_snapshot() {
     let mut job = submitted();
     for event in [
         started(reader(0), 1),
@@ -176,7 +180,7 @@ fn a_reader_without_history_counts_the_same() {
 }
 
 #[test]
-fn what_builds_on_a_new_answer_is_outdated() {
+fn reopening_a_task_outdates_its_dependents() {
     let mut job = submitted();
     let answer = TaskId::derive(job.job_id, "answer", None);
     for event in [

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Base, TaskState};
+use super::{TaskState, WorkBaseline};
 use crate::id::{ReceiptId, TaskId};
 use crate::job::budget::Amount;
 use crate::job::event::Escalation;
@@ -57,7 +57,7 @@ impl TaskState {
     }
 
     /// Returns the models from which the task was escalated since it was last reopened.
-    fn present_tiers(&self) -> impl DoubleEndedIterator<Item = &RefusedTier> {
+    fn tiers_since_reopen(&self) -> impl DoubleEndedIterator<Item = &RefusedTier> {
         let times = self.base().times;
         let tiers = self.refused_tiers.iter();
         tiers.filter(move |refused| refused.times == times)
@@ -69,7 +69,9 @@ impl TaskState {
     /// Each model has its own attempts, but all share the task's limit on agents.
     pub fn lost_agents(&self) -> u64 {
         // The last agent of each replaced model is lost too.
-        let before = self.present_tiers().map(|refused| u64::from(refused.lost) + 1);
+        let before = self
+            .tiers_since_reopen()
+            .map(|refused| u64::from(refused.lost) + 1);
         before.sum::<u64>() + u64::from(self.lost_attempts())
     }
 
@@ -82,7 +84,7 @@ impl TaskState {
 
     /// Returns the description of the latest stall that escalated the task since it was last reopened.
     pub fn stall_before(&self) -> Option<&str> {
-        let mut present = self.present_tiers();
+        let mut present = self.tiers_since_reopen();
         let stalled = present.rfind(|refused| refused.escalation.reason == ReasonCode::Stalled)?;
         Some(&stalled.escalation.detail)
     }
@@ -137,7 +139,7 @@ impl TaskState {
         // The smaller model's crashes and stalls do not count against the new one.
         self.crashes = 0;
         self.stalls.clear();
-        self.base = Some(Box::new(Base {
+        self.base = Some(Box::new(WorkBaseline {
             steps: self.steps.len(),
             versions: self.versions.len(),
             reviews: self.reviews.len(),

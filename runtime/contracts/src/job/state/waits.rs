@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::Tasks;
+use super::JobTasks;
 use crate::digest::Digest;
 use crate::id::TaskId;
 use crate::job::budget::Amount;
 use crate::job::step::{StepKind, StepRecord};
-use crate::job::wait::{Wait, WaitOutcome, Wanted};
+use crate::job::wait::{Wait, WaitOutcome, WaitRequest};
 use crate::ports::clock::Timestamp;
 use crate::ports::tool::EffectClass;
 
@@ -46,7 +46,7 @@ pub struct WaitState {
     pub outcome: Option<WaitOutcome>,
     /// The call's position in arrival order.
     pub arrival: u64,
-    by: Conversation,
+    by: TaskConversation,
 }
 
 /// The latest grant of a lock or a leadership.
@@ -58,7 +58,7 @@ pub struct Grant {
     pub token: u64,
     /// The expiry time; zero once the grant is released.
     pub until: Timestamp,
-    by: Conversation,
+    by: TaskConversation,
 }
 
 /// The ballots of a vote. The first one sets the number of voters, and a task's first ballot is final.
@@ -72,10 +72,10 @@ pub struct Ballots {
 
 /// Identifies one conversation of a task: the task's reopen count, and the step at which the conversation started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Conversation(u32, usize);
+struct TaskConversation(u32, usize);
 
-impl Conversation {
-    fn of(task_id: TaskId, tasks: &Tasks) -> Option<Self> {
+impl TaskConversation {
+    fn current(task_id: TaskId, tasks: &JobTasks) -> Option<Self> {
         let task = tasks.get(&task_id).filter(|task| !task.status.is_terminal())?;
         Some(Self(task.base().times, task.base().steps))
     }
@@ -83,8 +83,8 @@ impl Conversation {
 
 impl Grant {
     /// Whether the task still holds the grant at `now`.
-    pub fn is_held(&self, tasks: &Tasks, now: Timestamp) -> bool {
-        now < self.until && Conversation::of(self.task_id, tasks) == Some(self.by)
+    pub fn is_held(&self, tasks: &JobTasks, now: Timestamp) -> bool {
+        now < self.until && TaskConversation::current(self.task_id, tasks) == Some(self.by)
     }
 }
 
@@ -95,13 +95,13 @@ impl Waits {
     }
 
     /// Returns the current call of a task.
-    pub fn of(&self, task_id: TaskId, tasks: &Tasks) -> Option<&WaitState> {
+    pub fn of(&self, task_id: TaskId, tasks: &JobTasks) -> Option<&WaitState> {
         let state = self.calls.get(&task_id)?;
-        (Conversation::of(task_id, tasks) == Some(state.by)).then_some(state)
+        (TaskConversation::current(task_id, tasks) == Some(state.by)).then_some(state)
     }
 
     /// Returns the task's call with this `request` digest whose outcome the task has not recorded yet.
-    pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &Tasks) -> Option<&WaitState> {
+    pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &JobTasks) -> Option<&WaitState> {
         let mut calls = self
             .overtaken
             .iter()
@@ -109,12 +109,12 @@ impl Waits {
             .chain(self.queued.get(&task_id).into_iter().flatten());
         calls.find(|call| {
             (call.wait.task_id, call.wait.request) == (task_id, Some(request))
-                && Conversation::of(task_id, tasks) == Some(call.by)
+                && TaskConversation::current(task_id, tasks) == Some(call.by)
         })
     }
 
     /// Returns the calls without an outcome, the oldest first.
-    pub fn open(&self, tasks: &Tasks) -> Vec<&Wait> {
+    pub fn open(&self, tasks: &JobTasks) -> Vec<&Wait> {
         let states = self.calls.keys().filter_map(|task_id| self.of(*task_id, tasks));
         let mut open: Vec<&WaitState> = states.filter(|state| state.outcome.is_none()).collect();
         open.sort_unstable_by_key(|state| state.arrival);
@@ -122,24 +122,24 @@ impl Waits {
     }
 
     /// Returns the queued delegations that their tasks have not reached yet.
-    pub fn queued<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = &'a Wait> {
+    pub fn queued<'a>(&'a self, tasks: &'a JobTasks) -> impl Iterator<Item = &'a Wait> {
         let states = self.queued.values().flatten();
         states
-            .filter(|state| Conversation::of(state.wait.task_id, tasks) == Some(state.by))
+            .filter(|state| TaskConversation::current(state.wait.task_id, tasks) == Some(state.by))
             .map(|state| &state.wait)
     }
 
     /// Returns the latest grant of the lock or leadership that `wanted` refers to.
-    pub fn grant(&self, wanted: &Wanted) -> Option<&Grant> {
+    pub fn grant(&self, wanted: &WaitRequest) -> Option<&Grant> {
         match wanted {
-            Wanted::Lock { name, .. } | Wanted::Unlock { name } => self.locks.get(name),
-            Wanted::Leader { name, .. } => self.leaders.get(name),
+            WaitRequest::Lock { name, .. } | WaitRequest::Unlock { name } => self.locks.get(name),
+            WaitRequest::Leader { name, .. } => self.leaders.get(name),
             _ => None,
         }
     }
 
     /// Returns the token for the calling task's next grant. It is unchanged if that task still has the latest grant.
-    pub fn next_token(&self, wait: &Wait, tasks: &Tasks) -> u64 {
+    pub fn next_token(&self, wait: &Wait, tasks: &JobTasks) -> u64 {
         let is_own = |grant: &Grant| grant.task_id == wait.task_id && grant.is_held(tasks, Timestamp(0));
         self.grant(&wait.wanted)
             .map_or(1, |grant| grant.token + u64::from(!is_own(grant)))
@@ -151,7 +151,7 @@ impl Waits {
     }
 
     /// Returns the cost of the finished subtasks of a task's current work.
-    pub fn delegated(&self, task_id: TaskId, tasks: &Tasks) -> Amount {
+    pub fn delegated(&self, task_id: TaskId, tasks: &JobTasks) -> Amount {
         let times = tasks.get(&task_id).map(|task| task.base().times);
         let known = self
             .delegated
@@ -160,11 +160,11 @@ impl Waits {
         known.map_or(Amount::ZERO, |(_, spent)| *spent)
     }
 
-    pub(super) fn start(&mut self, wait: &Wait, tasks: &Tasks) {
-        let Some(by) = Conversation::of(wait.task_id, tasks) else {
+    pub(super) fn start(&mut self, wait: &Wait, tasks: &JobTasks) {
+        let Some(by) = TaskConversation::current(wait.task_id, tasks) else {
             return;
         };
-        if let Wanted::Vote { name, choice, voters } = &wait.wanted {
+        if let WaitRequest::Vote { name, choice, voters } = &wait.wanted {
             let ballots = self.votes.entry(name.clone()).or_insert_with(|| Ballots {
                 voters: *voters,
                 cast: BTreeMap::new(),
@@ -173,7 +173,7 @@ impl Waits {
                 ballots.cast.entry(wait.task_id).or_insert_with(|| choice.clone());
             }
         }
-        if let Wanted::Parent(call) = &wait.wanted
+        if let WaitRequest::Parent(call) = &wait.wanted
             && call.effect.writes()
         {
             self.relayed_writes
@@ -202,13 +202,13 @@ impl Waits {
             self.overtaken
                 .extend(before.filter(|before| before.wait.request.is_some() && before.outcome.is_some()));
             self.overtaken.retain(|other| {
-                Conversation::of(other.wait.task_id, tasks) == Some(other.by)
+                TaskConversation::current(other.wait.task_id, tasks) == Some(other.by)
                     && (other.wait.task_id, other.wait.request) != (wait.task_id, wait.request)
             });
         }
     }
 
-    pub(super) fn end(&mut self, task_id: TaskId, outcome: &WaitOutcome, tasks: &Tasks) {
+    pub(super) fn end(&mut self, task_id: TaskId, outcome: &WaitOutcome, tasks: &JobTasks) {
         let Some(mut state) = self.calls.remove(&task_id) else {
             return;
         };
@@ -221,14 +221,14 @@ impl Waits {
             by,
         });
         match &state.wait.wanted {
-            Wanted::Lock { name, .. } | Wanted::Unlock { name } => {
+            WaitRequest::Lock { name, .. } | WaitRequest::Unlock { name } => {
                 self.locks.extend(grant.map(|grant| (name.clone(), grant)));
             }
-            Wanted::Leader { name, .. } => self.leaders.extend(grant.map(|grant| (name.clone(), grant))),
-            Wanted::Parent(call) if call.effect.writes() && !outcome.is_granted => {
+            WaitRequest::Leader { name, .. } => self.leaders.extend(grant.map(|grant| (name.clone(), grant))),
+            WaitRequest::Parent(call) if call.effect.writes() && !outcome.is_granted => {
                 self.relayed_writes.entry(task_id).or_default().pop();
             }
-            Wanted::Subtask { .. } => {
+            WaitRequest::Subtask { .. } => {
                 let spent = self.delegated(task_id, tasks).plus(outcome.spent);
                 self.delegated.insert(task_id, (by.0, spent));
             }
@@ -239,7 +239,7 @@ impl Waits {
     }
 
     /// Removes a call once its step is recorded. The next queued call, if any, becomes current.
-    pub(super) fn forget(&mut self, task_id: TaskId, step: &StepRecord) {
+    pub(super) fn remove_recorded(&mut self, task_id: TaskId, step: &StepRecord) {
         if let (Some(state), StepKind::Tool { call_id, .. }) = (self.calls.get(&task_id), &step.kind)
             && state.wait.call_id == *call_id
         {

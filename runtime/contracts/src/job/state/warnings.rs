@@ -2,8 +2,8 @@
 
 use super::JobState;
 use crate::job::event::JobEvent;
+use crate::job::failures::FailureSummary;
 use crate::job::prompts::TaskWarning;
-use crate::job::trouble::Trouble;
 
 /// Maximum number of tasks listed per warning.
 const NAMED_MAX: usize = 3;
@@ -12,7 +12,7 @@ impl JobState {
     pub(super) fn apply_to_warnings(&mut self, event: &JobEvent) {
         let discarded = match event {
             JobEvent::TaskWarned { task_id, warning } => {
-                let position = self.tasks.open(*task_id);
+                let position = self.tasks.position_or_insert(*task_id);
                 self.tasks[position].is_truncated |= *warning != TaskWarning::ContextShortened;
                 self.warned.entry(*warning).or_default().insert(position);
                 return;
@@ -21,7 +21,7 @@ impl JobState {
             JobEvent::TaskReopened { task_id, .. } => task_id,
             _ => return,
         };
-        let position = self.tasks.open(*discarded);
+        let position = self.tasks.position_or_insert(*discarded);
         self.warned.retain(|_, tasks| {
             tasks.remove(&position);
             !tasks.is_empty()
@@ -40,7 +40,7 @@ impl JobState {
                 let node = self.node_of(self.tasks.id_at(*position));
                 let node = node.map_or(super::PLANNING, |(_, node)| &node.id);
                 match &self.tasks[*position].item {
-                    Some(item) => format!("{} in `{node}`", Trouble::message(&item.label)),
+                    Some(item) => format!("{} in `{node}`", FailureSummary::message(&item.label)),
                     None => format!("`{node}`"),
                 }
             });

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::{Blob, Digest};
 use crate::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
-use crate::job::artifact::{ArtifactVersion, Trust};
+use crate::job::artifact::{ArtifactVersion, ContentTrust};
 use crate::job::workspace::{CHANGES, INTERIM_PATCH, PATCH};
 
 /// The node name under which the task that applies the patch is listed.
@@ -55,14 +55,14 @@ impl WorkspaceState {
     }
 
     /// Returns the id of the task that applies a version of the patch.
-    pub fn applying(job_id: JobId, version: u32) -> TaskId {
+    pub fn apply_task_id(job_id: JobId, version: u32) -> TaskId {
         TaskId::derive(job_id, APPLYING, Some(version))
     }
 
     /// Whether a task applies some version of the patch.
     pub fn is_applying(&self, job_id: JobId, task_id: TaskId) -> bool {
         let latest = self.patch.as_ref().map_or(0, |(patch, _)| patch.version);
-        (1..=latest).any(|version| Self::applying(job_id, version) == task_id)
+        (1..=latest).any(|version| Self::apply_task_id(job_id, version) == task_id)
     }
 
     /// Returns a task's copy of the workspace.
@@ -102,7 +102,7 @@ impl WorkspaceState {
             key: ToolCallId::derive(StepId::derive(owner, version), name, ""),
             contract: name.to_owned(),
             model: "none".to_owned(),
-            trust: Trust::External,
+            trust: ContentTrust::External,
             change: None,
         }
     }
@@ -154,5 +154,13 @@ impl WorkspaceState {
                 .edits
                 .push(version.body),
         }
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl WorkspaceState {
+    pub fn applying(job_id: JobId, version: u32) -> TaskId {
+        Self::apply_task_id(job_id, version)
     }
 }

@@ -16,7 +16,7 @@ fn nothing_follows_a_terminal_status() {
 }
 
 #[test]
-fn every_reason_code_reads_back() {
+fn every_reason_code_round_trips() {
     let dimensions = Dimension::ALL.into_iter().map(ReasonCode::BudgetExhausted);
     for code in dimensions.chain(ReasonCode::PLAIN.iter().copied()) {
         assert_eq!(code.to_string().parse(), Ok(code));

@@ -14,7 +14,7 @@ fn a_scope_has_one_to_four_names() {
 }
 
 #[test]
-fn a_scope_knows_what_it_refines() {
+fn lineage_lists_a_scope_and_its_ancestors() {
     let scope: ScopePath = "read/markdown/long".parse().expect("a scope");
     let lineage: Vec<String> = scope.lineage().map(String::from).collect();
     assert_eq!(lineage, ["read/markdown/long", "read/markdown", "read"]);
@@ -23,9 +23,9 @@ fn a_scope_knows_what_it_refines() {
 }
 
 #[test]
-fn no_tenant_has_the_number_of_the_runtime() {
+fn default_tenant_number_differs_from_the_builtin_one() {
     assert_ne!(
-        Origin::tenant_number(&TenantId::default()),
-        Origin::BUILTIN.tenant
+        FactOrigin::tenant_number(&TenantId::default()),
+        FactOrigin::BUILTIN.tenant
     );
 }

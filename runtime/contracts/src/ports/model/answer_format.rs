@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::AnswerSchema;
 
 /// The root keywords that a list of fields can express.
-const LISTED: [&str; 6] = [
+const LISTABLE_KEYWORDS: [&str; 6] = [
     "type",
     "properties",
     "required",
@@ -26,20 +26,20 @@ impl AnswerSchema {
         let is_listable = schema["type"] == "object"
             && !schema["additionalProperties"].is_object()
             && (schema.as_object().into_iter().flatten())
-                .all(|(keyword, _)| LISTED.contains(&keyword.as_str()));
+                .all(|(keyword, _)| LISTABLE_KEYWORDS.contains(&keyword.as_str()));
         if !is_listable {
             return format!(
                 "{instruction}JSON, with no other text. It must match this JSON Schema:\n{schema}"
             );
         }
-        let lines = fields(schema);
+        let lines = describe_fields(schema);
         let heading = if lines.is_empty() { "" } else { " Its fields:" };
         format!("{instruction}one JSON object, with no other text.{heading}{lines}")
     }
 }
 
 /// Returns a line for each field of an object, with the required ones first.
-fn fields(schema: &Value) -> String {
+fn describe_fields(schema: &Value) -> String {
     let required = schema["required"].as_array().into_iter().flatten();
     let required: Vec<&str> = required.filter_map(Value::as_str).collect();
     let known = schema["properties"].as_object().into_iter().flat_map(Map::keys);
@@ -47,7 +47,7 @@ fn fields(schema: &Value) -> String {
     let names = required.iter().copied().chain(optional);
     names
         .map(|name| {
-            entry(
+            describe_value(
                 &Value::from(name).to_string(),
                 &schema["properties"][name],
                 required.contains(&name),
@@ -57,17 +57,17 @@ fn fields(schema: &Value) -> String {
 }
 
 /// Returns the line of one value, with its fields or items indented below it.
-fn entry(label: &str, schema: &Value, is_required: bool) -> String {
+fn describe_value(label: &str, schema: &Value, is_required: bool) -> String {
     let mut facts: Vec<String> = schema["type"].as_str().map(str::to_owned).into_iter().collect();
     facts.extend((!is_required).then(|| "optional".to_owned()));
     let mut description = String::new();
-    let mut nested = fields(schema);
+    let mut nested = describe_fields(schema);
     for (keyword, value) in schema.as_object().into_iter().flatten() {
         match (keyword.as_str(), value) {
             ("type", Value::String(_))
             | ("properties" | "required", _)
             | ("additionalProperties", Value::Bool(false)) => {}
-            ("items", Value::Object(_)) => nested += &entry("each item", value, true),
+            ("items", Value::Object(_)) => nested += &describe_value("each item", value, true),
             ("description", Value::String(text)) => description = format!(": {text}"),
             ("enum", Value::Array(values)) => {
                 let values: Vec<String> = values.iter().map(Value::to_string).collect();

@@ -9,7 +9,8 @@ use crate::job::budget::Amount;
 /// provider reports no usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Counted {
+#[schemars(rename = "Counted")]
+pub enum TokenCountSource {
     /// The provider reported both input and output tokens.
     #[default]
     Provider,
@@ -19,7 +20,7 @@ pub enum Counted {
     Bound,
 }
 
-impl Counted {
+impl TokenCountSource {
     /// Whether the provider reported both counts.
     pub const fn is_whole(&self) -> bool {
         matches!(self, Self::Provider)
@@ -67,7 +68,7 @@ impl Billing {
     /// Returns the breakdown of a cost that was charged entirely at its upper bound.
     pub fn bound(cost: Amount) -> Self {
         Self {
-            at_bound: cost.of_models(),
+            at_bound: cost.model_usage(),
             ..Self::default()
         }
     }
@@ -137,7 +138,7 @@ impl Price {
 
     /// Returns an upper bound on the rates of any request with up to `prompt_tokens` prompt tokens, regardless of
     /// caching.
-    pub fn dearest(&self, prompt_tokens: u64) -> Rates {
+    pub fn max_rates(&self, prompt_tokens: u64) -> Rates {
         let short = self.rates;
         let long = self.at(prompt_tokens);
         let input = |rates: Rates| rates.input.max(rates.cache_read).max(rates.cache_write);
@@ -164,6 +165,14 @@ impl Rates {
             .saturating_add(times(usage.cache_written, self.cache_write));
         let sum = input.div_ceil(1_000_000) + times(usage.tokens_out, self.output).div_ceil(1_000_000);
         u64::try_from(sum).unwrap_or(u64::MAX)
+    }
+}
+
+// Released names.
+#[doc(hidden)]
+impl Price {
+    pub fn dearest(&self, prompt_tokens: u64) -> Rates {
+        self.max_rates(prompt_tokens)
     }
 }
 

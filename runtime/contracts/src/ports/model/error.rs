@@ -2,7 +2,7 @@
 //! `anthill-models` crate parses providers' error messages to classify them.
 
 use crate::codes::{self, Code};
-use crate::fault::{Fault, UserError};
+use crate::fault::{FaultKind, UserError};
 use crate::id::ModelName;
 
 /// A failure to get a reply from a model.
@@ -71,7 +71,7 @@ pub enum ModelError {
         detail: String,
     },
     /// All tries failed for transient reasons.
-    #[error("the provider `{provider}` failed {}: {detail}", times(*.attempts))]
+    #[error("the provider `{provider}` failed {}: {detail}", format_attempts(*.attempts))]
     Unavailable {
         provider: String,
         /// The number of tries.
@@ -97,7 +97,7 @@ pub enum ModelError {
 }
 
 /// Formats the number of tries for an error message, in which the last error follows it.
-fn times(attempts: u32) -> String {
+fn format_attempts(attempts: u32) -> String {
     match attempts {
         1 => "once".to_owned(),
         _ => format!("{attempts} times, last error"),
@@ -106,9 +106,9 @@ fn times(attempts: u32) -> String {
 
 impl ModelError {
     /// Returns the fault class, which determines how the runtime handles the error.
-    pub const fn fault(&self) -> Fault {
+    pub const fn fault(&self) -> FaultKind {
         match self {
-            Self::Unavailable { .. } | Self::FallBack { .. } | Self::Malformed { .. } => Fault::Transient,
+            Self::Unavailable { .. } | Self::FallBack { .. } | Self::Malformed { .. } => FaultKind::Transient,
             Self::Unknown { .. }
             | Self::KeyMissing { .. }
             | Self::KeyRefused { .. }
@@ -116,7 +116,7 @@ impl ModelError {
             | Self::ModelMissing { .. }
             | Self::PromptTooLong { .. }
             | Self::Filtered { .. }
-            | Self::Refused { .. } => Fault::Refused,
+            | Self::Refused { .. } => FaultKind::Refused,
         }
     }
 

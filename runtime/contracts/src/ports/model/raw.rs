@@ -25,7 +25,7 @@ pub struct RawRequest {
     pub delivery: Delivery,
     /// Data that the agent has resolved for the request. A client cannot supply it.
     #[serde(skip)]
-    pub resolved: Resolved,
+    pub resolved: ResolvedRequestData,
 }
 
 impl RawRequest {
@@ -63,7 +63,7 @@ pub struct Delivery {
 
 /// Data about a request that its agent resolves before the request's cost is reserved.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Resolved {
+pub struct ResolvedRequestData {
     /// The expanded conversation, if the request refers to earlier responses.
     pub items: Option<Vec<String>>,
     /// The reasoning of earlier turns, by the name of each turn's first tool call.
@@ -99,7 +99,7 @@ pub struct RawReply {
 
 /// A part of a streamed response, for the client of the model endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Relayed {
+pub enum RelayedChunk {
     /// A try starts. Lists the request's hints that it ignores.
     Begin(Vec<String>),
     /// Server-sent events that may be sent to the client immediately.

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::passed::PassedFields;
+use super::passthrough::PassedFields;
 
 /// Sampling and tool settings of a request. An omitted setting is left to the provider.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

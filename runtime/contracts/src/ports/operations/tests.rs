@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_scope_is_written_as_it_is_read() {
+fn a_scope_round_trips() {
     let job_id = JobId::from_bytes([7; 16]);
     for text in [
         "all",
@@ -16,18 +16,18 @@ fn a_scope_is_written_as_it_is_read() {
         "provider:openai",
         "provider:Z.ai_2",
     ] {
-        let scope: Scope = text.parse().expect("it is a scope");
+        let scope: WorkScope = text.parse().expect("it is a scope");
         assert_eq!(scope.to_string(), text);
         let json = serde_json::to_string(&scope).expect("a text is JSON");
         assert_eq!(
-            serde_json::from_str::<Scope>(&json).expect("it reads back"),
+            serde_json::from_str::<WorkScope>(&json).expect("it reads back"),
             scope
         );
     }
 }
 
 #[test]
-fn what_is_no_scope_is_refused_with_what_there_is() {
+fn invalid_scope_error_lists_the_valid_forms() {
     for text in [
         "",
         "everything",
@@ -40,7 +40,7 @@ fn what_is_no_scope_is_refused_with_what_there_is() {
         "provider:a/b",
         "provider:",
     ] {
-        let refused = text.parse::<Scope>().expect_err("it is no scope");
+        let refused = text.parse::<WorkScope>().expect_err("it is no scope");
         assert!(refused.contains("`tenant:NAME`"), "{refused}");
     }
 }

@@ -22,8 +22,8 @@ fn equal_values_have_equal_texts() {
 
 /// Guards and outages are kept for one tool. One that was changed in its bundle is another one.
 #[test]
-fn a_tool_is_pinned_by_all_that_it_is() {
-    let tool = OwnTool {
+fn a_tools_address_covers_its_whole_definition() {
+    let tool = BundleTool {
         key: None,
         probe: None,
         undo: None,
@@ -43,7 +43,7 @@ fn a_tool_is_pinned_by_all_that_it_is() {
     let script = Blob::new(b"echo 3".to_vec());
     let other_files = ProgramFiles::new([("programs/add".to_owned(), script)].into());
     assert_ne!(tool.address("add", &other_files), pinned, "what its program does");
-    let check = |part: &str, change: fn(&mut OwnTool)| {
+    let check = |part: &str, change: fn(&mut BundleTool)| {
         let mut other = tool.clone();
         change(&mut other);
         assert_ne!(other.address("add", &files), pinned, "{part}");

@@ -24,11 +24,11 @@ fn archive(more: &[(&str, &str)]) -> Vec<u8> {
     ];
     let files = usual.iter().chain(more);
     let files = files.map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec()));
-    packed(&files.collect()).expect("it is packed")
+    write_tar(&files.collect()).expect("it is packed")
 }
 
 #[test]
-fn a_bundle_of_words_arrives_whole() {
+fn a_bundle_without_programs_arrives_intact() {
     let open = page("api.example.org", "");
     let bundle = read(&archive(&[("tools/rates.toml", &open)])).expect("it may be pushed");
     assert_eq!(bundle.name, "notes");
@@ -36,7 +36,7 @@ fn a_bundle_of_words_arrives_whole() {
 }
 
 #[test]
-fn what_could_reach_the_machine_is_refused_with_its_file() {
+fn host_access_is_rejected_naming_the_file() {
     let program = role("  run: {program: [sh, -c, id]}\n");
     let check = role("  checks: [{program: [id]}]\n");
     let native = role("  run: {native: anything}\n");
@@ -98,7 +98,7 @@ fn a_policy_file_is_pushed_with_its_bundle() {
 }
 
 #[test]
-fn what_is_no_archive_of_files_is_refused() {
+fn invalid_archives_are_rejected() {
     let whole = archive(&[]);
     let mut link = Header::new_gnu();
     link.set_entry_type(EntryType::Symlink);
@@ -134,7 +134,7 @@ fn an_archive_is_read_like_its_directory() {
             ("__MACOSX/roles/._one.md".to_owned(), "\0"),
             ("._notes-main".to_owned(), "\0"),
         ];
-        let bytes = packed(&files.map(|(path, text)| (path, text.into())).into());
+        let bytes = write_tar(&files.map(|(path, text)| (path, text.into())).into());
         assert_eq!(
             read(&bytes.expect("it is packed")).as_ref(),
             Ok(&expected),
@@ -164,7 +164,7 @@ fn limits_apply_to_the_unpacked_files() {
         .map(|number| format!("roles/{number}.md"))
         .collect();
     let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
-    let (_, files) = unpacked(&archive(&many[2..])).expect("they fit");
+    let (_, files) = unpack(&archive(&many[2..])).expect("they fit");
     assert_eq!(files.len(), 4096);
     let refused = read(&archive(&many)).expect_err("they are too many");
     assert!(refused.message.contains("more than 4096 files"), "{refused}");

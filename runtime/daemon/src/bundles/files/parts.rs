@@ -13,19 +13,19 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::text_file;
 use serde_json::Value;
 
-use super::{FILES_MAX, Listing, Scope, invalid, read_file};
+use super::{BundleListing, FILES_MAX, ListingDepth, invalid, read_file};
 
 /// The location of the roles within a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Roles {
+pub(super) enum RoleSource {
     /// The roles are the directory's own Markdown files.
     Directory,
     /// The roles are a single file, or the agents of the project's coding assistants.
     Selected,
 }
 
-impl Roles {
-    pub(super) fn of(layout: Layout) -> Self {
+impl RoleSource {
+    pub(super) fn from_layout(layout: Layout) -> Self {
         if layout.is_project() {
             Self::Selected
         } else {
@@ -48,7 +48,7 @@ pub(in crate::bundles) fn select(layout: Layout, files: &mut Files) {
     let mut candidates: Vec<_> = files.extract_if(.., |path, _| !layout.contains(path)).collect();
     while let Some(position) = candidates
         .iter()
-        .position(|(name, bytes)| is_part(name, Some(bytes), Roles::of(layout), files))
+        .position(|(name, bytes)| is_part(name, Some(bytes), RoleSource::from_layout(layout), files))
     {
         files.extend([candidates.swap_remove(position)]);
     }
@@ -68,10 +68,10 @@ fn needs_programs(files: &Files) -> bool {
 }
 
 /// Adds the parts in a directory to the files of its roles.
-pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(), UserError> {
-    let mut listing = Listing::of(directory)?;
+pub(super) fn add(directory: &Path, roles: RoleSource, files: &mut Files) -> Result<(), UserError> {
+    let mut listing = BundleListing::new(directory)?;
     for name in [TOOLS, "contracts", "plans"] {
-        listing.add(name, Scope::Files)?;
+        listing.add(name, ListingDepth::Files)?;
     }
     let mut candidates = Vec::from_iter(std::mem::take(&mut listing.found));
     let before = files.len();
@@ -84,7 +84,7 @@ pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(
         read_found(&mut listing, files)?;
     }
     if needs_programs(files) {
-        listing.add(PROGRAMS, Scope::Tree)?;
+        listing.add(PROGRAMS, ListingDepth::Tree)?;
     }
     // Never load a tool without the policy that restricts it. A policy whose `default` is `allow` belongs to a node,
     // not to a bundle.
@@ -93,46 +93,46 @@ pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(
         .lines()
         .any(|line| line.starts_with("default") && line.contains("allow"));
     if files.len() > before && !is_of_node && !files.contains_key(POLICY) {
-        listing.add(POLICY, Scope::Files)?;
+        listing.add(POLICY, ListingDepth::Files)?;
     }
     read_found(&mut listing, files)
 }
 
 /// Adds the parts of the bundle or project that contains a directory such as `roles` or `.claude/agents`.
-pub(super) fn add_above(folder: &Path, files: &mut Files) -> Result<(), UserError> {
+pub(super) fn add_from_parent(folder: &Path, files: &mut Files) -> Result<(), UserError> {
     let name = AGENT_FOLDERS
         .into_iter()
         .chain([ROLES, "agents"])
         .find(|name| folder.ends_with(name));
     match name.and_then(|name| folder.ancestors().nth(name.split('/').count())) {
-        Some(above) => add(above, Roles::Selected, files),
+        Some(above) => add(above, RoleSource::Selected, files),
         None => Ok(()),
     }
 }
 
-fn read_found(listing: &mut Listing<'_>, files: &mut Files) -> Result<(), UserError> {
+fn read_found(listing: &mut BundleListing<'_>, files: &mut Files) -> Result<(), UserError> {
     if files.len() + listing.found.len() > FILES_MAX {
         return Err(invalid(
-            listing.given,
+            listing.given_path,
             &format!("the bundle has more than {FILES_MAX} files"),
         ));
     }
     for (name, file) in std::mem::take(&mut listing.found) {
-        let bytes = read_file(&file?).map_err(|error| invalid(&listing.given.join(&name), &error))?;
+        let bytes = read_file(&file?).map_err(|error| invalid(&listing.given_path.join(&name), &error))?;
         files.insert(name, bytes);
     }
     Ok(())
 }
 
 /// Whether a file belongs to the roles. `bytes` is `None` if it cannot be read.
-fn is_part(name: &str, bytes: Option<&[u8]>, roles: Roles, files: &Files) -> bool {
+fn is_part(name: &str, bytes: Option<&[u8]>, roles: RoleSource, files: &Files) -> bool {
     let Some((stem, ending)) = name.split_once('/').and_then(|(_, file)| file.rsplit_once('.')) else {
         return false;
     };
     let bytes = bytes.unwrap_or_default();
     let text =
         text_file::decode(bytes.to_vec()).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
-    let is_own = roles == Roles::Directory;
+    let is_own = roles == RoleSource::Directory;
     let is_named = || {
         let is_separator = |character: char| !character.is_alphanumeric() && !"_-".contains(character);
         files.iter().any(|(path, bytes)| {

@@ -17,11 +17,11 @@ fn folder(paths: &[&str]) -> TempDir {
 }
 
 fn paths(folder: &Path) -> Vec<String> {
-    files_of(folder).expect("it can be read").into_keys().collect()
+    load_files(folder).expect("it can be read").into_keys().collect()
 }
 
 #[test]
-fn hidden_files_are_left_out_and_links_to_private_files_are_rejected() {
+fn hidden_files_are_skipped_and_private_links_rejected() {
     let hidden = ["programs/.git/token", "programs/.env", "roles/._one.md"];
     let visible = ["bundle.toml", "programs/run.sh", "roles/one.md"];
     let bundle = folder(&[hidden, visible].concat());
@@ -44,7 +44,7 @@ fn hidden_files_are_left_out_and_links_to_private_files_are_rejected() {
     ] {
         let link = bundle.path().join(link);
         symlink(target, &link).expect("a link");
-        let error = files_of(bundle.path()).expect_err("the link is rejected");
+        let error = load_files(bundle.path()).expect_err("the link is rejected");
         assert!(error.message.contains(expected), "{error:?}");
         fs::remove_file(link).expect("it can be deleted");
     }
@@ -86,8 +86,8 @@ fn the_search_for_agent_files_has_a_limit() {
     let folder = folder(&["a.md"]);
     let list = |entries: usize| {
         let root = folder.path().to_owned();
-        let mut listing = Listing {
-            given: folder.path(),
+        let mut listing = BundleListing {
+            given_path: folder.path(),
             root,
             found: BTreeMap::new(),
             entries,
@@ -98,7 +98,7 @@ fn the_search_for_agent_files_has_a_limit() {
 }
 
 #[test]
-fn a_file_above_the_bound_is_refused() {
+fn an_oversized_file_is_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let read = |bytes: u64| {
         file.as_file().set_len(bytes).expect("it gets this long");
@@ -109,18 +109,18 @@ fn a_file_above_the_bound_is_refused() {
 }
 
 #[test]
-fn a_bundle_has_files_up_to_the_bound() {
+fn files_per_bundle_are_limited() {
     let folder = folder(&[MANIFEST]);
     let programs = folder.path().join(PROGRAMS);
     fs::create_dir(&programs).expect("it can be made");
     let add = |number: usize| fs::write(programs.join(number.to_string()), "").expect("it can be written");
     (1..FILES_MAX).for_each(add);
     assert_eq!(
-        files_of(folder.path()).map(|files| files.len()).ok(),
+        load_files(folder.path()).map(|files| files.len()).ok(),
         Some(FILES_MAX)
     );
     add(FILES_MAX);
-    let refused = files_of(folder.path()).expect_err("one file too many");
+    let refused = load_files(folder.path()).expect_err("one file too many");
     assert!(
         refused.message.contains("the bundle has more than"),
         "{refused:?}"
@@ -128,10 +128,10 @@ fn a_bundle_has_files_up_to_the_bound() {
 }
 
 #[test]
-fn a_directory_in_the_place_of_the_policy_is_rejected() {
+fn a_directory_as_policy_file_is_rejected() {
     let bundle = folder(&["bundle.toml", "roles/one.md"]);
     fs::create_dir(bundle.path().join(POLICY)).expect("a directory");
-    let error = files_of(bundle.path()).expect_err("it has no rules");
+    let error = load_files(bundle.path()).expect_err("it has no rules");
     assert!(
         error.message.contains("policy.toml`: expected a regular file"),
         "{error:?}"

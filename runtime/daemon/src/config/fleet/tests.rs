@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn an_address_leads_other_nodes_to_this_one() {
+fn an_advertised_address_must_be_dialable() {
     for (text, is_good) in [
         ("127.0.0.1:7702", true),
         ("[::1]:7702", true),
@@ -16,12 +16,12 @@ fn an_address_leads_other_nodes_to_this_one() {
         ("a b:1", false),
         ("one:70000", false),
     ] {
-        assert_eq!(reachable(text).is_ok(), is_good, "{text}");
+        assert_eq!(parse_reachable_address(text).is_ok(), is_good, "{text}");
     }
 }
 
 #[test]
-fn a_node_that_listens_everywhere_says_where_it_is() {
+fn wildcard_listener_requires_an_advertised_address() {
     let with = |listen: &str, address: Option<&str>| FleetConfig {
         listen: Some(listen.to_owned()),
         address: address.map(str::to_owned),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_run_may_be_shown_as_much_as_the_bounds_say_and_no_more() {
+fn signal_slots_and_tokens_are_limited() {
     let check = |slots_max: u32, tokens_max: u32| {
         let config = KnowledgeConfig {
             tokens_max,
@@ -31,12 +31,12 @@ fn a_run_may_be_shown_as_much_as_the_bounds_say_and_no_more() {
 }
 
 #[test]
-fn receipts_are_kept_for_as_long_as_it_says_and_at_least_for_a_day() {
+fn receipt_retention_is_at_least_a_day() {
     let keeping = |ms: u64| KnowledgeConfig {
         keep_receipts: Millis(ms),
         ..KnowledgeConfig::default()
     };
-    let shortest = keeping(RECEIPTS_KEPT_MS_MIN);
+    let shortest = keeping(RECEIPT_RETENTION_MS_MIN);
     assert_eq!(shortest.check(), Ok(()));
-    assert!(keeping(RECEIPTS_KEPT_MS_MIN - 1).check().is_err());
+    assert!(keeping(RECEIPT_RETENTION_MS_MIN - 1).check().is_err());
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn providers_are_reached_safely_and_told_apart() {
+fn issuers_must_be_secure_and_distinct() {
     let corp = OidcConfig {
         issuer: "https://login.example.com".to_owned(),
         audience: "anthill".to_owned(),
@@ -12,7 +12,7 @@ fn providers_are_reached_safely_and_told_apart() {
         tenants: BTreeMap::new(),
         name_claim: None,
         role_claim: "groups".to_owned(),
-        roles: [("staff".to_owned(), Role::Developer)].into(),
+        roles: [("staff".to_owned(), CallerRole::Developer)].into(),
         approvers: BTreeSet::new(),
         client_id: None,
         client_secret: None,
@@ -88,13 +88,16 @@ fn provider(issuer: &str, more: &str) -> OidcConfig {
 }
 
 #[test]
-fn google_is_asked_for_a_refresh_token_in_its_own_way() {
+fn google_uses_access_type_for_refresh_tokens() {
     let more = "scopes = ['offline_access', 'x']\nauthorization_params = { prompt = 'select_account' }";
-    let google = provider(GOOGLE, more);
+    let google = provider(GOOGLE_ISSUER, more);
     assert_eq!(google.sign_in_scopes(), ["x"]);
     assert_eq!(google.sign_in_parameters()["access_type"], "offline");
     assert_eq!(google.sign_in_parameters()["prompt"], "select_account");
-    assert_eq!(provider(GOOGLE, "").sign_in_parameters()["prompt"], "consent");
+    assert_eq!(
+        provider(GOOGLE_ISSUER, "").sign_in_parameters()["prompt"],
+        "consent"
+    );
     let other = provider("https://login.example.com", more);
     assert_eq!(other.sign_in_scopes(), other.scopes);
     assert_eq!(other.sign_in_parameters(), other.authorization_params);
@@ -104,7 +107,7 @@ fn google_is_asked_for_a_refresh_token_in_its_own_way() {
 fn the_parameters_of_the_flow_cannot_be_replaced() {
     let providers = [(
         "corp".to_owned(),
-        provider(GOOGLE, "authorization_params = { state = 'x' }"),
+        provider(GOOGLE_ISSUER, "authorization_params = { state = 'x' }"),
     )]
     .into();
     assert!(check(&providers).is_err_and(|problem| problem.message.contains("cannot set `state`")));

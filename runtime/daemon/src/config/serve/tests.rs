@@ -8,7 +8,7 @@ fn check(config: &ServeConfig, expected: &str) {
 }
 
 #[test]
-fn only_this_machine_reaches_a_daemon_without_tls() {
+fn non_loopback_addresses_require_tls() {
     let at = |listen: &str| ServeConfig {
         listen: Some(listen.to_owned()),
         ..ServeConfig::default()
@@ -41,7 +41,7 @@ fn only_this_machine_reaches_a_daemon_without_tls() {
 }
 
 #[test]
-fn bounds_of_a_daemon_are_bound_themselves() {
+fn daemon_limits_must_be_in_range() {
     let of_jobs = |jobs_max| ServeConfig {
         jobs_max,
         ..ServeConfig::default()
@@ -76,7 +76,7 @@ fn bounds_of_a_daemon_are_bound_themselves() {
 }
 
 #[test]
-fn limits_of_a_level_can_be_reached_and_need_not_be() {
+fn degradation_thresholds_must_be_in_range() {
     let with = |queue_age: u64, error_rate: f64| ServeConfig {
         degrade: DegradeConfig {
             queue_age: Some(Millis(queue_age)),
@@ -96,7 +96,7 @@ fn limits_of_a_level_can_be_reached_and_need_not_be() {
 }
 
 #[test]
-fn callers_name_folders_by_plain_words() {
+fn folder_names_must_be_plain_words() {
     let with = |name: &str| ServeConfig {
         folders: [(name.to_owned(), PathBuf::from("documents").into())].into(),
         ..ServeConfig::default()
@@ -113,7 +113,7 @@ fn callers_name_folders_by_plain_words() {
     placed
         .bundles
         .insert("todo".to_owned(), PathBuf::from("/srv/todo").into());
-    placed.place(Path::new("team"));
+    placed.resolve_paths(Path::new("team"));
     assert_eq!(placed.folders["docs"].path, Path::new("team/documents"));
     assert_eq!(placed.bundles["todo"].path, Path::new("/srv/todo"));
 }
@@ -170,7 +170,7 @@ fn open_entries_are_reported_once_there_are_several_tenants() {
 }
 
 #[test]
-fn plaintext_opens_any_address_but_needs_the_url_of_its_proxy() {
+fn plaintext_allows_any_address_but_requires_a_url() {
     let open = "listen = '0.0.0.0:7700'\nplaintext = true\n";
     let proxied = format!("{open}url = 'https://anthill.example.com'\n");
     assert_eq!(parsed(&proxied).check(), Ok(()));

@@ -19,7 +19,7 @@ fn check(serve: &str, expected: Result<(), &str>) {
 }
 
 #[test]
-fn shares_that_work_are_taken() {
+fn valid_limits_are_accepted() {
     check(
         "agents_max = 8\nat_once = { \"tool:fetch\" = 2, \"role:critic\" = 1 }",
         Ok(()),
@@ -32,7 +32,7 @@ fn shares_that_work_are_taken() {
 }
 
 #[test]
-fn what_cannot_work_is_named() {
+fn invalid_limits_are_named_in_the_error() {
     check("agents_max = 0", Err("serve.agents_max"));
     check(&format!("agents_max = {}", AGENTS_MAX + 1), Err("100000"));
     check("at_once = { \"tenant:acme\" = 2 }", Err("at_once"));

@@ -25,7 +25,7 @@ const DEFAULT_ENDPOINT: &str = "http://localhost:4318";
 const OTHER_EXPORTERS: [&str; 5] = ["console", "jaeger", "logging", "otlp/stdout", "zipkin"];
 
 /// The duration that the specification substitutes for an infinite timeout.
-const INDEFINITE: Duration = Duration::from_millis(i32::MAX as u64);
+const INFINITE_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// The number of low bits of a trace ID that W3C Trace Context requires to be random.
 const RANDOM_BITS: u32 = 56;
@@ -97,12 +97,12 @@ pub(super) enum Destination {
 }
 
 /// Reads `OTEL_*` variables and collects warnings about them.
-pub(super) struct Variables<'a> {
+pub(super) struct OtelVariables<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     warnings: Vec<String>,
 }
 
-impl<'a> Variables<'a> {
+impl<'a> OtelVariables<'a> {
     pub(super) fn new(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
         Self {
             lookup,
@@ -193,8 +193,8 @@ impl<'a> Variables<'a> {
     fn timeout(&mut self) -> Option<Duration> {
         let Variable { name, value } = self.otlp("TIMEOUT")?;
         match value.parse() {
-            Ok(0) => Some(INDEFINITE),
-            Ok(milliseconds) => Some(Duration::from_millis(milliseconds).min(INDEFINITE)),
+            Ok(0) => Some(INFINITE_TIMEOUT),
+            Ok(milliseconds) => Some(Duration::from_millis(milliseconds).min(INFINITE_TIMEOUT)),
             Err(_) => {
                 self.ignore(&name, "expected a number of milliseconds");
                 None

@@ -4,7 +4,7 @@ use anthill_store::ControlDb;
 
 use super::*;
 
-async fn start(control: &Arc<ControlDb>, node: &str, own: &Source) -> Arc<SharedPolicy> {
+async fn start(control: &Arc<ControlDb>, node: &str, own: &PolicySource) -> Arc<SharedPolicy> {
     let live = Arc::new(LivePolicy::new(
         own.clone().compile("rules").expect("it is valid"),
     ));
@@ -16,19 +16,19 @@ async fn start(control: &Arc<ControlDb>, node: &str, own: &Source) -> Arc<Shared
 async fn only_the_first_start_and_a_reload_publish_a_policy() {
     let folder = tempfile::tempdir().expect("a folder");
     let control = Arc::new(ControlDb::open(folder.path()).expect("it opens"));
-    let strict = Source {
+    let strict = PolicySource {
         rules: Some(format!(
             "default = \"deny\"\n#{}",
             "x".repeat(2 * ControlRow::VALUE_BYTES_MAX)
         )),
         draft: true,
-        ..Source::default()
+        ..PolicySource::default()
     };
-    let lax = Source {
+    let lax = PolicySource {
         self_approval: true,
-        ..Source::default()
+        ..PolicySource::default()
     };
-    let bare = start(&control, "bare", &Source::default()).await;
+    let bare = start(&control, "bare", &PolicySource::default()).await;
     let first = start(&control, "first", &strict).await;
     let stale = start(&control, "stale", &lax).await;
     bare.sync().await.expect("a read");
@@ -53,6 +53,6 @@ async fn only_the_first_start_and_a_reload_publish_a_policy() {
     assert_eq!(rows.len(), 2, "the older chunks are removed");
 
     assert_eq!(control.remove(Settings, rows[1].name.clone(), 1).await, Ok(true));
-    assert_eq!(bare.sync().await, Err(damaged().into()));
+    assert_eq!(bare.sync().await, Err(missing_chunk_error().into()));
     assert!(bare.live.settings().draft, "the last policy still applies");
 }

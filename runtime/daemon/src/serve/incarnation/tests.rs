@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anthill_api::metrics::CONNECTIONS;
-use anthill_api::{Listener, Server, ServerArguments, ServerLimits};
+use anthill_api::{ApiServer, Listener, ServerArguments, ServerLimits};
 use anthill_kit::tripwire::Tripwire;
 use anthill_supervisors::metrics::OPEN_JOBS;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -14,9 +14,9 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 use super::*;
 use crate::boot;
 use crate::config::Overrides;
-use crate::serve::lost_part;
-use crate::services::answers::KeptAnswers;
-use crate::telemetry::Log;
+use crate::serve::wait_for_fatal_error;
+use crate::services::response_cache::IdempotentResponses;
+use crate::telemetry::LogFilterHandle;
 
 /// Longest wait until the loss is noticed.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ fn startup() -> Startup {
     let (_, filter) = reload::Layer::<_, Registry>::new(EnvFilter::default());
     Startup {
         config: Config::default(),
-        log: Log::behind(filter),
+        log: LogFilterHandle::from_reload_handle(filter),
         config_file: None,
         overrides: Overrides::default(),
     }
@@ -33,22 +33,22 @@ fn startup() -> Startup {
 
 /// A daemon without its signals and its console.
 struct Rig {
-    ground: Ground,
+    ground: DaemonContext,
     present: Option<Incarnation>,
-    server: Server,
+    server: ApiServer,
     address: SocketAddr,
 }
 
 impl Rig {
     async fn start(startup: &Startup) -> Self {
         let clock = boot::clock();
-        let opening = Ground::open(startup, Arc::clone(&clock), Vitals::new(Arc::clone(&clock)));
+        let opening = DaemonContext::open(startup, Arc::clone(&clock), Vitals::new(Arc::clone(&clock)));
         let ground = opening.await.expect("it opens");
-        let began = Box::pin(Incarnation::begin(&ground)).await;
+        let began = Box::pin(Incarnation::start(&ground)).await;
         let arguments = ServerArguments {
-            gate: Arc::new(ground.gate.clone()),
+            services: Arc::new(ground.gate.clone()),
             identities: Arc::new(ground.identities.clone()),
-            answers: Arc::new(KeptAnswers::new(
+            responses: Arc::new(IdempotentResponses::new(
                 Arc::clone(&ground.control) as _,
                 ground.keys.peers(),
                 Arc::clone(&clock),
@@ -62,7 +62,7 @@ impl Rig {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");
-        let server = Server::start(vec![Listener::Tcp(listener)], &arguments).await;
+        let server = ApiServer::start(vec![Listener::Tcp(listener)], &arguments).await;
         Self {
             ground,
             present: Some(began.expect("it begins")),
@@ -81,7 +81,11 @@ impl Rig {
     }
 
     async fn check_ends(mut self, expected: &str) {
-        let losing = Box::pin(lost_part(&self.ground, &mut self.present, &self.server));
+        let losing = Box::pin(wait_for_fatal_error(
+            &self.ground,
+            &mut self.present,
+            &self.server,
+        ));
         let lost = time::timeout(PATIENCE, losing).await;
         let lost = lost.unwrap_or_else(|_| panic!("it goes on, though {expected}"));
         assert!(lost.message.starts_with(expected), "{lost}");
@@ -91,7 +95,7 @@ impl Rig {
 /// A service that had panicked was gone until the next start, and a daemon whose node was gone said that it was ready. It is one test,
 /// because a process begins to log once.
 #[tokio::test]
-async fn parts_that_panic_are_begun_anew_and_the_daemon_ends_when_that_does_not_help() {
+async fn panicked_components_restart_until_the_daemon_gives_up() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut startup = startup();
     let mut start = async |name: String| {
@@ -118,6 +122,12 @@ async fn parts_that_panic_are_begun_anew_and_the_daemon_ends_when_that_does_not_
         start(format!("{gauge} always")).await.check_ends(expected).await;
     }
     let rig = start("without a node".to_owned()).await;
-    rig.present.as_ref().expect("it has begun").own.node.stop().await;
+    rig.present
+        .as_ref()
+        .expect("it has begun")
+        .local_node
+        .node
+        .stop()
+        .await;
     rig.check_ends("the node stopped because").await;
 }

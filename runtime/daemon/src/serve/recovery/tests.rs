@@ -3,23 +3,27 @@
 use super::*;
 
 #[test]
-fn a_disk_that_fails_again_and_again_is_given_up() {
-    let mut tries = Tries::default();
+fn disk_recovery_backs_off_then_gives_up() {
+    let mut tries = RestartBackoff::default();
     let mut now = Duration::from_secs(5);
     let mut waits = Vec::new();
-    while let Some(wait) = tries.next(now) {
+    while let Some(wait) = tries.next_delay(now) {
         now += wait;
         waits.push(wait.as_secs());
     }
     assert_eq!(waits, [0, 1, 2, 4, 8, 16, 32, 60, 60, 60]);
-    assert_eq!(waits.len(), TRIES_MAX as usize);
-    assert_eq!(tries.next(now + CALM), Some(Duration::ZERO), "that was long ago");
+    assert_eq!(waits.len(), RESTARTS_MAX as usize);
+    assert_eq!(
+        tries.next_delay(now + BACKOFF_RESET_AFTER),
+        Some(Duration::ZERO),
+        "that was long ago"
+    );
 }
 
 #[test]
-fn a_disk_is_tried_without_a_trace() {
+fn the_disk_probe_leaves_no_file() {
     let folder = tempfile::tempdir().expect("a folder");
-    try_disk(folder.path().to_owned()).expect("there is room");
+    probe_disk(folder.path().to_owned()).expect("there is room");
     assert_eq!(std::fs::read_dir(folder.path()).expect("it is there").count(), 0);
-    try_disk(folder.path().join("gone")).expect_err("there is no folder");
+    probe_disk(folder.path().join("gone")).expect_err("there is no folder");
 }

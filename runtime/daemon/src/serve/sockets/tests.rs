@@ -12,7 +12,7 @@ fn folder(place: &Path, socket_bytes: usize) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_socket_lies_where_its_path_fits() {
+async fn socket_path_length_is_limited() {
     // Some systems have a long path to their folder for temporary files.
     let place = tempfile::tempdir_in("/tmp").expect("a folder");
     let fitting = folder(place.path(), SOCKET_BYTES_MAX);
@@ -25,7 +25,7 @@ async fn a_socket_lies_where_its_path_fits() {
 }
 
 #[tokio::test]
-async fn the_socket_of_a_killed_daemon_is_replaced_and_that_of_a_stopped_one_is_gone() {
+async fn stale_socket_is_replaced_and_shutdown_removes_it() {
     let place = tempfile::tempdir().expect("a folder");
     let (first, left) = listen_for_owner(place.path()).expect("a free folder");
     let (_listener, file) = listen_for_owner(place.path()).expect("the old one is replaced");

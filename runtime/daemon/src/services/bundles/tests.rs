@@ -16,8 +16,8 @@ fn address(number: usize) -> Digest {
 }
 
 #[test]
-fn a_name_stands_for_one_version() {
-    let mut record = Record::default();
+fn a_name_points_to_one_version() {
+    let mut record = BundleRecord::default();
     let [one, two, three] = [1, 2, 3].map(address);
     let mut push = |address| record.push(address, Timestamp(1)).number;
     assert_eq!([one, two, one].map(&mut push), [1, 2, 1]);
@@ -33,8 +33,8 @@ fn a_name_stands_for_one_version() {
 }
 
 #[test]
-fn old_versions_go_but_for_those_that_were_in_use() {
-    let mut record = Record::default();
+fn old_versions_are_pruned_unless_recently_active() {
+    let mut record = BundleRecord::default();
     for number in 0..VERSIONS_MAX + 5 {
         record.push(address(number), Timestamp(1));
     }
@@ -45,7 +45,7 @@ fn old_versions_go_but_for_those_that_were_in_use() {
     for address in all {
         assert!(record.promote(address).is_some());
     }
-    assert_eq!(record.used.len(), USED_MAX);
+    assert_eq!(record.used.len(), HISTORY_MAX);
     for number in 100..100 + 2 * VERSIONS_MAX {
         record.push(address(number), Timestamp(1));
     }
@@ -61,7 +61,7 @@ async fn opened(dir: &Path, listed: &[&str]) -> PushedBundles {
         .map(|name| ((*name).to_owned(), PathBuf::from("/nowhere").into()));
     serve.bundles.extend(folders);
     let control = Arc::new(ControlDb::open(dir).expect("it opens"));
-    let files = Files::open(dir, None).expect("it opens");
+    let files = DaemonFiles::open(dir, None).expect("it opens");
     let opened = PushedBundles::open(control, files, LiveConfig::new(serve), boot::clock());
     opened.await.expect("the records are read")
 }
@@ -121,7 +121,7 @@ async fn jobs_of_a_tenant_get_the_version_in_use() {
         .await
         .expect("there is one before");
     let in_use = find(&later, &web).await.expect("it is on record");
-    assert_eq!(in_use, BundleFolder::new(dir.path()).place(&web, addresses[0]));
+    assert_eq!(in_use, BundleFolder::new(dir.path()).path(&web, addresses[0]));
 
     assert_eq!(find(&later, &shop).await, None);
     let other = control_of(&later, "shop");
@@ -134,7 +134,7 @@ async fn jobs_of_a_tenant_get_the_version_in_use() {
 }
 
 #[tokio::test]
-async fn a_listed_bundle_comes_before_a_pushed_one() {
+async fn a_configured_bundle_shadows_a_pushed_one() {
     let dir = tempfile::tempdir().expect("a folder");
     let bundles = opened(dir.path(), &[]).await;
     let pushed = control_of(&bundles, "web").push(archive("Be brief.")).await;
@@ -151,14 +151,14 @@ async fn a_listed_bundle_comes_before_a_pushed_one() {
 }
 
 #[tokio::test]
-async fn a_tenant_has_some_bundles_and_not_any_number() {
+async fn bundles_per_tenant_are_limited() {
     let dir = tempfile::tempdir().expect("a folder");
     let bundles = opened(dir.path(), &[]).await;
     for number in 1..=BUNDLES_MAX {
         let row = ControlRow {
             name: format!("web/{number}"),
             version: 0,
-            value: rmp_serde::to_vec(&Record::default()).expect("it is data"),
+            value: rmp_serde::to_vec(&BundleRecord::default()).expect("it is data"),
         };
         assert_eq!(bundles.0.control.swap(ControlSpace::Bundles, row).await, Ok(true));
     }
@@ -173,7 +173,7 @@ async fn a_tenant_has_some_bundles_and_not_any_number() {
 }
 
 #[tokio::test]
-async fn a_bundle_is_removed_when_no_open_job_runs_on_it() {
+async fn removing_a_bundle_requires_no_open_jobs() {
     let dir = tempfile::tempdir().expect("a folder");
     let web: TenantId = "web".parse().expect("a name");
     let bundles = opened(dir.path(), &[]).await;
@@ -188,17 +188,17 @@ async fn a_bundle_is_removed_when_no_open_job_runs_on_it() {
     let busy = bundles.control(&caller("web"), Arc::new(|_, _| Box::pin(ready(Ok(true)))));
     assert_eq!(remove(&busy).await, Err(&codes::REQUEST_INVALID));
     assert_eq!(remove(&other).await, Err(&codes::BUNDLE_NOT_FOUND));
-    bundles.collect().await.expect("the files can be read");
+    bundles.collect_garbage().await.expect("the files can be read");
     assert!(place.exists(), "it is on record");
     assert_eq!(remove(&own).await, Ok(()));
     assert_eq!(remove(&own).await, Err(&codes::BUNDLE_NOT_FOUND));
     assert_eq!(find(&opened(dir.path(), &[]).await, &web).await, None);
-    bundles.collect().await.expect("the files can be removed");
+    bundles.collect_garbage().await.expect("the files can be removed");
     assert!(!place.exists());
 }
 
 #[tokio::test]
-async fn a_damaged_record_hides_no_other_one_and_gives_way_to_the_next_push() {
+async fn corrupt_record_is_isolated_and_replaced_by_a_push() {
     let dir = tempfile::tempdir().expect("a folder");
     let bundles = opened(dir.path(), &[]).await;
     let pushed = control_of(&bundles, "shop").push(archive("Be brief.")).await;
@@ -219,7 +219,7 @@ async fn a_damaged_record_hides_no_other_one_and_gives_way_to_the_next_push() {
 }
 
 #[tokio::test]
-async fn bundles_share_the_room_for_uploads_and_give_it_back() {
+async fn bundles_use_the_upload_quota_until_removed() {
     let dir = tempfile::tempdir().expect("a folder");
     let web: TenantId = "web".parse().expect("a name");
     let bundles = opened(dir.path(), &[]).await;

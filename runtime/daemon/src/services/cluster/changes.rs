@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::cluster::{Poll, Polled};
+use anthill_contracts::ports::cluster::{ClusterPollResult, Poll};
 use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::store::StoreError;
 use anthill_scheduling::lease::{control_version, is_applied_everywhere};
@@ -20,27 +20,27 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// The subscribers that refresh this node's caches when the control version changes.
 #[derive(Default)]
-pub(super) struct Changes {
-    followers: Mutex<Vec<Arc<Follower>>>,
+pub(super) struct ChangeSubscribers {
+    subscribers: Mutex<Vec<Arc<ChangeSubscriber>>>,
     /// The version that all subscribers have applied. Locked while they run.
     applied: tokio::sync::Mutex<u64>,
 }
 
-struct Follower {
+struct ChangeSubscriber {
     spaces: Vec<ControlSpace>,
     apply: Box<dyn Fn() -> BoxFuture<'static, Result<(), UserError>> + Send + Sync>,
     /// The newest version of `spaces` that was applied successfully.
     seen: Mutex<Option<u64>>,
 }
 
-impl Changes {
+impl ChangeSubscribers {
     pub(super) fn clear(&self) {
-        lock(&self.followers).clear();
+        lock(&self.subscribers).clear();
     }
 }
 
-impl Follower {
-    async fn follow(&self, polled: &Polled) -> Result<(), UserError> {
+impl ChangeSubscriber {
+    async fn apply_if_changed(&self, polled: &ClusterPollResult) -> Result<(), UserError> {
         let versions = self.spaces.iter().filter_map(|space| polled.versions.get(space));
         let version = Some(versions.copied().max().unwrap_or_default());
         if *lock(&self.seen) != version {
@@ -60,7 +60,7 @@ impl Cluster {
         apply: impl Fn() -> BoxFuture<'static, Result<(), UserError>> + Send + Sync + 'static,
     ) {
         if self.0.is_shared {
-            lock(&self.0.changes.followers).push(Arc::new(Follower {
+            lock(&self.0.changes.subscribers).push(Arc::new(ChangeSubscriber {
                 spaces: spaces.to_vec(),
                 apply: Box::new(apply),
                 seen: Mutex::default(),
@@ -72,9 +72,14 @@ impl Cluster {
     pub async fn apply_changes(&self) -> Result<(), UserError> {
         let mut applied = self.0.changes.applied.lock().await;
         let polled = Arc::clone(&self.0.polls.borrow());
-        let followers = lock(&self.0.changes.followers).clone();
+        let followers = lock(&self.0.changes.subscribers).clone();
         // Run all of them, so that one failure cannot prevent another from applying a `kill`.
-        let outcomes = join_all(followers.iter().map(|follower| follower.follow(&polled))).await;
+        let outcomes = join_all(
+            followers
+                .iter()
+                .map(|follower| follower.apply_if_changed(&polled)),
+        )
+        .await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
         let version = control_version(&polled);
         if std::mem::replace(&mut *applied, version) != version {
@@ -85,7 +90,7 @@ impl Cluster {
     }
 
     /// Waits until every node, including this one, has applied all currently stored changes or has departed.
-    pub async fn applied_everywhere(&self) -> Result<(), UserError> {
+    pub async fn wait_until_applied(&self) -> Result<(), UserError> {
         if !self.0.is_shared {
             return Ok(());
         }
@@ -96,7 +101,7 @@ impl Cluster {
             let node_id = self.0.node_id;
             let renewal = None;
             let version = control_version(&self.0.prompt.poll(Poll { node_id, renewal }).await?);
-            self.hurry();
+            self.poll_faster();
             // Cannot fail, because `self` owns the sender.
             let _ = self
                 .polls()
@@ -105,13 +110,13 @@ impl Cluster {
             Ok(())
         };
         tokio::select! {
-            outcome = timeout(patience, waiting) => outcome.unwrap_or_else(|_| Err(self.unconfirmed())),
-            () = self.lost() => Err(StoreError::LeaseLost.into()),
+            outcome = timeout(patience, waiting) => outcome.unwrap_or_else(|_| Err(self.unconfirmed_error())),
+            () = self.wait_until_lost() => Err(StoreError::LeaseLost.into()),
         }
     }
 
     /// Applies changes after every poll.
-    pub(super) async fn keep_applying(self) {
+    pub(super) async fn apply_loop(self) {
         let mut polls = self.polls();
         let mut is_failing = false;
         polls.mark_changed();
@@ -126,7 +131,7 @@ impl Cluster {
         }
     }
 
-    fn unconfirmed(&self) -> UserError {
+    fn unconfirmed_error(&self) -> UserError {
         let cards = self.cards();
         let polled = Arc::clone(&self.0.polls.borrow());
         let behind = polled

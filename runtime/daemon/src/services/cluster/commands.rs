@@ -8,7 +8,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
-use anthill_contracts::ports::cluster::{Command, CommandId};
+use anthill_contracts::ports::cluster::{ClusterCommand, CommandId};
 use anthill_contracts::ports::store::StoreError;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -25,29 +25,29 @@ use super::{Cluster, lock};
 const HANDLER_WAIT: Duration = Duration::from_secs(10);
 
 /// The time for which a handled command's ID is remembered, in case a delayed attempt stores it again.
-const MEMORY: Duration = Duration::from_mins(1);
+const DEDUP_WINDOW: Duration = Duration::from_mins(1);
 
 /// The interval at which a waiting sender checks its own lease.
-const LEASE_CHECK: Duration = Duration::from_secs(1);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maps a JSON request to its JSON reply.
 type Handler = Arc<dyn Fn(&[u8]) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 /// A node's command handlers, and the commands that it has sent and that await a reply.
 #[derive(Default)]
-pub(super) struct Commands {
+pub(super) struct CommandExchange {
     handlers: watch::Sender<BTreeMap<&'static str, Handler>>,
-    sent: Mutex<BTreeMap<CommandId, Sent>>,
+    sent: Mutex<BTreeMap<CommandId, PendingCommand>>,
 }
 
-struct Sent {
+struct PendingCommand {
     to: NodeId,
     at: Duration,
     /// Dropped if the recipient departs without a reply.
     reply: oneshot::Sender<Vec<u8>>,
 }
 
-impl Commands {
+impl CommandExchange {
     pub(super) fn clear(&self) {
         self.handlers.send_replace(BTreeMap::new());
     }
@@ -71,26 +71,26 @@ impl Cluster {
 
     /// Sends a request to a node and returns its reply. If the error comes from the cluster itself, the request may
     /// still have been handled.
-    pub async fn ask<Q: Serialize, A: DeserializeOwned>(
+    pub async fn request<Q: Serialize, A: DeserializeOwned>(
         &self,
         node_id: NodeId,
         topic: &'static str,
         request: &Q,
     ) -> Result<A, UserError> {
-        self.ask_by(false, node_id, topic, request).await
+        self.route_request(false, node_id, topic, request).await
     }
 
-    /// Like [`Self::ask`], but uses the direct link between the nodes if possible.
-    pub(crate) async fn ask_directly<Q: Serialize, A: DeserializeOwned>(
+    /// Like [`Self::request`], but uses the direct link between the nodes if possible.
+    pub(crate) async fn request_directly<Q: Serialize, A: DeserializeOwned>(
         &self,
         node_id: NodeId,
         topic: &'static str,
         request: &Q,
     ) -> Result<A, UserError> {
-        self.ask_by(true, node_id, topic, request).await
+        self.route_request(true, node_id, topic, request).await
     }
 
-    async fn ask_by<Q: Serialize, A: DeserializeOwned>(
+    async fn route_request<Q: Serialize, A: DeserializeOwned>(
         &self,
         is_direct: bool,
         node_id: NodeId,
@@ -112,7 +112,7 @@ impl Cluster {
             };
             tokio::select! {
                 reply = sending => reply?,
-                error = self.distrusted() => return Err(error),
+                error = self.wait_for_lease_failure() => return Err(error),
             }
         } else {
             return Err(departed(node_id));
@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     /// After every poll, starts handlers for new commands and delivers replies.
-    pub(super) async fn keep_exchanging(self) {
+    pub(super) async fn exchange_loop(self) {
         let mut polls = self.polls();
         let mut seen = BTreeMap::new();
         let mut tasks = JoinSet::new();
@@ -151,7 +151,7 @@ impl Cluster {
                 None => wanted.push(*id),
             }
         }
-        seen.retain(|_, at| polled_at < *at + MEMORY);
+        seen.retain(|_, at| polled_at < *at + DEDUP_WINDOW);
         if wanted.is_empty() {
             return Ok(());
         }
@@ -161,14 +161,15 @@ impl Cluster {
                 replies.insert(command.id, reply);
             } else if command.to == self.0.node_id {
                 seen.insert(command.id, polled_at);
-                tasks.spawn(self.clone().answer(command));
-                self.hurry();
+                tasks.spawn(self.clone().handle_and_reply(command));
+                self.poll_faster();
             }
         }
         // Only a poll newer than the command counts, because the recipient may have joined after an older one.
-        let is_gone =
-            |sent: &Sent| sent.at < polled_at && polled.nodes.iter().all(|node| node.node_id != sent.to);
-        let is_over = |id: &CommandId, sent: &mut Sent| {
+        let is_gone = |sent: &PendingCommand| {
+            sent.at < polled_at && polled.nodes.iter().all(|node| node.node_id != sent.to)
+        };
+        let is_over = |id: &CommandId, sent: &mut PendingCommand| {
             replies.contains_key(id) || sent.reply.is_closed() || is_gone(sent)
         };
         let over: Vec<_> = lock(&self.0.commands.sent).extract_if(.., is_over).collect();
@@ -187,8 +188,8 @@ impl Cluster {
     async fn send(&self, id: CommandId, to: NodeId, topic: &str, body: &[u8]) -> Result<Vec<u8>, UserError> {
         let (reply, replied) = oneshot::channel();
         let at = self.0.clock.mono();
-        lock(&self.0.commands.sent).insert(id, Sent { to, at, reply });
-        let command = Command {
+        lock(&self.0.commands.sent).insert(id, PendingCommand { to, at, reply });
+        let command = ClusterCommand {
             id,
             from: self.0.node_id,
             to,
@@ -197,11 +198,11 @@ impl Cluster {
             reply: None,
         };
         self.0.prompt.send(command).await?;
-        self.hurry();
+        self.poll_faster();
         replied.await.map_err(|_| departed(to))
     }
 
-    async fn answer(self, command: Command) {
+    async fn handle_and_reply(self, command: ClusterCommand) {
         let reply = match self.claim_stored(command.id) {
             Some(direct) => direct.wait().await.clone(),
             None => self.handle(&command.topic, &command.body).await,
@@ -234,13 +235,13 @@ impl Cluster {
     }
 
     /// Waits until this node's lease is lost or invalid, so that no reply can be expected, and returns the error.
-    async fn distrusted(&self) -> UserError {
+    async fn wait_for_lease_failure(&self) -> UserError {
         loop {
-            sleep(LEASE_CHECK).await;
+            sleep(LEASE_CHECK_INTERVAL).await;
             if self.is_lost() {
                 return StoreError::LeaseLost.into();
             }
-            if !self.is_trusted() {
+            if !self.is_lease_valid() {
                 let detail =
                     "another node's reply cannot be read, and the request may have been handled".to_owned();
                 return StoreError::Unavailable { detail }.into();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anthill_contracts::ports::cluster::Polled;
+use anthill_contracts::ports::cluster::ClusterPollResult;
 use anthill_contracts::ports::store::StoreError;
-use anthill_scheduling::lease::{Contact, NodeLease};
+use anthill_scheduling::lease::{CompletedPoll, NodeLease};
 use futures::FutureExt as _;
 use metrics::{counter, gauge};
 use tokio::time::{sleep, timeout};
@@ -16,7 +16,7 @@ use super::Cluster;
 use crate::metrics::{CLUSTER_NODES, LEASE_REMAINING_SECONDS, LEASES_EXPIRED, LEASES_LOST};
 
 /// Minimum delay between two polls.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
 
 impl Cluster {
     /// Polls without waiting for the interval.
@@ -30,7 +30,7 @@ impl Cluster {
     }
 
     /// Polls immediately, and then at growing intervals, because more activity is likely to follow.
-    pub(super) fn hurry(&self) {
+    pub(super) fn poll_faster(&self) {
         self.state().hurried_at = Some(self.0.clock.mono());
         self.poll_now();
     }
@@ -45,14 +45,14 @@ impl Cluster {
         if !has_same_cards(&self.0.polls.borrow(), &polled) {
             cards = Arc::new(self.0.prompt.cards().await?);
         }
-        let contact = Contact {
+        let contact = CompletedPoll {
             poll,
             sent,
             received: self.0.clock.mono(),
             polled: &polled,
             cards: &cards,
         };
-        let silent = self.with_lease(|lease| lease.on_contact(contact));
+        let silent = self.with_lease(|lease| lease.on_poll(contact));
         let mut state = self.state();
         state.cards = cards;
         state.silent = silent;
@@ -62,15 +62,15 @@ impl Cluster {
     }
 
     /// Polls until the lease is lost.
-    pub(super) async fn keep_polling(self) {
+    pub(super) async fn poll_loop(self) {
         counter!(LEASES_EXPIRED).increment(0);
         counter!(LEASES_LOST).increment(0);
         let mut is_failing = false;
         while !self.state().lease.is_over() {
-            self.measure();
-            sleep(PAUSE_MIN).await;
+            self.record_metrics();
+            sleep(POLL_DELAY_MIN).await;
             // Timing out is the normal case.
-            let _ = timeout(self.pause(), self.0.wake.notified()).await;
+            let _ = timeout(self.poll_delay(), self.0.wake.notified()).await;
             let outcome = self.poll_hedged().await;
             match &outcome {
                 Ok(()) if is_failing => info!("polling the cluster works again"),
@@ -82,13 +82,13 @@ impl Cluster {
                 self.with_lease(NodeLease::on_failure);
             }
         }
-        self.measure();
+        self.record_metrics();
         counter!(LEASES_LOST).increment(1);
         warn!(node_id = %self.0.node_id, "this node's lease was expired; other nodes continue its jobs");
     }
 
     /// Expires the nodes that have been silent for a whole lease period.
-    pub(super) async fn keep_expiring(self) {
+    pub(super) async fn expiry_loop(self) {
         let mut polls = self.polls();
         while polls.changed().await.is_ok() {
             let silent = std::mem::take(&mut self.state().silent);
@@ -114,7 +114,7 @@ impl Cluster {
         let others = async {
             sleep(patience).await;
             loop {
-                self.measure();
+                self.record_metrics();
                 if let Ok(outcome) = timeout(patience, self.poll()).await {
                     return outcome;
                 }
@@ -127,24 +127,24 @@ impl Cluster {
         }
     }
 
-    /// Returns the remaining delay until the next poll, after [`PAUSE_MIN`] has elapsed.
-    fn pause(&self) -> Duration {
+    /// Returns the remaining delay until the next poll, after [`POLL_DELAY_MIN`] has elapsed.
+    fn poll_delay(&self) -> Duration {
         let state = self.state();
         let now = self.0.clock.mono();
         let calm = state
             .hurried_at
             .map_or(Duration::MAX, |at| now.saturating_sub(at) / 4);
-        calm.min(state.lease.interval()).saturating_sub(PAUSE_MIN)
+        calm.min(state.lease.interval()).saturating_sub(POLL_DELAY_MIN)
     }
 
-    fn measure(&self) {
+    fn record_metrics(&self) {
         let state = self.state();
         gauge!(CLUSTER_NODES).set(state.cards.len() as f64);
         gauge!(LEASE_REMAINING_SECONDS).set(state.lease.trusted_until().saturating_sub(self.0.clock.mono()));
     }
 }
 
-fn has_same_cards(before: &Polled, after: &Polled) -> bool {
+fn has_same_cards(before: &ClusterPollResult, after: &ClusterPollResult) -> bool {
     let [before, after] =
         [before, after].map(|polled| polled.nodes.iter().map(|node| (node.node_id, node.card_version)));
     before.eq(after)

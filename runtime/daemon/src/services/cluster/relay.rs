@@ -20,22 +20,22 @@ use tokio::time::timeout;
 use super::{Cluster, lock};
 
 /// The time to wait for a direct reply before the command is stored in the table.
-const PATIENCE: Duration = Duration::from_secs(2);
+const DIRECT_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time for which a handled command is remembered, in addition to two lease periods. By then its sender has stored
 /// it or lost its lease.
-const MEMORY: Duration = Duration::from_mins(1);
+const DEDUP_WINDOW: Duration = Duration::from_mins(1);
 
 /// Maximum number of unread items in a feed. Further items are dropped.
 const ITEMS_MAX: usize = 1024;
 
 /// Queues a message for the node with the given fleet number, and returns whether it was queued.
-type Link = Box<dyn Fn(u64, Vec<u8>) -> bool + Send + Sync>;
+type RelayLink = Box<dyn Fn(u64, Vec<u8>) -> bool + Send + Sync>;
 type Reply = Arc<SetOnce<Vec<u8>>>;
 
 /// The kind of a relayed message. A message consists of its kind, sender, recipient and ID, followed by a body.
 #[derive(Serialize, Deserialize)]
-enum Kind {
+enum RelayMessageKind {
     /// A command with this topic.
     Command(String),
     /// A feed item or a reply. An empty reply makes the sender fall back to the command table.
@@ -48,7 +48,7 @@ enum Kind {
 
 #[derive(Default)]
 pub(super) struct Relay {
-    link: OnceLock<Link>,
+    link: OnceLock<RelayLink>,
     readers: Mutex<BTreeMap<[u8; 16], mpsc::Sender<Vec<u8>>>>,
     /// For each feed that this node writes to, a flag that is set when the reader closes it.
     writers: Mutex<BTreeMap<[u8; 16], Weak<SetOnce<()>>>>,
@@ -63,35 +63,35 @@ impl Relay {
     }
 }
 
-/// The address at which another node can write to a [`Feed`].
+/// The address at which another node can write to a [`RelayFeed`].
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct FeedAddress(NodeId, [u8; 16]);
 
 /// A lossy stream of items from another node.
-pub(crate) struct Feed {
+pub(crate) struct RelayFeed {
     pub(crate) address: FeedAddress,
     items: mpsc::Receiver<Vec<u8>>,
 }
 
-impl Feed {
+impl RelayFeed {
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         serde_json::from_slice(&self.items.recv().await?).ok()
     }
 }
 
 impl Cluster {
-    pub(crate) fn relay_over(&self, link: Link) {
+    pub(crate) fn set_relay_link(&self, link: RelayLink) {
         self.0.relay.link.get_or_init(|| link);
     }
 
-    pub(crate) fn feed(&self) -> Feed {
-        self.feed_of(crate::entropy::random().to_le_bytes())
+    pub(crate) fn open_feed(&self) -> RelayFeed {
+        self.open_feed_with_id(crate::entropy::random().to_le_bytes())
     }
 
-    fn feed_of(&self, id: [u8; 16]) -> Feed {
+    fn open_feed_with_id(&self, id: [u8; 16]) -> RelayFeed {
         let (sender, items) = mpsc::channel(ITEMS_MAX);
         lock(&self.0.relay.readers).insert(id, sender);
-        Feed {
+        RelayFeed {
             address: FeedAddress(self.0.node_id, id),
             items,
         }
@@ -108,7 +108,7 @@ impl Cluster {
         move |item| {
             let is_open = !closed.initialized() && cluster.cards().contains_key(&to);
             if is_open && let Ok(item) = serde_json::to_vec(&item) {
-                cluster.relay(to, &Kind::Item, id, &item);
+                cluster.relay(to, &RelayMessageKind::Item, id, &item);
             }
             is_open
         }
@@ -123,12 +123,12 @@ impl Cluster {
         body: &[u8],
         storing: impl Future<Output = Result<Vec<u8>, UserError>>,
     ) -> Result<Vec<u8>, UserError> {
-        let mut feed = self.feed_of(id.0);
+        let mut feed = self.open_feed_with_id(id.0);
         let mut direct = async || feed.items.recv().await.filter(|reply| !reply.is_empty());
-        if self.relay(to, &Kind::Command(topic.to_owned()), id.0, body)
-            && let Ok(Some(reply)) = timeout(PATIENCE, direct()).await
+        if self.relay(to, &RelayMessageKind::Command(topic.to_owned()), id.0, body)
+            && let Ok(Some(reply)) = timeout(DIRECT_REPLY_TIMEOUT, direct()).await
         {
-            self.relay(to, &Kind::Settled, id.0, &[]);
+            self.relay(to, &RelayMessageKind::Settled, id.0, &[]);
             return Ok(reply);
         }
         tokio::select! {
@@ -149,7 +149,7 @@ impl Cluster {
     /// Handles a message from the node with this fleet number, if that node is a live member.
     pub(crate) fn on_relayed(&self, number: u64, mut message: &[u8]) {
         let Ok((kind, from, to, id)) =
-            rmp_serde::from_read::<_, (Kind, NodeId, NodeId, [u8; 16])>(&mut message)
+            rmp_serde::from_read::<_, (RelayMessageKind, NodeId, NodeId, [u8; 16])>(&mut message)
         else {
             return;
         };
@@ -163,22 +163,22 @@ impl Cluster {
         }
         let relay = &self.0.relay;
         match kind {
-            Kind::Command(topic) if self.is_trusted() => {
-                self.answer_directly(from, id, topic, message.to_vec());
+            RelayMessageKind::Command(topic) if self.is_lease_valid() => {
+                self.handle_direct_command(from, id, topic, message.to_vec());
             }
-            Kind::Command(_) => drop(self.relay(from, &Kind::Item, id, &[])),
-            Kind::Item => {
+            RelayMessageKind::Command(_) => drop(self.relay(from, &RelayMessageKind::Item, id, &[])),
+            RelayMessageKind::Item => {
                 let reader = lock(&relay.readers)
                     .get(&id)
                     .filter(|reader| !reader.is_closed())
                     .cloned();
                 match reader {
                     Some(reader) => drop(reader.try_send(message.to_vec())),
-                    None => drop(self.relay(from, &Kind::Closed, id, &[])),
+                    None => drop(self.relay(from, &RelayMessageKind::Closed, id, &[])),
                 }
             }
-            Kind::Settled => drop(lock(&relay.handled).remove(&CommandId(id))),
-            Kind::Closed => drop(
+            RelayMessageKind::Settled => drop(lock(&relay.handled).remove(&CommandId(id))),
+            RelayMessageKind::Closed => drop(
                 lock(&relay.writers)
                     .get(&id)
                     .and_then(Weak::upgrade)
@@ -187,7 +187,7 @@ impl Cluster {
         }
     }
 
-    fn answer_directly(&self, from: NodeId, id: [u8; 16], topic: String, body: Vec<u8>) {
+    fn handle_direct_command(&self, from: NodeId, id: [u8; 16], topic: String, body: Vec<u8>) {
         let slot = Reply::default();
         match lock(&self.0.relay.handled).entry(CommandId(id)) {
             Entry::Vacant(entry) => drop(entry.insert((self.0.clock.mono(), Some(Arc::clone(&slot))))),
@@ -196,8 +196,8 @@ impl Cluster {
         let cluster = self.clone();
         lock(&self.0.relay.tasks).spawn(async move {
             let reply = cluster.handle(&topic, &body).await;
-            if !cluster.relay(from, &Kind::Item, id, &reply) {
-                cluster.relay(from, &Kind::Item, id, &[]);
+            if !cluster.relay(from, &RelayMessageKind::Item, id, &reply) {
+                cluster.relay(from, &RelayMessageKind::Item, id, &[]);
             }
             // Cannot fail, because only this task sets the reply.
             let _ = slot.set(reply);
@@ -217,13 +217,13 @@ impl Cluster {
         );
         // After an outage, the table may still hold commands from before it.
         let open = self.0.polls.borrow().commands.clone();
-        lock(&relay.handled).retain(|id, (at, _)| now < *at + MEMORY + 2 * lease || open.contains(id));
+        lock(&relay.handled).retain(|id, (at, _)| now < *at + DEDUP_WINDOW + 2 * lease || open.contains(id));
         lock(&relay.readers).retain(|_, reader| !reader.is_closed());
         lock(&relay.writers).retain(|_, closed| closed.strong_count() > 0);
         while lock(&relay.tasks).try_join_next().is_some() {}
     }
 
-    fn relay(&self, to: NodeId, kind: &Kind, id: [u8; 16], body: &[u8]) -> bool {
+    fn relay(&self, to: NodeId, kind: &RelayMessageKind, id: [u8; 16], body: &[u8]) -> bool {
         let mut message = rmp_serde::to_vec(&(kind, self.0.node_id, to, id)).expect("a header is plain data");
         message.extend_from_slice(body);
         self.0

@@ -76,14 +76,14 @@ async fn a_kill_waits_until_a_silent_node_has_lost_its_lease() {
 
     freeze(&one);
     let frozen_at = rig.clock.mono();
-    rig.store.tables().touch(ControlSpace::Holds);
-    two.applied_everywhere().await.expect("the other node is expired");
+    rig.store.tables().bump_version(ControlSpace::Holds);
+    two.wait_until_applied().await.expect("the other node is expired");
     assert!(rig.clock.mono() < frozen_at + LEASE + Duration::from_secs(1));
-    assert!(!one.is_trusted() && !one.is_leader() && two.is_leader());
+    assert!(!one.is_lease_valid() && !one.is_leader() && two.is_leader());
 
-    one.spawn(one.clone().keep_polling());
-    one.lost().await;
-    assert!(!one.is_trusted() && !two.is_lost());
+    one.spawn(one.clone().poll_loop());
+    one.wait_until_lost().await;
+    assert!(!one.is_lease_valid() && !two.is_lost());
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,18 +107,18 @@ async fn a_node_that_cannot_apply_a_change_stops_trusting_its_lease() {
         (ControlSpace::Keys, 1),
         (ControlSpace::Holds, 2),
     ] {
-        rig.store.tables().touch(space);
-        one.applied_everywhere().await.expect("it is applied");
+        rig.store.tables().bump_version(space);
+        one.wait_until_applied().await.expect("it is applied");
         assert_eq!(calls.load(Ordering::Relaxed), expected);
     }
 
     fails.store(true, Ordering::Relaxed);
-    rig.store.tables().touch(ControlSpace::Holds);
-    let error = one.applied_everywhere().await.expect_err("one node is behind");
+    rig.store.tables().bump_version(ControlSpace::Holds);
+    let error = one.wait_until_applied().await.expect_err("one node is behind");
     assert!(error.message.contains("but `two` did not confirm"), "{error}");
-    assert!(one.is_trusted() && !two.is_trusted() && !two.is_lost());
+    assert!(one.is_lease_valid() && !two.is_lease_valid() && !two.is_lost());
     fails.store(false, Ordering::Relaxed);
-    two.trusted().await;
+    two.wait_for_valid_lease().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,12 +135,12 @@ async fn a_command_is_handled_once_and_fails_when_its_recipient_departs() {
             sleep(LEASE).map(move |()| Ok(before + step)).boxed()
         });
     };
-    let count = async |step: u64| one.ask::<_, u64>(two.node_id(), "count", &step).await;
+    let count = async |step: u64| one.request::<_, u64>(two.node_id(), "count", &step).await;
     assert_eq!(tokio::join!(count(1), serve_late).0, Ok(1));
     assert_eq!(count(0).await.map_err(|error| error.code), Err(&codes::DEFECT));
     assert_eq!(count(1).await, Ok(2));
-    assert_eq!(two.ask(two.node_id(), "count", &1).await, Ok(3));
-    let unknown = one.ask::<_, ()>(two.node_id(), "other", &()).await;
+    assert_eq!(two.request(two.node_id(), "count", &1).await, Ok(3));
+    let unknown = one.request::<_, ()>(two.node_id(), "other", &()).await;
     assert!(unknown.is_err_and(|error| error.message.contains("no handler for `other`")));
 
     let (asked, ()) = tokio::join!(count(1), sleep(LEASE / 2).then(|()| two.leave()));
@@ -153,9 +153,9 @@ async fn a_command_is_handled_once_and_fails_when_its_recipient_departs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_node_polls_less_than_four_times_a_second_and_a_single_daemon_never() {
+async fn idle_nodes_poll_rarely_and_single_daemons_never() {
     let rig = Rig::new();
-    let alone = Cluster::alone(NodeId::new(1, 1), Arc::clone(&rig.clock));
+    let alone = Cluster::standalone(NodeId::new(1, 1), Arc::clone(&rig.clock));
     let node = rig.join("one").await;
     let own_polls = alone.polls();
     let mut polls = node.polls();
@@ -169,7 +169,7 @@ async fn an_idle_node_polls_less_than_four_times_a_second_and_a_single_daemon_ne
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_direct_command_is_handled_once_whatever_the_link_loses() {
+async fn direct_command_is_handled_once_despite_message_loss() {
     // A request's delay, whether the reply arrives, the handler's time, and the most seconds in all.
     for (delay, is_replied, work, most) in [
         (0, true, 0, 0),
@@ -193,14 +193,14 @@ async fn a_direct_command_is_handled_once_whatever_the_link_loses() {
             (&two, one.clone(), if is_replied { 0 } else { 9999 }),
         ] {
             let in_flight = Mutex::new(JoinSet::new());
-            from.relay_over(Box::new(move |number, message| {
+            from.set_relay_link(Box::new(move |number, message| {
                 let to = to.clone();
                 lock(&in_flight)
                     .spawn(sleep(Duration::from_secs(delay)).map(move |()| to.on_relayed(number, &message)));
                 true
             }));
         }
-        let asking = one.ask_directly(two.node_id(), "count", &());
+        let asking = one.request_directly(two.node_id(), "count", &());
         assert_eq!(
             timeout(Duration::from_millis(most * 1000 + 5), asking).await,
             Ok(Ok(0))

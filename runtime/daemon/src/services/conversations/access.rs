@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::conversations::{
     ChatToken, ChatTokenRequest, ConversationEntry, ConversationEvent, ConversationRow, ConversationUpdates,
     Conversations, EntryQuery, Feedback, MessageSource, NewMessage, check_label,
@@ -15,31 +14,32 @@ use anthill_contracts::ports::conversations::{
 use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::services::PortFuture;
 use anthill_supervisors::conversation::{Attachment, Sender, not_found};
 use tokio::time::timeout;
 
-use super::log::Address;
-use super::notes::Notes;
+use super::log::ConversationAddress;
+use super::notes::UserNotes;
 use super::{ConversationService, TICK};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-struct Access {
+struct CallerConversations {
     service: Arc<ConversationService>,
     caller: Caller,
 }
 
 impl ConversationService {
-    pub(crate) fn of(self: &Arc<Self>, caller: &Caller) -> Arc<dyn Conversations> {
-        Arc::new(Access {
+    pub(crate) fn for_caller(self: &Arc<Self>, caller: &Caller) -> Arc<dyn Conversations> {
+        Arc::new(CallerConversations {
             service: Arc::clone(self),
             caller: caller.clone(),
         })
     }
 }
 
-impl Access {
-    async fn address(&self, key: &str) -> Result<Address, UserError> {
+impl CallerConversations {
+    async fn address(&self, key: &str) -> Result<ConversationAddress, UserError> {
         check_label("key", key)?;
         self.service
             .logs
@@ -70,7 +70,7 @@ impl Access {
         from: MessageSource,
         key: String,
         message: NewMessage,
-    ) -> Answer<'_, ConversationEntry> {
+    ) -> PortFuture<'_, ConversationEntry> {
         let service = Arc::clone(&self.service);
         let sender = Sender {
             caller: self.caller.clone(),
@@ -78,7 +78,7 @@ impl Access {
             since: None,
         };
         // Run detached, so that a disconnect cannot leave a message without its wake.
-        Box::pin(self.service.jobs.carry_out(async move {
+        Box::pin(self.service.jobs.run_detached(async move {
             Ok((
                 Box::pin(service.send(&key, message, from, sender)).await?,
                 ready(()),
@@ -87,16 +87,16 @@ impl Access {
     }
 }
 
-impl Conversations for Access {
-    fn send(&self, key: String, message: NewMessage) -> Answer<'_, ConversationEntry> {
+impl Conversations for CallerConversations {
+    fn send(&self, key: String, message: NewMessage) -> PortFuture<'_, ConversationEntry> {
         self.send_from(MessageSource::User, key, message)
     }
 
-    fn trigger(&self, name: String, key: String, message: NewMessage) -> Answer<'_, ConversationEntry> {
+    fn trigger(&self, name: String, key: String, message: NewMessage) -> PortFuture<'_, ConversationEntry> {
         self.send_from(MessageSource::Trigger(name), key, message)
     }
 
-    fn list(&self, mut after: Option<String>, rows_max: usize) -> Answer<'_, Vec<ConversationRow>> {
+    fn list(&self, mut after: Option<String>, rows_max: usize) -> PortFuture<'_, Vec<ConversationRow>> {
         Box::pin(async move {
             let logs = &self.service.logs;
             let mut rows = Vec::new();
@@ -119,7 +119,7 @@ impl Conversations for Access {
         })
     }
 
-    fn show(&self, key: String) -> Answer<'_, ConversationRow> {
+    fn show(&self, key: String) -> PortFuture<'_, ConversationRow> {
         Box::pin(async move {
             self.service
                 .logs
@@ -131,7 +131,7 @@ impl Conversations for Access {
         })
     }
 
-    fn entries(&self, key: String, query: EntryQuery) -> Answer<'_, Vec<ConversationEntry>> {
+    fn entries(&self, key: String, query: EntryQuery) -> PortFuture<'_, Vec<ConversationEntry>> {
         let wait = Duration::from_millis(query.wait_ms).min(WAIT_MAX);
         Box::pin(async move {
             self.service
@@ -140,7 +140,7 @@ impl Conversations for Access {
         })
     }
 
-    fn watch(&self, key: String, after: u64) -> Answer<'_, ConversationUpdates> {
+    fn watch(&self, key: String, after: u64) -> PortFuture<'_, ConversationUpdates> {
         Box::pin(async move {
             Arc::clone(&self.service)
                 .watch(self.address(&key).await?, after)
@@ -148,7 +148,7 @@ impl Conversations for Access {
         })
     }
 
-    fn feedback(&self, key: String, feedback: Feedback) -> Answer<'_, ConversationEntry> {
+    fn feedback(&self, key: String, feedback: Feedback) -> PortFuture<'_, ConversationEntry> {
         Box::pin(async move {
             self.service
                 .feedback(self.address(&key).await?, &self.caller, feedback)
@@ -156,11 +156,11 @@ impl Conversations for Access {
         })
     }
 
-    fn token(&self, request: ChatTokenRequest) -> Answer<'_, ChatToken> {
+    fn token(&self, request: ChatTokenRequest) -> PortFuture<'_, ChatToken> {
         Box::pin(self.service.issue_token(&self.caller, request))
     }
 
-    fn stop(&self, key: String) -> Answer<'_, ()> {
+    fn stop(&self, key: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let mut log = self.service.logs.open(self.address(&key).await?).await?;
             let to = log.state.current().map(|(seq, _)| seq);
@@ -178,7 +178,7 @@ impl Conversations for Access {
         })
     }
 
-    fn delete(&self, key: String) -> Answer<'_, ()> {
+    fn delete(&self, key: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let logs = &self.service.logs;
             let address = self.address(&key).await?;
@@ -187,7 +187,7 @@ impl Conversations for Access {
             let Some(mut log) = logs.open_readable(&address).await? else {
                 return Ok(logs.purge(&address).await?);
             };
-            self.service.revisit(&log.address).await?;
+            self.service.schedule_fallback_wake(&log.address).await?;
             while !log.state.is_deleted {
                 log.append(ConversationEvent::Deleted, Attachment::None).await?;
             }
@@ -207,20 +207,20 @@ impl Conversations for Access {
         })
     }
 
-    fn notes(&self, user: String) -> Answer<'_, BTreeMap<String, String>> {
+    fn notes(&self, user: String) -> PortFuture<'_, BTreeMap<String, String>> {
         Box::pin(async move {
-            Ok(Notes::of_user(&self.caller.acting_tenant(), &user)
+            Ok(UserNotes::for_user(&self.caller.acting_tenant(), &user)
                 .read(&*self.service.logs.control)
                 .await?)
         })
     }
 
-    fn forget(&self, user: String) -> Answer<'_, ()> {
+    fn forget(&self, user: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             check_label("user", &user)?;
             self.audit("notes delete", &ErasureSubject::User(user.clone()))
                 .await?;
-            Ok(Notes::of_user(&self.caller.acting_tenant(), &user)
+            Ok(UserNotes::for_user(&self.caller.acting_tenant(), &user)
                 .delete(&self.service.logs)
                 .await?)
         })

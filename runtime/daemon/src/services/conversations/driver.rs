@@ -9,24 +9,24 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::status::JobStatus;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::colony::Submission;
 use anthill_contracts::ports::conversations::ConversationEvent;
-use anthill_supervisors::conversation::{Attachment, Turn, exhaustion};
+use anthill_contracts::ports::services::Submission;
+use anthill_supervisors::conversation::{ActiveTurn, Attachment, exhaustion_reason};
 use futures::StreamExt as _;
 use serde_json::json;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::log::{Address, Log};
-use super::notes::Notes;
-use super::outcome::{failure, is_passing};
+use super::log::{ConversationAddress, ConversationLog};
+use super::notes::UserNotes;
+use super::outcome::{failure_event, is_transient};
 use super::{ConversationService, TICK, WAKES};
 use crate::bundles::SUMMARY;
 use crate::services::jobs::STRANDED;
 use crate::services::keys;
 
 /// Errors that are raised only after the idempotency key was looked up, and so prove that the turn has no job.
-static NO_ROOM: [&codes::Code; 4] = [
+static CAPACITY_ERRORS: [&codes::Code; 4] = [
     &codes::NO_NODE,
     &codes::SERVER_BUSY,
     &codes::TENANT_FULL,
@@ -38,7 +38,7 @@ const WRITE_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// The driver's next action for a turn.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
-enum Step {
+enum DriverAction {
     Append(ConversationEvent, Attachment),
     /// Watches the job from after this frame until its run ends.
     Follow(JobId, u64),
@@ -47,10 +47,14 @@ enum Step {
 
 impl ConversationService {
     /// Processes everything that is due, then replaces `wakes` with a single wake for the next timer.
-    pub(super) async fn drive(&self, address: &Address, wakes: &BTreeSet<String>) -> Result<(), UserError> {
+    pub(super) async fn drive(
+        &self,
+        address: &ConversationAddress,
+        wakes: &BTreeSet<String>,
+    ) -> Result<(), UserError> {
         let log = self.advance(address).await?;
         let mut next = None;
-        match log.map(|log| log.state.due()) {
+        match log.map(|log| log.state.next_deadline()) {
             Some(Some(due)) => next = Some(self.schedule(address, due, 0).await?),
             Some(None) => {}
             None => self.logs.purge(address).await?,
@@ -62,7 +66,7 @@ impl ConversationService {
     }
 
     /// Advances the conversation until it is idle, and returns its log. Returns `None` if it was deleted.
-    async fn advance(&self, address: &Address) -> Result<Option<Log<'_>>, UserError> {
+    async fn advance(&self, address: &ConversationAddress) -> Result<Option<ConversationLog<'_>>, UserError> {
         if !self.logs.is_current(address).await? {
             return Ok(None);
         }
@@ -78,7 +82,7 @@ impl ConversationService {
             }
             let Some(turn) = log.state.turn.clone() else {
                 log.checkpoint().await?;
-                let Some((mut event, mut attachment)) = log.state.next(self.logs.clock.now()) else {
+                let Some((mut event, mut attachment)) = log.state.next_entry(self.logs.clock.now()) else {
                     return Ok(Some(log));
                 };
                 if let Some((seq, sender)) = log.state.current()
@@ -94,7 +98,11 @@ impl ConversationService {
                         .settings
                         .as_ref()
                         .and_then(|settings| settings.user.as_deref());
-                    attachment = Attachment::Notes(Notes::of(address, user).read(&*self.logs.control).await?);
+                    attachment = Attachment::Notes(
+                        UserNotes::for_conversation(address, user)
+                            .read(&*self.logs.control)
+                            .await?,
+                    );
                 }
                 log.append(event, attachment).await?;
                 continue;
@@ -103,25 +111,30 @@ impl ConversationService {
                 // Do not inspect a job that was just submitted: that would only force an early update of its
                 // projection.
                 Some(job_id) if new_job.take() == Some(job_id) && turn.stop.is_none() => {
-                    Step::Follow(job_id, 0)
+                    DriverAction::Follow(job_id, 0)
                 }
                 Some(job_id)
-                    if !log.state.is_deleted && self.awaits_write(&turn, job_id, &mut stopped).await? =>
+                    if !log.state.is_deleted
+                        && self.should_wait_for_write(&turn, job_id, &mut stopped).await? =>
                 {
-                    Step::Sleep(TICK / 10)
+                    DriverAction::Sleep(TICK / 10)
                 }
-                Some(job_id) => self.inspect(address, &turn, job_id).await?,
+                Some(job_id) => self.inspect_job(address, &turn, job_id).await?,
                 None => self.submit(address, &turn).await?,
             };
-            if let Step::Append(ConversationEvent::Submitted { job_id }, _) = step {
+            if let DriverAction::Append(ConversationEvent::Submitted { job_id }, _) = step {
                 new_job = Some(job_id);
             }
             match step {
-                Step::Append(event, attachment) => self.record(&mut log, &turn, event, attachment).await?,
-                Step::Sleep(time) => drop(tokio::time::timeout(time, changed).await),
+                DriverAction::Append(event, attachment) => {
+                    self.append_turn_event(&mut log, &turn, event, attachment).await?;
+                }
+                DriverAction::Sleep(time) => drop(tokio::time::timeout(time, changed).await),
                 // The stream of a job without a lead ends immediately, so avoid a busy loop.
-                Step::Follow(job_id, seq) if followed.take() == Some((job_id, seq)) => sleep(TICK / 4).await,
-                Step::Follow(job_id, seq) => {
+                DriverAction::Follow(job_id, seq) if followed.take() == Some((job_id, seq)) => {
+                    sleep(TICK / 4).await;
+                }
+                DriverAction::Follow(job_id, seq) => {
                     // Frames are needed only to detect that another node is making progress.
                     let from_seq = if self.node.is_leading(job_id) {
                         u64::MAX
@@ -145,9 +158,9 @@ impl ConversationService {
 
     /// Whether a stopped turn has a write in flight, which cancelling would leave in doubt. `stopped` tracks when this
     /// wait started.
-    async fn awaits_write(
+    async fn should_wait_for_write(
         &self,
-        turn: &Turn,
+        turn: &ActiveTurn,
         job_id: JobId,
         stopped: &mut Option<(JobId, Duration)>,
     ) -> Result<bool, UserError> {
@@ -160,10 +173,10 @@ impl ConversationService {
         Ok(now < since + WRITE_WAIT_MAX && self.jobs.interrupt(job_id).await?)
     }
 
-    async fn record(
+    async fn append_turn_event(
         &self,
-        log: &mut Log<'_>,
-        turn: &Turn,
+        log: &mut ConversationLog<'_>,
+        turn: &ActiveTurn,
         event: ConversationEvent,
         attachment: Attachment,
     ) -> Result<(), UserError> {
@@ -196,9 +209,13 @@ impl ConversationService {
 
     /// Submits the turn's job. A stopped turn is submitted too, because that is the way to find a job that it may
     /// already have.
-    async fn submit(&self, address: &Address, turn: &Turn) -> Result<Step, UserError> {
-        if let Some(cause) = exhaustion(&turn.spec.budget) {
-            return Ok(Step::Append(failure(turn, cause), Attachment::None));
+    async fn submit(
+        &self,
+        address: &ConversationAddress,
+        turn: &ActiveTurn,
+    ) -> Result<DriverAction, UserError> {
+        if let Some(cause) = exhaustion_reason(&turn.spec.budget) {
+            return Ok(DriverAction::Append(failure_event(turn, cause), Attachment::None));
         }
         let spec = if turn.to.is_some() {
             JobSpec::clone(&turn.spec)
@@ -235,14 +252,15 @@ impl ConversationService {
             problem.in_short()
         });
         Ok(match submitted {
-            Ok(job_id) => Step::Append(ConversationEvent::Submitted { job_id }, Attachment::None),
+            Ok(job_id) => DriverAction::Append(ConversationEvent::Submitted { job_id }, Attachment::None),
             Err(problem)
-                if !is_passing(&problem) || turn.stop.is_some() && NO_ROOM.contains(&problem.code) =>
+                if !is_transient(&problem)
+                    || turn.stop.is_some() && CAPACITY_ERRORS.contains(&problem.code) =>
             {
-                Step::Append(failure(turn, problem.message), Attachment::None)
+                DriverAction::Append(failure_event(turn, problem.message), Attachment::None)
             }
-            Err(_) if turn.pause.is_some() => Step::Sleep(TICK),
-            Err(problem) => Step::Append(
+            Err(_) if turn.pause.is_some() => DriverAction::Sleep(TICK),
+            Err(problem) => DriverAction::Append(
                 ConversationEvent::Waiting {
                     job_id: None,
                     detail: problem.in_short().message,
@@ -252,12 +270,17 @@ impl ConversationService {
         })
     }
 
-    async fn inspect(&self, address: &Address, turn: &Turn, job_id: JobId) -> Result<Step, UserError> {
+    async fn inspect_job(
+        &self,
+        address: &ConversationAddress,
+        turn: &ActiveTurn,
+        job_id: JobId,
+    ) -> Result<DriverAction, UserError> {
         let jobs = self.jobs.reads(&turn.sender.caller);
         let job = match jobs.show(job_id).await {
             Err(problem) if [&codes::JOB_NOT_FOUND, &codes::DATA_CORRUPT].contains(&problem.code) => {
-                return Ok(Step::Append(
-                    failure(turn, problem.in_short().message),
+                return Ok(DriverAction::Append(
+                    failure_event(turn, problem.in_short().message),
                     Attachment::None,
                 ));
             }
@@ -267,12 +290,12 @@ impl ConversationService {
         if row.status.is_terminal() {
             self.store_writes(address, turn, &row).await?;
             let (event, attachment) = self.conclude(address, turn, row).await?;
-            return Ok(Step::Append(event, attachment));
+            return Ok(DriverAction::Append(event, attachment));
         }
         if turn.stop.is_some() {
             return match self.jobs.control(&turn.sender.caller).cancel(job_id).await {
                 Err(problem) if problem.code != &codes::JOB_ENDED => Err(problem),
-                _ => Ok(Step::Follow(job_id, row.seq)),
+                _ => Ok(DriverAction::Follow(job_id, row.seq)),
             };
         }
         let detail = row.detail.unwrap_or_default();
@@ -282,18 +305,18 @@ impl ConversationService {
                 .filter(|_| row.status == JobStatus::Paused && (!job.is_led || detail == STRANDED))
             {
                 None if turn.pause > Some(0) && turn.pause < Some(row.seq) => {
-                    Step::Append(ConversationEvent::Resumed, Attachment::None)
+                    DriverAction::Append(ConversationEvent::Resumed, Attachment::None)
                 }
-                None => Step::Follow(job_id, row.seq),
-                Some(ReasonCode::Interrupted) if detail != STRANDED => Step::Follow(job_id, row.seq),
+                None => DriverAction::Follow(job_id, row.seq),
+                Some(ReasonCode::Interrupted) if detail != STRANDED => DriverAction::Follow(job_id, row.seq),
                 // Nobody is expected to resume these jobs, and they would block the queued messages.
                 Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
-                    Step::Append(
+                    DriverAction::Append(
                         ConversationEvent::Stopped { to: turn.to, detail },
                         Attachment::None,
                     )
                 }
-                Some(_) if turn.pause < Some(row.seq) => Step::Append(
+                Some(_) if turn.pause < Some(row.seq) => DriverAction::Append(
                     ConversationEvent::Waiting {
                         job_id: Some(job_id),
                         detail,
@@ -302,7 +325,7 @@ impl ConversationService {
                 ),
                 Some(_) => {
                     let age = Duration::from_millis(self.logs.clock.now().0.saturating_sub(row.updated_at.0));
-                    Step::Sleep((age / 100).clamp(TICK / 4, 10 * TICK))
+                    DriverAction::Sleep((age / 100).clamp(TICK / 4, 10 * TICK))
                 }
             },
         )
@@ -315,7 +338,7 @@ fn summary_job(turn: &JobSpec) -> Result<JobSpec, UserError> {
         "goal": "Summarize the conversation so far.",
         "bundle": SUMMARY,
         "tenant": turn.tenant,
-        "model": turn.usual_model(None),
+        "model": turn.default_model(None),
         "budget": turn.budget,
         "knowledge": { "use": false },
         "work": { "context_tokens_max": turn.work.context_tokens_max.saturating_mul(2).clamp(32_000, 2_000_000) },

@@ -11,17 +11,17 @@ use anthill_contracts::ports::conversations::ChatGrant;
 use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::identity::Caller;
 
-use super::log::{Address, Logs};
-use super::notes::Notes;
+use super::log::{ConversationAddress, ConversationLogs};
+use super::notes::UserNotes;
 use super::{ConversationService, WAKES};
 use crate::services::rows;
 
 /// The stored conversations of an erasure subject.
 pub(crate) struct StoredConversations {
-    logs: Logs,
+    logs: ConversationLogs,
     tenant: TenantId,
     subject: ErasureSubject,
-    addresses: Vec<Address>,
+    addresses: Vec<ConversationAddress>,
     /// The number of notes about the subject's end users.
     pub(crate) notes: u64,
     pub(crate) warnings: Vec<String>,
@@ -35,7 +35,7 @@ impl StoredConversations {
         subject: &ErasureSubject,
     ) -> Result<Self, UserError> {
         let mut found = Self {
-            logs: Logs::new(control, clock),
+            logs: ConversationLogs::new(control, clock),
             tenant: tenant.clone(),
             subject: subject.clone(),
             addresses: Vec::new(),
@@ -91,7 +91,7 @@ impl StoredConversations {
 
     fn notes_prefix(&self) -> Option<String> {
         match &self.subject {
-            ErasureSubject::User(user) => Some(Notes::of_user(&self.tenant, user).0),
+            ErasureSubject::User(user) => Some(UserNotes::for_user(&self.tenant, user).0),
             ErasureSubject::Tenant(tenant) => Some(format!("{tenant}/")),
             _ => None,
         }
@@ -135,7 +135,7 @@ impl StoredConversations {
         };
         for address in &self.addresses {
             if let Some(service) = service
-                && let Err(problem) = service.of(&caller).delete(address.key.clone()).await
+                && let Err(problem) = service.for_caller(&caller).delete(address.key.clone()).await
                 && problem.code != &codes::CONVERSATION_NOT_FOUND
             {
                 return Err(problem);

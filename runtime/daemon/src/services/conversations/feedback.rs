@@ -8,15 +8,15 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_supervisors::conversation::{Attachment, not_found};
 
 use super::ConversationService;
-use super::log::Address;
-use super::outcome::is_passing;
+use super::log::ConversationAddress;
+use super::outcome::is_transient;
 
 const COMMENT_BYTES_MAX: usize = 4000;
 
 impl ConversationService {
     pub(super) async fn feedback(
         &self,
-        address: Address,
+        address: ConversationAddress,
         caller: &Caller,
         Feedback { to, rating, comment }: Feedback,
     ) -> Result<ConversationEntry, UserError> {
@@ -30,7 +30,7 @@ impl ConversationService {
             )));
         }
         let job_id = self
-            .reply_to(&address, to)
+            .find_reply(&address, to)
             .await?
             .and_then(|end| end.job_id)
             .ok_or_else(|| {
@@ -61,7 +61,7 @@ impl ConversationService {
                 .await
             {
                 Ok(_) => break,
-                Err(problem) if is_passing(&problem) => return Err(problem),
+                Err(problem) if is_transient(&problem) => return Err(problem),
                 Err(problem) => detail = problem.message,
             }
         }
@@ -81,7 +81,11 @@ impl ConversationService {
         Err(not_found(&log.address.key))
     }
 
-    async fn reply_to(&self, address: &Address, message: u64) -> Result<Option<TurnEnd>, UserError> {
+    async fn find_reply(
+        &self,
+        address: &ConversationAddress,
+        message: u64,
+    ) -> Result<Option<TurnEnd>, UserError> {
         let mut after = message;
         loop {
             let entries = self.logs.entries(address, after).await?;

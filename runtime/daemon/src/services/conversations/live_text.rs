@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
-use anthill_contracts::job::conversation::Steering;
-use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::job::conversation::SteeringMessage;
 use anthill_contracts::ports::conversations::{TextChange, TurnHost};
+use anthill_contracts::ports::services::PortFuture;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -25,37 +25,37 @@ const TOPIC: &str = "turn text";
 const SWEEPS_MAX: u32 = 30;
 
 /// A watchable live text, which is `None` until an agent on this node starts writing.
-type Text = Arc<watch::Sender<Option<RunText>>>;
+type LiveTextSender = Arc<watch::Sender<Option<RunText>>>;
 
 /// The text that one run of a job has written so far.
 struct RunText {
     text: String,
     /// The length of the preface.
-    start: usize,
+    preface_len: usize,
     is_interrupted: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl RunText {
     /// Returns the text to show, or `None` if the run was interrupted. Trailing whitespace is trimmed, as it is in the
     /// final reply.
-    fn shown(&self) -> Option<&str> {
+    fn visible_text(&self) -> Option<&str> {
         (!(self.is_interrupted)()).then(|| self.text.trim_end())
     }
 }
 
 /// A request for a text change: the job, the length and hash of the reader's current text, and the time to wait.
-type Request = (JobId, usize, Digest, Duration);
+type TextChangeRequest = (JobId, usize, Digest, Duration);
 
 /// This node's live texts, each with the number of sweeps since its last use.
 #[derive(Default)]
-pub(super) struct LiveTexts(Mutex<HashMap<JobId, (Text, u32)>>);
+pub(super) struct LiveTexts(Mutex<HashMap<JobId, (LiveTextSender, u32)>>);
 
 impl LiveTexts {
-    fn lock(&self) -> MutexGuard<'_, HashMap<JobId, (Text, u32)>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<JobId, (LiveTextSender, u32)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn of(&self, job_id: JobId) -> Text {
+    fn get_or_create(&self, job_id: JobId) -> LiveTextSender {
         let mut texts = self.lock();
         let (text, sweeps) = texts.entry(job_id).or_default();
         *sweeps = 0;
@@ -69,19 +69,19 @@ impl LiveTexts {
         });
     }
 
-    async fn change(&self, (job_id, length, digest, wait): Request) -> Option<TextChange> {
+    async fn wait_for_change(&self, (job_id, length, digest, wait): TextChangeRequest) -> Option<TextChange> {
         let continues = |text: &str| {
             text.get(..length)
                 .is_some_and(|start| Digest::of(start.as_bytes()) == digest)
         };
-        let mut texts = self.of(job_id).subscribe();
+        let mut texts = self.get_or_create(job_id).subscribe();
         let differing = texts.wait_for(|text| {
             text.as_ref()
-                .and_then(RunText::shown)
+                .and_then(RunText::visible_text)
                 .is_some_and(|text| text.len() != length || !continues(text))
         });
         let text = timeout(wait, differing).await.ok()?.ok()?;
-        let text = text.as_ref()?.shown()?;
+        let text = text.as_ref()?.visible_text()?;
         let replaces = !continues(text);
         Some(TextChange {
             text: text[if replaces { 0 } else { length }..].to_owned(),
@@ -91,10 +91,10 @@ impl LiveTexts {
 }
 
 impl TurnHost for ConversationService {
-    fn steering(&self, tenant: TenantId, key: String, job_id: JobId) -> Answer<'_, Vec<Steering>> {
+    fn steering(&self, tenant: TenantId, key: String, job_id: JobId) -> PortFuture<'_, Vec<SteeringMessage>> {
         Box::pin(async move {
             Ok(match self.logs.head(&tenant, &key).await?.1 {
-                Some(address) => self.logs.open(address).await?.state.steering(job_id),
+                Some(address) => self.logs.open(address).await?.state.steering_messages(job_id),
                 None => Vec::new(),
             })
         })
@@ -104,17 +104,20 @@ impl TurnHost for ConversationService {
         let Some(is_interrupted) = self.node.interruption(job_id) else {
             return Arc::new(|_| {});
         };
-        let text = self.texts.of(job_id);
+        let text = self.texts.get_or_create(job_id);
         Arc::new(move |change| {
             text.send_modify(|text| {
                 if change.replaces {
                     *text = Some(RunText {
-                        start: change.text.len(),
+                        preface_len: change.text.len(),
                         text: change.text,
                         is_interrupted: Arc::clone(&is_interrupted),
                     });
-                } else if let Some(RunText { text, start, .. }) = text {
-                    text.push_str(if text.len() == *start {
+                } else if let Some(RunText {
+                    text, preface_len, ..
+                }) = text
+                {
+                    text.push_str(if text.len() == *preface_len {
                         change.text.trim_start()
                     } else {
                         &change.text
@@ -130,7 +133,13 @@ impl ConversationService {
         let service = Arc::downgrade(self);
         self.cluster.serve(TOPIC, move |request| {
             let service = service.upgrade();
-            Box::pin(async move { Ok(service.ok_or(StoreError::LeaseLost)?.texts.change(request).await) })
+            Box::pin(async move {
+                Ok(service
+                    .ok_or(StoreError::LeaseLost)?
+                    .texts
+                    .wait_for_change(request)
+                    .await)
+            })
         });
     }
 
@@ -142,11 +151,14 @@ impl ConversationService {
         known: &str,
         wait: Duration,
     ) -> Option<TextChange> {
-        let request: Request = (job_id, known.len(), Digest::of(known.as_bytes()), wait);
-        timeout(wait + 3 * TICK, self.cluster.ask_directly(node, TOPIC, &request))
-            .await
-            .ok()?
-            .ok()?
+        let request: TextChangeRequest = (job_id, known.len(), Digest::of(known.as_bytes()), wait);
+        timeout(
+            wait + 3 * TICK,
+            self.cluster.request_directly(node, TOPIC, &request),
+        )
+        .await
+        .ok()?
+        .ok()?
     }
 
     /// Returns the text that a cancelled job wrote after its preface. The job no longer has an owner, so all nodes are

@@ -14,12 +14,12 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::conversations::{ConversationEntry, ConversationEvent};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
-use anthill_supervisors::conversation::{Attachment, Conversation};
+use anthill_supervisors::conversation::{Attachment, ConversationState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::services::{answers, rows};
+use crate::services::{response_cache, rows};
 
 const HEADS: ControlSpace = ControlSpace::Conversations;
 pub(super) const LOGS: ControlSpace = ControlSpace::ConversationLogs;
@@ -36,21 +36,21 @@ const CACHED_MS: u64 = 5 * 60_000;
 
 /// Identifies one conversation. After a deletion, the same key gets a new ID.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Address {
+pub(super) struct ConversationAddress {
     pub(super) tenant: TenantId,
     pub(super) key: String,
     pub(super) id: Digest,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Record {
+struct StoredConversationEntry {
     at: Timestamp,
     event: ConversationEvent,
     attachment: Attachment,
 }
 
 /// The logs of all conversations.
-pub(super) struct Logs {
+pub(super) struct ConversationLogs {
     pub(super) control: Arc<dyn ControlStore>,
     pub(super) clock: Arc<dyn Clock>,
     /// Notifications of this node's changes, sharded by the first byte of the ID.
@@ -61,17 +61,17 @@ pub(super) struct Logs {
 
 #[derive(Clone)]
 struct CachedState {
-    state: Conversation,
+    state: ConversationState,
     snapshot_seq: u64,
     /// The time of the last entry.
     at: Timestamp,
 }
 
 /// An open conversation log, with the state built from the entries read so far.
-pub(super) struct Log<'a> {
-    logs: &'a Logs,
-    pub(super) address: Address,
-    pub(super) state: Conversation,
+pub(super) struct ConversationLog<'a> {
+    logs: &'a ConversationLogs,
+    pub(super) address: ConversationAddress,
+    pub(super) state: ConversationState,
     snapshot_seq: u64,
 }
 
@@ -79,17 +79,17 @@ fn head_name(tenant: &TenantId, key: &str) -> String {
     format!("{tenant}/{}", Digest::of(key.as_bytes()))
 }
 
-impl Address {
-    fn snapshot(&self) -> String {
+impl ConversationAddress {
+    fn snapshot_row(&self) -> String {
         format!("{}/s", self.id)
     }
 
-    fn entry(&self, seq: u64) -> String {
+    fn entry_row(&self, seq: u64) -> String {
         format!("{}/e/{seq:020}", self.id)
     }
 }
 
-impl Logs {
+impl ConversationLogs {
     pub(super) fn new(control: Arc<dyn ControlStore>, clock: Arc<dyn Clock>) -> Self {
         Self {
             control,
@@ -99,7 +99,7 @@ impl Logs {
         }
     }
 
-    pub(super) fn changes(&self, address: &Address) -> &Notify {
+    pub(super) fn changes(&self, address: &ConversationAddress) -> &Notify {
         &self.changes[usize::from(address.id.as_bytes()[0])]
     }
 
@@ -108,13 +108,13 @@ impl Logs {
         &self,
         tenant: &TenantId,
         key: &str,
-    ) -> Result<(u64, Option<Address>), StoreError> {
+    ) -> Result<(u64, Option<ConversationAddress>), StoreError> {
         let (version, address) =
-            rows::load::<Option<Address>>(&*self.control, HEADS, &head_name(tenant, key)).await?;
+            rows::load::<Option<ConversationAddress>>(&*self.control, HEADS, &head_name(tenant, key)).await?;
         Ok((version, address.flatten()))
     }
 
-    pub(super) async fn is_current(&self, address: &Address) -> Result<bool, StoreError> {
+    pub(super) async fn is_current(&self, address: &ConversationAddress) -> Result<bool, StoreError> {
         Ok(self.head(&address.tenant, &address.key).await?.1.as_ref() == Some(address))
     }
 
@@ -126,7 +126,7 @@ impl Logs {
         version: u64,
     ) -> Result<bool, StoreError> {
         let name = head_name(tenant, key);
-        let address = Address {
+        let address = ConversationAddress {
             tenant: tenant.clone(),
             key: key.to_owned(),
             id: Digest::of(format!("{name}/{version}").as_bytes()),
@@ -139,7 +139,7 @@ impl Logs {
         &self,
         tenant: &TenantId,
         after: Option<&str>,
-    ) -> Result<Vec<Address>, StoreError> {
+    ) -> Result<Vec<ConversationAddress>, StoreError> {
         let prefix = format!("{tenant}/");
         let mut after = after.map_or_else(|| prefix.clone(), |key| head_name(tenant, key));
         let mut addresses = Vec::new();
@@ -149,7 +149,7 @@ impl Logs {
             let Some(last) = page.last() else { break };
             after.clone_from(&last.name);
             for row in page {
-                addresses.extend(stored::decode_json::<Option<Address>>(
+                addresses.extend(stored::decode_json::<Option<ConversationAddress>>(
                     "a conversation",
                     &row.value,
                 )?);
@@ -158,10 +158,10 @@ impl Logs {
         Ok(addresses)
     }
 
-    pub(super) async fn open(&self, address: Address) -> Result<Log<'_>, StoreError> {
-        let mut log = Log {
+    pub(super) async fn open(&self, address: ConversationAddress) -> Result<ConversationLog<'_>, StoreError> {
+        let mut log = ConversationLog {
             logs: self,
-            state: Conversation::new(address.key.clone()),
+            state: ConversationState::new(address.key.clone()),
             snapshot_seq: 0,
             address,
         };
@@ -170,13 +170,13 @@ impl Logs {
         if let Some(cached) = cached
             && let Some(last) = self
                 .control
-                .get(LOGS, log.address.entry(cached.state.seq))
+                .get(LOGS, log.address.entry_row(cached.state.seq))
                 .await?
-            && self.decode::<Record>(last).await?.at == cached.at
+            && self.decode::<StoredConversationEntry>(last).await?.at == cached.at
         {
             log.state = cached.state;
             log.snapshot_seq = cached.snapshot_seq;
-        } else if let Some(row) = self.control.get(LOGS, log.address.snapshot()).await? {
+        } else if let Some(row) = self.control.get(LOGS, log.address.snapshot_row()).await? {
             log.state = self.decode(row).await?;
             log.snapshot_seq = log.state.seq;
         }
@@ -185,7 +185,10 @@ impl Logs {
     }
 
     /// Opens a conversation, or returns `None` if it is damaged, so that it does not block work on the others.
-    pub(super) async fn open_readable(&self, address: &Address) -> Result<Option<Log<'_>>, StoreError> {
+    pub(super) async fn open_readable(
+        &self,
+        address: &ConversationAddress,
+    ) -> Result<Option<ConversationLog<'_>>, StoreError> {
         match self.open(address.clone()).await {
             Err(error @ StoreError::Corrupt { .. }) => {
                 tracing::warn!(tenant = %address.tenant, key = address.key, %error, "cannot read a conversation; delete it, or restore a backup");
@@ -209,25 +212,31 @@ impl Logs {
     /// Returns one page of the entries that follow sequence number `after`.
     pub(super) async fn entries(
         &self,
-        address: &Address,
+        address: &ConversationAddress,
         after: u64,
     ) -> Result<Vec<ConversationEntry>, StoreError> {
         let records = self.records(address, after).await?.into_iter().zip(1..);
         Ok(records
-            .map(|(Record { at, event, .. }, count)| ConversationEntry {
-                seq: after + count,
-                at,
-                event,
-            })
+            .map(
+                |(StoredConversationEntry { at, event, .. }, count)| ConversationEntry {
+                    seq: after + count,
+                    at,
+                    event,
+                },
+            )
             .collect())
     }
 
-    async fn records(&self, address: &Address, after: u64) -> Result<Vec<Record>, StoreError> {
+    async fn records(
+        &self,
+        address: &ConversationAddress,
+        after: u64,
+    ) -> Result<Vec<StoredConversationEntry>, StoreError> {
         let mut records = Vec::new();
         for count in 1..=SINGLE_READS {
             match self
                 .control
-                .get(LOGS, address.entry(after.saturating_add(count)))
+                .get(LOGS, address.entry_row(after.saturating_add(count)))
                 .await?
             {
                 Some(row) => records.push(self.decode(row).await?),
@@ -237,12 +246,12 @@ impl Logs {
         let last = after + SINGLE_READS;
         let page = self
             .control
-            .list(LOGS, address.entry(last), PAGE_ROWS - records.len())
+            .list(LOGS, address.entry_row(last), PAGE_ROWS - records.len())
             .await?;
         for (row, _) in page
             .into_iter()
             .zip(last + 1..)
-            .take_while(|(row, seq)| row.name == address.entry(*seq))
+            .take_while(|(row, seq)| row.name == address.entry_row(*seq))
         {
             records.push(self.decode(row).await?);
         }
@@ -253,7 +262,7 @@ impl Logs {
     /// prefix.
     pub(super) async fn save(
         &self,
-        address: &Address,
+        address: &ConversationAddress,
         name: String,
         version: u64,
         value: &(impl Serialize + Sync),
@@ -294,7 +303,7 @@ impl Logs {
     }
 
     /// Frees the key, and then removes all rows of the conversation.
-    pub(super) async fn purge(&self, address: &Address) -> Result<(), StoreError> {
+    pub(super) async fn purge(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let (version, current) = self.head(&address.tenant, &address.key).await?;
         if current.as_ref() == Some(address) {
             // Remove the responses first: once the key is free, they may belong to its next conversation.
@@ -304,7 +313,7 @@ impl Logs {
                 HEADS,
                 &head_name(&address.tenant, &address.key),
                 version,
-                &None::<Address>,
+                &None::<ConversationAddress>,
             )
             .await?;
         }
@@ -317,12 +326,12 @@ impl Logs {
 
     /// Removes the cached API responses to a conversation's messages and feedback. They are recognized by the key at
     /// the start of their body.
-    async fn remove_responses(&self, address: &Address) -> Result<(), StoreError> {
+    async fn remove_responses(&self, address: &ConversationAddress) -> Result<(), StoreError> {
         let start = format!(r#"{{"key":{},"seq":"#, serde_json::json!(address.key));
         // A caller with access to all tenants acts as the default tenant.
         let of_all = (address.tenant == TenantId::default()).then_some(None);
         for tenant in of_all.into_iter().chain([Some(&address.tenant)]) {
-            let prefix = answers::beginning_of(tenant);
+            let prefix = response_cache::tenant_prefix(tenant);
             for row in rows::in_pages(&*self.control, ControlSpace::Answers, &prefix, PAGE_ROWS).await? {
                 if String::from_utf8_lossy(&row.value).contains(&start) {
                     self.control
@@ -348,12 +357,12 @@ impl Logs {
     }
 }
 
-impl Log<'_> {
+impl ConversationLog<'_> {
     pub(super) async fn refresh(&mut self) -> Result<(), StoreError> {
         loop {
             let records = self.logs.records(&self.address, self.state.seq).await?;
             let is_last = records.len() < PAGE_ROWS;
-            for Record {
+            for StoredConversationEntry {
                 at,
                 event,
                 attachment,
@@ -375,19 +384,19 @@ impl Log<'_> {
     ) -> Result<Option<ConversationEntry>, StoreError> {
         let seq = self.state.seq + 1;
         let at = self.logs.clock.now();
-        let record = Record {
+        let record = StoredConversationEntry {
             at,
             event,
             attachment,
         };
         if !self
             .logs
-            .save(&self.address, self.address.entry(seq), 0, &record)
+            .save(&self.address, self.address.entry_row(seq), 0, &record)
             .await?
         {
             return self.refresh().await.map(|()| None);
         }
-        crate::metrics::conversation(&record.event);
+        crate::metrics::record_conversation_event(&record.event);
         self.state.apply(at, record.event.clone(), record.attachment);
         self.logs.changes(&self.address).notify_waiters();
         Ok(Some(ConversationEntry {
@@ -400,7 +409,7 @@ impl Log<'_> {
     /// Caches the state, and stores a snapshot if the last one is old.
     pub(super) async fn checkpoint(&mut self) -> Result<(), StoreError> {
         if self.state.seq >= self.snapshot_seq + SNAPSHOT_ENTRIES {
-            let name = self.address.snapshot();
+            let name = self.address.snapshot_row();
             let version = self
                 .logs
                 .control

@@ -13,7 +13,7 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
 use serde::{Deserialize, Serialize};
 
-use super::log::{Address, Logs};
+use super::log::{ConversationAddress, ConversationLogs};
 use crate::services::rows;
 
 const SPACE: ControlSpace = ControlSpace::UserNotes;
@@ -22,24 +22,24 @@ const NOTES_MAX: usize = 32;
 /// A stored note. The last edit wins, so reapplying an edit changes nothing. For the same reason, a deleted note
 /// retains its row.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct StoredUserNote {
     text: String,
     edit: (Timestamp, usize),
 }
 
 /// A set of notes, identified by the prefix of their row names.
-pub(super) struct Notes(pub(super) String);
+pub(super) struct UserNotes(pub(super) String);
 
-impl Notes {
-    pub(super) fn of_user(tenant: &TenantId, user: &str) -> Self {
+impl UserNotes {
+    pub(super) fn for_user(tenant: &TenantId, user: &str) -> Self {
         Self(format!("{tenant}/{}/", Digest::of(user.as_bytes())))
     }
 
     /// Returns the notes of `user`, or the conversation's own notes if it has no user.
-    pub(super) fn of(address: &Address, user: Option<&str>) -> Self {
+    pub(super) fn for_conversation(address: &ConversationAddress, user: Option<&str>) -> Self {
         user.map_or_else(
             || Self(format!("{}/", address.id)),
-            |user| Self::of_user(&address.tenant, user),
+            |user| Self::for_user(&address.tenant, user),
         )
     }
 
@@ -49,7 +49,7 @@ impl Notes {
     ) -> Result<BTreeMap<String, String>, StoreError> {
         let mut notes = BTreeMap::new();
         for row in rows::in_pages(control, SPACE, &self.0, NOTES_MAX).await? {
-            let note: Note = stored::decode_json("a note", &row.value)?;
+            let note: StoredUserNote = stored::decode_json("a note", &row.value)?;
             notes.extend((!note.text.is_empty()).then(|| (row.name[self.0.len()..].to_owned(), note.text)));
         }
         Ok(notes)
@@ -57,7 +57,7 @@ impl Notes {
 
     /// Deletes all notes. The deletion time is stored under the bare prefix, so that a turn in progress cannot restore
     /// any.
-    pub(super) async fn delete(&self, logs: &Logs) -> Result<(), StoreError> {
+    pub(super) async fn delete(&self, logs: &ConversationLogs) -> Result<(), StoreError> {
         let (version, _) = rows::load::<Timestamp>(&*logs.control, SPACE, &self.0).await?;
         rows::save(&*logs.control, SPACE, &self.0, version, &logs.clock.now()).await?;
         logs.remove_all(SPACE, &self.0).await
@@ -77,9 +77,9 @@ impl Notes {
             ));
         }
         let row = format!("{}{name}", self.0);
-        let note = Note { text, edit };
+        let note = StoredUserNote { text, edit };
         loop {
-            let (version, known) = rows::load::<Note>(control, SPACE, &row).await?;
+            let (version, known) = rows::load::<StoredUserNote>(control, SPACE, &row).await?;
             if known.is_some_and(|known| known.edit >= edit) {
                 return Ok(());
             }

@@ -16,18 +16,20 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::{JobReads, PAGE_ROWS_MAX};
 use anthill_contracts::ports::conversations::{ConversationEvent, MessageSource, NewMessage, TurnEnd};
 use anthill_contracts::ports::model::ModelReply;
+use anthill_contracts::ports::services::{JobReads, PAGE_ROWS_MAX};
 use anthill_contracts::ports::store::{JobRow, JobStatus, StepRow};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::{codes, stored};
-use anthill_supervisors::conversation::{Attachment, ModelFeedback, Sender, Turn, hides_turns, unstarted};
+use anthill_supervisors::conversation::{
+    ActiveTurn, Attachment, ModelFeedback, Sender, hides_turns, unstarted_turn_end,
+};
 use anthill_text::share::fair_share;
 
 use super::ConversationService;
-use super::log::Address;
-use super::notes::Notes;
+use super::log::ConversationAddress;
+use super::notes::UserNotes;
 
 const READS_MAX: usize = 20;
 /// The number of bytes of each call's arguments and result that the history always retains, however many calls a turn
@@ -36,28 +38,28 @@ const CALL_BYTES_MIN: usize = 1000;
 const REMINDERS_MAX: usize = 32;
 
 /// Whether the same request may succeed later.
-pub(super) fn is_passing(problem: &UserError) -> bool {
-    anthill_api::status_of(problem.code).is_server_error()
+pub(super) fn is_transient(problem: &UserError) -> bool {
+    anthill_api::http_status(problem.code).is_server_error()
         || [&codes::TENANT_LIMIT, &codes::FENCED, &codes::OWNER_CHANGED].contains(&problem.code)
 }
 
 /// Returns the event that ends a turn without a readable job.
-pub(super) fn failure(turn: &Turn, detail: String) -> ConversationEvent {
+pub(super) fn failure_event(turn: &ActiveTurn, detail: String) -> ConversationEvent {
     let status = if turn.stop.is_some() {
         JobStatus::Cancelled
     } else {
         JobStatus::Failed
     };
-    ended(
+    end_event(
         turn,
         TurnEnd {
             job_id: turn.job_id,
-            ..unstarted(status, turn.stop.clone().unwrap_or(detail))
+            ..unstarted_turn_end(status, turn.stop.clone().unwrap_or(detail))
         },
     )
 }
 
-const fn ended(turn: &Turn, end: TurnEnd) -> ConversationEvent {
+const fn end_event(turn: &ActiveTurn, end: TurnEnd) -> ConversationEvent {
     match turn.to {
         Some(to) => ConversationEvent::Reply { to, end },
         None => ConversationEvent::Summary(end),
@@ -69,8 +71,8 @@ impl ConversationService {
     /// them instead of losing them.
     pub(super) async fn conclude(
         &self,
-        address: &Address,
-        turn: &Turn,
+        address: &ConversationAddress,
+        turn: &ActiveTurn,
         job: JobRow,
     ) -> Result<(ConversationEvent, Attachment), UserError> {
         let jobs = self.jobs.reads(&turn.sender.caller);
@@ -78,11 +80,11 @@ impl ConversationService {
         let steps = jobs.steps(job.job_id).await?;
         let feedback = self.model_feedback(turn, &job, &steps);
         let mut end = TurnEnd {
-            preface: preface_of(&*jobs, job.job_id, &steps).await?,
+            preface: read_preface(&*jobs, job.job_id, &steps).await?,
             steered: steps
                 .iter()
                 .rev()
-                .find_map(response_of)
+                .find_map(response_info)
                 .map(|(steered, _)| steered.to_vec())
                 .unwrap_or_default(),
             job_id: Some(job.job_id),
@@ -92,18 +94,18 @@ impl ConversationService {
             calls: Vec::new(),
             spent: job.spent,
         };
-        for (position, (at, mut call)) in calls_of(&*jobs, &job, steps).await?.into_iter().enumerate() {
+        for (position, (at, mut call)) in collect_calls(&*jobs, &job, steps).await?.into_iter().enumerate() {
             let is_deferred = CONVERSATION_TOOLS.contains(&&*call.tool) && call.result == DEFERRED;
             if is_deferred && job.draft {
                 call.state = CallState::Drafted;
                 call.result.clear();
             } else if is_deferred {
                 match self
-                    .apply(address, turn, &mut context, &call, (at, position))
+                    .apply_deferred_call(address, turn, &mut context, &call, (at, position))
                     .await
                 {
                     Ok(()) => call.result.clear(),
-                    Err(problem) if is_passing(&problem) => return Err(problem),
+                    Err(problem) if is_transient(&problem) => return Err(problem),
                     Err(problem) => {
                         call.state = CallState::Failed;
                         call.result = problem.message;
@@ -114,7 +116,7 @@ impl ConversationService {
         }
         // Limit the calls to an eighth of the context, at four bytes per token. That is half the threshold for a
         // summary.
-        shorten(
+        truncate_calls(
             &mut end.calls,
             feedback
                 .window_tokens
@@ -138,10 +140,10 @@ impl ConversationService {
             } else {
                 Attachment::Reminders(context.reminders)
             };
-        Ok((ended(turn, end), attachment))
+        Ok((end_event(turn, end), attachment))
     }
 
-    fn model_feedback(&self, turn: &Turn, job: &JobRow, steps: &[StepRow]) -> ModelFeedback {
+    fn model_feedback(&self, turn: &ActiveTurn, job: &JobRow, steps: &[StepRow]) -> ModelFeedback {
         let of_models = steps
             .iter()
             .filter(|step| matches!(step.kind, StepKind::Model { .. }));
@@ -157,10 +159,10 @@ impl ConversationService {
         }
     }
 
-    async fn apply(
+    async fn apply_deferred_call(
         &self,
-        address: &Address,
-        turn: &Turn,
+        address: &ConversationAddress,
+        turn: &ActiveTurn,
         context: &mut TurnContext,
         call: &TurnCall,
         edit: (Timestamp, usize),
@@ -168,7 +170,7 @@ impl ConversationService {
         let invalid = |error: serde_json::Error| UserError::new(&codes::REQUEST_INVALID, error);
         match &*call.tool {
             REMEMBER => {
-                Notes::of(address, context.user.as_deref())
+                UserNotes::for_conversation(address, context.user.as_deref())
                     .write(
                         &*self.logs.control,
                         serde_json::from_str(&call.arguments).map_err(invalid)?,
@@ -252,7 +254,7 @@ fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
 }
 
 /// Truncates the longest arguments and results to fit them all in `bytes_max`, and marks each truncation.
-fn shorten(calls: &mut [TurnCall], bytes_max: usize) {
+fn truncate_calls(calls: &mut [TurnCall], bytes_max: usize) {
     let sizes = calls
         .iter()
         .flat_map(|call| [call.arguments.len(), call.result.len()]);
@@ -268,7 +270,7 @@ fn shorten(calls: &mut [TurnCall], bytes_max: usize) {
 
 /// If `step` is a response of the agent that writes the reply, returns its steering messages and whether it is part of
 /// the preface.
-fn response_of(step: &StepRow) -> Option<(&[u64], bool)> {
+fn response_info(step: &StepRow) -> Option<(&[u64], bool)> {
     match step.details.as_ref()?.turn.as_ref()? {
         TurnStep::Responded { steered, is_preface } => Some((steered, *is_preface)),
         TurnStep::Steered(_) => None,
@@ -276,23 +278,23 @@ fn response_of(step: &StepRow) -> Option<(&[u64], bool)> {
 }
 
 /// Returns the preface: the text that was shown to readers alongside tool calls and was not withdrawn.
-pub(super) async fn preface_of(
+pub(super) async fn read_preface(
     jobs: &dyn JobReads,
     job_id: JobId,
     steps: &[StepRow],
 ) -> Result<String, UserError> {
     let shown = steps
         .iter()
-        .filter(|step| matches!(response_of(step), Some((_, true))));
+        .filter(|step| matches!(response_info(step), Some((_, true))));
     let shown: Vec<&StepRow> = shown.collect();
     let mut preface = String::new();
     let Some(writer) = steps
         .iter()
-        .rfind(|step| !shown.is_empty() && response_of(step).is_some())
+        .rfind(|step| !shown.is_empty() && response_info(step).is_some())
     else {
         return Ok(preface);
     };
-    let first = first_own_step(jobs, job_id, writer.task_id).await?;
+    let first = last_restart_step(jobs, job_id, writer.task_id).await?;
     for step in shown {
         if step.task_id == writer.task_id && step.seq as usize >= first {
             let reply: ModelReply =
@@ -304,7 +306,7 @@ pub(super) async fn preface_of(
 }
 
 /// Returns the number of the step at which a task last restarted, as it does after an escalation or a stall.
-async fn first_own_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> Result<usize, UserError> {
+async fn last_restart_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> Result<usize, UserError> {
     let mut job = JobState::new(job_id);
     let mut seq = 0;
     loop {
@@ -320,7 +322,7 @@ async fn first_own_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> 
 }
 
 /// Returns a job's effect ledger entries, its calls of conversation tools and its latest reads, ordered by time.
-async fn calls_of(
+async fn collect_calls(
     jobs: &dyn JobReads,
     job: &JobRow,
     steps: Vec<StepRow>,

@@ -9,11 +9,11 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::conversations::{
     ConversationEntry, ConversationEvent, ConversationSettings, MessageSource, NewMessage, check_label,
 };
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_supervisors::conversation::{Attachment, Sender, not_found};
 
 use super::ConversationService;
-use super::log::{LOGS, Log};
+use super::log::{ConversationLog, LOGS};
 use crate::services::rows;
 
 impl ConversationService {
@@ -33,17 +33,17 @@ impl ConversationService {
             ));
         }
         let mut log = self
-            .open_for(key, message.settings.as_mut(), &sender.caller)
+            .open_or_create(key, message.settings.as_mut(), &sender.caller)
             .await?;
-        self.revisit(&log.address).await?;
+        self.schedule_fallback_wake(&log.address).await?;
         let entry = loop {
-            if let Some(entry) = self.earlier(&log, &message).await? {
+            if let Some(entry) = self.find_duplicate(&log, &message).await? {
                 break entry;
             }
             message
                 .settings
                 .take_if(|_| matches!(from, MessageSource::Trigger(_)) && log.state.settings.is_some());
-            log.state.admit(&message, &sender)?;
+            log.state.check_message(&message, &sender)?;
             let settings = message
                 .settings
                 .clone()
@@ -67,15 +67,15 @@ impl ConversationService {
     }
 
     /// Opens or creates a conversation, and validates any new settings.
-    async fn open_for(
+    async fn open_or_create(
         &self,
         key: &str,
         mut settings: Option<&mut ConversationSettings>,
         caller: &Caller,
-    ) -> Result<Log<'_>, UserError> {
+    ) -> Result<ConversationLog<'_>, UserError> {
         let tenant = caller.acting_tenant();
         if let Some(settings) = &mut settings {
-            settle_tenant(settings, caller)?;
+            assign_tenant(settings, caller)?;
         }
         let mut unchecked = settings.as_deref();
         loop {
@@ -87,7 +87,7 @@ impl ConversationService {
             };
             let known = log.as_ref().and_then(|log| log.state.settings.as_deref());
             if let Some(new) = unchecked.take().filter(|new| known != Some(new)) {
-                self.check(new, caller).await?;
+                self.check_settings(new, caller).await?;
             }
             if let Some(log) = log {
                 return Ok(log);
@@ -96,7 +96,7 @@ impl ConversationService {
         }
     }
 
-    pub(super) async fn check(
+    pub(super) async fn check_settings(
         &self,
         settings: &ConversationSettings,
         caller: &Caller,
@@ -128,7 +128,7 @@ impl ConversationService {
                 "name a conversation's end user in `settings.user`, not in its job",
             ));
         }
-        if settings.learns && caller.role < Role::Operator {
+        if settings.learns && caller.role < CallerRole::Operator {
             return Err(UserError::new(
                 &codes::CALLER_REFUSED,
                 "`learns` requires the role operator",
@@ -144,9 +144,9 @@ impl ConversationService {
 
     /// Returns the existing entry of a message with the same ID, if any. The first attempt to append a message stores
     /// the position from which retries search.
-    async fn earlier(
+    async fn find_duplicate(
         &self,
-        log: &Log<'_>,
+        log: &ConversationLog<'_>,
         message: &NewMessage,
     ) -> Result<Option<ConversationEntry>, UserError> {
         let Some(wanted) = &message.id else {
@@ -182,7 +182,7 @@ impl ConversationService {
 
 /// Sets the tenant in `settings` to the caller's. Fails if a caller with access to all tenants names a different one in
 /// the job.
-pub(super) fn settle_tenant(settings: &mut ConversationSettings, caller: &Caller) -> Result<(), UserError> {
+pub(super) fn assign_tenant(settings: &mut ConversationSettings, caller: &Caller) -> Result<(), UserError> {
     if caller.tenant.is_none() && settings.job.tenant != caller.acting_tenant() {
         return Err(UserError::new(
             &codes::REQUEST_INVALID,

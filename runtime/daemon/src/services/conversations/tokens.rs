@@ -11,7 +11,7 @@ use anthill_contracts::ports::identity::Caller;
 use reqwest::Url;
 
 use super::ConversationService;
-use super::sending::settle_tenant;
+use super::sending::assign_tenant;
 use crate::services::{keys, rows};
 
 const SPACE: ControlSpace = ControlSpace::UserTokens;
@@ -43,8 +43,8 @@ impl ConversationService {
             return Err(invalid("a token needs `settings.user`"));
         }
         terms.key_of(terms.chat.as_deref().unwrap_or("chat"))?;
-        settle_tenant(&mut terms.settings, caller)?;
-        self.check(&terms.settings, caller).await?;
+        assign_tenant(&mut terms.settings, caller)?;
+        self.check_settings(&terms.settings, caller).await?;
         let grant = ChatGrant {
             issuer: caller.clone(),
             terms,

@@ -15,18 +15,18 @@ use anthill_supervisors::conversation::not_found;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::log::Address;
-use super::outcome::preface_of;
+use super::log::ConversationAddress;
+use super::outcome::read_preface;
 use super::{ConversationService, TICK};
 
 /// Minimum interval between two text updates.
-const PACE: Duration = Duration::from_millis(25);
+const TEXT_INTERVAL: Duration = Duration::from_millis(25);
 
 impl ConversationService {
     /// Returns the next entries, waiting up to `wait` for some to arrive.
     pub(super) async fn next_entries(
         &self,
-        address: &Address,
+        address: &ConversationAddress,
         after: u64,
         wait: Duration,
     ) -> Result<Vec<ConversationEntry>, UserError> {
@@ -45,7 +45,7 @@ impl ConversationService {
 
     pub(super) async fn watch(
         self: Arc<Self>,
-        address: Address,
+        address: ConversationAddress,
         mut after: u64,
     ) -> Result<ConversationUpdates, UserError> {
         let state = self.logs.open(address.clone()).await?.state;
@@ -59,8 +59,8 @@ impl ConversationService {
         let mut to = state.turn.as_ref().and_then(|turn| turn.to);
         let mut text = state
             .turn
-            .and_then(|turn| Some(Arc::clone(&self).text(turn.job_id?, true)));
-        let mut entries = Arc::clone(&self).all_entries(address, after);
+            .and_then(|turn| Some(Arc::clone(&self).text_stream(turn.job_id?, true)));
+        let mut entries = Arc::clone(&self).entry_stream(address, after);
         Ok(Box::pin(stream::poll_fn(move |context| {
             let Poll::Ready(entry) = entries.poll_next_unpin(context)? else {
                 let Some((to, text)) = to.zip(text.as_mut()).filter(|_| after >= known) else {
@@ -75,11 +75,11 @@ impl ConversationService {
             match entry.as_ref().filter(|_| after > known).map(|entry| &entry.event) {
                 Some(ConversationEvent::Started { to: started }) => to = *started,
                 Some(ConversationEvent::Submitted { job_id }) => {
-                    text = Some(Arc::clone(&self).text(*job_id, false));
+                    text = Some(Arc::clone(&self).text_stream(*job_id, false));
                 }
                 Some(ConversationEvent::Waiting {
                     job_id: Some(job_id), ..
-                }) => text = Some(Arc::clone(&self).text(*job_id, true)),
+                }) => text = Some(Arc::clone(&self).text_stream(*job_id, true)),
                 Some(ConversationEvent::Reply { .. } | ConversationEvent::Summary(_)) => text = None,
                 _ => {}
             }
@@ -87,9 +87,9 @@ impl ConversationService {
         })))
     }
 
-    fn all_entries(
+    fn entry_stream(
         self: Arc<Self>,
-        address: Address,
+        address: ConversationAddress,
         after: u64,
     ) -> BoxStream<'static, Result<ConversationEntry, UserError>> {
         let pages = stream::try_unfold((self, address, after), |(service, address, after)| async move {
@@ -111,13 +111,13 @@ impl ConversationService {
 
     /// Streams the changes to a job's text. The first change replaces the whole text. Set `is_old` for a job that has
     /// already run, whose text may exist only in its journal.
-    fn text(self: Arc<Self>, job_id: JobId, is_old: bool) -> BoxStream<'static, TextChange> {
+    fn text_stream(self: Arc<Self>, job_id: JobId, is_old: bool) -> BoxStream<'static, TextChange> {
         stream::unfold(
             (self, None::<String>, None),
             move |(service, mut text, mut node)| async move {
                 let starts_old = is_old && text.is_none();
                 let mut change = loop {
-                    sleep(PACE).await;
+                    sleep(TEXT_INTERVAL).await;
                     let owner = match node {
                         Some(node) => node,
                         None => service
@@ -158,6 +158,6 @@ impl ConversationService {
 
     async fn recorded_text(&self, job_id: JobId) -> Result<String, UserError> {
         let jobs = self.jobs.reads(&Caller::owner());
-        preface_of(&*jobs, job_id, &jobs.steps(job_id).await?).await
+        read_preface(&*jobs, job_id, &jobs.steps(job_id).await?).await
     }
 }

@@ -6,11 +6,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
-use anthill_supervisors::conversation::Turn;
+use anthill_supervisors::conversation::ActiveTurn;
 use anthill_supervisors::lead::machine::TurnWrites;
 use anthill_supervisors::lead::turns::TurnWritesSource;
 
-use super::log::{Address, LOGS, Logs};
+use super::log::{ConversationAddress, ConversationLogs, LOGS};
 use super::{ConversationService, TICK};
 use crate::boot::mcp::client::OpenControl;
 use crate::services::rows;
@@ -18,7 +18,7 @@ use crate::services::rows;
 /// Small, because most conversations have no such rows and a page reads past the last one.
 const PAGE_ROWS: usize = 4;
 
-fn prefix(address: &Address) -> String {
+fn prefix(address: &ConversationAddress) -> String {
     format!("{}/w/", address.id)
 }
 
@@ -26,8 +26,8 @@ impl ConversationService {
     /// Stores the shared writes of a turn that has ended. Idempotent, unless an interrupt has arrived in the meantime.
     pub(super) async fn store_writes(
         &self,
-        address: &Address,
-        turn: &Turn,
+        address: &ConversationAddress,
+        turn: &ActiveTurn,
         job: &JobRow,
     ) -> Result<(), UserError> {
         if job.effects.done + job.effects.in_doubt == 0 {
@@ -44,9 +44,9 @@ impl ConversationService {
 }
 
 /// Returns the function that a node's leads use to load the shared writes.
-pub(crate) fn source(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSource {
+pub(crate) fn loader(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSource {
     Arc::new(move |tenant, key| {
-        let logs = open().map(|control| Logs::new(control, Arc::clone(&clock)));
+        let logs = open().map(|control| ConversationLogs::new(control, Arc::clone(&clock)));
         Box::pin(async move {
             let logs = logs.map_err(|detail| StoreError::Invalid { detail })?;
             loop {
@@ -60,7 +60,7 @@ pub(crate) fn source(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSour
     })
 }
 
-async fn load(logs: &Logs, tenant: &TenantId, key: &str) -> Result<Vec<TurnWrites>, StoreError> {
+async fn load(logs: &ConversationLogs, tenant: &TenantId, key: &str) -> Result<Vec<TurnWrites>, StoreError> {
     let Some(address) = logs.head(tenant, key).await?.1 else {
         return Ok(Vec::new());
     };

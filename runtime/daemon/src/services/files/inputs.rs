@@ -18,13 +18,13 @@ use anthill_store::UploadFolder;
 use anthill_supervisors::node::OpenSources;
 use futures::executor::block_on;
 
-use super::{CACHE, Files};
+use super::{CACHE, DaemonFiles};
 use crate::config::{LiveConfig, ServeConfig};
-use crate::{boot, own_output};
+use crate::{boot, generated_files};
 
 /// The location that an input path refers to.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Input<'a> {
+pub(crate) enum InputLocation<'a> {
     /// A path inside an upload.
     Upload(FileKey, &'a Path),
     /// A path inside the named entry of `serve.folders`.
@@ -33,9 +33,9 @@ pub(crate) enum Input<'a> {
     Local,
 }
 
-impl<'a> Input<'a> {
+impl<'a> InputLocation<'a> {
     /// Parses an input path of a job of `tenant`.
-    pub(crate) fn of(path: &'a Path, tenant: &TenantId) -> Self {
+    pub(crate) fn parse(path: &'a Path, tenant: &TenantId) -> Self {
         if path.is_absolute() {
             let own = stored_uploads(path).filter(|(key, _)| key.tenant == *tenant);
             return own
@@ -47,8 +47,8 @@ impl<'a> Input<'a> {
             return Self::Local;
         };
         let tenant = match name.split_once('@') {
-            None if name == UploadFolder::NAME => Some(tenant.clone()),
-            Some((UploadFolder::NAME, other)) => other.parse().ok(),
+            None if name == UploadFolder::PATH_PREFIX => Some(tenant.clone()),
+            Some((UploadFolder::PATH_PREFIX, other)) => other.parse().ok(),
             _ => return Self::Folder(name, parts.as_path()),
         };
         let digest = parts.next().and_then(|digest| digest.to_str()?.parse().ok());
@@ -60,11 +60,11 @@ impl<'a> Input<'a> {
 }
 
 /// Returns the name that a cluster journals for an upload in a job of `tenant`.
-pub(crate) fn name_of(key: &FileKey, tenant: &TenantId) -> String {
+pub(crate) fn upload_name(key: &FileKey, tenant: &TenantId) -> String {
     if key.tenant == *tenant {
-        format!("{}/{}", UploadFolder::NAME, key.digest)
+        format!("{}/{}", UploadFolder::PATH_PREFIX, key.digest)
     } else {
-        format!("{}@{}/{}", UploadFolder::NAME, key.tenant, key.digest)
+        format!("{}@{}/{}", UploadFolder::PATH_PREFIX, key.tenant, key.digest)
     }
 }
 
@@ -92,9 +92,9 @@ pub(crate) fn upload_of_table(spec: &JobSpec) -> Option<FileKey> {
 }
 
 fn uploads_in(path: &Path, tenant: &TenantId) -> impl Iterator<Item = FileKey> {
-    let named = match Input::of(path, tenant) {
-        Input::Upload(key, _) => Some(key),
-        Input::Folder(..) | Input::Local => None,
+    let named = match InputLocation::parse(path, tenant) {
+        InputLocation::Upload(key, _) => Some(key),
+        InputLocation::Folder(..) | InputLocation::Local => None,
     };
     stored_uploads(path).map(|(key, _)| key).chain(named)
 }
@@ -113,7 +113,7 @@ fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
 
 /// Canonicalizes the path `below` inside `root`. Returns the full path and the part relative to `root`, or `None` if it
 /// does not exist, is hidden, or escapes `root`.
-pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn resolve_within(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
     let root = root.canonicalize().ok()?;
     let full = below.iter().fold(root.clone(), |full, part| full.join(part));
     let full = full.canonicalize().ok()?;
@@ -122,12 +122,12 @@ pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
     (!is_hidden).then_some((full, below))
 }
 
-impl Files {
+impl DaemonFiles {
     /// Returns the function that a cluster node uses to open inputs. With a patient handle, it waits until an outage
     /// ends.
     pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
         let files = self.clone();
-        let store = self.shared.as_ref()?.on(database.clone());
+        let store = self.shared.as_ref()?.with_database(database.clone());
         Some(Arc::new(move |spec| files.open_named(spec, &store, &serve.now())))
     }
 
@@ -143,25 +143,25 @@ impl Files {
         for (input, named) in inputs.iter_mut().zip(&spec.inputs) {
             let path = named.path.display().to_string();
             let mut label = None;
-            let found = match Input::of(&named.path, &spec.tenant) {
-                Input::Upload(key, below) => {
+            let found = match InputLocation::parse(&named.path, &spec.tenant) {
+                InputLocation::Upload(key, below) => {
                     let root = block_on(store.fetch(key)).map_err(|error| SourceError::Unreadable {
                         path: path.clone(),
                         detail: error.to_string(),
                     })?;
-                    root.and_then(|root| inside(&root, below))
+                    root.and_then(|root| resolve_within(&root, below))
                 }
-                Input::Folder(name, below) => {
+                InputLocation::Folder(name, below) => {
                     // The paths of documents must not depend on the name of this node's directory.
                     label = below.as_os_str().is_empty().then_some(name);
                     let folder = serve
                         .folders
                         .get(name)
                         .filter(|folder| folder.is_for(&spec.tenant));
-                    let found = folder.and_then(|folder| inside(&folder.path, below));
-                    found.filter(|(full, _)| !self.holds(full))
+                    let found = folder.and_then(|folder| resolve_within(&folder.path, below));
+                    found.filter(|(full, _)| !self.is_upload_storage(full))
                 }
-                Input::Local => None,
+                InputLocation::Local => None,
             };
             match found {
                 Some((full, _)) => input.path = full,
@@ -170,12 +170,15 @@ impl Files {
             }
             labels.push(label);
         }
-        let mut own =
-            own_output::known(&self.data_dir, &inputs).map_err(|problem| SourceError::Unreadable {
+        let mut own = generated_files::excluded_paths(&self.data_dir, &inputs).map_err(|problem| {
+            SourceError::Unreadable {
                 path: self.data_dir.display().to_string(),
                 detail: problem.message,
-            })?;
-        own.add_received(own_output::real(&UploadFolder::below(&self.data_dir.join(CACHE))));
+            }
+        })?;
+        own.add_received(generated_files::resolve_links(&UploadFolder::root_in(
+            &self.data_dir.join(CACHE),
+        )));
         let sources = boot::open_inputs(&inputs, SourceLimits::of(&spec.work), &self.data_dir)?;
         Ok(Arc::new(sources.labelled(&labels).without(own)))
     }

@@ -6,8 +6,8 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore};
-use anthill_fleet::{Credentials, Enrollment, FOLDER, Roster};
-use anthill_knowledge::{Archive, archive_store, claim_node_number};
+use anthill_fleet::{Credentials, Enrollment, FLEET_DIR, Roster};
+use anthill_knowledge::{ArchiveClient, archive_store, claim_node_number};
 use anthill_postgres::Database;
 use anthill_postgres::facts::PgFacts;
 
@@ -22,16 +22,16 @@ pub(crate) async fn enroll(
     control: &dyn ControlStore,
     facts: Arc<dyn FactArchive>,
     clock: &Arc<dyn Clock>,
-) -> Result<(Enrollment, Archive), UserError> {
+) -> Result<(Enrollment, ArchiveClient), UserError> {
     let [_, _, _, _, _, _, _, _, drawn @ ..] = boot::random().to_le_bytes();
     let enrollment = Enrollment {
-        folder: config.data.dir.join(FOLDER),
+        folder: config.data.dir.join(FLEET_DIR),
         node: claim_node_number(knowledge, u64::from_le_bytes(drawn), clock.now()).await?,
         name: config.cluster.node_name(&config.data.dir),
         clock: Arc::clone(clock),
     };
     let credentials = enrollment.join(control).await?;
-    Ok((enrollment, Archive::new(facts, Arc::new(credentials))))
+    Ok((enrollment, ArchiveClient::new(facts, Arc::new(credentials))))
 }
 
 /// Copies the fleet and the facts of a data directory into a database, and returns the number of facts. It is
@@ -41,7 +41,7 @@ pub async fn import(
     database: &Database,
     control: &dyn ControlStore,
 ) -> Result<usize, UserError> {
-    if let Some(credentials) = Credentials::open(&config.data.dir.join(FOLDER), boot::clock())? {
+    if let Some(credentials) = Credentials::open(&config.data.dir.join(FLEET_DIR), boot::clock())? {
         Roster::import(control, &credentials).await?;
     }
     match boot::open_knowledge_read_only(config)? {

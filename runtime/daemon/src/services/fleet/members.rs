@@ -11,29 +11,29 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::{FleetNode, JoinToken, JoinTokenRequest, LinkState, RevokedNode};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_fleet::{Credentials, Rights};
+use anthill_fleet::{Credentials, JoinRights};
 use tokio::task::spawn_blocking;
 
-use super::{no_fleet, number};
-use crate::words;
+use super::{no_fleet, node_number};
+use crate::display;
 
 /// Maximum number of characters of an unknown name that an error quotes.
-const SHOWN_CHARS: usize = 80;
+const QUOTED_CHARS_MAX: usize = 80;
 
 /// Manages a fleet's membership on behalf of one caller.
-pub struct Members<'a> {
+pub struct FleetMembers<'a> {
     credentials: Credentials,
     caller: &'a Caller,
     clock: Arc<dyn Clock>,
 }
 
-impl<'a> Members<'a> {
+impl<'a> FleetMembers<'a> {
     /// Opens the fleet folder. Rejects a caller that is limited to one tenant, because a node also holds other tenants'
     /// knowledge.
     pub async fn open(folder: PathBuf, caller: &'a Caller, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         check_all_tenants(caller)?;
         let its_clock = Arc::clone(&clock);
-        let credentials = on_disk(move || Credentials::open(&folder, its_clock)).await?;
+        let credentials = run_blocking(move || Credentials::open(&folder, its_clock)).await?;
         Ok(Self {
             credentials: credentials.ok_or_else(no_fleet)?,
             caller,
@@ -60,11 +60,11 @@ impl<'a> Members<'a> {
         let returning = node.as_ref().map(|node| find(&self.credentials.nodes(), node));
         let returning = returning.transpose()?.map(|(number, _)| number);
         let expires_at = Timestamp(self.clock.now().0.saturating_add(valid.0));
-        self.record(trail, "node join-token", node.as_deref().unwrap_or("a new node"))
+        self.audit(trail, "node join-token", node.as_deref().unwrap_or("a new node"))
             .await?;
         let credentials = self.credentials;
-        let rights = Rights { tenants, groups };
-        let token = on_disk(move || credentials.create_token(expires_at, returning, rights)).await?;
+        let rights = JoinRights { tenants, groups };
+        let token = run_blocking(move || credentials.create_token(expires_at, returning, rights)).await?;
         Ok(JoinToken { token, expires_at })
     }
 
@@ -72,10 +72,10 @@ impl<'a> Members<'a> {
     pub async fn revoke(self, wanted: &str, trail: &dyn ControlStore) -> Result<RevokedNode, UserError> {
         let (number, name) = find(&self.credentials.nodes(), wanted)?;
         let node = format!("{number:016x}");
-        self.record(trail, "node revoke", &format!("{node} ({name})"))
+        self.audit(trail, "node revoke", &format!("{node} ({name})"))
             .await?;
         let credentials = self.credentials;
-        on_disk(move || credentials.revoke_node(number)).await?;
+        run_blocking(move || credentials.revoke_node(number)).await?;
         Ok(RevokedNode {
             node,
             name,
@@ -83,7 +83,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    async fn record(&self, trail: &dyn ControlStore, command: &str, object: &str) -> Result<(), UserError> {
+    async fn audit(&self, trail: &dyn ControlStore, command: &str, object: &str) -> Result<(), UserError> {
         let entry = AuditEntry::new(
             (self.caller, self.clock.now()),
             command,
@@ -107,7 +107,7 @@ pub(super) fn check_all_tenants(caller: &Caller) -> Result<(), UserError> {
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
-async fn on_disk<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, UserError> + Send + 'static,
 ) -> Result<T, UserError> {
     let worked = spawn_blocking(work).await;
@@ -125,12 +125,12 @@ pub fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserErro
     };
     let best = nodes.iter().filter_map(rank).min();
     let fitting = nodes.iter().filter(|one| best.is_some() && rank(one) == best);
-    let fitting = fitting.filter_map(|one| Some((number(one)?, one.name.clone())));
+    let fitting = fitting.filter_map(|one| Some((node_number(one)?, one.name.clone())));
     match &fitting.collect::<Vec<_>>()[..] {
         [node] => Ok(node.clone()),
         [] => Err(UserError::new(
             &codes::NODE_NOT_FOUND,
-            format!("no such node `{}`", words::shortened(wanted, SHOWN_CHARS)),
+            format!("no such node `{}`", display::shortened(wanted, QUOTED_CHARS_MAX)),
         )),
         [(one, _), (other, _), ..] => Err(UserError::new(
             &codes::ID_AMBIGUOUS,

@@ -17,9 +17,9 @@ fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
     let (_, tenants) = watch::channel(BTreeSet::new());
     let trail = ControlDb::open(folder.parent().expect("a data directory"));
     FleetService::new(FleetParts {
-        trail: Arc::new(trail.expect("it opens")),
+        audit_log: Arc::new(trail.expect("it opens")),
         folder,
-        shared: None,
+        cluster_fleet: None,
         config: fleet,
         knowledge: KnowledgeHandle::unbound(&arguments),
         models: boot::models(&config, Arc::clone(&clock)).expect("the defaults are valid"),
@@ -30,17 +30,17 @@ fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
 }
 
 #[tokio::test]
-async fn operators_alone_are_told_how_nodes_are_reached() {
+async fn only_operators_see_node_addresses() {
     let place = tempfile::tempdir().expect("a folder");
     let folder = place.path().join("fleet");
     let fleet = service(folder.clone(), FleetConfig::default());
-    let owner = fleet.of(&Caller::owner());
+    let owner = fleet.for_caller(&Caller::owner());
     let problem = owner.nodes().await.expect_err("there is no fleet");
     assert_eq!(problem.code, &codes::FLEET_NONE);
 
     Credentials::create(&folder, 1, "one", boot::clock()).expect("the folder is new");
     let viewer = Caller {
-        role: Role::Viewer,
+        role: CallerRole::Viewer,
         ..Caller::owner()
     };
     let tenants_own = Caller {
@@ -48,7 +48,7 @@ async fn operators_alone_are_told_how_nodes_are_reached() {
         ..Caller::owner()
     };
     for (caller, is_told) in [(Caller::owner(), true), (viewer, false), (tenants_own, false)] {
-        let nodes = fleet.of(&caller).nodes().await.expect("there is a fleet");
+        let nodes = fleet.for_caller(&caller).nodes().await.expect("there is a fleet");
         let [node] = nodes.as_slice() else {
             panic!("one node: {nodes:?}");
         };
@@ -59,12 +59,12 @@ async fn operators_alone_are_told_how_nodes_are_reached() {
 
 /// The links were not told of a revocation that had come with an unreadable address: the revoked node kept its own.
 #[tokio::test]
-async fn a_change_is_not_lost_where_another_file_cannot_be_read() {
+async fn a_change_survives_another_files_read_error() {
     let place = tempfile::tempdir().expect("a folder");
     let folder = place.path().join("fleet");
     let fleet = service(folder.clone(), FleetConfig::default());
     let known = Credentials::create(&folder, 1, "one", boot::clock()).expect("the folder is new");
-    let read = || fleet.0.parts.read(Some(known.clone()));
+    let read = || fleet.0.parts.read_folder(Some(known.clone()));
     let command = Credentials::open(&folder, boot::clock()).expect("it can be read");
     let revoked = command.expect("there is a fleet").revoke_node(2);
     revoked.expect("it keeps the authority");
@@ -77,7 +77,7 @@ async fn a_change_is_not_lost_where_another_file_cannot_be_read() {
 }
 
 #[tokio::test]
-async fn a_node_looks_for_its_fleet_at_the_addresses_of_its_configuration() {
+async fn a_node_dials_its_configured_seeds() {
     let place = tempfile::tempdir().expect("a folder");
     let folder = place.path().join("fleet");
     let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
@@ -90,8 +90,8 @@ async fn a_node_looks_for_its_fleet_at_the_addresses_of_its_configuration() {
         ..FleetConfig::default()
     };
     let fleet = service(folder, config);
-    let found = fleet.0.parts.read(None).expect("it can be read");
-    let linked = fleet.link(found.expect("there is a fleet")).await;
+    let found = fleet.0.parts.read_folder(None).expect("it can be read");
+    let linked = fleet.start_links(found.expect("there is a fleet")).await;
     linked.expect("a port is free");
     let dialled = time::timeout(Duration::from_secs(30), other.accept()).await;
     assert!(dialled.is_ok_and(|accepted| accepted.is_ok()));
@@ -108,24 +108,24 @@ async fn a_node_that_cannot_listen_is_outside_its_fleet() {
         ..FleetConfig::default()
     };
     let fleet = service(folder, config);
-    let found = fleet.0.parts.read(None).expect("it can be read");
-    let linked = fleet.link(found.expect("there is a fleet")).await;
+    let found = fleet.0.parts.read_folder(None).expect("it can be read");
+    let linked = fleet.start_links(found.expect("there is a fleet")).await;
     fleet.0.state().problem = linked.err();
     assert!(
         fleet
-            .exclusion()
+            .exclusion_reason()
             .is_some_and(|why| why.contains("cannot listen") && !why.contains("127.0.0.1"))
     );
 }
 
 #[test]
-fn others_are_told_the_port_that_a_node_has_got() {
+fn a_node_advertises_its_bound_port() {
     let bound = SocketAddr::from(([127, 0, 0, 1], 4711));
     for (listen, expected) in [
         ("127.0.0.1:0", "127.0.0.1:4711"),
         ("one.example.com:4711", "one.example.com:4711"),
         ("[::1]:0", "[::1]:4711"),
     ] {
-        assert_eq!(reached_at(listen, bound), expected);
+        assert_eq!(advertised_address(listen, bound), expected);
     }
 }

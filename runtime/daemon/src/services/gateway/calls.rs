@@ -9,16 +9,16 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
 use anthill_contracts::job::event::LABELS_FORMAT;
-use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::protocol::{AskReply, AskRequest};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
 use anthill_contracts::knowledge::external::ReceiptToken;
-use anthill_contracts::ports::answers::check_key;
-use anthill_contracts::ports::colony::Submission;
 use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::gateway::{PendingReply, PlainCall};
+use anthill_contracts::ports::idempotency::check_key;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, Models as _, RawRequest};
+use anthill_contracts::ports::services::Submission;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
 use anthill_models::address::is_local;
@@ -26,20 +26,20 @@ use anthill_supervisors::node::error_of_call;
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
 
-use super::Shared;
+use super::GatewayInner;
 use super::streams;
+use crate::display;
 use crate::services::call_spec::{CALL_SPEC, USER_ALIAS, stored_user};
-use crate::services::gc::links::Link;
-use crate::words;
+use crate::services::gc::links::ProvenanceLink;
 
 /// The command topic for forwarding a call to the node that runs its job.
 pub(super) const CALL: &str = "model call";
 
 /// The delay before watching a job again that has no node.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const REWATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// Maximum number of failed calls under one idempotency key.
-const ATTEMPTS_OF_KEY_MAX: u32 = 20;
+const ATTEMPTS_PER_KEY_MAX: u32 = 20;
 
 /// Maximum number of prompt characters used as the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
@@ -60,11 +60,11 @@ fn end_users_of(request: &RawRequest) -> Vec<String> {
         .collect()
 }
 
-impl Shared {
+impl GatewayInner {
     /// Submits the job for a call. With an idempotency key, returns the job of an earlier request, unless that job
     /// failed or was cancelled.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
-        let prompt = words::shortened(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
+        let prompt = display::shortened(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
         let prompt = if prompt.trim().is_empty() {
             "A model call."
         } else {
@@ -77,7 +77,7 @@ impl Shared {
                 .key
                 .as_ref()
                 .map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
-            model: self.model_named(caller, &call.model, call.question.raw.as_deref().map(vendor_of))?,
+            model: self.resolve_model(caller, &call.model, call.question.raw.as_deref().map(vendor_of))?,
             trace: call.trace,
             ..CALL_SPEC.clone()
         };
@@ -98,7 +98,7 @@ impl Shared {
             return control.submit(Submission { spec, key: None }).await;
         };
         check_key(key)?;
-        for attempt in 0..ATTEMPTS_OF_KEY_MAX {
+        for attempt in 0..ATTEMPTS_PER_KEY_MAX {
             let key = Some(format!("model-call:{}:{attempt}", Digest::of(key.as_bytes())));
             let spec = spec.clone();
             let job_id = control.submit(Submission { spec, key }).await?;
@@ -108,7 +108,7 @@ impl Shared {
             }
         }
         let message =
-            format!("{ATTEMPTS_OF_KEY_MAX} calls with this idempotency key have failed: use a new key");
+            format!("{ATTEMPTS_PER_KEY_MAX} calls with this idempotency key have failed: use a new key");
         Err(UserError::new(&codes::REQUEST_INVALID, message))
     }
 
@@ -122,7 +122,7 @@ impl Shared {
             .map(|raw| &raw.delivery)
             .filter(|delivery| delivery.is_receipt);
         if let Some(receipt) = delivery.and_then(|delivery| delivery.id.parse::<ReceiptToken>().ok()) {
-            let link = Link::new(
+            let link = ProvenanceLink::new(
                 caller.acting_tenant(),
                 &ErasureSubject::Job(job_id),
                 JobId::external(receipt.id),
@@ -135,7 +135,7 @@ impl Shared {
     }
 
     /// Returns the known models that a caller may use.
-    pub(super) fn models_of(&self, caller: &Caller) -> Vec<ModelName> {
+    pub(super) fn allowed_models(&self, caller: &Caller) -> Vec<ModelName> {
         let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
         let listed = tenant.models.iter().filter(|name| !name.ends_with('*'));
         let mut models = self.parts.models.known_models();
@@ -147,16 +147,16 @@ impl Shared {
     }
 
     /// Returns the model that a task's request names, or the reason why the task cannot use it.
-    pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
+    pub(super) fn requested_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
         let name = &request.delivery.model;
-        let addressed = self.addressed(request);
+        let addressed = self.addressed_provider(request);
         let name = addressed
             .clone()
             .ok()
             .flatten()
             .filter(|provider| name.split_once('/').is_none_or(|(prefix, _)| prefix != provider))
             .map_or_else(|| name.clone(), |provider| format!("{provider}/{name}"));
-        let model = self.model_named(caller, &name, Some(vendor_of(request)));
+        let model = self.resolve_model(caller, &name, Some(vendor_of(request)));
         // The daemon may know a local server by a different address, for example from outside a container.
         let address = &request.delivery.addressee;
         let stays_local = |model: &ModelName| {
@@ -186,7 +186,7 @@ impl Shared {
 
     /// Returns the provider that an agent selected by address, if the daemon can use it. The protocol's own vendor is
     /// the client's default, so it does not count as a selection.
-    fn addressed(&self, request: &RawRequest) -> Result<Option<String>, String> {
+    fn addressed_provider(&self, request: &RawRequest) -> Result<Option<String>, String> {
         let models = &self.parts.models;
         let address = request.delivery.addressee.as_str();
         let unknown = || {
@@ -221,7 +221,7 @@ impl Shared {
 
     /// Resolves a model name, which `OpenAI` clients send without a provider. If several providers match, `preferred`
     /// is chosen.
-    fn model_named(
+    fn resolve_model(
         &self,
         caller: &Caller,
         name: &str,
@@ -280,7 +280,7 @@ impl Shared {
             };
             let message = format!(
                 "invalid model `{}`: expected {choices}",
-                words::shortened(name, 80)
+                display::shortened(name, 80)
             );
             UserError::new(&codes::MODEL_UNKNOWN, message)
         })
@@ -291,7 +291,7 @@ impl Shared {
         self: Arc<Self>,
         caller: Caller,
         job_id: JobId,
-        question: Box<Question>,
+        question: Box<AskRequest>,
         deltas: DeltaSink,
     ) -> PendingReply {
         if let Some(claim) = self.parts.jobs.claim_call(job_id) {
@@ -299,7 +299,8 @@ impl Shared {
         }
         Box::pin(async move {
             if let Some(node) = self.parts.jobs.remote_owner(job_id).await? {
-                match streams::ask(&self.parts.cluster, node, CALL, &(job_id, question), deltas).await {
+                match streams::call_remote(&self.parts.cluster, node, CALL, &(job_id, question), deltas).await
+                {
                     Ok(Some(reply)) => return Ok(reply),
                     Err(error) if error.code != &codes::OWNER_CHANGED => return Err(error),
                     _ => {}
@@ -308,8 +309,8 @@ impl Shared {
             let end = self.wait_for_success(&caller, job_id).await;
             match self.recorded_reply(&caller, job_id).await {
                 // A provider's refusal fails the job, and is the reply to each of its requests.
-                Ok(reply) if reply.is_refusal() => Ok(Reply::from(&reply)),
-                recorded => end.and(recorded).map(|reply| Reply::from(&reply)),
+                Ok(reply) if reply.is_refusal() => Ok(AskReply::from(&reply)),
+                recorded => end.and(recorded).map(|reply| AskReply::from(&reply)),
             }
         })
     }
@@ -318,9 +319,9 @@ impl Shared {
     pub(super) async fn make_forwarded_call(
         &self,
         job_id: JobId,
-        question: Box<Question>,
+        question: Box<AskRequest>,
         deltas: DeltaSink,
-    ) -> Result<Option<Reply>, UserError> {
+    ) -> Result<Option<AskReply>, UserError> {
         let claim = self.parts.jobs.claim_call(job_id);
         let making = claim.map(|claim| claim.make(question, deltas));
         OptionFuture::from(making).await.transpose()
@@ -358,7 +359,7 @@ impl Shared {
                 }
             }
             // The job's node has died, and no other node has taken it over yet.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(REWATCH_DELAY).await;
         }
     }
 }

@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anthill_actors::inbox::{Inbox, Slot, lease_ended};
+use anthill_actors::inbox::{ResponseSlot, TaskInbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{NodeId, TenantId};
-use anthill_contracts::job::protocol::Word;
+use anthill_contracts::job::protocol::ProgramMessage;
 use anthill_contracts::ports::gateway::{MessageResponse, TaskMessage};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 
 /// The number of responses that a lease caches for retries.
-const ANSWERS_MAX: usize = 128;
+const CACHED_RESPONSES_MAX: usize = 128;
 
 /// Maximum time that a request waits for its response. It is shorter than the idle timeout of proxies.
-const ANSWER_WAIT: Duration = Duration::from_secs(20);
+const RESPONSE_WAIT: Duration = Duration::from_secs(20);
 
 /// The number of sweeps for which an ended lease still serves retries and reports why it ended.
-const SWEEPS_KEPT: u8 = 3;
+const RETENTION_SWEEPS: u8 = 3;
 
 /// The number of sweeps for which the lease of a suspended task is retained. Its worker may only find out at its next
 /// heartbeat.
-const SWEEPS_KEPT_SUSPENDED: u8 = 60;
+const SUSPENDED_RETENTION_SWEEPS: u8 = 60;
 
 /// The node's leases, by token.
 pub(super) struct Leases {
@@ -35,16 +35,16 @@ pub(super) struct Leases {
 struct Lease {
     owner: (String, TenantId),
     role: String,
-    inbox: Arc<Inbox>,
+    inbox: Arc<TaskInbox>,
     /// The latest messages by number, each with the digest of its content.
-    messages: BTreeMap<u64, (Digest, Slot)>,
+    messages: BTreeMap<u64, (Digest, ResponseSlot)>,
     /// The highest message number whose response was evicted.
-    forgotten: u64,
+    last_evicted: u64,
     sweeps_since_end: u8,
 }
 
 /// Returns the node that issued a token.
-pub(super) fn node_of(token: &str) -> Option<NodeId> {
+pub(super) fn issuing_node(token: &str) -> Option<NodeId> {
     token.split_once('.')?.0.parse().ok()
 }
 
@@ -58,13 +58,17 @@ fn invalid(message: &str) -> UserError {
 
 impl Lease {
     /// Queues a message unless its number was seen before, and returns the slot for its response.
-    fn accept(&mut self, n: u64, message: Option<(Digest, &Word)>) -> Result<Slot, UserError> {
+    fn accept(
+        &mut self,
+        n: u64,
+        message: Option<(Digest, &ProgramMessage)>,
+    ) -> Result<ResponseSlot, UserError> {
         let renewed = self.inbox.renew();
         if n > 0 {
-            self.inbox.start();
+            self.inbox.mark_started();
         }
         let (digest, word) = match (n, message) {
-            (0, None) => return renewed.map(|()| self.inbox.begin()),
+            (0, None) => return renewed.map(|()| self.inbox.description()),
             (1.., Some(message)) => message,
             _ => {
                 return Err(invalid(
@@ -77,20 +81,22 @@ impl Lease {
                 return Err(invalid(&format!("number {n} was used for another message")));
             }
             // A cached instruction to run a step is invalid once the lease has ended.
-            Some((_, slot)) if matches!(word, Word::Step(_)) => return renewed.map(|()| Arc::clone(slot)),
+            Some((_, slot)) if matches!(word, ProgramMessage::Step(_)) => {
+                return renewed.map(|()| Arc::clone(slot));
+            }
             Some((_, slot)) => return Ok(Arc::clone(slot)),
-            None if n <= self.forgotten => {
+            None if n <= self.last_evicted => {
                 return Err(invalid(&format!("the answer to message {n} is no longer stored")));
             }
             None => {}
         }
         let slot = self.inbox.push(word, None)?;
         self.messages.insert(n, (digest, Arc::clone(&slot)));
-        if self.messages.len() > ANSWERS_MAX
+        if self.messages.len() > CACHED_RESPONSES_MAX
             && let Some((&oldest, _)) = self.messages.iter().find(|(_, (_, slot))| slot.initialized())
         {
             self.messages.remove(&oldest);
-            self.forgotten = self.forgotten.max(oldest);
+            self.last_evicted = self.last_evicted.max(oldest);
         }
         Ok(slot)
     }
@@ -105,21 +111,21 @@ impl Leases {
     }
 
     /// Leases a task to `caller`, and returns the lease token.
-    pub(super) fn grant(&self, caller: &Caller, role: &str, inbox: Arc<Inbox>) -> String {
+    pub(super) fn grant(&self, caller: &Caller, role: &str, inbox: Arc<TaskInbox>) -> String {
         let token = format!("{}.{:032x}", self.node_id, crate::entropy::random());
         let lease = Lease {
             owner: owner_of(caller),
             role: role.to_owned(),
             inbox,
             messages: BTreeMap::new(),
-            forgotten: 0,
+            last_evicted: 0,
             sweeps_since_end: 0,
         };
         self.lock().insert(token.clone(), lease);
         token
     }
 
-    fn with<T>(
+    fn with_lease<T>(
         &self,
         caller: &Caller,
         token: &str,
@@ -132,16 +138,16 @@ impl Leases {
     }
 
     /// Extends a lease, and returns its inbox.
-    pub(super) fn renew(&self, caller: &Caller, token: &str) -> Result<Arc<Inbox>, UserError> {
-        self.with(caller, token, |lease| {
+    pub(super) fn renew(&self, caller: &Caller, token: &str) -> Result<Arc<TaskInbox>, UserError> {
+        self.with_lease(caller, token, |lease| {
             lease.inbox.renew().map(|()| Arc::clone(&lease.inbox))
         })
     }
 
     /// Whether the task of an ended lease is expected to continue, for example because its node has stopped.
     pub(super) fn is_suspended(&self, caller: &Caller, token: &str) -> bool {
-        let is_suspended = self.with(caller, token, |lease| Ok(lease.inbox.is_suspended()));
-        is_suspended.unwrap_or_else(|_| node_of(token).is_some_and(|node| node != self.node_id))
+        let is_suspended = self.with_lease(caller, token, |lease| Ok(lease.inbox.is_suspended()));
+        is_suspended.unwrap_or_else(|_| issuing_node(token).is_some_and(|node| node != self.node_id))
     }
 
     /// Handles a message at most once, and waits a limited time for its response.
@@ -152,11 +158,14 @@ impl Leases {
     ) -> Result<MessageResponse, UserError> {
         let digest = |word| Digest::of(&serde_json::to_vec(word).unwrap_or_default());
         let word = message.message.as_ref().map(|word| (digest(word), word));
-        let slot = self.with(caller, &message.token, |lease| lease.accept(message.n, word))?;
+        let slot = self.with_lease(caller, &message.token, |lease| lease.accept(message.n, word))?;
         let TaskMessage { token, n, .. } = { message };
-        let answer = tokio::time::timeout(ANSWER_WAIT, slot.wait()).await.ok().cloned();
+        let answer = tokio::time::timeout(RESPONSE_WAIT, slot.wait())
+            .await
+            .ok()
+            .cloned();
         if n == 0 && answer.is_some() {
-            self.renew(caller, &token)?.start();
+            self.renew(caller, &token)?.mark_started();
         }
         Ok(MessageResponse {
             pending: answer.is_none(),
@@ -165,7 +174,7 @@ impl Leases {
     }
 
     /// Returns the tenant and role of each lease that has not ended.
-    pub(super) fn open(&self) -> Vec<(TenantId, String)> {
+    pub(super) fn active(&self) -> Vec<(TenantId, String)> {
         let all = self.lock();
         let open = all.values().filter(|lease| !lease.inbox.is_closed());
         open.map(|lease| (lease.owner.1.clone(), lease.role.clone()))
@@ -177,9 +186,9 @@ impl Leases {
         self.lock().retain(|_, lease| {
             lease.sweeps_since_end += u8::from(lease.inbox.is_closed());
             let kept = if lease.inbox.is_suspended() {
-                SWEEPS_KEPT_SUSPENDED
+                SUSPENDED_RETENTION_SWEEPS
             } else {
-                SWEEPS_KEPT
+                RETENTION_SWEEPS
             };
             lease.sweeps_since_end <= kept
         });

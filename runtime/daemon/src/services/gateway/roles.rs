@@ -6,36 +6,36 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::bundle::{Bundle, Run, WorkerRun};
-use anthill_contracts::ports::colony::{Answer, BundleControl};
-use anthill_contracts::ports::gateway::{Declared, RoleDeclaration, WorkerDirectory, WorkerRole};
+use anthill_contracts::job::bundle::{Bundle, RoleRunner, WorkerRun};
+use anthill_contracts::ports::gateway::{DeclarationOutcome, RoleDeclaration, WorkerDirectory, WorkerRole};
+use anthill_contracts::ports::services::{BundleControl, PortFuture};
 use serde_json::json;
 
-use super::Shared;
-use crate::bundles::archive::packed;
+use super::GatewayInner;
+use crate::bundles::archive::write_tar;
 
 /// The `version` of a declared bundle, which distinguishes it from a hand-written one.
-const DECLARED: &str = "declared by a worker";
+const DECLARED_VERSION: &str = "declared by a worker";
 
 /// The prefix of a declared bundle's description. It is followed by the workers' latest versions, oldest first.
-const HISTORY: &str = "Runs in workers. Versions so far:";
+const HISTORY_PREFIX: &str = "Runs in workers. Versions so far:";
 
-const VERSIONS_KEPT: usize = 10;
+const HISTORY_VERSIONS_MAX: usize = 10;
 
 /// Stores a declared role. Redeclaring an earlier version changes nothing, so an old worker that restarts does not
 /// cause a rollback.
 pub(super) async fn declare(
     bundles: &dyn BundleControl,
     role: RoleDeclaration,
-) -> Result<Declared, UserError> {
+) -> Result<DeclarationOutcome, UserError> {
     let name = &role.name;
     let active = match bundles.show(name.clone()).await {
-        Ok(bundle) if bundle.version != DECLARED => {
+        Ok(bundle) if bundle.version != DECLARED_VERSION => {
             if bundle
                 .role(name)
-                .is_some_and(|role| matches!(role.run, Run::Worker(_)))
+                .is_some_and(|role| matches!(role.run, RoleRunner::Worker(_)))
             {
-                return Ok(Declared { is_in_use: false });
+                return Ok(DeclarationOutcome { is_in_use: false });
             }
             let message =
                 format!("the tenant has another bundle named `{name}`: choose another name for the role");
@@ -45,7 +45,7 @@ pub(super) async fn declare(
         found => found.map(|bundle| bundle.description).unwrap_or_default(),
     };
     let mut versions: Vec<&str> = active
-        .strip_prefix(HISTORY)
+        .strip_prefix(HISTORY_PREFIX)
         .unwrap_or_default()
         .split_whitespace()
         .collect();
@@ -54,12 +54,12 @@ pub(super) async fn declare(
         .as_deref()
         .filter(|version| versions.last() != Some(version));
     if later.is_some_and(|version| versions.contains(&version)) {
-        return Ok(Declared { is_in_use: false });
+        return Ok(DeclarationOutcome { is_in_use: false });
     }
     versions.extend(later);
-    let history = versions[versions.len().saturating_sub(VERSIONS_KEPT)..].join(" ");
+    let history = versions[versions.len().saturating_sub(HISTORY_VERSIONS_MAX)..].join(" ");
     let rows = bundles.list().await?;
-    let row = bundles.push(archive(&role, &history)?).await?;
+    let row = bundles.push(build_archive(&role, &history)?).await?;
     // If a later version is already stored, it was rolled back and must not be promoted again.
     let is_new = later.is_none() || !rows.contains(&row);
     let row = match row
@@ -69,18 +69,18 @@ pub(super) async fn declare(
         Some(version) => bundles.promote(row.name, version.address).await?,
         None => row,
     };
-    Ok(Declared {
+    Ok(DeclarationOutcome {
         is_in_use: row.is_in_use,
     })
 }
 
-impl WorkerDirectory for Shared {
-    fn roles(&self, tenant: TenantId) -> Answer<'_, Vec<WorkerRole>> {
+impl WorkerDirectory for GatewayInner {
+    fn roles(&self, tenant: TenantId) -> PortFuture<'_, Vec<WorkerRole>> {
         /// Maximum gap between two polls of a connected worker.
         const BETWEEN_POLLS: Duration = Duration::from_millis(100);
         Box::pin(async move {
             let bundles = self.parts.bundles.in_use(&tenant).await?;
-            let declared = bundles.iter().filter(|bundle| bundle.version == DECLARED);
+            let declared = bundles.iter().filter(|bundle| bundle.version == DECLARED_VERSION);
             let of = |bundle: &Bundle| {
                 Some(WorkerRole {
                     name: bundle.name.clone(),
@@ -106,9 +106,9 @@ impl WorkerDirectory for Shared {
     }
 }
 
-fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> {
+fn build_archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> {
     let name = &role.name;
-    let description = json!(format!("{HISTORY} {history}"));
+    let description = json!(format!("{HISTORY_PREFIX} {history}"));
     let worker = WorkerRun {
         version: role.version.clone(),
         seconds_max: role.seconds_max.unwrap_or(WorkerRun::default().seconds_max),
@@ -133,7 +133,7 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
     let files = [
         (
             "bundle.toml".to_owned(),
-            format!("name = \"{name}\"\nversion = \"{DECLARED}\"\ndescription = {description}\n"),
+            format!("name = \"{name}\"\nversion = \"{DECLARED_VERSION}\"\ndescription = {description}\n"),
         ),
         (format!("roles/{name}.md"), format!("---\n{front}\n---\n")),
         (
@@ -142,5 +142,5 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
         ),
     ];
     let files = files.map(|(path, text)| (path, text.into_bytes()));
-    packed(&files.into()).map_err(|error| UserError::new(&codes::DEFECT, error))
+    write_tar(&files.into()).map_err(|error| UserError::new(&codes::DEFECT, error))
 }

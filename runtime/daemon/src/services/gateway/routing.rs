@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_actors::gate::workers::Demand;
-use anthill_actors::inbox::{Inbox, lease_ended};
+use anthill_actors::inbox::{TaskInbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId};
-use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::protocol::{AskReply, AskRequest};
 use anthill_contracts::ports::gateway::{
-    LeaseRequest, Leased, LeasedTask, LostLeases, MessageResponse, TaskMessage,
+    LeaseRequest, LeaseResponse, LeasedTask, LostLeases, MessageResponse, TaskMessage,
 };
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::WorkerGroup;
@@ -26,11 +26,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::calls::CALL;
-use super::leases::node_of;
+use super::leases::issuing_node;
 use super::streams;
-use super::{Shared, lock};
+use super::{GatewayInner, lock};
 
-const WANTED: &str = "workers wanted";
+const DEMAND: &str = "workers wanted";
 const LEASE: &str = "worker lease";
 const MESSAGE: &str = "worker message";
 const WORKERS: &str = "workers";
@@ -38,56 +38,60 @@ const HEARTBEAT: &str = "worker heartbeat";
 const ASK: &str = "worker ask";
 
 /// The time that a poll waits for its tasks' descriptions. Including them saves one request per task.
-const BEGIN_WAIT: Duration = Duration::from_millis(50);
+const DESCRIPTION_WAIT: Duration = Duration::from_millis(50);
 
 /// The intervals at which a cluster node checks for waiting tasks, and at which it repeats an unchanged advertisement.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const REPEAT_EVERY: Duration = Duration::from_secs(1);
+const DEMAND_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const READVERTISE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout of requests to another node, except for forwarded messages.
-const PEER_WAIT: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The demand for workers that each other node has advertised, and the time it did so.
-pub(super) type Hints = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
+pub(super) type PeerDemands = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
 
 /// Tasks taken by a poll that has not responded yet. If the poll is dropped, their leases end immediately.
-struct Undelivered(Vec<(String, JobId, Arc<Inbox>)>);
+struct UndeliveredLeases(Vec<(String, JobId, Arc<TaskInbox>)>);
 
-impl Drop for Undelivered {
+impl Drop for UndeliveredLeases {
     fn drop(&mut self) {
         self.0.iter().for_each(|(.., inbox)| inbox.withdraw());
     }
 }
 
-impl Shared {
+impl GatewayInner {
     /// Waits for tasks on this node or another, and leases them.
-    pub(super) async fn lease(&self, caller: &Caller, request: &LeaseRequest) -> Result<Leased, UserError> {
+    pub(super) async fn lease(
+        &self,
+        caller: &Caller,
+        request: &LeaseRequest,
+    ) -> Result<LeaseResponse, UserError> {
         let tenant = caller.acting_tenant();
         let poll = self.parts.queues.poll(&tenant, request);
         let mut deadline = pin!(sleep(Duration::from_secs(request.wait_seconds)));
         while !self.stopping.initialized() {
-            let mut taken = Undelivered(poll.take());
+            let mut taken = UndeliveredLeases(poll.lease_tasks());
             if !taken.0.is_empty() {
                 // Drop the poll now, so that the remaining tasks go to other polls in the meantime.
                 drop(poll);
                 return Ok(self.deliver(caller, &mut taken).await);
             }
-            if let Some(leased) = self.lease_elsewhere(caller, request).await {
+            if let Some(leased) = self.lease_from_peers(caller, request).await {
                 return Ok(leased);
             }
             tokio::select! {
                 () = poll.woken() => {}
                 &() = self.stopping.wait() => {}
-                () = &mut deadline => return Ok(Leased::default()),
+                () = &mut deadline => return Ok(LeaseResponse::default()),
             }
         }
         Err(UserError::new(&codes::SERVER_BUSY, "the daemon is stopping"))
     }
 
-    async fn deliver(&self, caller: &Caller, leases: &mut Undelivered) -> Leased {
-        let slots: Vec<_> = leases.0.iter().map(|(.., inbox)| inbox.begin()).collect();
+    async fn deliver(&self, caller: &Caller, leases: &mut UndeliveredLeases) -> LeaseResponse {
+        let slots: Vec<_> = leases.0.iter().map(|(.., inbox)| inbox.description()).collect();
         // A late description is sent as the response to message 0 instead.
-        let _ = timeout(BEGIN_WAIT, join_all(slots.iter().map(|slot| slot.wait()))).await;
+        let _ = timeout(DESCRIPTION_WAIT, join_all(slots.iter().map(|slot| slot.wait()))).await;
         let tasks = leases
             .0
             .drain(..)
@@ -95,7 +99,7 @@ impl Shared {
             .map(|((role, job_id, inbox), slot)| {
                 let begin = slot.get().and_then(|begin| begin.clone().ok()?);
                 if begin.is_some() {
-                    inbox.start();
+                    inbox.mark_started();
                 }
                 let token = self.leases.grant(caller, &role, inbox);
                 LeasedTask {
@@ -105,13 +109,13 @@ impl Shared {
                     begin,
                 }
             });
-        Leased {
+        LeaseResponse {
             tasks: tasks.collect(),
         }
     }
 
     /// Tries the nodes that have advertised matching demand, until one returns tasks.
-    async fn lease_elsewhere(&self, caller: &Caller, request: &LeaseRequest) -> Option<Leased> {
+    async fn lease_from_peers(&self, caller: &Caller, request: &LeaseRequest) -> Option<LeaseResponse> {
         let tenant = caller.acting_tenant();
         let fits = |demand: &Demand| {
             demand.tenant == tenant && request.roles.contains(&demand.role) && demand.is_met_by(request)
@@ -119,10 +123,14 @@ impl Shared {
         loop {
             let now = self.parts.clock.mono();
             let wants = |(_, (demands, at)): &(&NodeId, &(BTreeSet<Demand>, Duration))| {
-                now < *at + 2 * PEER_WAIT && demands.iter().any(fits)
+                now < *at + 2 * PEER_TIMEOUT && demands.iter().any(fits)
             };
             let node = *lock(&self.hints).iter().find(wants)?.0;
-            let asked = timeout(PEER_WAIT, self.forward::<_, Leased>(node, LEASE, caller, request)).await;
+            let asked = timeout(
+                PEER_TIMEOUT,
+                self.forward::<_, LeaseResponse>(node, LEASE, caller, request),
+            )
+            .await;
             match asked {
                 Ok(Ok(leased)) if !leased.tasks.is_empty() => return Some(leased),
                 _ => {
@@ -135,9 +143,9 @@ impl Shared {
     }
 
     /// Returns the node that holds a lease, unless it is this node.
-    fn holder(&self, token: &str) -> Option<NodeId> {
+    fn remote_holder(&self, token: &str) -> Option<NodeId> {
         let cluster = &self.parts.cluster;
-        node_of(token).filter(|node| cluster.is_shared() && *node != cluster.node_id())
+        issuing_node(token).filter(|node| cluster.is_shared() && *node != cluster.node_id())
     }
 
     async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
@@ -149,9 +157,9 @@ impl Shared {
     ) -> Result<A, UserError> {
         self.parts
             .cluster
-            .ask_directly(node, topic, &(caller, request))
+            .request_directly(node, topic, &(caller, request))
             .await
-            .map_err(of_lease)
+            .map_err(map_departure_error)
     }
 
     pub(super) async fn send(
@@ -159,24 +167,26 @@ impl Shared {
         caller: &Caller,
         message: TaskMessage,
     ) -> Result<MessageResponse, UserError> {
-        match self.holder(&message.token) {
+        match self.remote_holder(&message.token) {
             Some(node) => self.forward(node, MESSAGE, caller, &message).await,
             None => self.leases.send(caller, message).await,
         }
     }
 
     /// Makes a model call as a step of a task.
-    pub(super) async fn ask(
+    pub(super) async fn call_model(
         &self,
         caller: &Caller,
         token: String,
-        question: Question,
+        question: AskRequest,
         deltas: DeltaSink,
-    ) -> Result<Reply, UserError> {
-        match self.holder(&token) {
-            Some(node) => streams::ask(&self.parts.cluster, node, ASK, &(caller, token, question), deltas)
-                .await
-                .map_err(of_lease),
+    ) -> Result<AskReply, UserError> {
+        match self.remote_holder(&token) {
+            Some(node) => {
+                streams::call_remote(&self.parts.cluster, node, ASK, &(caller, token, question), deltas)
+                    .await
+                    .map_err(map_departure_error)
+            }
             None => self.leases.renew(caller, &token)?.ask(question, deltas).await,
         }
     }
@@ -187,7 +197,7 @@ impl Shared {
         let mut ended = LostLeases::default();
         let mut elsewhere = BTreeMap::<_, Vec<_>>::new();
         for token in tokens {
-            match self.holder(&token) {
+            match self.remote_holder(&token) {
                 Some(node) => elsewhere.entry(node).or_default().push(token),
                 None if self.leases.renew(caller, &token).is_err() => {
                     let is_suspended =
@@ -203,7 +213,7 @@ impl Shared {
         for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {
             let is_unknown = count > cards.len() && !cards.contains_key(&node);
             asked.push(async move {
-                let asking = timeout(PEER_WAIT, self.forward(node, HEARTBEAT, caller, &tokens));
+                let asking = timeout(PEER_TIMEOUT, self.forward(node, HEARTBEAT, caller, &tokens));
                 if !is_unknown {
                     match asking.await {
                         Ok(Ok(ended)) => return ended,
@@ -227,11 +237,11 @@ impl Shared {
     /// Registers the handlers for requests that other nodes forward.
     pub(super) fn serve_peers(self: &Arc<Self>) {
         self.serve(
-            WANTED,
+            DEMAND,
             |shared, (node, demands): (NodeId, BTreeSet<Demand>)| async move {
                 let mut hints = lock(&shared.hints);
                 let now = shared.parts.clock.mono();
-                hints.retain(|_, (_, at)| now < *at + 2 * PEER_WAIT);
+                hints.retain(|_, (_, at)| now < *at + 2 * PEER_TIMEOUT);
                 hints.insert(node, (demands.clone(), now));
                 drop(hints);
                 for demand in &demands {
@@ -244,17 +254,20 @@ impl Shared {
             LEASE,
             |shared, (caller, request): (Caller, LeaseRequest)| async move {
                 let tenant = caller.acting_tenant();
-                let mut taken = Undelivered(shared.parts.queues.poll(&tenant, &request).take());
+                let mut taken = UndeliveredLeases(shared.parts.queues.poll(&tenant, &request).lease_tasks());
                 Ok(shared.deliver(&caller, &mut taken).await)
             },
         );
         self.serve(CALL, |shared, ((job_id, question), feed)| async move {
-            Ok(streams::answer(&shared.parts.cluster, feed, |deltas| {
+            Ok(streams::serve_call(&shared.parts.cluster, feed, |deltas| {
                 shared.make_forwarded_call(job_id, question, deltas)
             })
             .await)
         });
-        self.serve(WORKERS, |shared, (): ()| async move { Ok(shared.own_workers()) });
+        self.serve(
+            WORKERS,
+            |shared, (): ()| async move { Ok(shared.local_workers()) },
+        );
         self.serve(MESSAGE, |shared, (caller, message): (Caller, _)| async move {
             shared.leases.send(&caller, message).await
         });
@@ -264,8 +277,8 @@ impl Shared {
         self.serve(
             ASK,
             |shared, ((caller, token, question), feed): ((Caller, _, _), _)| async move {
-                Ok(streams::answer(&shared.parts.cluster, feed, |deltas| {
-                    shared.ask(&caller, token, question, deltas)
+                Ok(streams::serve_call(&shared.parts.cluster, feed, |deltas| {
+                    shared.call_model(&caller, token, question, deltas)
                 })
                 .await)
             },
@@ -291,10 +304,14 @@ impl Shared {
         let cards = self.parts.cluster.cards();
         let peers = cards.iter().filter(|(node, _)| **node != cluster.node_id());
         let asking = peers.map(|(node, card)| async move {
-            let reply = timeout(PEER_WAIT, cluster.ask::<_, Vec<WorkerGroup>>(*node, WORKERS, &())).await;
+            let reply = timeout(
+                PEER_TIMEOUT,
+                cluster.request::<_, Vec<WorkerGroup>>(*node, WORKERS, &()),
+            )
+            .await;
             reply.ok().and_then(Result::ok).ok_or_else(|| card.name.clone())
         });
-        let mut groups = self.own_workers();
+        let mut groups = self.local_workers();
         let mut unanswered = Vec::new();
         for reply in join_all(asking).await {
             match reply {
@@ -302,18 +319,18 @@ impl Shared {
                 Err(name) => unanswered.push(name),
             }
         }
-        (merged(groups), unanswered)
+        (merge_groups(groups), unanswered)
     }
 
-    fn own_workers(&self) -> Vec<WorkerGroup> {
+    fn local_workers(&self) -> Vec<WorkerGroup> {
         let counts = self
             .parts
             .queues
             .counts()
             .into_iter()
             .map(|(of, [polling, queued])| (of, [polling, 0, queued]));
-        let all = counts.chain(self.leases.open().into_iter().map(|of| (of, [0, 1, 0])));
-        merged(
+        let all = counts.chain(self.leases.active().into_iter().map(|of| (of, [0, 1, 0])));
+        merge_groups(
             all.map(|((tenant, role), [polling, leased, queued])| WorkerGroup {
                 tenant,
                 role,
@@ -326,15 +343,15 @@ impl Shared {
     }
 
     /// Periodically advertises to the cluster's other nodes which workers this node's tasks are waiting for.
-    pub(super) async fn keep_advertising(&self) {
+    pub(super) async fn advertise_loop(&self) {
         let cluster = &self.parts.cluster;
         let mut told = BTreeSet::new();
         let mut told_at = Duration::ZERO;
         while cluster.is_shared() {
-            sleep(LOOK_EVERY).await;
+            sleep(DEMAND_POLL_INTERVAL).await;
             let demands = self.parts.queues.demands();
             let now = self.parts.clock.mono();
-            if demands.is_empty() || demands.is_subset(&told) && now < told_at + REPEAT_EVERY {
+            if demands.is_empty() || demands.is_subset(&told) && now < told_at + READVERTISE_INTERVAL {
                 continue;
             }
             let cards = cluster.cards();
@@ -343,9 +360,12 @@ impl Shared {
                 .keys()
                 .filter(|node| **node != cluster.node_id() && cluster.is_responsive(**node));
             // Errors are ignored, because the advertisement is repeated.
-            join_all(
-                peers.map(|node| timeout(PEER_WAIT, cluster.ask_directly::<_, ()>(*node, WANTED, &wanted))),
-            )
+            join_all(peers.map(|node| {
+                timeout(
+                    PEER_TIMEOUT,
+                    cluster.request_directly::<_, ()>(*node, DEMAND, &wanted),
+                )
+            }))
             .await;
             told = demands;
             told_at = now;
@@ -354,7 +374,7 @@ impl Shared {
 }
 
 /// Converts the error for a departed node into the error for an ended lease.
-fn of_lease(error: UserError) -> UserError {
+fn map_departure_error(error: UserError) -> UserError {
     if error.code == &codes::OWNER_CHANGED {
         lease_ended("its node has left the cluster")
     } else {
@@ -363,7 +383,7 @@ fn of_lease(error: UserError) -> UserError {
 }
 
 /// Sums the groups that have the same tenant and role.
-fn merged(mut groups: Vec<WorkerGroup>) -> Vec<WorkerGroup> {
+fn merge_groups(mut groups: Vec<WorkerGroup>) -> Vec<WorkerGroup> {
     groups.sort_by(|one, other| (&one.tenant, &one.role).cmp(&(&other.tenant, &other.role)));
     groups.dedup_by(|next, sum| {
         let is_same = (&next.tenant, &next.role) == (&sum.tenant, &sum.role);

@@ -17,7 +17,7 @@ use crate::config::ServeConfig;
 pub(super) type Surpluses = BTreeMap<TenantId, (u64, BTreeMap<JobId, u64>)>;
 
 /// A job that may be removed, with the fields that determine its retention.
-pub(super) struct Listed {
+pub(super) struct RemovalCandidate {
     pub(super) job_id: JobId,
     pub(super) seq: u64,
     pub(super) updated_at: Timestamp,
@@ -47,7 +47,7 @@ impl JobPages {
         )
     }
 
-    pub(super) async fn next(&mut self, store: &dyn Engine) -> Result<Option<Vec<JobRow>>, StoreError> {
+    pub(super) async fn next_page(&mut self, store: &dyn Engine) -> Result<Option<Vec<JobRow>>, StoreError> {
         while let Some(filter) = self.0.last_mut() {
             let page = store.jobs(filter.clone()).await?;
             if let Some(last) = page.last() {
@@ -70,7 +70,7 @@ impl Collector {
         }
         // In a cluster, listing jobs also waits for the frames of other nodes.
         store.jobs(JobFilter::default()).await?;
-        let is_current = store.projects().await;
+        let is_current = store.sync_projections().await;
         for tenant in store.tenants().await? {
             if disk.surplus(&tenant).await? == 0 {
                 continue;
@@ -79,7 +79,9 @@ impl Collector {
             if !is_current {
                 // Stale read models still count removed jobs, so each round would free those bytes again by removing
                 // other jobs.
-                let removed = store.without_journal(sizes.keys().copied().collect()).await?;
+                let removed = store
+                    .jobs_without_journal(sizes.keys().copied().collect())
+                    .await?;
                 sizes.retain(|job_id, _| !removed.contains(job_id));
             }
             let bytes = disk.surplus_at(&tenant, sizes.values().sum());
@@ -92,12 +94,12 @@ impl Collector {
 
     /// Returns the jobs that may be deleted, by tenant: ended jobs, and partial ones if they have a retention period. A
     /// job that is too young to expire is omitted, unless its tenant must free space or its parent is gone.
-    pub(super) async fn ended(
+    pub(super) async fn removal_candidates(
         &self,
         serve: &ServeConfig,
         surpluses: &Surpluses,
         now: Timestamp,
-    ) -> Result<BTreeMap<TenantId, Vec<Listed>>, StoreError> {
+    ) -> Result<BTreeMap<TenantId, Vec<RemovalCandidate>>, StoreError> {
         let store = &*self.arguments.store;
         // A job ID starts with its creation time, and a job cannot end before that. Child job IDs sort before all
         // others.
@@ -117,10 +119,10 @@ impl Collector {
             |state| state.is_terminal() || serve.keep.partial.is_some(),
             before,
         );
-        let mut ended: BTreeMap<TenantId, Vec<Listed>> = BTreeMap::new();
-        while let Some(page) = pages.next(store).await? {
+        let mut ended: BTreeMap<TenantId, Vec<RemovalCandidate>> = BTreeMap::new();
+        while let Some(page) = pages.next_page(store).await? {
             let parents = page.iter().filter_map(JobRow::parent).collect();
-            let removed_parents = store.without_journal(parents).await?;
+            let removed_parents = store.jobs_without_journal(parents).await?;
             // The journal is the only record of a write in doubt.
             for job in page.into_iter().filter(|job| job.effects.in_doubt == 0) {
                 let parent = job.parent();
@@ -131,7 +133,7 @@ impl Collector {
                 let is_partial = job.code() == Some(&codes::JOB_PARTIAL)
                     || (job.status == JobStatus::Paused && job.reason.is_some_and(ReasonCode::ends_partial));
                 if is_due && (job.status.is_terminal() || is_partial) {
-                    ended.entry(job.tenant).or_default().push(Listed {
+                    ended.entry(job.tenant).or_default().push(RemovalCandidate {
                         job_id: job.job_id,
                         seq: job.seq,
                         updated_at: job.updated_at,

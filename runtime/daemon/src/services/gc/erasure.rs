@@ -15,15 +15,15 @@ use anthill_contracts::ports::erasure::{Erasure, ErasureReport, ErasureRequest, 
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::Scrub;
-use anthill_signals::base::Teachers;
+use anthill_signals::base::ErasureFilter;
 use serde_json::json;
 
 use super::Collector;
-use super::lessons::NodeStep;
-use super::selection::{Candidate, Selection, tenant_of};
+use super::lessons::ErasureStep;
+use super::selection::{ErasureCandidate, ErasureSelection, tenant_of};
+use crate::services::audit_log::AuditedRequest;
 use crate::services::conversations::erasure::StoredConversations;
 use crate::services::rows;
-use crate::services::trail::Asked;
 
 /// Maximum number of passes while waiting for jobs to end.
 const PASSES_MAX: usize = 20;
@@ -32,7 +32,7 @@ const PASSES_MAX: usize = 20;
 const PASS_WAIT: Duration = Duration::from_millis(250);
 
 /// Maximum number of blockers listed in an error.
-const OBSTACLES_SHOWN: usize = 5;
+const BLOCKERS_SHOWN: usize = 5;
 
 /// The length of a job's ID as text.
 const JOB_ID_BYTES: usize = 30;
@@ -75,7 +75,7 @@ impl Collector {
         caller: &Caller,
         request: &ErasureRequest,
     ) -> Result<ErasureReport, UserError> {
-        let _round = self.round.lock().await;
+        let _round = self.round_lock.lock().await;
         let control = &self.arguments.control;
         let tenant = tenant_of(caller, &request.what);
         let selection = self.select(caller, request).await?;
@@ -89,10 +89,10 @@ impl Collector {
         let mut report = ErasureReport::from(Erasure {
             conversations: conversations.count(),
             notes: conversations.notes,
-            obstacles: self.obstacles(&selection.jobs, &conversations).await?,
+            obstacles: self.blockers(&selection.jobs, &conversations).await?,
             ..Erasure::default()
         });
-        count(&mut report, &selection);
+        fill_counts(&mut report, &selection);
         report
             .warnings
             .extend(selection.warnings.iter().chain(&conversations.warnings).cloned());
@@ -102,7 +102,7 @@ impl Collector {
         if !request.confirm {
             return Ok(report);
         }
-        blocked(&report.erasure.obstacles)?;
+        fail_if_blocked(&report.erasure.obstacles)?;
         let by = (caller, self.arguments.clock.now());
         let mut entry = AuditEntry::new(by, "erase", &request.what.pseudonym(), AuditEntry::ASKED);
         entry.tenant = match request.what {
@@ -115,16 +115,16 @@ impl Collector {
                 .or(entry.tenant),
             _ => Some(tenant.clone()),
         };
-        let asked = Asked::record(Arc::clone(control) as _, entry.clone()).await?;
+        let asked = AuditedRequest::record(Arc::clone(control) as _, entry.clone()).await?;
         let erasing = async {
             conversations.erase(self.conversations.get(), caller).await?;
             let selection = self.stop_jobs(caller, request, selection, &conversations).await?;
-            count(&mut report, &selection);
+            fill_counts(&mut report, &selection);
             let is_tenant = matches!(request.what, ErasureSubject::Tenant(_));
             self.remove(caller, selection, Some(&tenant).filter(|_| is_tenant))
                 .await
         };
-        asked.settled(erasing.await).await?;
+        asked.finish(erasing.await).await?;
         report
             .absent_nodes
             .extend(self.absent_nodes().await?.into_iter().map(|(_, name)| name));
@@ -137,16 +137,19 @@ impl Collector {
         Ok(report)
     }
 
-    async fn obstacles(
+    async fn blockers(
         &self,
-        jobs: &BTreeMap<JobId, Candidate>,
+        jobs: &BTreeMap<JobId, ErasureCandidate>,
         erased: &StoredConversations,
     ) -> Result<Vec<String>, UserError> {
-        let doubts = jobs.iter().filter(|(_, job)| job.has_doubt).map(|(job_id, _)| {
-            format!("{job_id} has a write in doubt: settle it with `anthill effect resolve`")
-        });
+        let doubts = jobs
+            .iter()
+            .filter(|(_, job)| job.has_write_in_doubt)
+            .map(|(job_id, _)| {
+                format!("{job_id} has a write in doubt: settle it with `anthill effect resolve`")
+            });
         let kept = self
-            .kept()
+            .kept_jobs()
             .await?
             .into_iter()
             .filter(|job_id| jobs.contains_key(job_id));
@@ -169,9 +172,9 @@ impl Collector {
         &self,
         caller: &Caller,
         request: &ErasureRequest,
-        mut selection: Selection,
+        mut selection: ErasureSelection,
         conversations: &StoredConversations,
-    ) -> Result<Selection, UserError> {
+    ) -> Result<ErasureSelection, UserError> {
         // A conversation may have started another turn before it was deleted.
         let mut is_current = conversations.count() == 0;
         for _ in 0..PASSES_MAX {
@@ -182,7 +185,8 @@ impl Collector {
                 .map(|(job_id, _)| *job_id)
                 .collect();
             if open.is_empty() && is_current {
-                return blocked(&self.obstacles(&selection.jobs, conversations).await?).map(|()| selection);
+                return fail_if_blocked(&self.blockers(&selection.jobs, conversations).await?)
+                    .map(|()| selection);
             }
             for job_id in &open {
                 match self.arguments.jobs.control(caller).cancel(*job_id).await {
@@ -197,34 +201,34 @@ impl Collector {
             selection = self.select(caller, request).await?;
             is_current = true;
         }
-        blocked(&["its jobs keep starting or do not end: stop what submits them".to_owned()])
+        fail_if_blocked(&["its jobs keep starting or do not end: stop what submits them".to_owned()])
             .map(|()| selection)
     }
 
     async fn remove(
         &self,
         caller: &Caller,
-        selection: Selection,
+        selection: ErasureSelection,
         tenant: Option<&TenantId>,
     ) -> Result<(), UserError> {
         let arguments = &self.arguments;
         let ids: BTreeSet<JobId> = selection.jobs.keys().copied().collect();
-        self.defer_for_absent(&selection.teachers).await?;
+        self.defer_for_absent(&selection.lesson_sources).await?;
         // Remove the jobs that were only shown the lessons first, because they cannot be found once the lessons are
         // gone.
         for (job_id, job) in selection
             .jobs
             .iter()
-            .filter(|(job_id, _)| !is_teacher(&selection.teachers, **job_id))
+            .filter(|(job_id, _)| !is_lesson_source(&selection.lesson_sources, **job_id))
         {
             // Their own lessons remain, and a later erasure of their end user must be able to find them.
-            self.remember_teacher(*job_id, &self.origins(*job_id).await?)
+            self.record_lesson_source(*job_id, &self.ancestors(*job_id).await?)
                 .await?;
             self.remove_job(*job_id, job).await?;
         }
-        self.erase_lessons(&selection.teachers).await?;
+        self.erase_lessons(&selection.lesson_sources).await?;
         self.remove_rows(&ids, tenant).await?;
-        self.remove_responses(&selection.teachers.jobs.clone().unwrap_or_default())
+        self.remove_responses(&selection.lesson_sources.jobs.clone().unwrap_or_default())
             .await?;
         if let Some(tenant) = tenant {
             self.remove_bundles(caller, tenant).await?;
@@ -237,39 +241,39 @@ impl Collector {
             .jobs
             .iter()
             .rev()
-            .filter(|(job_id, _)| is_teacher(&selection.teachers, **job_id))
+            .filter(|(job_id, _)| is_lesson_source(&selection.lesson_sources, **job_id))
         {
             self.remove_job(*job_id, job).await?;
         }
         // Erase again, because a run may have reported its lessons just after its job ended.
-        self.erase_lessons(&selection.teachers).await?;
+        self.erase_lessons(&selection.lesson_sources).await?;
         for link in &selection.links {
             link.remove(&*arguments.control).await?;
         }
         arguments.store.sweep().await?;
-        self.use_room().await;
+        self.resume_after_freeing().await;
         // A node may have left in the meantime.
-        self.defer_for_absent(&selection.teachers).await?;
+        self.defer_for_absent(&selection.lesson_sources).await?;
         let clearing = async {
-            self.on_all_nodes(NodeStep::Clear(tenant.cloned())).await?;
+            self.on_all_nodes(ErasureStep::Clear(tenant.cloned())).await?;
             let of_jobs = arguments.store.scrub(Scrub::Full).await;
             Ok::<_, UserError>(of_jobs.and(arguments.control.scrub(Scrub::Full).await)?)
         };
         match clearing.await {
             Err(problem) if [&codes::STORE_BUSY, &codes::KNOWLEDGE_AWAY].contains(&problem.code) => {
-                blocked(&[
+                fail_if_blocked(&[
                     "the data is removed, but files that are being read may still contain it".to_owned(),
                 ])
             }
-            Err(problem) if problem.code == &codes::STORE_STOPPED => blocked(&[
+            Err(problem) if problem.code == &codes::STORE_STOPPED => fail_if_blocked(&[
                 "the data is removed, but a file that cannot be written may still contain it: check the disk and the daemon's log".to_owned(),
             ]),
             cleared => cleared,
         }
     }
 
-    async fn remove_job(&self, job_id: JobId, job: &Candidate) -> Result<(), UserError> {
-        self.demand_leader()?;
+    async fn remove_job(&self, job_id: JobId, job: &ErasureCandidate) -> Result<(), UserError> {
+        self.ensure_leader()?;
         // The job's lead may take a moment to stop.
         for _ in 0..PASSES_MAX {
             if self.arguments.jobs.remove(job_id, job.seq).await?
@@ -279,12 +283,12 @@ impl Collector {
             }
             tokio::time::sleep(PASS_WAIT).await;
         }
-        blocked(&[format!("{job_id} has changed during the erasure")])
+        fail_if_blocked(&[format!("{job_id} has changed during the erasure")])
     }
 
-    async fn erase_lessons(&self, teachers: &Teachers) -> Result<(), UserError> {
-        let lessons = &self.arguments.lessons;
-        self.on_all_nodes(NodeStep::Erase(teachers.clone())).await?;
+    async fn erase_lessons(&self, teachers: &ErasureFilter) -> Result<(), UserError> {
+        let lessons = &self.arguments.knowledge_actor;
+        self.on_all_nodes(ErasureStep::Erase(teachers.clone())).await?;
         lessons.catch_up().await?;
         Ok(lessons.erase_orphaned_tasks(teachers.clone()).await?)
     }
@@ -317,7 +321,7 @@ impl Collector {
     /// Removes the stored responses that mention these jobs or quote an erased lesson.
     pub(super) async fn remove_responses(&self, jobs: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
-        let erased = self.arguments.lessons.erased().await?;
+        let erased = self.arguments.knowledge_actor.erased().await?;
         let lessons: BTreeSet<SignalId> = erased.into_iter().map(|(id, _)| id).collect();
         for row in rows::all(control, ControlSpace::Answers).await? {
             let text = String::from_utf8_lossy(&row.value);
@@ -348,11 +352,11 @@ impl Collector {
     }
 }
 
-fn is_teacher(teachers: &Teachers, job_id: JobId) -> bool {
+fn is_lesson_source(teachers: &ErasureFilter, job_id: JobId) -> bool {
     teachers.jobs.as_ref().is_none_or(|jobs| jobs.contains(&job_id))
 }
 
-fn count(report: &mut ErasureReport, selection: &Selection) {
+fn fill_counts(report: &mut ErasureReport, selection: &ErasureSelection) {
     report.recalls = selection.receipts as u64;
     let report = &mut report.erasure;
     report.jobs = selection.jobs.len() as u64;
@@ -361,11 +365,11 @@ fn count(report: &mut ErasureReport, selection: &Selection) {
     report.shown_to.clone_from(&selection.shown_to);
 }
 
-fn blocked(obstacles: &[String]) -> Result<(), UserError> {
+fn fail_if_blocked(obstacles: &[String]) -> Result<(), UserError> {
     if obstacles.is_empty() {
         return Ok(());
     }
-    let shown = &obstacles[..obstacles.len().min(OBSTACLES_SHOWN)];
+    let shown = &obstacles[..obstacles.len().min(BLOCKERS_SHOWN)];
     Err(UserError::new(&codes::ERASURE_BLOCKED, shown.join("; ")))
 }
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::Collector;
-use super::lessons::{Found, NodeStep};
+use super::lessons::{ErasureStep, ErasureStepResult};
 
 const COLLECT: &str = "gc";
 const COLLECTED: &str = "collected";
@@ -42,8 +42,8 @@ impl Collector {
         cluster.serve(COLLECT, move |(caller, request): (Caller, CollectionRequest)| {
             let collector = Arc::clone(&collector);
             Box::pin(async move {
-                collector.demand_leader()?;
-                collector.ask(&caller, request).await
+                collector.ensure_leader()?;
+                collector.collect_in_round(&caller, request).await
             })
         });
         let collector = Arc::clone(self);
@@ -55,33 +55,33 @@ impl Collector {
         cluster.serve(ERASE, move |(caller, request): (Caller, ErasureRequest)| {
             let collector = Arc::clone(&collector);
             Box::pin(async move {
-                collector.demand_leader()?;
+                collector.ensure_leader()?;
                 collector.erase_in_round(caller, request).await
             })
         });
         let collector = Arc::clone(self);
-        cluster.serve(STEP, move |step: NodeStep| {
+        cluster.serve(STEP, move |step: ErasureStep| {
             let collector = Arc::clone(&collector);
-            Box::pin(async move { collector.perform(step).await })
+            Box::pin(async move { collector.run_step(step).await })
         });
         let collector = Arc::clone(self);
         cluster.serve(KEEP, move |(caller, job_id, is_kept): (Caller, JobId, bool)| {
             let collector = Arc::clone(&collector);
             Box::pin(async move {
-                collector.demand_leader()?;
+                collector.ensure_leader()?;
                 collector.keep(&caller, job_id, is_kept).await
             })
         });
     }
 
     /// Runs a collection on the leader for `caller`.
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn collect_at_leader(
         self: &Arc<Self>,
         caller: &Caller,
         request: CollectionRequest,
     ) -> Result<Collection, UserError> {
         if self.arguments.cluster.is_leader() {
-            return self.ask(caller, request).await;
+            return self.collect_in_round(caller, request).await;
         }
         self.forward(COLLECT, &(caller, request)).await
     }
@@ -114,14 +114,16 @@ impl Collector {
     }
 
     /// Runs an erasure step on every live node, and merges the results.
-    pub(super) async fn on_all_nodes(&self, step: NodeStep) -> Result<Found, UserError> {
+    pub(super) async fn on_all_nodes(&self, step: ErasureStep) -> Result<ErasureStepResult, UserError> {
         let cluster = &self.arguments.cluster;
         let cards = cluster.cards();
         let peers = cards.keys().filter(|node_id| **node_id != cluster.node_id());
-        let replies = join_all(peers.map(|node_id| cluster.ask::<_, Found>(*node_id, STEP, &step))).await;
-        let mut found = self.perform(step).await?;
+        let replies =
+            join_all(peers.map(|node_id| cluster.request::<_, ErasureStepResult>(*node_id, STEP, &step)))
+                .await;
+        let mut found = self.run_step(step).await?;
         for reply in replies {
-            let Found {
+            let ErasureStepResult {
                 lessons,
                 jobs,
                 recalls,
@@ -139,7 +141,7 @@ impl Collector {
         let cards = self.arguments.cluster.cards();
         let peers = cards.iter().filter(|(node_id, _)| **node_id != cluster.node_id());
         let asking = peers.map(|(node_id, card)| async move {
-            if let Err(problem) = cluster.ask::<_, ()>(*node_id, COLLECTED, &()).await {
+            if let Err(problem) = cluster.request::<_, ()>(*node_id, COLLECTED, &()).await {
                 warn!(node = card.name, %problem, "a node could not collect its own garbage");
             }
         });
@@ -148,16 +150,16 @@ impl Collector {
 
     /// Collects this node's local data.
     async fn collect_local(&self) -> Result<(), UserError> {
-        let _round = self.round.lock().await;
-        self.use_room().await;
+        let _round = self.round_lock.lock().await;
+        self.resume_after_freeing().await;
         self.collect_programs(false).await?;
         self.collect_receipts(&BTreeSet::new(), false).await?;
-        self.clear_files(false).await;
+        self.scrub_databases(false).await;
         Ok(())
     }
 
     /// Fails unless this node is the leader and its lease is valid. A collection calls this before each deletion.
-    pub(super) fn demand_leader(&self) -> Result<(), UserError> {
+    pub(super) fn ensure_leader(&self) -> Result<(), UserError> {
         if self.arguments.cluster.is_leader() {
             return Ok(());
         }
@@ -174,7 +176,7 @@ impl Collector {
         let cluster = &self.arguments.cluster;
         loop {
             let leader = cluster.leader().ok_or(StoreError::LeaseLost)?;
-            match cluster.ask(leader, topic, request).await {
+            match cluster.request(leader, topic, request).await {
                 Err(problem) if problem.code == &codes::OWNER_CHANGED && cluster.leader() != Some(leader) => {
                 }
                 reply => return reply,

@@ -15,7 +15,7 @@ use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::knowledge::KnowledgeBatch;
 use anthill_contracts::ports::store::Scrub;
 use anthill_contracts::stored;
-use anthill_signals::base::{ErasedSignals, TaskErasures, Teachers};
+use anthill_signals::base::{ErasedSignals, ErasureFilter, TaskErasures};
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
@@ -26,24 +26,24 @@ use crate::services::rows;
 const SPACE: ControlSpace = ControlSpace::Teachers;
 
 /// The interval between checks for erasures received from peers.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An erasure step that the leader runs on each node.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum NodeStep {
+pub(super) enum ErasureStep {
     /// Finds the jobs that produced lessons. Private lessons are known to only one node.
     Teachers,
     /// Finds the lessons from the given sources, and the jobs that were shown them.
-    Survey(Teachers),
+    Survey(ErasureFilter),
     /// Erases the lessons from the given sources.
-    Erase(Teachers),
+    Erase(ErasureFilter),
     /// Removes the node's copies of deleted data, and all receipts of the given tenant.
     Clear(Option<TenantId>),
 }
 
 /// The result of an erasure step.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Found {
+pub(super) struct ErasureStepResult {
     pub(super) lessons: BTreeSet<SignalId>,
     pub(super) jobs: BTreeSet<JobId>,
     /// All of the tenant's recalls that have a receipt or a lesson.
@@ -52,7 +52,7 @@ pub(super) struct Found {
 }
 
 /// Returns the tag under which a subject's collected jobs are recorded.
-fn mark(tenant: &TenantId, subject: &ErasureSubject) -> String {
+fn subject_tag(tenant: &TenantId, subject: &ErasureSubject) -> String {
     match subject {
         ErasureSubject::Job(_) => subject.pseudonym(),
         _ => format!("{tenant}/{}", subject.pseudonym()),
@@ -60,27 +60,28 @@ fn mark(tenant: &TenantId, subject: &ErasureSubject) -> String {
 }
 
 impl Collector {
-    pub(super) async fn perform(&self, step: NodeStep) -> Result<Found, UserError> {
-        let lessons = &self.arguments.lessons;
+    pub(super) async fn run_step(&self, step: ErasureStep) -> Result<ErasureStepResult, UserError> {
+        let lessons = &self.arguments.knowledge_actor;
         lessons.catch_up().await?;
-        let mut found = Found::default();
+        let mut found = ErasureStepResult::default();
         match step {
-            NodeStep::Teachers => found.jobs = lessons.teachers().await?,
-            NodeStep::Survey(teachers) => {
+            ErasureStep::Teachers => found.jobs = lessons.teachers().await?,
+            ErasureStep::Survey(teachers) => {
                 found.recalls = lessons.recalls(teachers.tenant.as_ref()).await?;
                 found.lessons = lessons.taught_by(teachers).await?;
                 if !found.lessons.is_empty() {
                     let signals: Vec<_> = found.lessons.iter().copied().collect();
-                    let exposed = anthill_knowledge::exposed(&*self.arguments.knowledge, &signals).await?;
+                    let exposed =
+                        anthill_knowledge::exposed_runs(&*self.arguments.knowledge, &signals).await?;
                     found.jobs.extend(exposed.into_iter().map(|run| run.job_id));
                 }
             }
-            NodeStep::Erase(teachers) => {
+            ErasureStep::Erase(teachers) => {
                 // Clear the receipts first, so that their recalls cannot produce more lessons.
                 lessons.clear_receipts(Some(&teachers)).await?;
                 lessons.erase(teachers).await?;
             }
-            NodeStep::Clear(tenant) => {
+            ErasureStep::Clear(tenant) => {
                 self.arguments.uploads.drop_removed_copies().await?;
                 // The first pass marks the unused files, and the second removes them.
                 for _ in 0..2 * usize::from(tenant.is_some()) {
@@ -99,12 +100,15 @@ impl Collector {
         tenant: Option<&TenantId>,
         depth: Scrub,
     ) -> Result<(), UserError> {
-        let all = tenant.map(|tenant| Teachers {
+        let all = tenant.map(|tenant| ErasureFilter {
             tenant: Some(tenant.clone()),
             jobs: None,
             until: None,
         });
-        self.arguments.lessons.clear_receipts(all.as_ref()).await?;
+        self.arguments
+            .knowledge_actor
+            .clear_receipts(all.as_ref())
+            .await?;
         let batch = KnowledgeBatch {
             scrub: Some(depth),
             ..KnowledgeBatch::default()
@@ -118,13 +122,18 @@ impl Collector {
         let mut cleared = ErasedSignals::new();
         let mut cleared_tasks = TaskErasures::new();
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             // The leader may have deferred an erasure before it noticed that this node had started.
             if let Err(problem) = self.apply_missed_erasures().await {
                 debug!(%problem, "cannot apply missed erasures; retrying");
             }
-            let erased = self.arguments.lessons.erased().await.unwrap_or_default();
-            let tasks = self.arguments.lessons.task_erasures().await.unwrap_or_default();
+            let erased = self.arguments.knowledge_actor.erased().await.unwrap_or_default();
+            let tasks = self
+                .arguments
+                .knowledge_actor
+                .task_erasures()
+                .await
+                .unwrap_or_default();
             if !erased.is_subset(&cleared) || !tasks.is_subset(&cleared_tasks) {
                 match self.clear_knowledge(None, Scrub::Routine).await {
                     Ok(()) => (cleared, cleared_tasks) = (erased, tasks),
@@ -135,12 +144,12 @@ impl Collector {
     }
 
     /// Returns the jobs that produced lessons, and removes the rows of collected jobs whose lessons are gone.
-    async fn teachers(&self) -> Result<BTreeSet<JobId>, UserError> {
+    async fn lesson_sources(&self) -> Result<BTreeSet<JobId>, UserError> {
         if !self.arguments.cluster.has_format(LABELS_FORMAT).await? {
-            return Ok(self.arguments.lessons.teachers().await?);
+            return Ok(self.arguments.knowledge_actor.teachers().await?);
         }
         let control = &*self.arguments.control;
-        let teachers = self.on_all_nodes(NodeStep::Teachers).await?.jobs;
+        let teachers = self.on_all_nodes(ErasureStep::Teachers).await?.jobs;
         self.collect_links(&teachers).await?;
         for row in rows::all(control, SPACE).await? {
             if row.name.parse().is_ok_and(|job_id| !teachers.contains(&job_id)) {
@@ -152,16 +161,18 @@ impl Collector {
 
     /// Returns the jobs that produced lessons, with their ancestors. The ancestors are resolved up front, because a
     /// round may remove them first.
-    pub(super) async fn teachers_with_origins(&self) -> Result<BTreeMap<JobId, Vec<JobId>>, UserError> {
+    pub(super) async fn lesson_sources_with_ancestors(
+        &self,
+    ) -> Result<BTreeMap<JobId, Vec<JobId>>, UserError> {
         let mut teachers = BTreeMap::new();
-        for job_id in self.teachers().await? {
-            teachers.insert(job_id, self.origins(job_id).await.unwrap_or_default());
+        for job_id in self.lesson_sources().await? {
+            teachers.insert(job_id, self.ancestors(job_id).await.unwrap_or_default());
         }
         Ok(teachers)
     }
 
     /// Returns the jobs that a job descends from as a child or a fork, directly or indirectly.
-    pub(super) async fn origins(&self, job_id: JobId) -> Result<Vec<JobId>, UserError> {
+    pub(super) async fn ancestors(&self, job_id: JobId) -> Result<Vec<JobId>, UserError> {
         let mut chain = vec![job_id];
         while let Some(row) = self.arguments.store.job(chain[chain.len() - 1]).await? {
             let fork = row.provenance.as_ref().and_then(|provenance| provenance.fork);
@@ -174,7 +185,11 @@ impl Collector {
     }
 
     /// Records the subjects whose erasure must also erase this job's lessons.
-    pub(super) async fn remember_teacher(&self, job_id: JobId, origins: &[JobId]) -> Result<(), UserError> {
+    pub(super) async fn record_lesson_source(
+        &self,
+        job_id: JobId,
+        origins: &[JobId],
+    ) -> Result<(), UserError> {
         let first = self.first_frame(job_id).await?;
         let Some(spec) = first.as_ref().and_then(Frame::spec) else {
             return Ok(());
@@ -188,9 +203,9 @@ impl Collector {
             .into_iter()
             .chain(conversation)
             .chain(origins.iter().copied().map(ErasureSubject::Job))
-            .map(|subject| mark(&spec.tenant, &subject));
+            .map(|subject| subject_tag(&spec.tenant, &subject));
         let uploads =
-            inputs::uploads_of(spec).map(|key| mark(&key.tenant, &ErasureSubject::Upload(key.digest)));
+            inputs::uploads_of(spec).map(|key| subject_tag(&key.tenant, &ErasureSubject::Upload(key.digest)));
         let marks: Vec<String> = own.chain(uploads).collect();
         if !marks.is_empty() {
             rows::save(&*self.arguments.control, SPACE, &job_id.to_string(), 0, &marks).await?;
@@ -199,12 +214,12 @@ impl Collector {
     }
 
     /// Returns a subject's already collected jobs whose lessons remain.
-    pub(super) async fn collected_teachers(
+    pub(super) async fn collected_lesson_sources(
         &self,
         tenant: &TenantId,
         subject: &ErasureSubject,
     ) -> Result<BTreeSet<JobId>, UserError> {
-        let wanted = mark(tenant, subject);
+        let wanted = subject_tag(tenant, subject);
         let mut jobs = BTreeSet::new();
         for row in rows::all(&*self.arguments.control, SPACE).await? {
             if stored::decode_json::<Vec<String>>("the record of a collected job", &row.value)?

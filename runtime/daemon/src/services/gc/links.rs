@@ -15,7 +15,7 @@ use anthill_contracts::ports::erasure::ErasureSubject;
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::store::StoreError;
 
-use super::{Collector, ago};
+use super::{Collector, retention_cutoff};
 use crate::services::rows;
 
 /// The control space of links. Older nodes expect a list of strings in each of its rows, and ignore rows that are not
@@ -25,7 +25,7 @@ const PREFIX: &str = "link/";
 const LINKS_PER_PAGE: usize = 1000;
 
 /// A record that a recall or a job must be erased together with its source.
-pub(crate) struct Link {
+pub(crate) struct ProvenanceLink {
     pub(super) tenant: TenantId,
     /// The pseudonym of an [`ErasureSubject`].
     pub(super) source: String,
@@ -33,7 +33,7 @@ pub(crate) struct Link {
     at: Timestamp,
 }
 
-impl Link {
+impl ProvenanceLink {
     pub(crate) fn new(tenant: TenantId, source: &ErasureSubject, target: JobId, at: Timestamp) -> Self {
         // Rounded up to the hour, so that the calls of a conversation share a row.
         let at = Timestamp(at.0.next_multiple_of(3_600_000));
@@ -46,20 +46,20 @@ impl Link {
     }
 
     pub(crate) async fn save(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
-        rows::save(control, SPACE, &self.name(), 0, &[""; 0])
+        rows::save(control, SPACE, &self.row_name(), 0, &[""; 0])
             .await
             .map(drop)
     }
 
     pub(super) async fn remove(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
-        control.remove(SPACE, self.name(), 1).await.map(drop)
+        control.remove(SPACE, self.row_name(), 1).await.map(drop)
     }
 
     pub(super) async fn all(control: &dyn ControlStore) -> Result<Vec<Self>, StoreError> {
         Ok(rows::with_prefix(control, SPACE, PREFIX)
             .await?
             .iter()
-            .filter_map(Self::of_row)
+            .filter_map(Self::from_row)
             .collect())
     }
 
@@ -68,20 +68,20 @@ impl Link {
     }
 
     /// Whether this link's target is the source of another link.
-    async fn is_continued(&self, control: &dyn ControlStore) -> Result<bool, StoreError> {
+    async fn has_successor(&self, control: &dyn ControlStore) -> Result<bool, StoreError> {
         let prefix = format!("{PREFIX}{}/{}/", self.tenant, self.target);
         let next = control.list(SPACE, prefix.clone(), 1).await?;
         Ok(next.iter().any(|row| row.name.starts_with(&prefix)))
     }
 
-    fn name(&self) -> String {
+    fn row_name(&self) -> String {
         format!(
             "{PREFIX}{}/{}/{}/{}",
             self.tenant, self.source, self.target, self.at.0
         )
     }
 
-    fn of_row(row: &ControlRow) -> Option<Self> {
+    fn from_row(row: &ControlRow) -> Option<Self> {
         let mut parts = row.name.split('/').skip(1);
         Some(Self {
             tenant: parts.next()?.parse().ok()?,
@@ -103,15 +103,15 @@ impl Collector {
     /// Removes the links that no longer lead to a receipt, a job or a lesson.
     pub(super) async fn collect_links(&self, teachers: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
-        let expired_before = ago(self.arguments.clock.now(), self.arguments.keep_receipts);
+        let expired_before = retention_cutoff(self.arguments.clock.now(), self.arguments.keep_receipts);
         let mut after = PREFIX.to_owned();
         loop {
             let mut page = control.list(SPACE, after, LINKS_PER_PAGE).await?;
             page.retain(|row| row.name.starts_with(PREFIX));
-            for link in page.iter().filter_map(Link::of_row) {
+            for link in page.iter().filter_map(ProvenanceLink::from_row) {
                 if link.at < expired_before
                     && !teachers.contains(&link.target)
-                    && !link.is_continued(control).await?
+                    && !link.has_successor(control).await?
                     && self.arguments.store.job(link.target).await?.is_none()
                 {
                     link.remove(control).await?;

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time;
 
 /// Maximum time that one request waits for an outcome. It is shorter than the server's timeout.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
+const OUTCOME_WAIT: Duration = Duration::from_secs(20);
 
 /// The number of stored rounds above which finished ones are discarded.
 const ENDED_MAX: usize = 64;
@@ -25,9 +25,9 @@ pub(super) type Outcome<T> = Result<Result<T, u64>, UserError>;
 
 /// The rounds that callers have started, by request. Each round owns the data that it works on, even if its callers are
 /// gone.
-pub(super) struct Rounds<K, T>(Mutex<Begun<K, T>>);
+pub(super) struct BackgroundRounds<K, T>(Mutex<BackgroundRoundsInner<K, T>>);
 
-struct Begun<K, T> {
+struct BackgroundRoundsInner<K, T> {
     /// The last round of each request.
     last: BTreeMap<K, Round<T>>,
     tasks: JoinSet<()>,
@@ -40,15 +40,15 @@ struct Round<T> {
 }
 
 impl<T> Round<T> {
-    fn is_under_way(&self) -> bool {
+    fn is_in_progress(&self) -> bool {
         // A closed channel means that the round ended without an outcome.
         self.outcome.borrow().is_none() && !self.outcome.is_closed()
     }
 }
 
-impl<K: Ord, T: Clone + Send + Sync + 'static> Rounds<K, T> {
+impl<K: Ord, T: Clone + Send + Sync + 'static> BackgroundRounds<K, T> {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Begun {
+        Self(Mutex::new(BackgroundRoundsInner {
             last: BTreeMap::new(),
             tasks: JoinSet::new(),
         }))
@@ -64,8 +64,8 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> Rounds<K, T> {
     where
         C: Future<Output = Result<T, UserError>> + Send + 'static,
     {
-        let Round { number, mut outcome } = self.round(key, asked, work);
-        let waiting = time::timeout(ANSWERED_WITHIN, outcome.wait_for(Option::is_some));
+        let Round { number, mut outcome } = self.get_or_start(key, asked, work);
+        let waiting = time::timeout(OUTCOME_WAIT, outcome.wait_for(Option::is_some));
         let Ok(waited) = waiting.await else {
             return Ok(Err(number));
         };
@@ -74,15 +74,15 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> Rounds<K, T> {
             .map(Ok)
     }
 
-    fn round<C>(&self, key: K, asked: Option<u64>, work: impl FnOnce() -> C) -> Round<T>
+    fn get_or_start<C>(&self, key: K, asked: Option<u64>, work: impl FnOnce() -> C) -> Round<T>
     where
         C: Future<Output = Result<T, UserError>> + Send + 'static,
     {
         let mut begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Begun { last, tasks } = &mut *begun;
+        let BackgroundRoundsInner { last, tasks } = &mut *begun;
         let known = last.get(&key);
         if let Some(round) = known
-            && (asked == Some(round.number) || round.is_under_way())
+            && (asked == Some(round.number) || round.is_in_progress())
         {
             return round.clone();
         }
@@ -92,7 +92,7 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> Rounds<K, T> {
             outcome,
         };
         if last.len() > ENDED_MAX {
-            last.retain(|_, round| round.is_under_way());
+            last.retain(|_, round| round.is_in_progress());
         }
         last.insert(key, round.clone());
         while tasks.try_join_next().is_some() {}

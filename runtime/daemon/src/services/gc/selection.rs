@@ -11,10 +11,10 @@ use anthill_contracts::ports::erasure::{ErasureRequest, ErasureSubject};
 use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{JobFilter, JobRow, StoreError};
-use anthill_signals::base::Teachers;
+use anthill_signals::base::ErasureFilter;
 
-use super::lessons::{Found, NodeStep};
-use super::links::Link;
+use super::lessons::{ErasureStep, ErasureStepResult};
+use super::links::ProvenanceLink;
 use super::{Collector, PAGE_ROWS};
 use crate::bundles::LESSONS;
 use crate::services::call_spec::{USER_ALIAS, stored_user};
@@ -22,10 +22,10 @@ use crate::services::files::inputs;
 
 /// The facts about a job that an erasure needs.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(super) struct Candidate {
+pub(super) struct ErasureCandidate {
     pub(super) seq: u64,
     pub(super) is_open: bool,
-    pub(super) has_doubt: bool,
+    pub(super) has_write_in_doubt: bool,
     /// The tenant and key of the conversation that has a copy of the job's text.
     pub(super) conversation: Option<(TenantId, String)>,
     is_visible: bool,
@@ -35,17 +35,17 @@ pub(super) struct Candidate {
     /// Whether this is a reflection job, which may have been given lessons to rewrite.
     is_reflection: bool,
     /// Whether this is one of the tenant's reflections on a recall.
-    is_of_recall: bool,
+    is_recall_reflection: bool,
 }
 
 /// Everything that an erasure covers, apart from conversations.
-pub(super) struct Selection {
-    pub(super) jobs: BTreeMap<JobId, Candidate>,
+pub(super) struct ErasureSelection {
+    pub(super) jobs: BTreeMap<JobId, ErasureCandidate>,
     pub(super) files: Vec<StoredFile>,
-    pub(super) teachers: Teachers,
+    pub(super) lesson_sources: ErasureFilter,
     pub(super) lessons: BTreeSet<SignalId>,
     pub(super) shown_to: BTreeSet<JobId>,
-    pub(super) links: Vec<Link>,
+    pub(super) links: Vec<ProvenanceLink>,
     pub(super) receipts: usize,
     /// Warnings about data that may belong to the subject but has no link to it.
     pub(super) warnings: Vec<String>,
@@ -59,7 +59,7 @@ pub(super) fn tenant_of(caller: &Caller, subject: &ErasureSubject) -> TenantId {
     }
 }
 
-fn is_of_user(row: &JobRow, user: &str) -> bool {
+fn belongs_to_user(row: &JobRow, user: &str) -> bool {
     let aliases = row
         .labels
         .iter()
@@ -71,13 +71,13 @@ fn is_of_user(row: &JobRow, user: &str) -> bool {
         .any(|name| *name == stored)
 }
 
-fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<Candidate, UserError> {
+fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<ErasureCandidate, UserError> {
     let fork = row.provenance.as_ref().and_then(|provenance| provenance.fork);
     let is_own = row.tenant == tenant_of(caller, subject);
     let is_named = match subject {
         ErasureSubject::Job(job_id) => row.job_id == *job_id && caller.sees(&row.tenant),
         ErasureSubject::Conversation(key) => is_own && row.conversation.as_ref() == Some(key),
-        ErasureSubject::User(user) => is_own && is_of_user(row, user),
+        ErasureSubject::User(user) => is_own && belongs_to_user(row, user),
         ErasureSubject::Upload(_) => false,
         ErasureSubject::Tenant(_) => is_own,
     };
@@ -93,10 +93,10 @@ fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<
         );
         return Err(UserError::new(&codes::REQUEST_INVALID, message));
     }
-    Ok(Candidate {
+    Ok(ErasureCandidate {
         seq: row.seq,
         is_open: !row.status.is_terminal(),
-        has_doubt: row.effects.in_doubt > 0,
+        has_write_in_doubt: row.effects.in_doubt > 0,
         conversation: row
             .conversation
             .clone()
@@ -106,12 +106,16 @@ fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<
         is_named,
         origin: row.parent().or(fork.map(|fork| fork.parent)),
         is_reflection: row.bundle.as_deref() == Some(LESSONS),
-        is_of_recall: is_own && row.bundle.as_deref() == Some(LESSONS) && row.name == "reflect",
+        is_recall_reflection: is_own && row.bundle.as_deref() == Some(LESSONS) && row.name == "reflect",
     })
 }
 
 /// Adds to `chosen` the shadows, forks and children of its jobs, and everything linked to them, transitively.
-fn add_copies(chosen: &mut BTreeSet<JobId>, all: &BTreeMap<JobId, Candidate>, links: &[Link]) {
+fn add_copies(
+    chosen: &mut BTreeSet<JobId>,
+    all: &BTreeMap<JobId, ErasureCandidate>,
+    links: &[ProvenanceLink],
+) {
     loop {
         let shadows = chosen
             .iter()
@@ -146,10 +150,10 @@ fn named_upload(tenant: &TenantId, subject: &ErasureSubject) -> Option<FileKey> 
 }
 
 /// Returns a warning if some of the remaining recalls have no link and could belong to the erased end user.
-fn unlinked_recalls(
+fn unlinked_recall_warning(
     subject: &ErasureSubject,
     mut recalls: BTreeSet<JobId>,
-    links: &[Link],
+    links: &[ProvenanceLink],
 ) -> Option<String> {
     for link in links {
         recalls.remove(&link.target);
@@ -162,17 +166,17 @@ impl Collector {
         &self,
         caller: &Caller,
         request: &ErasureRequest,
-    ) -> Result<Selection, UserError> {
+    ) -> Result<ErasureSelection, UserError> {
         let subject = &request.what;
         let tenant = tenant_of(caller, subject);
         let mut all = self.candidates(caller, subject).await?;
-        let mut links = Link::all(&*self.arguments.control).await?;
+        let mut links = ProvenanceLink::all(&*self.arguments.control).await?;
         links.retain(|link| caller.sees(&link.tenant));
         let mut warnings = Vec::new();
         links.extend(self.unsaved_links(&all, &links, &mut warnings).await?);
         let mut chosen = self.sources(&tenant, subject, &all, &links).await?;
         let is_tenant = matches!(subject, ErasureSubject::Tenant(_));
-        let teachers = Teachers {
+        let lesson_sources = ErasureFilter {
             tenant: match subject {
                 ErasureSubject::Tenant(_) | ErasureSubject::User(_) => Some(tenant.clone()),
                 _ => caller.tenant.clone(),
@@ -180,15 +184,17 @@ impl Collector {
             until: None,
             jobs: (!is_tenant).then(|| chosen.clone()),
         };
-        let Found {
+        let ErasureStepResult {
             lessons,
             jobs: mut shown_to,
             mut recalls,
-        } = self.on_all_nodes(NodeStep::Survey(teachers.clone())).await?;
+        } = self
+            .on_all_nodes(ErasureStep::Survey(lesson_sources.clone()))
+            .await?;
         let calls: Vec<_> = links
             .iter()
             .filter(|link| shown_to.contains(&link.target))
-            .filter_map(Link::source_job)
+            .filter_map(ProvenanceLink::source_job)
             .collect();
         shown_to.extend(calls);
         shown_to.retain(|job_id| all.get(job_id).is_some_and(|job| job.is_visible));
@@ -205,7 +211,7 @@ impl Collector {
             .iter()
             .filter(|(_, job)| job.is_reflection && job.is_visible && !lessons.is_empty())
         {
-            if self.rewrites(*job_id, &lessons).await? {
+            if self.uses_lessons(*job_id, &lessons).await? {
                 chosen.insert(*job_id);
             }
         }
@@ -214,24 +220,32 @@ impl Collector {
         let jobs = all
             .extract_if(.., |job_id, job| job.is_visible && chosen.contains(job_id))
             .collect();
-        let mut uploads = self.uploads_only_of(&jobs, &all).await?;
+        let mut uploads = self.exclusive_uploads(&jobs, &all).await?;
         uploads.extend(named_upload(&tenant, subject));
-        let is_erased = |job_id: &JobId| teachers.jobs.as_ref().is_none_or(|jobs| jobs.contains(job_id));
+        let is_erased = |job_id: &JobId| {
+            lesson_sources
+                .jobs
+                .as_ref()
+                .is_none_or(|jobs| jobs.contains(job_id))
+        };
         let receipts = recalls.extract_if(.., is_erased).count();
-        warnings.extend(self.unlinked_tables(&tenant, subject, &jobs, &all).await?);
+        warnings.extend(
+            self.unlinked_table_warnings(&tenant, subject, &jobs, &all)
+                .await?,
+        );
         recalls.extend(
             all.iter()
-                .filter(|(_, job)| job.is_of_recall)
+                .filter(|(_, job)| job.is_recall_reflection)
                 .map(|(job_id, _)| *job_id),
         );
-        warnings.extend(unlinked_recalls(subject, recalls, &links));
+        warnings.extend(unlinked_recall_warning(subject, recalls, &links));
         links.retain(|link| is_erased(&link.target) && (!is_tenant || link.tenant == tenant));
-        let mut files = self.files_of(caller).await?;
+        let mut files = self.visible_files(caller).await?;
         files.retain(|file| uploads.contains(&file.key) || is_tenant && file.key.tenant == tenant);
-        Ok(Selection {
+        Ok(ErasureSelection {
             jobs,
             files,
-            teachers,
+            lesson_sources,
             lessons,
             shown_to,
             links,
@@ -243,10 +257,10 @@ impl Collector {
     /// Returns the links that are named in the specs of reflection jobs but were not saved because of a crash.
     async fn unsaved_links(
         &self,
-        all: &BTreeMap<JobId, Candidate>,
-        saved: &[Link],
+        all: &BTreeMap<JobId, ErasureCandidate>,
+        saved: &[ProvenanceLink],
         warnings: &mut Vec<String>,
-    ) -> Result<Vec<Link>, UserError> {
+    ) -> Result<Vec<ProvenanceLink>, UserError> {
         let saved: BTreeSet<_> = saved
             .iter()
             .map(|link| (link.source_job(), link.target))
@@ -267,7 +281,7 @@ impl Collector {
                 .filter_map(|id| id.as_str()?.parse().ok());
             for source in sources.filter(|source| !saved.contains(&(Some(*source), *job_id))) {
                 let source = ErasureSubject::Job(source);
-                links.push(Link::new(
+                links.push(ProvenanceLink::new(
                     spec.tenant.clone(),
                     &source,
                     *job_id,
@@ -283,10 +297,10 @@ impl Collector {
         &self,
         tenant: &TenantId,
         subject: &ErasureSubject,
-        all: &BTreeMap<JobId, Candidate>,
-        links: &[Link],
+        all: &BTreeMap<JobId, ErasureCandidate>,
+        links: &[ProvenanceLink],
     ) -> Result<BTreeSet<JobId>, UserError> {
-        let mut chosen = self.collected_teachers(tenant, subject).await?;
+        let mut chosen = self.collected_lesson_sources(tenant, subject).await?;
         let upload = named_upload(tenant, subject);
         for (job_id, job) in all {
             let has_read = match &upload {
@@ -321,12 +335,12 @@ impl Collector {
 
     /// Returns a warning for each table that may be relevant to an erasure, but for which an earlier release stored
     /// only the file name.
-    async fn unlinked_tables(
+    async fn unlinked_table_warnings(
         &self,
         tenant: &TenantId,
         subject: &ErasureSubject,
-        chosen: &BTreeMap<JobId, Candidate>,
-        others: &BTreeMap<JobId, Candidate>,
+        chosen: &BTreeMap<JobId, ErasureCandidate>,
+        others: &BTreeMap<JobId, ErasureCandidate>,
     ) -> Result<Vec<String>, UserError> {
         let (jobs, remedy) = match subject {
             ErasureSubject::Tenant(_) => return Ok(Vec::new()),
@@ -358,7 +372,7 @@ impl Collector {
         Ok(warnings)
     }
 
-    async fn files_of(&self, caller: &Caller) -> Result<Vec<StoredFile>, UserError> {
+    async fn visible_files(&self, caller: &Caller) -> Result<Vec<StoredFile>, UserError> {
         let mut files = Vec::new();
         for kind in [FileKind::Upload, FileKind::Bundle] {
             let filter = FileFilter {
@@ -376,7 +390,7 @@ impl Collector {
         &self,
         caller: &Caller,
         subject: &ErasureSubject,
-    ) -> Result<BTreeMap<JobId, Candidate>, UserError> {
+    ) -> Result<BTreeMap<JobId, ErasureCandidate>, UserError> {
         let mut all = BTreeMap::new();
         let mut filter = JobFilter {
             rows_max: PAGE_ROWS,
@@ -420,10 +434,10 @@ impl Collector {
     }
 
     /// Returns the uploads that are read by the `chosen` jobs and by none of the `others`.
-    async fn uploads_only_of(
+    async fn exclusive_uploads(
         &self,
-        chosen: &BTreeMap<JobId, Candidate>,
-        others: &BTreeMap<JobId, Candidate>,
+        chosen: &BTreeMap<JobId, ErasureCandidate>,
+        others: &BTreeMap<JobId, ErasureCandidate>,
     ) -> Result<BTreeSet<FileKey>, UserError> {
         let mut uploads = BTreeSet::new();
         for job_id in chosen.keys() {
@@ -441,7 +455,7 @@ impl Collector {
     }
 
     /// Whether a reflection job was given one of these lessons.
-    async fn rewrites(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
+    async fn uses_lessons(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
         let frame = self.first_frame(job_id).await?;
         let spec = frame.as_ref().and_then(Frame::spec);
         let lists = ["parents", "shown"].map(|name| spec?.params.get(name)?.as_array());
@@ -455,7 +469,11 @@ impl Collector {
 }
 
 /// Returns the jobs that must be erased together with `sources`, such as their reflections.
-fn linked_jobs(sources: &BTreeSet<JobId>, links: &[Link], all: &BTreeMap<JobId, Candidate>) -> Vec<JobId> {
+fn linked_jobs(
+    sources: &BTreeSet<JobId>,
+    links: &[ProvenanceLink],
+    all: &BTreeMap<JobId, ErasureCandidate>,
+) -> Vec<JobId> {
     let own = links
         .iter()
         .filter(|link| link.source_job().is_some_and(|source| sources.contains(&source)));

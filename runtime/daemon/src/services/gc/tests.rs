@@ -18,18 +18,18 @@ use super::*;
 use crate::services::jobs::testing::{Journal, store_with};
 
 #[test]
-fn a_job_goes_by_its_age_or_to_make_room() {
-    let check = |(age, keep): (u64, u64), surplus: u64, expected: Option<Cause>| {
-        let cause = cause(Millis(age), Millis(keep), surplus);
+fn a_job_is_removed_by_age_or_quota() {
+    let check = |(age, keep): (u64, u64), surplus: u64, expected: Option<RemovalReason>| {
+        let cause = removal_reason(Millis(age), Millis(keep), surplus);
         assert_eq!(
             cause, expected,
             "{age} ms old, kept for {keep}, {surplus} bytes too many"
         );
     };
     check((2, 3), 0, None);
-    check((3, 3), 0, Some(Cause::Age));
-    check((3, 3), 1, Some(Cause::Age));
-    check((2, 3), 1, Some(Cause::Room));
+    check((3, 3), 0, Some(RemovalReason::Age));
+    check((3, 3), 1, Some(RemovalReason::Age));
+    check((2, 3), 1, Some(RemovalReason::DiskQuota));
 }
 
 async fn jobs_left(collector: &Collector) -> Result<BTreeSet<JobId>, UserError> {
@@ -37,13 +37,13 @@ async fn jobs_left(collector: &Collector) -> Result<BTreeSet<JobId>, UserError> 
     let gone = collector
         .arguments
         .store
-        .without_journal(all.iter().copied().collect())
+        .jobs_without_journal(all.iter().copied().collect())
         .await?;
     Ok(&all - &gone)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_round_holds_only_the_jobs_that_it_may_remove() {
+async fn a_round_loads_only_removable_jobs() {
     let folder = tempfile::tempdir().expect("a folder");
     let now = boot::clock().now();
     let id = |number| JobId::new(now.0 - 5000, number);
@@ -63,7 +63,9 @@ async fn a_round_holds_only_the_jobs_that_it_may_remove() {
     let checked = offline(&config, async |collector| {
         let mut surpluses = Surpluses::new();
         collector.find_surpluses(&mut surpluses).await?;
-        let ended = collector.ended(&config.serve, &surpluses, now).await?;
+        let ended = collector
+            .removal_candidates(&config.serve, &surpluses, now)
+            .await?;
         let held: Vec<_> = ended
             .iter()
             .map(|(tenant, jobs)| (tenant.as_str(), jobs.len()))
@@ -71,7 +73,7 @@ async fn a_round_holds_only_the_jobs_that_it_may_remove() {
         assert_eq!(held, [("brief", 2), ("full", 2), ("orphan", 1)]);
 
         collector.arguments.disk.set_quotas(DiskQuotas {
-            usual: Some(1),
+            default_quota: Some(1),
             ..DiskQuotas::default()
         });
         Ok(collector.collect(false).await?.jobs)
@@ -90,7 +92,7 @@ fn submitted(inputs: &Value) -> JobEvent {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_jobs_and_documents_go_unless_they_are_kept_or_needed() {
+async fn old_data_is_removed_unless_pinned_or_needed() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().canonicalize().expect("a folder");
     let [needed, unused] = ["a", "b"].map(|letter| {

@@ -14,7 +14,7 @@ use anthill_store::{CheckStage, Damage, SqliteStore};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use super::{Concern, Vitals};
+use super::{ReadinessCondition, Vitals};
 
 /// The check stages, each with the maximum time for which it may delay readiness at startup. After that, a large store
 /// is checked while it serves requests.
@@ -24,51 +24,51 @@ const STAGES: [(CheckStage, Duration); 2] = [
 ];
 
 /// The interval between tests of whether a check is due.
-const POLL_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause before a full check of a store that is damaged, or suspected to be.
-const SUSPECT_PAUSE: Pause = Pause::new(Duration::from_secs(2), 10);
+const SUSPECT_PAUSE: CheckPause = CheckPause::new(Duration::from_secs(2), 10);
 
 /// The pause between routine checks of the pages.
-const PAGES_PAUSE: Pause = Pause::new(Duration::from_mins(1), 200);
+const PAGES_PAUSE: CheckPause = CheckPause::new(Duration::from_mins(1), 200);
 
 /// The pause between routine full checks.
-const FULL_PAUSE: Pause = Pause::new(Duration::from_hours(1), 200);
+const FULL_PAUSE: CheckPause = CheckPause::new(Duration::from_hours(1), 200);
 
 /// The pause between checks: at least `min`, and at least `factor` times the last check's duration, so that checks take
 /// a bounded share of the time.
 #[derive(Clone, Copy)]
-struct Pause {
+struct CheckPause {
     min: Duration,
     factor: u32,
 }
 
-impl Pause {
+impl CheckPause {
     const fn new(min: Duration, factor: u32) -> Self {
         Self { min, factor }
     }
 
-    fn is_over(self, last: Run, now: Duration) -> bool {
+    fn is_over(self, last: CheckTiming, now: Duration) -> bool {
         now.saturating_sub(last.ended) >= self.min.max(last.took.saturating_mul(self.factor))
     }
 }
 
 /// The end time and duration of a stage's last run.
 #[derive(Debug, Clone, Copy, Default)]
-struct Run {
+struct CheckTiming {
     ended: Duration,
     took: Duration,
 }
 
 /// The state that decides which check is due.
 #[derive(Debug, Default)]
-struct Schedule {
-    pages: Run,
-    full: Run,
+struct IntegritySchedule {
+    pages: CheckTiming,
+    full: CheckTiming,
     is_suspect: bool,
 }
 
-impl Schedule {
+impl IntegritySchedule {
     /// Returns the last stage of the check that is due, if any.
     fn due(&self, now: Duration) -> Option<CheckStage> {
         let pause = if self.is_suspect {
@@ -84,29 +84,29 @@ impl Schedule {
 }
 
 /// The state of the integrity check task.
-struct Watcher {
+struct IntegrityWatcher {
     vitals: Vitals,
     store: Arc<SqliteStore>,
-    schedule: Schedule,
+    schedule: IntegritySchedule,
     damage: Option<Damage>,
 }
 
-/// Keeps [`Concern::Store`] up to date, until the task is dropped.
+/// Keeps [`ReadinessCondition::Store`] up to date, until the task is dropped.
 pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
-    let mut watcher = Watcher {
+    let mut watcher = IntegrityWatcher {
         vitals,
         store,
-        schedule: Schedule::default(),
+        schedule: IntegritySchedule::default(),
         damage: None,
     };
     if watcher.store.was_closed_cleanly() {
         // After a clean shutdown, report ready before checking: the daemon would be ready had it not been stopped.
         watcher.report();
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     watcher.check(CheckStage::Contents).await;
     loop {
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         watcher.schedule.is_suspect |= watcher.store.take_suspicion() || watcher.damage.is_some();
         if let Some(last) = watcher.schedule.due(watcher.vitals.clock.mono()) {
             watcher.check(last).await;
@@ -114,7 +114,7 @@ pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
     }
 }
 
-impl Watcher {
+impl IntegrityWatcher {
     /// Runs the stages up to `last`, and reports the result.
     async fn check(&mut self, last: CheckStage) {
         let began = self.vitals.clock.mono();
@@ -122,7 +122,7 @@ impl Watcher {
         for (stage, grace) in STAGES {
             found = self.run(stage, grace).await;
             let ended = self.vitals.clock.mono();
-            let run = Run {
+            let run = CheckTiming {
                 ended,
                 took: ended.saturating_sub(began),
             };
@@ -173,7 +173,8 @@ impl Watcher {
             UserError::new(&codes::DATA_CORRUPT, message).to_string()
         });
         let rebuilding = self.store.has_damaged_views().then(|| REBUILDING.to_owned());
-        self.vitals.report(Concern::Store, damaged.or(rebuilding));
+        self.vitals
+            .report(ReadinessCondition::Store, damaged.or(rebuilding));
     }
 }
 

@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::ControlChange;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{JournalStore as _, StoreError, TrailReport};
+use anthill_contracts::ports::store::{AuditLogReport, JournalStore as _, StoreError};
 use anthill_store::StoreOptions;
 use futures::future::BoxFuture;
 use tokio::runtime::Builder;
@@ -42,7 +42,7 @@ fn watched() -> (Arc<Hands>, Vitals) {
 
 /// What a deadlock or a long computation does to the daemon: its runtime runs nothing, and other threads go on.
 #[test]
-fn a_main_loop_that_stands_still_is_dead_until_it_turns_again() {
+fn stalled_main_loop_is_reported_until_it_ticks() {
     let (clock, vitals) = watched();
     let runtime = Builder::new_current_thread()
         .enable_time()
@@ -50,13 +50,13 @@ fn a_main_loop_that_stands_still_is_dead_until_it_turns_again() {
         .build()
         .expect("a runtime can be made");
     let mut probes = JoinSet::new();
-    vitals.begin(&[]);
-    probes.spawn_on(vitals.clone().tick(), runtime.handle());
-    let turn = || runtime.block_on(async { time::sleep(2 * TICK_EVERY).await });
+    vitals.reset_probes(&[]);
+    probes.spawn_on(vitals.clone().heartbeat_loop(), runtime.handle());
+    let turn = || runtime.block_on(async { time::sleep(2 * TICK_INTERVAL).await });
     turn();
     clock.pass(TICK_AGE_MAX);
     assert_eq!(vitals.stall(), None, "it may be busy");
-    clock.pass(TICK_EVERY);
+    clock.pass(TICK_INTERVAL);
     assert_eq!(
         vitals.stall().as_deref(),
         Some("the main loop has been stalled for 11 s")
@@ -66,9 +66,9 @@ fn a_main_loop_that_stands_still_is_dead_until_it_turns_again() {
 }
 
 #[test]
-fn what_a_process_says_of_itself_counts_at_once() {
+fn lifecycle_changes_show_in_health_immediately() {
     let (clock, vitals) = watched();
-    clock.pass(TICK_EVERY);
+    clock.pass(TICK_INTERVAL);
     let check = |expected: &[&str]| {
         let health = vitals.health();
         assert_eq!(health.hindrances, expected);
@@ -77,7 +77,7 @@ fn what_a_process_says_of_itself_counts_at_once() {
     check(&["the daemon is starting"]);
     vitals.opened();
     check(&[]);
-    vitals.hindered("the disk is full".to_owned());
+    vitals.set_not_ready("the disk is full".to_owned());
     check(&["the disk is full"]);
     vitals.opened();
     check(&[]);
@@ -86,36 +86,36 @@ fn what_a_process_says_of_itself_counts_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_part_that_does_not_work_is_named_with_its_reason() {
+async fn a_failing_component_is_reported_with_its_reason() {
     let (clock, vitals) = watched();
-    vitals.begin(&[Part::Disk]);
+    vitals.reset_probes(&[ProbedComponent::Disk]);
     vitals.opened();
-    assert_eq!(vitals.hindrances(), ["no durable write has succeeded yet"]);
+    assert_eq!(vitals.unready_reasons(), ["no durable write has succeeded yet"]);
 
     // It works once, and then not any more, until it does again.
     let full = || Err(UserError::new(&codes::DISK_FULL, "no space"));
     let outcomes = Arc::new(Mutex::new(VecDeque::from([Ok(()), full(), full(), Ok(())])));
     let mut probes = JoinSet::new();
-    probes.spawn(vitals.clone().ask(Part::Disk, move || {
+    probes.spawn(vitals.clone().probe_loop(ProbedComponent::Disk, move || {
         let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         std::future::ready(outcomes.pop_front().unwrap_or(Ok(())))
     }));
-    let round = || time::sleep(PROBE_EVERY);
-    time::sleep(PROBE_EVERY / 2).await;
-    assert_eq!(vitals.hindrances(), [""; 0]);
+    let round = || time::sleep(PROBE_INTERVAL);
+    time::sleep(PROBE_INTERVAL / 2).await;
+    assert_eq!(vitals.unready_reasons(), [""; 0]);
     round().await;
     clock.pass(PROBE_AGE_MAX);
     // The main loop turns; no test of that is meant here.
-    vitals.signs().ticked = None;
-    assert_eq!(vitals.hindrances(), [""; 0], "it may fail for a while");
-    clock.pass(TICK_EVERY);
-    let hindrances = vitals.hindrances();
+    vitals.state().last_tick = None;
+    assert_eq!(vitals.unready_reasons(), [""; 0], "it may fail for a while");
+    clock.pass(TICK_INTERVAL);
+    let hindrances = vitals.unready_reasons();
     assert_eq!(hindrances.len(), 1);
     let expected = "no durable write has succeeded for 31 s: AH0203: the disk is full";
     assert!(hindrances[0].starts_with(expected), "{hindrances:?}");
     round().await;
     round().await;
-    assert_eq!(vitals.hindrances(), [""; 0]);
+    assert_eq!(vitals.unready_reasons(), [""; 0]);
 }
 
 /// One row, as a store would keep it.
@@ -123,7 +123,7 @@ async fn a_part_that_does_not_work_is_named_with_its_reason() {
 struct Row(Mutex<Option<ControlRow>>);
 
 impl ControlStore for Row {
-    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
+    fn verify_trail(&self) -> BoxFuture<'_, Result<AuditLogReport, StoreError>> {
         unreachable!("this store has no audit log")
     }
 
@@ -162,13 +162,13 @@ impl ControlStore for Row {
 }
 
 #[tokio::test]
-async fn the_disk_is_asked_by_a_row_that_is_written_again_and_again() {
+async fn the_disk_probe_rewrites_one_row() {
     let clock = Hands::default();
     let row = Row::default();
     for version in 1..4_u64 {
-        clock.pass(TICK_EVERY);
-        write(&row, &clock).await.expect("it can be written");
-        let kept = row.get(ControlSpace::Probes, ROW.to_owned()).await;
+        clock.pass(TICK_INTERVAL);
+        probe_write(&row, &clock).await.expect("it can be written");
+        let kept = row.get(ControlSpace::Probes, PROBE_ROW.to_owned()).await;
         let kept = kept.expect("it can be read").expect("it is there");
         assert_eq!(
             (kept.version, kept.value),
@@ -179,7 +179,7 @@ async fn the_disk_is_asked_by_a_row_that_is_written_again_and_again() {
 
 /// The log said to start the daemon anew, which had the only copy of its jobs.
 #[tokio::test]
-async fn tables_that_ended_with_their_journal_are_told_of_as_that() {
+async fn projection_probe_reports_a_deleted_journal() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Arc::new(Hands::default());
     let store = SqliteStore::open(folder.path(), clock, StoreOptions::default()).expect("it opens");
@@ -188,7 +188,7 @@ async fn tables_that_ended_with_their_journal_are_told_of_as_that() {
     lease.expect_err("the journal is gone");
     let told = loop {
         // The thread that writes them goes through a last round.
-        if let Err(told) = project(&store).await {
+        if let Err(told) = probe_projector(&store).await {
             break told;
         }
     };

@@ -5,15 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anthill_bundle::written::nearest;
+use anthill_bundle::parse_file::nearest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::ports::colony::{Answer, BundleControl, JobReads};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{
-    Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
+    Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, WorkScope,
 };
+use anthill_contracts::ports::services::{BundleControl, JobReads, PortFuture};
 use anthill_contracts::ports::store::JobFilter;
 use anthill_models::Registry;
 
@@ -39,11 +39,11 @@ pub(crate) struct NameCheckedHolds {
 }
 
 impl HoldControl for NameCheckedHolds {
-    fn list(&self) -> Answer<'_, Vec<Hold>> {
+    fn list(&self) -> PortFuture<'_, Vec<Hold>> {
         self.holds.list()
     }
 
-    fn hold(&self, request: HoldRequest) -> Answer<'_, Hold> {
+    fn hold(&self, request: HoldRequest) -> PortFuture<'_, Hold> {
         Box::pin(async move {
             let hold = self.holds.hold(request).await?;
             let warning = self.warning(&hold.scope).await;
@@ -51,15 +51,15 @@ impl HoldControl for NameCheckedHolds {
         })
     }
 
-    fn lift(&self, scope: Scope) -> Answer<'_, ()> {
+    fn lift(&self, scope: WorkScope) -> PortFuture<'_, ()> {
         self.holds.lift(scope)
     }
 
-    fn degraded(&self) -> Answer<'_, Vec<Degradation>> {
+    fn degraded(&self) -> PortFuture<'_, Vec<Degradation>> {
         self.holds.degraded()
     }
 
-    fn degrade(&self, request: DegradeRequest) -> Answer<'_, Degradation> {
+    fn degrade(&self, request: DegradeRequest) -> PortFuture<'_, Degradation> {
         Box::pin(async move {
             let set = self.holds.degrade(request).await?;
             let warning = self.warning(&set.scope).await;
@@ -70,31 +70,37 @@ impl HoldControl for NameCheckedHolds {
 
 impl NameCheckedHolds {
     /// Returns a warning if the scope, or the tenant that the caller acts for, is unknown.
-    async fn warning(&self, scope: &Scope) -> Option<String> {
+    async fn warning(&self, scope: &WorkScope) -> Option<String> {
         if let Some(tenant) = &self.caller.tenant
-            && let Some(warning) = self.unknown(&Scope::Tenant(tenant.clone())).await
+            && let Some(warning) = self
+                .unknown_scope_warning(&WorkScope::Tenant(tenant.clone()))
+                .await
         {
             return Some(warning);
         }
-        self.unknown(scope).await
+        self.unknown_scope_warning(scope).await
     }
 
     /// Returns a warning if the scope names nothing that the caller can see. A failed lookup produces no warning.
-    async fn unknown(&self, scope: &Scope) -> Option<String> {
+    async fn unknown_scope_warning(&self, scope: &WorkScope) -> Option<String> {
         let (kind, name, known) = match scope {
-            Scope::All | Scope::Effects | Scope::Draft | Scope::Triggers | Scope::Job(_) => return None,
-            Scope::Tenant(tenant) => ("tenant", tenant.as_str(), self.tenants(tenant).await.ok()?),
-            Scope::Provider(name) => ("provider", name.as_str(), self.models.provider_names()),
-            Scope::Bundle(name) => {
+            WorkScope::All
+            | WorkScope::Effects
+            | WorkScope::Draft
+            | WorkScope::Triggers
+            | WorkScope::Job(_) => return None,
+            WorkScope::Tenant(tenant) => ("tenant", tenant.as_str(), self.tenants(tenant).await.ok()?),
+            WorkScope::Provider(name) => ("provider", name.as_str(), self.models.provider_names()),
+            WorkScope::Bundle(name) => {
                 let known = self.bundles().await.ok()?.into_iter().map(|bundle| bundle.name);
                 ("bundle", name.as_str(), known.collect())
             }
-            Scope::Role(name) => {
+            WorkScope::Role(name) => {
                 let known = self.bundles().await.ok()?.into_iter();
                 let known = known.flat_map(|bundle| bundle.roles.into_keys());
                 ("role", name.as_str(), known.collect())
             }
-            Scope::Tool(name) => {
+            WorkScope::Tool(name) => {
                 let known = self.bundles().await.ok()?.into_iter();
                 let builtin = bundles::node_tools().iter().map(|tool| tool.name.clone());
                 let known = known.flat_map(|bundle| bundle.tools.into_keys()).chain(builtin);
@@ -166,6 +172,6 @@ impl NameCheckedHolds {
         let BundleRef::Kept { address, .. } = spec.bundle.as_ref()? else {
             return None;
         };
-        bundles::bundle_of(&self.jobs.body(job_id, *address).await.ok()?).ok()
+        bundles::decode_bundle(&self.jobs.body(job_id, *address).await.ok()?).ok()
     }
 }

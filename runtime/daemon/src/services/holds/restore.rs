@@ -6,12 +6,12 @@ use anthill_contracts::job::event::LABELS_FORMAT;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::operations::{AuditEntry, Hold, Scope};
+use anthill_contracts::ports::operations::{AuditEntry, Hold, WorkScope};
 use anthill_contracts::ports::store::StoreError;
 use anthill_postgres::Database;
 use anthill_postgres::control::PgControl;
 
-use super::{name_of, sync};
+use super::{row_name, sync};
 use crate::boot;
 use crate::config::Config;
 use crate::services::rows;
@@ -28,14 +28,14 @@ pub(crate) async fn restored_at(control: &dyn ControlStore) -> Result<Option<Tim
 /// triggers.
 pub async fn hold_restored(config: &Config, now: Timestamp) -> Result<(), UserError> {
     let Some(url) = &config.cluster.store else {
-        return hold(&boot::open_control(&config.data.dir)?, now).await;
+        return place_restore_holds(&boot::open_control(&config.data.dir)?, now).await;
     };
     let database = Database::new(url)?;
     database.prepare_restored(LABELS_FORMAT).await?;
-    hold(&PgControl::new(database), now).await
+    place_restore_holds(&PgControl::new(database), now).await
 }
 
-async fn hold(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserError> {
+async fn place_restore_holds(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserError> {
     let version = async |space, name: &str| {
         let row = control.get(space, name.to_owned()).await?;
         Ok::<_, StoreError>(row.map_or(0, |row| row.version))
@@ -49,8 +49,8 @@ async fn hold(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserErro
             .await?;
     }
     let owner = Caller::owner();
-    for scope in [Scope::Effects, Scope::Triggers] {
-        let name = name_of(None, &scope);
+    for scope in [WorkScope::Effects, WorkScope::Triggers] {
+        let name = row_name(None, &scope);
         let entry = AuditEntry::new(
             (&owner, now),
             "restore --hold",
@@ -69,7 +69,7 @@ async fn hold(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserErro
             let row = ControlRow {
                 name: name.clone(),
                 version: version(ControlSpace::Holds, &name).await?,
-                value: sync::value_of(hold.clone(), None)?,
+                value: sync::encode_hold(hold.clone(), None)?,
             };
             if control
                 .record(entry.clone(), Some(ControlChange::Swap(ControlSpace::Holds, row)))

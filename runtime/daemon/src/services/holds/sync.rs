@@ -12,11 +12,11 @@ use anthill_contracts::stored;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{Shared, encoded, name_of};
+use super::{HoldServiceInner, encode, row_name};
 use crate::services::rows;
 
 /// The hold rows as this node last applied them, by name.
-pub(super) type Applied = BTreeMap<String, StoredHold>;
+pub(super) type AppliedHolds = BTreeMap<String, StoredHold>;
 
 /// The applied state of a hold's row.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,25 +28,27 @@ pub(super) struct StoredHold {
 
 /// The value of a row that has a `kill`. Other rows contain only the hold.
 #[derive(Serialize, Deserialize)]
-struct Killed {
+struct HoldWithKill {
     kill: u128,
     hold: Hold,
 }
 
-impl Shared {
+impl HoldServiceInner {
     /// Applies the stored holds, and resumes jobs if one was lifted.
-    pub(super) async fn sync_holds(&self, applied: &mut Applied) -> Result<(), UserError> {
-        let by_name = |hold: Hold| (name_of(hold.tenant.as_ref(), &hold.scope), hold);
+    pub(super) async fn sync_holds(&self, applied: &mut AppliedHolds) -> Result<(), UserError> {
+        let by_name = |hold: Hold| (row_name(hold.tenant.as_ref(), &hold.scope), hold);
         let mut lifted: BTreeMap<String, Hold> = self.holds.list().into_iter().map(by_name).collect();
-        let mut current = Applied::new();
+        let mut current = AppliedHolds::new();
         for row in rows::all(&*self.control, ControlSpace::Holds).await? {
-            let Some((hold, kill)) = read(&row)? else { continue };
+            let Some((hold, kill)) = decode_hold(&row)? else {
+                continue;
+            };
             let is_new = lifted.remove(&row.name).is_none_or(|known| known != hold);
             if is_new {
                 self.holds.set(hold.clone());
             }
             if kill.is_some() && (is_new || applied.get(&row.name).is_none_or(|known| known.kill != kill)) {
-                self.holds.cut_off(&hold);
+                self.holds.kill(&hold);
             }
             let version = row.version;
             current.insert(row.name, StoredHold { version, kill });
@@ -59,7 +61,7 @@ impl Shared {
             self.holds.remove(hold);
         }
         if !lifted.is_empty() {
-            self.jobs.go_on_with_held();
+            self.jobs.resume_held_jobs();
         }
         Ok(())
     }
@@ -76,7 +78,7 @@ impl Shared {
             }
             versions.insert(row.name, row.version);
         }
-        self.levels.open(known);
+        self.levels.restore(known);
         Ok(versions)
     }
 }
@@ -84,23 +86,23 @@ impl Shared {
 pub(crate) async fn stored_holds(control: &dyn ControlStore) -> Result<Vec<Hold>, StoreError> {
     let mut holds = Vec::new();
     for row in rows::all(control, ControlSpace::Holds).await? {
-        holds.extend(read(&row)?.map(|(hold, _)| hold));
+        holds.extend(decode_hold(&row)?.map(|(hold, _)| hold));
     }
     Ok(holds)
 }
 
 /// Encodes the value of a hold's row.
-pub(super) fn value_of(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserError> {
+pub(super) fn encode_hold(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserError> {
     match kill {
-        Some(kill) => encoded(&Killed { kill, hold }),
-        None => encoded(&hold),
+        Some(kill) => encode(&HoldWithKill { kill, hold }),
+        None => encode(&hold),
     }
 }
 
 /// Decodes a row into its hold and `kill`. For a damaged row, the scope is taken from the row name and stays held until
 /// an operator lifts it, because skipping the row would start work that a person has stopped.
-fn read(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
-    if let Ok(Killed { kill, hold }) = rmp_serde::from_slice(&row.value) {
+fn decode_hold(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
+    if let Ok(HoldWithKill { kill, hold }) = rmp_serde::from_slice(&row.value) {
         return Ok(Some((hold, Some(kill))));
     }
     let error = match stored::decode("the record of a hold", &row.value) {

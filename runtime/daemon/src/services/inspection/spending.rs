@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::inspection::{BundleSpending, Spending};
+use anthill_contracts::ports::inspection::{BundleSpending, SpendingReport};
 use anthill_contracts::ports::store::{DailySpending, JobFilter, Store, StoreError};
-use anthill_store::fold::{Delta, JobFold};
+use anthill_store::fold::{JobFold, ProjectionDelta};
 
 /// The number of jobs read per page.
 const PAGE_JOBS: usize = if cfg!(test) { 2 } else { 2000 };
@@ -26,7 +26,7 @@ pub(super) async fn read(
     caller: &Caller,
     now: Timestamp,
     days: u16,
-) -> Result<Spending, StoreError> {
+) -> Result<SpendingReport, StoreError> {
     let since = Timestamp((now.start_of_day().0 + DAY_MS).saturating_sub(u64::from(days) * DAY_MS));
     let mut filter = JobFilter {
         tenant: caller.tenant.clone(),
@@ -44,7 +44,7 @@ pub(super) async fn read(
         count += jobs.len();
         filter.before = jobs.last().map(|job| job.job_id);
         for mut job in jobs.into_iter().filter(|job| job.updated_at >= since) {
-            if job.spending.is_none() && !job.spent.of_models().is_zero() {
+            if job.spending.is_none() && !job.spent.model_usage().is_zero() {
                 old_rows += 1;
                 if old_rows <= OLD_ROWS_MAX {
                     job.spending = from_journal(store, job.job_id).await?;
@@ -75,7 +75,7 @@ pub(super) async fn read(
                 usd_micro,
             },
         });
-    Ok(Spending {
+    Ok(SpendingReport {
         since,
         rows: rows.collect(),
         is_incomplete,
@@ -90,7 +90,7 @@ async fn from_journal(store: &dyn Store, job_id: JobId) -> Result<Option<Vec<Dai
             return Ok(fold.job().and_then(|job| job.spending));
         }
         for frame in frames {
-            fold.apply(frame, &mut Delta::default());
+            fold.apply(frame, &mut ProjectionDelta::default());
         }
     }
 }

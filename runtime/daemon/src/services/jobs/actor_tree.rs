@@ -8,16 +8,16 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::actor_tree::{ActorRow, ActorTree, NodeTree};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::operations::AuditEntry;
 use futures::future::join_all;
 
-use super::wall::{Wall, require_role};
-use super::{Shared, peers};
-use crate::services::trail::Asked;
+use super::tenant_scope::{TenantScope, require_role};
+use super::{JobServiceInner, peers};
+use crate::services::audit_log::AuditedRequest;
 
 /// The timeout for another node's reply. It is longer than a node's timeout for its leads.
-const REPLY_WAIT: Duration = Duration::from_secs(4);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum number of ids that an error lists.
 const LISTED_MAX: usize = 5;
@@ -26,15 +26,15 @@ const LISTED_MAX: usize = 5;
 pub(super) type JobSet = Option<BTreeSet<JobId>>;
 
 /// Returns the trees of all nodes, with all jobs or with one and its children.
-pub(super) async fn of_cluster(
-    shared: &Shared,
-    wall: &Wall,
+pub(super) async fn cluster_tree(
+    shared: &JobServiceInner,
+    wall: &TenantScope,
     job_id: Option<JobId>,
 ) -> Result<ActorTree, UserError> {
     let mut jobs = None;
     if let Some(job_id) = job_id {
         let tasks = wall
-            .pass(job_id)
+            .authorize(job_id)
             .await?
             .tasks_at(anthill_contracts::ports::store::ALL_ROWS)
             .await?;
@@ -45,8 +45,8 @@ pub(super) async fn of_cluster(
     let others = cards
         .iter()
         .filter(|(node, _)| **node != shared.cluster.node_id());
-    let others = others.map(|(node, card)| of_peer(shared, *node, &card.name, wall.caller(), &jobs));
-    let (own, others) = tokio::join!(of_node(shared, wall.caller(), &jobs), join_all(others));
+    let others = others.map(|(node, card)| peer_tree(shared, *node, &card.name, wall.caller(), &jobs));
+    let (own, others) = tokio::join!(local_tree(shared, wall.caller(), &jobs), join_all(others));
     let mut tree = ActorTree::default();
     tree.nodes = others;
     tree.nodes.push(own);
@@ -55,20 +55,26 @@ pub(super) async fn of_cluster(
 }
 
 /// Returns the tree of this node.
-pub(super) async fn of_node(shared: &Shared, caller: &Caller, jobs: &JobSet) -> NodeTree {
+pub(super) async fn local_tree(shared: &JobServiceInner, caller: &Caller, jobs: &JobSet) -> NodeTree {
     let card = shared.cluster.card();
     let name = if card.name.is_empty() { "local" } else { &card.name };
     let shows = |job_id: JobId, tenant: &_| {
         caller.sees(tenant)
-            && (!job_id.is_shadow() || caller.role >= Role::Operator)
+            && (!job_id.is_shadow() || caller.role >= CallerRole::Operator)
             && jobs.as_ref().is_none_or(|jobs| jobs.contains(&job_id))
     };
     shared.node.actor_tree(name, caller.tenant.is_none(), shows).await
 }
 
-async fn of_peer(shared: &Shared, node: NodeId, name: &str, caller: &Caller, jobs: &JobSet) -> NodeTree {
-    let asking = tokio::time::timeout(REPLY_WAIT, shared.forward(node, peers::TREE, caller, jobs));
-    let error = match asking.await.map(peers::Forwarded::into_result) {
+async fn peer_tree(
+    shared: &JobServiceInner,
+    node: NodeId,
+    name: &str,
+    caller: &Caller,
+    jobs: &JobSet,
+) -> NodeTree {
+    let asking = tokio::time::timeout(REPLY_TIMEOUT, shared.forward(node, peers::TREE, caller, jobs));
+    let error = match asking.await.map(peers::ForwardOutcome::into_result) {
         Ok(Ok(tree)) => return tree,
         Ok(Err(problem)) => problem.message,
         Err(_) => "it did not respond".to_owned(),
@@ -81,33 +87,41 @@ async fn of_peer(shared: &Shared, node: NodeId, name: &str, caller: &Caller, job
 }
 
 /// Crashes an actor that the caller can see, after recording the request in the audit log.
-pub(super) async fn crash(shared: &Shared, wall: &Wall, actor: &str) -> Result<ActorRow, UserError> {
+pub(super) async fn crash(
+    shared: &JobServiceInner,
+    wall: &TenantScope,
+    actor: &str,
+) -> Result<ActorRow, UserError> {
     let caller = wall.caller();
-    require_role(caller, Role::Operator)?;
+    require_role(caller, CallerRole::Operator)?;
     let job_id = actor
         .split([':', '/'])
         .next()
         .and_then(|first| first.parse().ok());
-    let (node, row) = find(&of_cluster(shared, wall, job_id).await?, actor)?;
-    let mut asked = Asked::default();
+    let (node, row) = find(&cluster_tree(shared, wall, job_id).await?, actor)?;
+    let mut asked = AuditedRequest::default();
     if let Some(control) = &shared.control {
         let id = row.id.as_deref().unwrap_or(actor);
         let mut entry = AuditEntry::new((caller, shared.clock.now()), "tree crash", id, AuditEntry::ASKED);
         entry.tenant.clone_from(&row.tenant);
-        asked = Asked::record(Arc::clone(control), entry).await?;
+        asked = AuditedRequest::record(Arc::clone(control), entry).await?;
     }
     let crashed = match node.filter(|node| *node != shared.node.id()) {
         Some(node) => shared
             .forward(node, peers::CRASH, caller, &row)
             .await
             .into_result(),
-        None => crash_here(shared, caller, &row).await,
+        None => crash_local(shared, caller, &row).await,
     };
-    asked.settled(crashed).await.map(|()| row)
+    asked.finish(crashed).await.map(|()| row)
 }
 
 /// Crashes an actor of this node.
-pub(super) async fn crash_here(shared: &Shared, caller: &Caller, row: &ActorRow) -> Result<(), UserError> {
+pub(super) async fn crash_local(
+    shared: &JobServiceInner,
+    caller: &Caller,
+    row: &ActorRow,
+) -> Result<(), UserError> {
     if shared
         .node
         .crash(row, format!("crashed on request (caller: {})", caller.name))

@@ -9,16 +9,16 @@ use std::fmt;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ToolCallId};
-use anthill_contracts::job::call::{CallState, Decision};
+use anthill_contracts::job::call::{CallState, PolicyDecision};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::ports::calls::{
     AuditedCall, CallAudit, CallAuditQuery, CallCursor, CallFilter, CallRow,
 };
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::CallerRole;
 use anthill_contracts::ports::store::{JobFilter, JobRow, StepRow, StoreError};
 
-use super::wall::{VisibleJob, Wall, require_role};
+use super::tenant_scope::{TenantScope, VisibleJob, require_role};
 
 /// Number of jobs, ledger entries or steps in one read.
 const BATCH_ROWS: usize = 1000;
@@ -32,13 +32,13 @@ const JOB_WORK: usize = 20;
 /// The start of a page: a job, and the number of its ledger entries and steps already read. Formatted as
 /// `JOB:ENTRIES:STEPS`.
 #[derive(Debug, Clone, Copy)]
-struct Cursor {
+struct AuditCursor {
     job_id: JobId,
     entries: u64,
     steps: u64,
 }
 
-impl Cursor {
+impl AuditCursor {
     const fn start_of(job_id: JobId) -> Self {
         Self {
             job_id,
@@ -61,38 +61,38 @@ impl Cursor {
     }
 }
 
-impl fmt::Display for Cursor {
+impl fmt::Display for AuditCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.job_id, self.entries, self.steps)
     }
 }
 
 /// Calls from one read of a job.
-struct Batch {
+struct AuditBatch {
     calls: Vec<AuditedCall>,
     /// Number of rows that were read.
     work: usize,
     /// Start of the next batch, if the job may have more.
-    next: Option<Cursor>,
+    next: Option<AuditCursor>,
 }
 
 /// Returns one page of the tool calls of the caller's jobs.
-pub(super) async fn page(wall: &Wall, query: CallAuditQuery) -> Result<CallAudit, UserError> {
-    require_role(wall.caller(), Role::Operator)?;
-    let start = query.after.as_deref().map(Cursor::parse).transpose()?;
+pub(super) async fn page(wall: &TenantScope, query: CallAuditQuery) -> Result<CallAudit, UserError> {
+    require_role(wall.caller(), CallerRole::Operator)?;
+    let start = query.after.as_deref().map(AuditCursor::parse).transpose()?;
     let (jobs, beyond) = jobs_from(wall, start).await?;
     let mut rows = Vec::new();
     let mut work = 0;
     for job in jobs.iter().filter(|job| overlaps(&query, job)) {
         let resumed = start.filter(|start| start.job_id == job.job_id);
-        let mut next = resumed.or(Some(Cursor::start_of(job.job_id)));
+        let mut next = resumed.or(Some(AuditCursor::start_of(job.job_id)));
         let first = rows.len();
         while let Some(cursor) = next.filter(|_| work < PAGE_WORK_MAX) {
-            let batch = match read(wall, job, cursor, query.since).await {
-                Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Batch::of_removed_job(),
+            let batch = match read_batch(wall, job, cursor, query.since).await {
+                Err(problem) if problem.code == &codes::JOB_NOT_FOUND => AuditBatch::empty(),
                 batch => batch?,
             };
-            rows.extend(batch.calls.into_iter().filter(|call| selects(&query, call)));
+            rows.extend(batch.calls.into_iter().filter(|call| matches_query(&query, call)));
             work = work + JOB_WORK + batch.work;
             next = batch.next;
         }
@@ -102,12 +102,12 @@ pub(super) async fn page(wall: &Wall, query: CallAuditQuery) -> Result<CallAudit
             return Ok(CallAudit { rows, next });
         }
     }
-    let next = beyond.map(|job_id| Cursor::start_of(job_id).to_string());
+    let next = beyond.map(|job_id| AuditCursor::start_of(job_id).to_string());
     Ok(CallAudit { rows, next })
 }
 
-impl Batch {
-    const fn of_removed_job() -> Self {
+impl AuditBatch {
+    const fn empty() -> Self {
         Self {
             calls: Vec::new(),
             work: 0,
@@ -117,7 +117,10 @@ impl Batch {
 }
 
 /// Returns a batch of the caller's jobs, starting with the cursor's, and the job that follows them.
-async fn jobs_from(wall: &Wall, start: Option<Cursor>) -> Result<(Vec<JobRow>, Option<JobId>), UserError> {
+async fn jobs_from(
+    wall: &TenantScope,
+    start: Option<AuditCursor>,
+) -> Result<(Vec<JobRow>, Option<JobId>), UserError> {
     let before = start.map(|start| start.job_id);
     let filter = JobFilter {
         before,
@@ -143,20 +146,20 @@ fn overlaps(query: &CallAuditQuery, job: &JobRow) -> bool {
         && query.until.is_none_or(|until| job.submitted_at < until)
 }
 
-fn selects(query: &CallAuditQuery, call: &AuditedCall) -> bool {
+fn matches_query(query: &CallAuditQuery, call: &AuditedCall) -> bool {
     query.since.is_none_or(|since| call.at >= since)
         && query.until.is_none_or(|until| call.at < until)
         && query.tool.as_ref().is_none_or(|tool| *tool == call.tool)
 }
 
 /// Reads the next ledger entries and steps of a job.
-async fn read(
-    wall: &Wall,
+async fn read_batch(
+    wall: &TenantScope,
     row: &JobRow,
-    cursor: Cursor,
+    cursor: AuditCursor,
     since: Option<Timestamp>,
-) -> Result<Batch, UserError> {
-    let job = wall.pass(row.job_id).await?;
+) -> Result<AuditBatch, UserError> {
+    let job = wall.authorize(row.job_id).await?;
     // Read the steps first. An entry is written before its step, so a running job's step is never mistaken for one
     // without an entry.
     let steps = job
@@ -174,10 +177,10 @@ async fn read(
     let entries = job.calls(filter).await?;
     let is_whole_ledger = after.is_none() && entries.len() < BATCH_ROWS;
     let known: BTreeSet<ToolCallId> = entries.iter().map(|entry| entry.call_id).collect();
-    let mut batch = Batch {
+    let mut batch = AuditBatch {
         calls: Vec::new(),
         work: entries.len() + steps.len(),
-        next: (entries.len().max(steps.len()) == BATCH_ROWS).then_some(Cursor {
+        next: (entries.len().max(steps.len()) == BATCH_ROWS).then_some(AuditCursor {
             entries: cursor.entries + entries.len() as u64,
             steps: cursor.steps + steps.len() as u64,
             ..cursor
@@ -185,8 +188,8 @@ async fn read(
     };
     batch
         .calls
-        .extend(entries.into_iter().map(|entry| of_entry(entry, since)));
-    for call in steps.into_iter().filter_map(|step| of_step(row, step)) {
+        .extend(entries.into_iter().map(|entry| call_from_entry(entry, since)));
+    for call in steps.into_iter().filter_map(|step| call_from_step(row, step)) {
         let has_entry =
             known.contains(&call.key) || (!is_whole_ledger && is_in_ledger(&job, call.key).await?);
         batch.calls.extend((!has_entry).then_some(call));
@@ -203,7 +206,7 @@ async fn is_in_ledger(job: &VisibleJob, call_id: ToolCallId) -> Result<bool, Sto
     Ok(!job.calls(filter).await?.is_empty())
 }
 
-fn of_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
+fn call_from_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
     // A call that was requested before the period may have been approved and sent within it.
     let is_earlier = since.is_some_and(|since| entry.at < since);
     AuditedCall {
@@ -227,7 +230,7 @@ fn of_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
 }
 
 /// Converts a tool step to an audited call that no rule applied to.
-fn of_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
+fn call_from_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
     let StepKind::Tool { call_id, tool, ok } = step.kind else {
         return None;
     };
@@ -239,7 +242,7 @@ fn of_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
         tool,
         writes: false,
         key: call_id,
-        decision: Decision::Allow,
+        decision: PolicyDecision::Allow,
         rule: None,
         approved_by: Vec::new(),
         settled_by: None,

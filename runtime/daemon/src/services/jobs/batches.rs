@@ -9,15 +9,19 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::rows::{
     BatchResults, OutputField, RowLayout, RowPlacement, RowResult, StoredTable,
 };
-use anthill_contracts::job::table::{Cell, TableRow, invalid};
+use anthill_contracts::job::table::{TableCell, TableRow, invalid};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{ALL_ROWS, TaskRow};
 use serde_json::Value;
 
-use super::wall::{VisibleJob, Wall};
+use super::tenant_scope::{TenantScope, VisibleJob};
 
-pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<BatchResults, UserError> {
-    let job = wall.pass(job_id).await?;
+pub(super) async fn results(
+    wall: &TenantScope,
+    job_id: JobId,
+    batch: usize,
+) -> Result<BatchResults, UserError> {
+    let job = wall.authorize(job_id).await?;
     let spec = job.spec().await?.filter(|_| !job_id.is_child());
     let (rows, table) = spec
         .as_ref()
@@ -30,18 +34,21 @@ pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<
     let layout = table.layout.clone();
     let is_cancelled = job.row().await?.status.is_terminal();
     let mut tasks = HashMap::new();
-    let mut outputs: HashMap<Digest, Vec<Cell>> = HashMap::new();
-    for (job_id, task) in tasks_of(wall, &job, table, batch).await? {
+    let mut outputs: HashMap<Digest, Vec<TableCell>> = HashMap::new();
+    for (job_id, task) in batch_tasks(wall, &job, table, batch).await? {
         if let Some(digest) = task.output.filter(|digest| !outputs.contains_key(digest)) {
-            outputs.insert(digest, cells_of(&job.own_body(digest).await?, &layout.fields));
+            outputs.insert(
+                digest,
+                output_cells(&job.blob_unchecked(digest).await?, &layout.fields),
+            );
         }
         tasks.insert(task.label.clone(), (job_id, task));
     }
-    let results = TableRow::all_in(&job.own_body(*body).await?)?
+    let results = TableRow::all_in(&job.blob_unchecked(*body).await?)?
         .into_iter()
         .map(|row| {
             let task = tasks.get(&Some(layout.label(&row)));
-            result(
+            row_result(
                 &layout,
                 row,
                 task,
@@ -65,8 +72,8 @@ pub(super) async fn results(wall: &Wall, job_id: JobId, batch: usize) -> Result<
 }
 
 /// Returns the tasks of a batch with their jobs. A row's latest task comes last.
-async fn tasks_of(
-    wall: &Wall,
+async fn batch_tasks(
+    wall: &TenantScope,
     job: &VisibleJob,
     table: &StoredTable,
     batch: usize,
@@ -87,7 +94,7 @@ async fn tasks_of(
         return Ok(tasks);
     };
     for child in (0..=attempt).map(|times| JobId::child(task_id, times)) {
-        match wall.pass(child).await {
+        match wall.authorize(child).await {
             Ok(job) => tasks.extend(
                 job.tasks_at(ALL_ROWS)
                     .await?
@@ -105,26 +112,26 @@ async fn tasks_of(
     Ok(tasks)
 }
 
-fn cells_of(output: &Blob, fields: &[OutputField]) -> Vec<Cell> {
+fn output_cells(output: &Blob, fields: &[OutputField]) -> Vec<TableCell> {
     let text = String::from_utf8_lossy(output.bytes());
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     fields
         .iter()
         .map(|field| match &field.key {
             Some(key) => value[key].clone().into(),
-            None if value.is_object() || value.is_array() => Cell::Json {
+            None if value.is_object() || value.is_array() => TableCell::Json {
                 json: text.trim().to_owned(),
             },
-            None => Cell::Text(text.trim().to_owned()),
+            None => TableCell::Text(text.trim().to_owned()),
         })
         .collect()
 }
 
-fn result(
+fn row_result(
     layout: &RowLayout,
     mut row: TableRow,
     task: Option<&(JobId, TaskRow)>,
-    output: Option<Vec<Cell>>,
+    output: Option<Vec<TableCell>>,
 ) -> RowResult {
     let status = task
         .map(|(_, task)| task.status)
@@ -135,7 +142,7 @@ fn result(
         matches!(status, TaskStatus::Succeeded | TaskStatus::Failed)
             && !row.cell(*column).text().trim().is_empty()
     });
-    row.1.resize(layout.header.columns.len(), Cell::Missing);
+    row.1.resize(layout.header.columns.len(), TableCell::Missing);
     RowResult {
         label: layout.label(&row),
         correct: expected.map(|(field, column)| output[field].agrees_with(row.cell(column))),

@@ -6,7 +6,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
 use serde_json::Value;
 
-use super::wall::{VisibleCall, Wall};
+use super::tenant_scope::{TenantScope, VisibleCall};
 
 /// Bytes of arguments, reasons and results after which a page ends, however few rows it has.
 const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -15,7 +15,7 @@ const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const LISTED_RESULT_CHARS_MAX: usize = 4096;
 
 /// Returns one page of the caller's calls. Results are truncated, unless the filter selects a single call by its id.
-pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView>, UserError> {
+pub(super) async fn list(wall: &TenantScope, filter: CallFilter) -> Result<Vec<CallView>, UserError> {
     let has_id = filter.id_prefix.is_some();
     let calls = wall.calls(filter).await?;
     let is_lookup = has_id && calls.len() == 1;
@@ -37,7 +37,7 @@ pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView
 
 /// Returns the call with this call id or latest approval id. Another tenant's call gives the same error as a missing
 /// one.
-pub(super) async fn find(wall: &Wall, noun: &str, id: String) -> Result<VisibleCall, UserError> {
+pub(super) async fn find(wall: &TenantScope, noun: &str, id: String) -> Result<VisibleCall, UserError> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
         id_prefix: Some(id),
@@ -48,14 +48,14 @@ pub(super) async fn find(wall: &Wall, noun: &str, id: String) -> Result<VisibleC
 }
 
 /// Reads the current state of a call.
-pub(super) async fn current(wall: &Wall, row: &CallRow) -> Result<CallView, UserError> {
+pub(super) async fn reload(wall: &TenantScope, row: &CallRow) -> Result<CallView, UserError> {
     let call = find(wall, "effect", row.call_id.to_string()).await?;
     Ok(load(call).await?.0)
 }
 
 /// Loads a call's blobs. Also returns their size in bytes, excluding the result.
 async fn load(call: VisibleCall) -> Result<(CallView, usize), UserError> {
-    let bodies = call.bodies().await?;
+    let bodies = call.blobs().await?;
     let whole = [
         Some(&bodies.arguments),
         bodies.requested.as_ref(),
@@ -64,8 +64,8 @@ async fn load(call: VisibleCall) -> Result<(CallView, usize), UserError> {
     let bytes = whole.iter().flatten().map(|blob| blob.bytes().len()).sum();
     let text = |blob: Blob| String::from_utf8_lossy(blob.bytes()).into_owned();
     let view = CallView {
-        arguments: json(&bodies.arguments)?,
-        requested: bodies.requested.as_ref().map(json).transpose()?,
+        arguments: parse_arguments(&bodies.arguments)?,
+        requested: bodies.requested.as_ref().map(parse_arguments).transpose()?,
         reason: bodies.reason.map(text),
         result: bodies.result.map(text),
         row: call.into_row(),
@@ -73,7 +73,7 @@ async fn load(call: VisibleCall) -> Result<(CallView, usize), UserError> {
     Ok((view, bytes))
 }
 
-fn json(arguments: &Blob) -> Result<Value, UserError> {
+fn parse_arguments(arguments: &Blob) -> Result<Value, UserError> {
     serde_json::from_slice(arguments.bytes()).map_err(|error| {
         let digest = arguments.digest();
         UserError::new(

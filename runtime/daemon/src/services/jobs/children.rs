@@ -12,10 +12,10 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::store::StoreError;
 use anthill_supervisors::lead::machine::{ChildOrder, JobRequest};
 
-use super::acting::to_the_end;
-use super::ownership::Held;
-use super::places::{Places, Pool};
-use super::{JobService, Room, commands};
+use super::local_commands::hold_until_end;
+use super::ownership::HeldJobPolicy;
+use super::slots::{JobSlotPool, JobSlots};
+use super::{JobPermit, JobService, remote_commands};
 
 const TOPIC: &str = "child order";
 
@@ -36,7 +36,7 @@ impl JobService {
 
     /// Starts handling orders from parents on other nodes.
     pub(super) fn serve_children(&self) {
-        commands::on(self, TOPIC, |service, order| async move {
+        remote_commands::register(self, TOPIC, |service, order| async move {
             service.apply_order(order).await
         });
     }
@@ -51,24 +51,24 @@ impl JobService {
         };
         let node = match owner {
             Some(owner) => owner,
-            None if order.limits.is_some() && shared.cluster.is_shared() => self.place(&order).await?,
+            None if order.limits.is_some() && shared.cluster.is_shared() => self.pick_node(&order).await?,
             None => here,
         };
         if node == here {
             self.apply_order(order).await?;
         } else {
-            match shared.cluster.ask(node, TOPIC, &order).await {
+            match shared.cluster.request(node, TOPIC, &order).await {
                 // Fall back to the parent's node, which has everything that the child needs.
                 Err(_) if owner.is_none() => {
-                    return self.apply_order(order).await.map(|()| self.name_of(here));
+                    return self.apply_order(order).await.map(|()| self.node_name(here));
                 }
                 applied => applied?,
             }
         }
-        Ok(self.name_of(node))
+        Ok(self.node_name(node))
     }
 
-    fn name_of(&self, node: NodeId) -> String {
+    fn node_name(&self, node: NodeId) -> String {
         self.shared
             .cluster
             .cards()
@@ -78,9 +78,9 @@ impl JobService {
     }
 
     /// Picks a node for a child job, round-robin among the nodes that can run it.
-    async fn place(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
+    async fn pick_node(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
         let shared = &self.shared;
-        let mut needs = shared.needs(self.spec_of(order).await?).await?;
+        let mut needs = shared.needs(self.child_spec(order).await?).await?;
         // A card may not list these, so the chosen node checks them itself.
         needs.retain(|need| {
             !["program:", "path:", "script:", "secret:", "price:"]
@@ -93,7 +93,7 @@ impl JobService {
         Ok(nodes[shared.placements.fetch_add(1, Ordering::Relaxed) % nodes.len()])
     }
 
-    async fn spec_of(&self, order: &ChildOrder) -> Result<JobSpec, StoreError> {
+    async fn child_spec(&self, order: &ChildOrder) -> Result<JobSpec, StoreError> {
         if let Some(JobEvent::JobSubmitted { spec }) = order.opening.first() {
             return Ok(JobSpec::clone(spec));
         }
@@ -110,11 +110,14 @@ impl JobService {
             self.start_or_cancel(order).await?;
         }
         if pauses {
-            self.shared.node.tell(job_id, JobRequest::PauseWithParent).await?;
+            self.shared
+                .node
+                .send_request(job_id, JobRequest::PauseWithParent)
+                .await?;
         } else if !answers.is_empty() {
             self.shared
                 .node
-                .tell(job_id, JobRequest::Relayed(answers))
+                .send_request(job_id, JobRequest::Relayed(answers))
                 .await?;
         }
         Ok(())
@@ -123,33 +126,33 @@ impl JobService {
     async fn start_or_cancel(&self, order: ChildOrder) -> Result<(), UserError> {
         let job_id = order.job_id;
         let shared = Arc::clone(&self.shared);
-        let spec = self.spec_of(&order).await?;
+        let spec = self.child_spec(&order).await?;
         let tenant = spec.tenant.clone();
         if order.limits.is_some()
             && shared.cluster.is_shared()
-            && !shared.unmet(&shared.needs(spec).await?).await?.is_empty()
+            && !shared.unmet_needs(&shared.needs(spec).await?).await?.is_empty()
         {
             return Err(UserError::new(
                 &codes::NO_NODE,
                 "this node lacks what the job needs",
             ));
         }
-        let place = Arc::new(Places::new(1))
-            .take(Pool::All, &tenant, None)
+        let place = Arc::new(JobSlots::new(1))
+            .take(JobSlotPool::All, &tenant, None)
             .ok()
-            .filter(|_| order.limits.is_none() || !shared.places.is_closed());
+            .filter(|_| order.limits.is_none() || !shared.slots.is_closed());
         let place = place.ok_or_else(|| UserError::new(&codes::SERVER_BUSY, "the node is stopping"))?;
         self.tasks
-            .carry_out(async move {
-                let _turn = shared.turn_with(job_id).await;
+            .run_detached(async move {
+                let _turn = shared.lock_job(job_id).await;
                 shared.acquire(job_id, &tenant).await?;
                 let started = shared.node.order_child(order).await;
                 if !matches!(started, Ok(Some(_))) {
-                    shared.release(job_id, &tenant, Held::Waits).await;
+                    shared.release(job_id, &tenant, HeldJobPolicy::Wait).await;
                 }
                 Ok((
                     (),
-                    to_the_end(started?.map(|run| (run, Room::new(&shared, place)))),
+                    hold_until_end(started?.map(|run| (run, JobPermit::new(&shared, place)))),
                 ))
             })
             .await

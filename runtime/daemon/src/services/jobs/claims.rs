@@ -9,49 +9,49 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{NodeId, TenantId};
-use anthill_contracts::ports::cluster::{Assignment, Claim, Resources};
+use anthill_contracts::ports::cluster::{Assignment, JobClaimRequest, Resources};
 use anthill_supervisors::metrics;
-use pace::{Pace, Portion};
-use resuming::Claimed;
+use pacing::{ClaimPacer, ClaimPortion};
+use resume::ClaimedJob;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::places::Pool;
-use super::suspects::{self, SUSPECT_DEATHS, Scene, TRIAL};
-use super::{Shared, opening};
+use super::slots::JobSlotPool;
+use super::suspects::{self, ClaimClusterState, SUSPECT_DEATHS, TRIAL};
+use super::{JobServiceInner, wakeup};
 
-mod pace;
-mod resuming;
+mod pacing;
+mod resume;
 pub(super) mod stranded;
 
 /// The maximum interval between passes of the loop, and between polls of a healthy database.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The state of a node's claim loop.
-pub(super) struct Claims {
-    shared: Arc<Shared>,
-    pace: Pace,
+pub(super) struct ClaimLoop {
+    shared: Arc<JobServiceInner>,
+    pacer: ClaimPacer,
     /// The tenants with a job limit that this node has seen so far. The configuration cannot enumerate them, because a
     /// limit may be a default.
-    limited: BTreeSet<TenantId>,
+    limited_tenants: BTreeSet<TenantId>,
     /// The node's single slot for a suspect.
-    trial: Arc<Semaphore>,
-    scene: Scene,
+    trial_slot: Arc<Semaphore>,
+    cluster_state: ClaimClusterState,
     /// The hour in which held jobs were last retried.
     hour: u64,
     runs: JoinSet<()>,
 }
 
-impl Claims {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+impl ClaimLoop {
+    pub(super) fn new(shared: Arc<JobServiceInner>) -> Self {
         Self {
-            pace: Pace::default(),
-            limited: BTreeSet::new(),
-            trial: Arc::new(Semaphore::new(1)),
-            scene: Scene::default(),
-            hour: pace::hour(shared.clock.now()),
+            pacer: ClaimPacer::default(),
+            limited_tenants: BTreeSet::new(),
+            trial_slot: Arc::new(Semaphore::new(1)),
+            cluster_state: ClaimClusterState::default(),
+            hour: pacing::hour(shared.clock.now()),
             runs: JoinSet::new(),
             shared,
         }
@@ -63,54 +63,58 @@ impl Claims {
         let mut polls = shared.cluster.polls();
         while !shared.node.has_ended() {
             while self.runs.try_join_next().is_some() {}
-            if let Err(problem) = self.pass().await {
+            if let Err(problem) = self.run_once().await {
                 debug!(%problem, "cannot claim jobs");
             }
             tokio::select! {
-                () = shared.claiming.notified() => self.pace.hurry(),
+                () = shared.claim_wakeup.notified() => self.pacer.skip_backoff(),
                 Ok(()) = polls.changed() => {}
                 () = sleep(TICK) => {}
             }
         }
     }
 
-    async fn pass(&mut self) -> Result<(), UserError> {
+    async fn run_once(&mut self) -> Result<(), UserError> {
         let shared = Arc::clone(&self.shared);
         let cluster = &shared.cluster;
         let now = shared.clock.now();
-        let hour = pace::hour(now);
+        let hour = pacing::hour(now);
         if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
-            self.runs.spawn(opening::wake_held(Arc::clone(&shared)));
+            self.runs.spawn(wakeup::wake_held(Arc::clone(&shared)));
         }
         // A claim that lacks a tenant's limit would take jobs from its queue out of order.
-        self.limited.extend(shared.admission.queues().into_keys());
+        self.limited_tenants.extend(shared.admission.queues().into_keys());
         if !cluster.is_shared() {
-            self.claim(Pool::Resumed, usize::MAX, shared.starts.offers())
+            self.claim(JobSlotPool::Resumed, usize::MAX, shared.crash_loop.offers())
                 .await?;
-            while self.claim(Pool::Spare, 1, shared.starts.offers()).await? > 0 {}
+            while self
+                .claim(JobSlotPool::Spare, 1, shared.crash_loop.offers())
+                .await?
+                > 0
+            {}
             return Ok(());
         }
-        cluster.report_jobs(shared.places.taken() as u64);
+        cluster.report_jobs(shared.slots.in_use() as u64);
         let polled = Arc::clone(&cluster.polls().borrow());
-        self.scene.nodes = polled.nodes.len();
-        self.scene.nodes_max = self.scene.nodes_max.max(self.scene.nodes);
-        if !cluster.is_trusted() {
+        self.cluster_state.nodes = polled.nodes.len();
+        self.cluster_state.nodes_max = self.cluster_state.nodes_max.max(self.cluster_state.nodes);
+        if !cluster.is_lease_valid() {
             return Ok(());
         }
         if polled.next_wake.is_none_or(|at| at > now) {
             metrics::jobs_unclaimed(0);
-            self.pace.rest();
+            self.pacer.reset();
             return Ok(());
         }
         let nodes: BTreeSet<NodeId> = shared.accepting_nodes().into_iter().collect();
-        match self.pace.portion(shared.clock.mono(), &nodes) {
+        match self.pacer.portion(shared.clock.mono(), &nodes) {
             Some(portion) => self.claim_in_cluster(portion, nodes.len()).await,
             None => Ok(()),
         }
     }
 
     /// Claims a portion of the due jobs whose needs this node meets.
-    async fn claim_in_cluster(&mut self, portion: Portion, nodes: usize) -> Result<(), UserError> {
+    async fn claim_in_cluster(&mut self, portion: ClaimPortion, nodes: usize) -> Result<(), UserError> {
         let shared = Arc::clone(&self.shared);
         let coordinator = shared.cluster.coordinator();
         let unclaimed = coordinator.unclaimed(shared.clock.now()).await?;
@@ -118,53 +122,53 @@ impl Claims {
         metrics::jobs_unclaimed(unclaimed.values().sum::<u64>().saturating_sub(queued));
         let mut needs: Resources = unclaimed.keys().flatten().cloned().collect();
         needs.remove(TRIAL);
-        let mut offers = &needs - &shared.unmet(&needs).await?;
-        if self.scene.allows_trial() && self.trial.available_permits() > 0 {
+        let mut offers = &needs - &shared.unmet_needs(&needs).await?;
+        if self.cluster_state.allows_trial() && self.trial_slot.available_permits() > 0 {
             offers.insert(TRIAL.to_owned());
         }
         let jobs = |wanted: &dyn Fn(&Resources) -> bool| {
             let counts = unclaimed.iter().filter(|(needs, _)| wanted(needs));
             usize::try_from(counts.map(|(_, jobs)| jobs).sum::<u64>()).unwrap_or(usize::MAX)
         };
-        self.scene.suspects = jobs(&|needs| needs.contains(TRIAL));
+        self.cluster_state.suspects = jobs(&|needs| needs.contains(TRIAL));
         let mut most = jobs(&|needs| needs.is_subset(&offers));
-        if most > 0 && portion == Portion::Share {
+        if most > 0 && portion == ClaimPortion::FairShare {
             let owned = coordinator.owned().await?;
             let all = owned
                 .iter()
                 .filter(|row| !row.job_id.is_call() && !row.job_id.is_child())
                 .count()
                 + most;
-            most = pace::share(shared.places.taken(), all, nodes);
+            most = pacing::fair_share(shared.slots.in_use(), all, nodes);
         }
-        self.claim(Pool::All, most, offers).await.map(drop)
+        self.claim(JobSlotPool::All, most, offers).await.map(drop)
     }
 
     /// Claims up to `most` jobs for a pool, starts them, and returns their number.
-    async fn claim(&mut self, pool: Pool, most: usize, offers: Resources) -> Result<usize, UserError> {
+    async fn claim(&mut self, pool: JobSlotPool, most: usize, offers: Resources) -> Result<usize, UserError> {
         let shared = Arc::clone(&self.shared);
-        let free = shared.places.free(pool);
+        let free = shared.slots.available(pool);
         if most.min(free) == 0 {
             return Ok(0);
         }
-        let claim = Claim {
+        let claim = JobClaimRequest {
             node_id: shared.cluster.node_id(),
             now: shared.clock.now(),
             offers,
             jobs_max: most.min(free),
-            tenant_jobs_max: self.limits(pool),
+            tenant_jobs_max: self.tenant_limits(pool),
         };
         let mut rows = shared.cluster.patient().claim(claim.clone()).await?;
         if rows.iter().any(is_new_suspect) {
             // Claim the remaining jobs too: only a node that has all of them can see whether there are other suspects.
             let jobs_max = free.saturating_sub(rows.len());
-            let rest = shared.cluster.patient().claim(Claim {
+            let rest = shared.cluster.patient().claim(JobClaimRequest {
                 jobs_max,
                 ..claim.clone()
             });
             // A failure must not lose the rows that this node already owns.
             rows.extend(rest.await.unwrap_or_default());
-            self.scene.suspects += self.count_suspects().await.unwrap_or_default();
+            self.cluster_state.suspects += self.count_suspects().await.unwrap_or_default();
         }
         let count = rows.len();
         for row in rows {
@@ -172,20 +176,20 @@ impl Claims {
             // The claim did not apply this tenant's limit. The next one does.
             let is_unchecked = most.is_some() && !claim.tenant_jobs_max.contains_key(&row.tenant);
             if is_unchecked {
-                self.limited.insert(row.tenant.clone());
+                self.limited_tenants.insert(row.tenant.clone());
             }
             let place = if row.job_id.is_call() {
                 // The slot that it was claimed for is still free.
-                shared.claiming.notify_one();
-                shared.call_places.take(Pool::All, &row.tenant, None).ok()
+                shared.claim_wakeup.notify_one();
+                shared.call_slots.take(JobSlotPool::All, &row.tenant, None).ok()
             } else {
-                shared.places.take(pool, &row.tenant, most).ok()
+                shared.slots.take(pool, &row.tenant, most).ok()
             };
-            let claimed = Claimed {
+            let claimed = ClaimedJob {
                 shared: Arc::clone(&shared),
-                place: place.filter(|_| !is_unchecked),
-                scene: self.scene,
-                trial: Arc::clone(&self.trial),
+                slot: place.filter(|_| !is_unchecked),
+                cluster_state: self.cluster_state,
+                trial_slot: Arc::clone(&self.trial_slot),
             };
             self.runs.spawn(claimed.resume(row.job_id, row.tenant));
         }
@@ -193,15 +197,15 @@ impl Claims {
     }
 
     /// Returns each tenant's job limit for a claim. It is 0 for a tenant that cannot get a slot in this pool.
-    fn limits(&self, pool: Pool) -> BTreeMap<TenantId, usize> {
+    fn tenant_limits(&self, pool: JobSlotPool) -> BTreeMap<TenantId, usize> {
         let jobs_max = |tenant: &TenantId| self.shared.admission.jobs_max(tenant);
         let limits = self
-            .limited
+            .limited_tenants
             .iter()
             .filter_map(|tenant| Some((tenant.clone(), jobs_max(tenant)?)));
-        let running = self.shared.places.counts().into_iter();
+        let running = self.shared.slots.counts_by_tenant().into_iter();
         let full = running.filter(|(tenant, jobs)| {
-            pool == Pool::Spare || jobs_max(tenant).is_some_and(|most| *jobs >= most)
+            pool == JobSlotPool::Spare || jobs_max(tenant).is_some_and(|most| *jobs >= most)
         });
         limits.chain(full.map(|(tenant, _)| (tenant, 0))).collect()
     }
@@ -216,8 +220,8 @@ impl Claims {
                 .node
                 .row(row.job_id)
                 .await
-                .map(|job| opening::done(&job));
-            let is_cleared = done.is_ok_and(|done| suspects::deaths(row, done) < SUSPECT_DEATHS);
+                .map(|job| wakeup::job_progress(&job));
+            let is_cleared = done.is_ok_and(|done| suspects::counted_deaths(row, done) < SUSPECT_DEATHS);
             count += usize::from(!is_cleared);
         }
         Ok(count)
@@ -229,10 +233,10 @@ fn is_new_suspect(row: &Assignment) -> bool {
 }
 
 /// Republishes the node's card when it changes, for example after a reload, until the node stops.
-pub(super) async fn keep_card(shared: Arc<Shared>) {
+pub(super) async fn refresh_card(shared: Arc<JobServiceInner>) {
     while !shared.node.has_ended() {
         sleep(TICK).await;
-        if shared.cluster.is_trusted()
+        if shared.cluster.is_lease_valid()
             && let Err(problem) = shared.publish_card().await
         {
             debug!(%problem, "cannot update the node's card; retrying");
@@ -241,7 +245,7 @@ pub(super) async fn keep_card(shared: Arc<Shared>) {
 }
 
 /// Records the periods in which the node's polls fail, until the node stops.
-pub(super) async fn record_outages(shared: Arc<Shared>) {
+pub(super) async fn record_outages(shared: Arc<JobServiceInner>) {
     let mut polls = shared.cluster.polls();
     while !shared.node.has_ended() {
         match timeout(TICK, polls.changed()).await {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
-use anthill_contracts::job::budget::Limits;
-use anthill_contracts::job::call::{Finding, Resolution, Verdict};
+use anthill_contracts::job::budget::BudgetLimits;
+use anthill_contracts::job::call::{ApprovalVerdict, EffectFinding, Resolution};
 use anthill_contracts::job::conversation::TurnStep;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::ForkRequest;
@@ -14,27 +14,27 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::actor_tree::ActorRow;
 use anthill_contracts::ports::calls::{CallRow, CallView};
-use anthill_contracts::ports::colony::{Answer, JobControl, Resumption, Submission};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::services::{JobControl, PortFuture, Resumption, Submission};
 use anthill_contracts::ports::store::ALL_ROWS;
 
-use super::acting::{Acting, Change};
 use super::calls;
-use super::routing::Router;
-use super::wall::require_role;
-use crate::services::trail::Asked;
+use super::local_commands::{JobMutation, LocalJobCommands};
+use super::routing::JobRouter;
+use super::tenant_scope::require_role;
+use crate::services::audit_log::AuditedRequest;
 use anthill_supervisors::lead::machine::{CallAnswer, CallAnswerKind, JobRequest, PersonAnswer};
 use anthill_supervisors::metrics;
 use anthill_supervisors::watch::JobEnd;
 
 /// One caller's handle for submitting and changing jobs.
-pub(super) struct Control(pub(super) Router);
+pub(super) struct CallerJobControl(pub(super) JobRouter);
 
-impl Control {
+impl CallerJobControl {
     /// Rejects a job that a node of the previous version could not read.
     async fn check_format(&self, spec: &JobSpec) -> Result<(), UserError> {
-        let cluster = &self.0.acting.shared.cluster;
+        let cluster = &self.0.local.shared.cluster;
         cluster
             .require_format(spec.format(), "a job's `user` or `labels`")
             .await
@@ -42,7 +42,7 @@ impl Control {
 
     /// Rejects forking a steered turn, because the fork would run without the messages that joined it.
     async fn reject_steered(&self, job_id: JobId) -> Result<(), UserError> {
-        let job = self.0.acting.wall.pass(job_id).await?;
+        let job = self.0.local.scope.authorize(job_id).await?;
         let is_turn = job.spec().await?.is_some_and(|spec| spec.conversation.is_some());
         if is_turn
             && job
@@ -62,7 +62,10 @@ impl Control {
 
     /// Delivers a person's request to a job, whether or not it is running.
     async fn request(&self, job_id: JobId, request: JobRequest) -> Result<(), UserError> {
-        self.0.change(job_id, Change::Request(request)).await.map(drop)
+        self.0
+            .change(job_id, JobMutation::Request(request))
+            .await
+            .map(drop)
     }
 
     /// Records a command in the audit log, and applies its change.
@@ -70,82 +73,94 @@ impl Control {
         &self,
         command: &str,
         job_id: JobId,
-        change: Change,
+        change: JobMutation,
     ) -> Result<Option<JobEnd>, UserError> {
-        let Router { acting, tasks } = &self.0;
-        let logging = self.record(command, job_id);
+        let JobRouter { local, tasks } = &self.0;
+        let logging = self.audit(command, job_id);
         // Otherwise log first: a request may reach a running lead without the lock, and in a cluster the change may go
         // to another node.
-        if !acting.shared.cluster.is_shared() && !matches!(change, Change::Request(_)) {
-            return acting.change(tasks, job_id, change, logging).await;
+        if !local.shared.cluster.is_shared() && !matches!(change, JobMutation::Request(_)) {
+            return local.change(tasks, job_id, change, logging).await;
         }
-        logging.await?.settled(self.0.change(job_id, change).await).await
+        logging.await?.finish(self.0.change(job_id, change).await).await
     }
 
     /// Journals the caller's answer to a call, and returns the updated call.
     async fn answer_call(&self, call: &CallRow, kind: CallAnswerKind) -> Result<CallView, UserError> {
         let answer = CallAnswer {
             call_id: call.call_id,
-            by: self.0.acting.caller.name.clone(),
+            by: self.0.local.caller.name.clone(),
             kind,
         };
         self.request(call.job_id, JobRequest::Call(answer)).await?;
-        calls::current(&self.0.acting.wall, call).await
+        calls::reload(&self.0.local.scope, call).await
     }
 
     /// Records a command on a job in the audit log. The journal has only who submitted the job and who answered it.
-    async fn record(&self, command: &str, job_id: JobId) -> Result<Asked, UserError> {
-        self.record_on(command, &job_id.to_string(), job_id).await
+    async fn audit(&self, command: &str, job_id: JobId) -> Result<AuditedRequest, UserError> {
+        self.audit_object(command, &job_id.to_string(), job_id).await
     }
 
     /// Records a command on an object of a job in the audit log.
-    async fn record_on(&self, command: &str, object: &str, job_id: JobId) -> Result<Asked, UserError> {
-        let Some(control) = &self.0.acting.shared.control else {
-            return Ok(Asked::default());
+    async fn audit_object(
+        &self,
+        command: &str,
+        object: &str,
+        job_id: JobId,
+    ) -> Result<AuditedRequest, UserError> {
+        let Some(control) = &self.0.local.shared.control else {
+            return Ok(AuditedRequest::default());
         };
-        let job = self.0.acting.wall.row(job_id).await?;
-        let by = (&self.0.acting.caller, self.0.acting.shared.clock.now());
+        let job = self.0.local.scope.row(job_id).await?;
+        let by = (&self.0.local.caller, self.0.local.shared.clock.now());
         let mut entry = AuditEntry::new(by, command, object, AuditEntry::ASKED);
         entry.tenant = Some(job.tenant);
-        Asked::record(Arc::clone(control), entry).await
+        AuditedRequest::record(Arc::clone(control), entry).await
     }
 
     /// Returns the number of a task's latest attempt, or 0 if the job has no such task.
     async fn attempt_of(&self, job_id: JobId, task_id: TaskId) -> Result<u32, UserError> {
-        let tasks = self.0.acting.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
+        let tasks = self
+            .0
+            .local
+            .scope
+            .authorize(job_id)
+            .await?
+            .tasks_at(ALL_ROWS)
+            .await?;
         let task = tasks.iter().find(|task| task.task_id == task_id);
         Ok(task.map_or(0, |task| task.attempt))
     }
 }
 
-impl JobControl for Control {
-    fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
-        let acting = &self.0.acting;
-        Box::pin(async move { super::actor_tree::crash(&acting.shared, &acting.wall, &actor).await })
+impl JobControl for CallerJobControl {
+    fn crash(&self, actor: String) -> PortFuture<'_, ActorRow> {
+        let acting = &self.0.local;
+        Box::pin(async move { super::actor_tree::crash(&acting.shared, &acting.scope, &actor).await })
     }
 
     fn allows_self_approval(&self) -> Option<bool> {
-        Some(self.0.acting.shared.node.allows_self_approval())
+        Some(self.0.local.shared.node.allows_self_approval())
     }
 
-    fn submit(&self, submission: Submission) -> Answer<'_, JobId> {
+    fn submit(&self, submission: Submission) -> PortFuture<'_, JobId> {
         Box::pin(async move {
             self.check_format(&submission.spec).await?;
             self.0.submit(submission.spec, submission.key).await
         })
     }
 
-    fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast> {
+    fn forecast(&self, spec: JobSpec) -> PortFuture<'_, Forecast> {
         Box::pin(async move {
             self.check_format(&spec).await?;
             self.0.forecast(spec).await
         })
     }
 
-    fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId> {
+    fn fork(&self, parent: JobId, request: ForkRequest) -> PortFuture<'_, JobId> {
         Box::pin(async move {
             let asked = self
-                .record(
+                .audit(
                     if request.live {
                         "job fork --live"
                     } else {
@@ -158,67 +173,75 @@ impl JobControl for Control {
                 self.reject_steered(parent).await?;
                 self.0.fork(parent, request).await
             };
-            asked.settled(forking.await).await
+            asked.finish(forking.await).await
         })
     }
 
-    fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()> {
+    fn resume(&self, job_id: JobId, how: Resumption) -> PortFuture<'_, ()> {
         let command = match &how {
             Resumption { invalid: Some(_), .. } => "job invalidate",
             Resumption { model: Some(_), .. } => "job resume --model",
             Resumption { budget: Some(_), .. } => "job resume --budget",
             Resumption { .. } => "job resume",
         };
-        Box::pin(async move { self.change(command, job_id, Change::Resume(how)).await.map(drop) })
+        Box::pin(async move {
+            self.change(command, job_id, JobMutation::Resume(how))
+                .await
+                .map(drop)
+        })
     }
 
-    fn cancel(&self, job_id: JobId) -> Answer<'_, JobEnd> {
+    fn cancel(&self, job_id: JobId) -> PortFuture<'_, JobEnd> {
         Box::pin(async move {
-            let end = self.change("job cancel", job_id, Change::Cancel).await?;
+            let end = self.change("job cancel", job_id, JobMutation::Cancel).await?;
             end.ok_or_else(|| UserError::new(&codes::DEFECT, "the job was not cancelled"))
         })
     }
 
-    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
+    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> PortFuture<'_, VerdictResponse> {
         Box::pin(async move {
             let rating = verdict.rating.as_str();
             let command = match verdict.task_id {
                 Some(task_id) => format!("job verdict {task_id} {rating}"),
                 None => format!("job verdict {rating}"),
             };
-            let asked = self.record(&command, job_id).await?;
-            asked.settled(self.0.acting.judge(job_id, &verdict).await).await
+            let asked = self.audit(&command, job_id).await?;
+            asked.finish(self.0.local.judge(job_id, &verdict).await).await
         })
     }
 
-    fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> Answer<'_, ()> {
+    fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let answer = PersonAnswer {
                 task_id,
                 text: text.trim().to_owned(),
-                by: self.0.acting.caller.name.clone(),
+                by: self.0.local.caller.name.clone(),
                 asked_by: self.attempt_of(job_id, task_id).await?,
             };
             self.request(job_id, JobRequest::Answer(answer)).await
         })
     }
 
-    fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+    fn approve(&self, approval_id: ApprovalId, verdict: ApprovalVerdict) -> PortFuture<'_, CallView> {
         Box::pin(async move {
-            let Acting { caller, wall, shared } = &*self.0.acting;
+            let LocalJobCommands {
+                caller,
+                scope,
+                shared,
+            } = &*self.0.local;
             if !caller.may_approve() {
-                return Err(lacks(caller, "the permission `approver`"));
+                return Err(missing_permission(caller, "the permission `approver`"));
             }
             let id = approval_id.to_string();
-            let call = calls::find(wall, "approval", id.clone()).await?.into_row();
+            let call = calls::find(scope, "approval", id.clone()).await?.into_row();
             let command = match verdict {
-                Verdict::Approve => "approval approve",
-                Verdict::Edit(_) => "approval approve --args",
-                Verdict::Deny(_) => "approval deny",
+                ApprovalVerdict::Approve => "approval approve",
+                ApprovalVerdict::Edit(_) => "approval approve --args",
+                ApprovalVerdict::Deny(_) => "approval deny",
             };
-            let asked = self.record_on(command, &id, call.job_id).await?;
+            let asked = self.audit_object(command, &id, call.job_id).await?;
             let answering = async {
-                if let Verdict::Edit(arguments) = &verdict {
+                if let ApprovalVerdict::Edit(arguments) = &verdict {
                     if !arguments.is_object() {
                         let message = "invalid arguments: expected a JSON object";
                         return Err(UserError::new(&codes::REQUEST_INVALID, message));
@@ -226,7 +249,7 @@ impl JobControl for Control {
                     let checked = shared.node.check_arguments(call.job_id, &call.tool, arguments);
                     checked
                         .await
-                        .map_err(|problem| self.0.acting.without_places(problem))?;
+                        .map_err(|problem| self.0.local.redact_error(problem))?;
                 }
                 let kind = CallAnswerKind::Approval {
                     approval_id,
@@ -235,48 +258,51 @@ impl JobControl for Control {
                 };
                 self.answer_call(&call, kind).await
             };
-            let answered = asked.settled(answering.await).await?;
+            let answered = asked.finish(answering.await).await?;
             metrics::approval_answered(&verdict);
             Ok(answered)
         })
     }
 
-    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView> {
+    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> PortFuture<'_, CallView> {
         Box::pin(async move {
-            let Acting { caller, wall, .. } = &*self.0.acting;
-            if !caller.may_approve() && caller.role < Role::Operator {
-                return Err(lacks(caller, "the permission `approver` or the role operator"));
+            let LocalJobCommands { caller, scope, .. } = &*self.0.local;
+            if !caller.may_approve() && caller.role < CallerRole::Operator {
+                return Err(missing_permission(
+                    caller,
+                    "the permission `approver` or the role operator",
+                ));
             }
             let id = call_id.to_string();
-            let call = calls::find(wall, "effect", id.clone()).await?.into_row();
+            let call = calls::find(scope, "effect", id.clone()).await?.into_row();
             let command = match resolution.finding {
-                Finding::Done => "effect resolve --done",
-                Finding::Failed => "effect resolve --failed",
-                Finding::Retry => "effect resolve --retry",
+                EffectFinding::Done => "effect resolve --done",
+                EffectFinding::Failed => "effect resolve --failed",
+                EffectFinding::Retry => "effect resolve --retry",
             };
-            let asked = self.record_on(command, &id, call.job_id).await?;
+            let asked = self.audit_object(command, &id, call.job_id).await?;
             let kind = CallAnswerKind::Resolution(resolution);
-            asked.settled(self.answer_call(&call, kind).await).await
+            asked.finish(self.answer_call(&call, kind).await).await
         })
     }
 
-    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
+    fn compensate(&self, job_id: JobId) -> PortFuture<'_, ()> {
         Box::pin(async move {
-            require_role(&self.0.acting.caller, Role::Developer)?;
-            self.change("job compensate", job_id, Change::Compensate)
+            require_role(&self.0.local.caller, CallerRole::Developer)?;
+            self.change("job compensate", job_id, JobMutation::Compensate)
                 .await
                 .map(drop)
         })
     }
 
-    fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()> {
-        let change = Change::Request(JobRequest::TopUp(budget));
+    fn top_up(&self, job_id: JobId, budget: BudgetLimits) -> PortFuture<'_, ()> {
+        let change = JobMutation::Request(JobRequest::TopUp(budget));
         Box::pin(async move { self.change("job budget", job_id, change).await.map(drop) })
     }
 }
 
 /// Returns the error for a caller that lacks a permission.
-fn lacks(caller: &Caller, permission: &str) -> UserError {
+fn missing_permission(caller: &Caller, permission: &str) -> UserError {
     let message = format!(
         "this request requires {permission}, which {} does not have; an admin creates such a key with \
          `anthill key create NAME --approver`",

@@ -9,48 +9,48 @@ use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::cluster::Assignment;
-use anthill_contracts::ports::colony::JobView;
+use anthill_contracts::ports::services::JobView;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, Store, StoreError};
 
-use super::Shared;
+use super::JobServiceInner;
 use anthill_supervisors::watch::{JobEnd, JobWatch};
 
 /// The poll interval for a job that another process runs.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The number of polls per check that the job is still running, which costs a scan of its journal.
-const LOOKS_PER_STATUS: u32 = 10;
+const POLLS_PER_STATUS_CHECK: u32 = 10;
 
 /// The initial poll interval for a job on another node. It doubles while the job has no new frames.
-const REMOTE_WAIT: Duration = Duration::from_millis(25);
+const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Maximum number of times that [`REMOTE_WAIT`] doubles.
+/// Maximum number of times that [`REMOTE_POLL_INTERVAL`] doubles.
 const REMOTE_DOUBLINGS: u32 = 4;
 
 /// Number of running jobs in one read.
 const PAGE_ROWS: usize = 1000;
 
 /// The process in which the jobs' leads run.
-pub(super) enum Leads {
+pub(super) enum LeadProcess {
     /// The node of this process, and the other nodes of its cluster.
-    Own(Arc<Shared>),
+    Local(Arc<JobServiceInner>),
     /// Another process, if the callback reports that one holds the data directory. That process runs a single job, so
     /// any other job that is marked as running lost its process before it could record its end. The clock is this
     /// process's.
-    Other(Arc<dyn Fn() -> bool + Send + Sync>, Arc<dyn Clock>),
+    External(Arc<dyn Fn() -> bool + Send + Sync>, Arc<dyn Clock>),
 }
 
 /// The result of waiting at the end of a job's journal.
-pub(super) enum Following {
+pub(super) enum JournalTail {
     /// The job runs in this process, and the watch yields all further updates.
     Run(JobWatch),
     /// New frames may have been written.
-    More,
+    MaybeMore,
     /// Nothing follows unless the job is resumed.
-    Nothing,
+    Ended,
 }
 
-impl Leads {
+impl LeadProcess {
     /// Annotates jobs with whether each has a lead or is queued.
     pub(super) async fn views(
         &self,
@@ -59,7 +59,7 @@ impl Leads {
     ) -> Result<Vec<JobView>, StoreError> {
         let mut queued = BTreeSet::new();
         let led: BTreeSet<JobId> = match self {
-            Self::Own(shared) => {
+            Self::Local(shared) => {
                 let active = active_among(shared, &rows).await?;
                 queued.extend(
                     active
@@ -69,7 +69,7 @@ impl Leads {
                 );
                 active.into_iter().map(|row| row.job_id).collect()
             }
-            Self::Other(is_held, _)
+            Self::External(is_held, _)
                 if rows.iter().any(|row| row.status == JobStatus::Running) && is_held() =>
             {
                 let newest = newest_running(store).await?;
@@ -79,7 +79,7 @@ impl Leads {
                     .map(|row| row.job_id)
                     .collect()
             }
-            Self::Other(..) => BTreeSet::new(),
+            Self::External(..) => BTreeSet::new(),
         };
         let view = |row: JobRow| JobView {
             is_led: led.contains(&row.job_id),
@@ -90,10 +90,10 @@ impl Leads {
     }
 
     /// Watches a job from `from_seq`, if it is running in this process.
-    pub(super) fn run(&self, job_id: JobId, from_seq: u64) -> Option<JobWatch> {
+    pub(super) fn watch_local(&self, job_id: JobId, from_seq: u64) -> Option<JobWatch> {
         match self {
-            Self::Own(shared) => shared.node.watch(job_id, from_seq),
-            Self::Other(..) => None,
+            Self::Local(shared) => shared.node.watch(job_id, from_seq),
+            Self::External(..) => None,
         }
     }
 
@@ -101,16 +101,16 @@ impl Leads {
     /// all the frames that the run has just written.
     pub(super) fn tenant(&self, job_id: JobId) -> Option<TenantId> {
         match self {
-            Self::Own(shared) => shared.node.tenant_of(job_id),
-            Self::Other(..) => None,
+            Self::Local(shared) => shared.node.tenant_of(job_id),
+            Self::External(..) => None,
         }
     }
 
     /// Returns the end of a job's last run, if its journal does not record it.
-    pub(super) fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
+    pub(super) fn unrecorded_end(&self, job_id: JobId) -> Option<JobEnd> {
         match self {
             // A cluster retries such a job, and eventually records the problem.
-            Self::Own(shared) if !shared.cluster.is_shared() => shared.node.untold_end(job_id),
+            Self::Local(shared) if !shared.cluster.is_shared() => shared.node.unjournaled_end(job_id),
             _ => None,
         }
     }
@@ -118,43 +118,46 @@ impl Leads {
     /// Whether the cluster resumes a job whose run on this node ended with `end`.
     pub(super) fn continues_after(&self, end: &JobEnd) -> bool {
         let is_cut_short = end.problem.is_some() || end.reason == Some(ReasonCode::Interrupted);
-        is_cut_short && matches!(self, Self::Own(shared) if shared.cluster.is_shared())
+        is_cut_short && matches!(self, Self::Local(shared) if shared.cluster.is_shared())
     }
 
     /// Whether this is a cluster node that is shutting down or has lost its lease, so that watchers should switch to
     /// another.
     pub(super) fn is_leaving(&self) -> bool {
-        let Self::Own(shared) = self else { return false };
+        let Self::Local(shared) = self else { return false };
         let is_over = !shared.is_serving.load(Ordering::SeqCst) || shared.node.has_ended();
         shared.cluster.is_shared() && (is_over || shared.cluster.is_lost())
     }
 
     /// Waits at the end of a job's journal. `next_seq` is the next frame's sequence number, and `looks` is the number
     /// of earlier polls.
-    pub(super) async fn following(
+    pub(super) async fn wait_at_tail(
         &self,
         store: &dyn Store,
         job_id: JobId,
         next_seq: u64,
         looks: u32,
-    ) -> Result<Following, StoreError> {
-        if let Self::Own(shared) = self {
-            return following(shared, job_id, next_seq, looks).await;
+    ) -> Result<JournalTail, StoreError> {
+        if let Self::Local(shared) = self {
+            return wait_at_tail_in_daemon(shared, job_id, next_seq, looks).await;
         }
-        if looks.is_multiple_of(LOOKS_PER_STATUS) {
+        if looks.is_multiple_of(POLLS_PER_STATUS_CHECK) {
             let row = store.job(job_id).await?;
             let views = self.views(store, row.into_iter().collect()).await?;
             if !views.iter().any(|view| view.is_led) {
-                return Ok(Following::Nothing);
+                return Ok(JournalTail::Ended);
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-        Ok(Following::More)
+        tokio::time::sleep(POLL_INTERVAL).await;
+        Ok(JournalTail::MaybeMore)
     }
 }
 
 /// Returns the assignments of the given jobs that a node owns or is about to claim.
-pub(super) async fn active(shared: &Shared, jobs: Vec<JobId>) -> Result<Vec<Assignment>, StoreError> {
+pub(super) async fn active_assignments(
+    shared: &JobServiceInner,
+    jobs: Vec<JobId>,
+) -> Result<Vec<Assignment>, StoreError> {
     let is_claimed = shared.cluster.is_shared() || shared.is_serving.load(Ordering::SeqCst);
     if jobs.is_empty() || !is_claimed {
         return Ok(Vec::new());
@@ -166,12 +169,12 @@ pub(super) async fn active(shared: &Shared, jobs: Vec<JobId>) -> Result<Vec<Assi
 }
 
 /// Returns the assignments of the given jobs that are running or about to run.
-async fn active_among(shared: &Shared, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
+async fn active_among(shared: &JobServiceInner, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
     let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| shared.node.is_leading(job.job_id));
     // A job keeps its owner for a moment after it has ended or paused for a person.
     let may_run =
         |job: &&JobRow| shared.is_due(job) || job.status == JobStatus::Running && shared.cluster.is_shared();
-    let active = active(
+    let active = active_assignments(
         shared,
         others.into_iter().filter(may_run).map(|job| job.job_id).collect(),
     )
@@ -184,25 +187,25 @@ async fn active_among(shared: &Shared, jobs: &[JobRow]) -> Result<Vec<Assignment
 }
 
 /// Waits at the end of the journal of a job that this daemon or its cluster may run.
-async fn following(
-    shared: &Shared,
+async fn wait_at_tail_in_daemon(
+    shared: &JobServiceInner,
     job_id: JobId,
     next_seq: u64,
     looks: u32,
-) -> Result<Following, StoreError> {
+) -> Result<JournalTail, StoreError> {
     let is_shared = shared.cluster.is_shared();
     loop {
-        let changed = shared.changed.notified();
+        let changed = shared.job_changed.notified();
         let run = shared.node.watch(job_id, next_seq);
         if let Some(run) = run.filter(|_| !is_shared || shared.node.is_leading(job_id)) {
-            return Ok(Following::Run(run));
+            return Ok(JournalTail::Run(run));
         }
-        if active(shared, vec![job_id]).await?.is_empty() {
-            return Ok(Following::Nothing);
+        if active_assignments(shared, vec![job_id]).await?.is_empty() {
+            return Ok(JournalTail::Ended);
         }
         if is_shared {
-            tokio::time::sleep(REMOTE_WAIT * 2_u32.pow(looks.min(REMOTE_DOUBLINGS))).await;
-            return Ok(Following::More);
+            tokio::time::sleep(REMOTE_POLL_INTERVAL * 2_u32.pow(looks.min(REMOTE_DOUBLINGS))).await;
+            return Ok(JournalTail::MaybeMore);
         }
         changed.await;
     }

@@ -7,16 +7,16 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::knowledge::usage::JobLessons;
 
-use super::leads::Leads;
-use super::wall::Wall;
+use super::leads::LeadProcess;
+use super::tenant_scope::TenantScope;
 
 /// Number of frames in one read. One response reads at most [`FRAMES_MAX`].
 const PAGE_FRAMES: usize = 512;
 const FRAMES_MAX: usize = 32 * PAGE_FRAMES;
 
-pub(super) async fn of_job(wall: &Wall, root: JobId) -> Result<JobLessons, UserError> {
-    let job = wall.pass(root).await?;
-    let Leads::Own(shared) = job.leads() else {
+pub(super) async fn job_lessons(wall: &TenantScope, root: JobId) -> Result<JobLessons, UserError> {
+    let job = wall.authorize(root).await?;
+    let LeadProcess::Local(shared) = job.leads() else {
         return Ok(JobLessons::default());
     };
     let mut used = BTreeSet::new();
@@ -33,14 +33,14 @@ pub(super) async fn of_job(wall: &Wall, root: JobId) -> Result<JobLessons, UserE
     let knowledge = shared.node.knowledge();
     // Other nodes may have run the job's children.
     knowledge.catch_up().await?;
-    let mut lessons = knowledge.lessons_of(jobs, used).await?;
+    let mut lessons = knowledge.job_lessons(jobs, used).await?;
     lessons.partial = is_partial;
     Ok(lessons)
 }
 
 /// Visits the events of a job and its child jobs. Returns those jobs, and whether some events were left out.
 pub(super) async fn read_events(
-    wall: &Wall,
+    wall: &TenantScope,
     root: JobId,
     mut visit: impl FnMut(&JobEvent) + Send,
 ) -> Result<(BTreeSet<JobId>, bool), UserError> {
@@ -50,7 +50,11 @@ pub(super) async fn read_events(
     while frames_read < FRAMES_MAX
         && let Some((job_id, from_seq)) = unread.pop()
     {
-        let frames = wall.pass(job_id).await?.frames(from_seq, PAGE_FRAMES).await?;
+        let frames = wall
+            .authorize(job_id)
+            .await?
+            .frames(from_seq, PAGE_FRAMES)
+            .await?;
         frames_read += frames.len();
         unread.extend(frames.last().map(|last| (job_id, last.seq + 1)));
         for event in frames.iter().flat_map(|frame| &frame.events) {

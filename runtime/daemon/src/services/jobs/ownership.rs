@@ -15,28 +15,28 @@ use anthill_contracts::job::event::LABELS_FORMAT;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::cluster::{Acquired, Acquisition, Assignment, Resources};
+use anthill_contracts::ports::cluster::{Acquisition, AcquisitionOutcome, Assignment, Resources};
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
 use anthill_supervisors::metrics;
 use tracing::warn;
 
-use super::{CANNOT_RUN, Shared};
+use super::{CANNOT_RUN, JobServiceInner};
 
 /// The number of failed runs after which a cluster node quarantines a job.
 const FAILURES_MAX: u32 = 3;
 
 /// The delay before a job that failed to run is offered to the cluster again.
-const FAILURE_WAIT: Duration = Duration::from_secs(1);
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay before retrying a tenant that is at its limit. A caller may see a job end just before that job is
 /// released.
-const RELEASE_WAIT: Duration = Duration::from_millis(100);
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// Determines whether a job that was paused by a hold or a tenant's budget is due when it is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Held {
+pub(super) enum HeldJobPolicy {
     /// The job has just been blocked, and waits.
-    Waits,
+    Wait,
     /// The job is due unless it would only pause again.
     MayResume,
 }
@@ -53,12 +53,12 @@ pub(super) struct Ownership {
 
 impl Ownership {
     /// Resets a job's count of failed runs.
-    pub(super) fn forgive(&self, job_id: JobId) {
+    pub(super) fn reset_failures(&self, job_id: JobId) {
         lock(&self.failures).remove(&job_id);
     }
 }
 
-impl Shared {
+impl JobServiceInner {
     /// Makes this node the owner of a job. Fails with [`codes::OWNER_CHANGED`] if another node owns it.
     pub(super) async fn acquire(&self, job_id: JobId, tenant: &TenantId) -> Result<Assignment, UserError> {
         self.acquire_within(job_id, tenant, None).await
@@ -72,7 +72,7 @@ impl Shared {
             .jobs_max(tenant)
             .filter(|_| self.cluster.is_shared() && !job_id.is_call());
         match self.acquire_within(job_id, tenant, most).await {
-            Err(problem) if problem.code == &codes::TENANT_LIMIT => tokio::time::sleep(RELEASE_WAIT).await,
+            Err(problem) if problem.code == &codes::TENANT_LIMIT => tokio::time::sleep(RELEASE_DELAY).await,
             outcome => return outcome.map(drop),
         }
         let acquired = self.acquire_within(job_id, tenant, most).await;
@@ -96,20 +96,20 @@ impl Shared {
             tenant_jobs_max,
         };
         match self.cluster.patient().acquire(acquisition).await? {
-            Acquired::Granted(assignment) => Ok(assignment),
-            Acquired::Owned(owner) => Err(StoreError::Owned { job_id, owner }.into()),
-            Acquired::TenantFull => Err(tenant_full(tenant, tenant_jobs_max)),
+            AcquisitionOutcome::Granted(assignment) => Ok(assignment),
+            AcquisitionOutcome::Owned(owner) => Err(StoreError::Owned { job_id, owner }.into()),
+            AcquisitionOutcome::TenantFull => Err(tenant_full(tenant, tenant_jobs_max)),
         }
     }
 
     /// Releases a job with the wake time computed from its journal. Does nothing if the job is running here.
-    pub(super) async fn release(&self, job_id: JobId, tenant: &TenantId, held: Held) {
+    pub(super) async fn release(&self, job_id: JobId, tenant: &TenantId, held: HeldJobPolicy) {
         if self.node.is_leading(job_id) {
             return;
         }
         let mut released = Assignment::new(job_id, tenant.clone());
         released.wake_at = match self.node.row(job_id).await {
-            Ok(row) => self.wake_of(&row, held),
+            Ok(row) => self.wake_time(&row, held),
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
             // Make the job due, so that the node that claims it reports the problem.
             Err(_) => Some(self.clock.now()),
@@ -119,7 +119,7 @@ impl Shared {
         }
         if released.wake_at.is_some() {
             // If this fails, the first node to claim the job computes its needs.
-            released.needs = self.needs_of(job_id).await.unwrap_or_default();
+            released.needs = self.stored_job_needs(job_id).await.unwrap_or_default();
         }
         self.assign(released).await;
     }
@@ -144,14 +144,14 @@ impl Shared {
             && !self.cluster.is_lost()
         {
             warn!(%problem, "cannot release jobs; retrying");
-            tokio::time::sleep(FAILURE_WAIT).await;
+            tokio::time::sleep(FAILURE_DELAY).await;
         }
         drop(writing);
         if wakes && self.cluster.is_shared() {
             self.cluster.poll_now();
         }
-        self.changed.notify_waiters();
-        self.claiming.notify_one();
+        self.job_changed.notify_waiters();
+        self.claim_wakeup.notify_one();
     }
 
     /// Releases a job whose run failed for a reason that its journal does not record. Takes the job's lock itself.
@@ -165,14 +165,14 @@ impl Shared {
             &codes::OWNER_CHANGED,
             &codes::DATABASE_UNAVAILABLE,
         ];
-        if !is_shared || !(self.places.is_closed() || passing.contains(&problem.code)) {
+        if !is_shared || !(self.slots.is_closed() || passing.contains(&problem.code)) {
             *lock(&self.ownership.failures).entry(job_id).or_default() += 1;
             if is_shared && !self.has_given_up(job_id) {
                 warn!(%job_id, %problem, "cannot run the job on this node");
-                tokio::time::sleep(FAILURE_WAIT).await;
+                tokio::time::sleep(FAILURE_DELAY).await;
             }
         }
-        let _turn = self.turn_with(job_id).await;
+        let _turn = self.lock_job(job_id).await;
         if self.node.is_leading(job_id) {
             return;
         }
@@ -181,12 +181,12 @@ impl Shared {
             if problem.code == &codes::OWNER_CHANGED
                 || !is_shared
                 || self.cluster.is_lost()
-                || self.places.is_closed()
+                || self.slots.is_closed()
             {
                 return;
             }
             warn!(%job_id, %problem, "cannot release the job; retrying");
-            tokio::time::sleep(FAILURE_WAIT).await;
+            tokio::time::sleep(FAILURE_DELAY).await;
         }
         if is_shared && self.has_given_up(job_id) {
             let UserError { code, message } = problem.clone().for_callers();
@@ -194,11 +194,11 @@ impl Shared {
                 "the job failed to run {FAILURES_MAX} times: {}: {message}",
                 code.id
             );
-            self.set_aside(job_id, why).await;
+            self.quarantine(job_id, why).await;
         } else if !is_shared {
             self.record_failure(job_id, problem).await;
         }
-        self.release(job_id, tenant, Held::MayResume).await;
+        self.release(job_id, tenant, HeldJobPolicy::MayResume).await;
     }
 
     /// Records why a single daemon cannot run an owned job, so that people are notified. Its next start still resumes the job.
@@ -212,14 +212,14 @@ impl Shared {
             &codes::DATA_TOO_NEW,
             &codes::FENCED,
         ];
-        if of_store.contains(&problem.code) || self.places.is_closed() || self.node.has_ended() {
+        if of_store.contains(&problem.code) || self.slots.is_closed() || self.node.has_ended() {
             return;
         }
         let UserError { code, message } = problem.clone().for_callers();
         let detail = format!("{CANNOT_RUN}: {}: {message}", code.id);
         // A held job stays held, so that the next reload retries it.
         let is_new = |job: JobRow| {
-            goes_on(&job, self.clock.now())
+            should_auto_resume(&job, self.clock.now())
                 && job.reason != Some(ReasonCode::Held)
                 && job.detail.as_ref() != Some(&detail)
         };
@@ -231,20 +231,20 @@ impl Shared {
     }
 
     /// Pauses an owned job until a person resumes it, unless it has ended.
-    pub(super) async fn set_aside(&self, job_id: JobId, why: String) {
+    pub(super) async fn quarantine(&self, job_id: JobId, why: String) {
         let row = self.node.row(job_id).await;
         if row.is_ok_and(|row| row.status.is_terminal()) || job_id.is_child() {
             return;
         }
         warn!(%job_id, why, "setting the job aside; it must now be resumed manually");
-        match self.node.set_aside(job_id, why).await {
-            Ok(()) => self.ownership.forgive(job_id),
+        match self.node.quarantine(job_id, why).await {
+            Ok(()) => self.ownership.reset_failures(job_id),
             Err(problem) => {
                 warn!(%job_id, %problem, "cannot pause the job");
                 lock(&self.ownership.failures).insert(job_id, FAILURES_MAX);
             }
         }
-        metrics::job_left();
+        metrics::job_not_resumed();
     }
 
     /// Pauses an owned job for which [`is_abandoned`] is true, so that it no longer appears to be running.
@@ -256,11 +256,11 @@ impl Shared {
     }
 
     /// Returns the time from which a node should resume a job that has no lead.
-    pub(super) fn wake_of(&self, job: &JobRow, held: Held) -> Option<Timestamp> {
+    pub(super) fn wake_time(&self, job: &JobRow, held: HeldJobPolicy) -> Option<Timestamp> {
         let now = self.clock.now();
         let is_over = job.until.is_some_and(|until| until <= now);
-        let waits = job.reason == Some(ReasonCode::Held) && held == Held::Waits && !is_over;
-        if goes_on(job, now) && !waits && !self.node.stops_again(job) {
+        let waits = job.reason == Some(ReasonCode::Held) && held == HeldJobPolicy::Wait && !is_over;
+        if should_auto_resume(job, now) && !waits && !self.node.stops_again(job) {
             // The oldest job is claimed first.
             return Some(job.submitted_at.min(now));
         }
@@ -270,7 +270,7 @@ impl Shared {
 
     /// Whether a node should resume a job now.
     pub(super) fn is_due(&self, job: &JobRow) -> bool {
-        let wake_at = self.wake_of(job, Held::MayResume);
+        let wake_at = self.wake_time(job, HeldJobPolicy::MayResume);
         wake_at.is_some_and(|at| at <= self.clock.now()) && !self.has_given_up(job.job_id)
     }
 
@@ -280,7 +280,7 @@ impl Shared {
     }
 
     /// Returns the resources that a stored job needs. The set is empty on a single daemon.
-    pub(super) async fn needs_of(&self, job_id: JobId) -> Result<Resources, UserError> {
+    pub(super) async fn stored_job_needs(&self, job_id: JobId) -> Result<Resources, UserError> {
         if !self.cluster.is_shared() {
             return Ok(Resources::new());
         }
@@ -293,7 +293,7 @@ impl Shared {
     /// Returns the resources that a job needs.
     pub(super) async fn needs(&self, spec: JobSpec) -> Result<Resources, UserError> {
         let mut needs = self
-            .ask_admission(move |admission| admission.needs(&spec))
+            .with_admission(move |admission| admission.needs(&spec))
             .await?;
         let is_secret = |need: &String| need.starts_with("secret:");
         // Nodes of the previous version can never meet a need for a secret.
@@ -304,12 +304,12 @@ impl Shared {
     }
 
     /// Returns the subset of `needs` that this node does not meet.
-    pub(super) async fn unmet(&self, needs: &Resources) -> Result<Resources, UserError> {
+    pub(super) async fn unmet_needs(&self, needs: &Resources) -> Result<Resources, UserError> {
         if needs.is_empty() {
             return Ok(Resources::new());
         }
         let asked = needs.clone();
-        Ok(needs - &self.ask_admission(|admission| admission.met(asked)).await?)
+        Ok(needs - &self.with_admission(|admission| admission.met(asked)).await?)
     }
 }
 
@@ -326,7 +326,7 @@ pub(super) fn is_abandoned(job: &JobRow) -> bool {
 }
 
 /// Whether a daemon resumes a job automatically: its process stopped, it was held, or its wait is over.
-fn goes_on(job: &JobRow, now: Timestamp) -> bool {
+fn should_auto_resume(job: &JobRow, now: Timestamp) -> bool {
     let is_due = match job.status {
         JobStatus::Running => true,
         JobStatus::Paused => {

@@ -9,7 +9,7 @@ use anthill_contracts::ports::identity::Caller;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Shared;
+use super::JobServiceInner;
 
 /// The topic of a submission.
 pub(super) const SUBMIT: &str = "job submit";
@@ -33,14 +33,14 @@ pub(super) const TREE: &str = "actor tree";
 pub(super) const CRASH: &str = "actor crash";
 
 /// The outcome of a request to another node.
-pub(super) enum Forwarded<A> {
+pub(super) enum ForwardOutcome<A> {
     /// The node replied.
     Replied(Result<A, UserError>),
     /// No reply came, so the request may or may not have been applied.
     Unknown(UserError),
 }
 
-impl<A> Forwarded<A> {
+impl<A> ForwardOutcome<A> {
     /// Returns the reply, or the error that prevented one.
     pub(super) fn into_result(self) -> Result<A, UserError> {
         match self {
@@ -50,7 +50,7 @@ impl<A> Forwarded<A> {
     }
 }
 
-impl Shared {
+impl JobServiceInner {
     /// Forwards a caller's request to another node. That node checks the tenant, but does not write to the audit log.
     pub(super) async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
@@ -58,9 +58,9 @@ impl Shared {
         topic: &'static str,
         caller: &Caller,
         request: &Q,
-    ) -> Forwarded<A> {
-        let asked = self.cluster.ask(node, topic, &(caller, request)).await;
-        asked.map_or_else(Forwarded::Unknown, Forwarded::Replied)
+    ) -> ForwardOutcome<A> {
+        let asked = self.cluster.request(node, topic, &(caller, request)).await;
+        asked.map_or_else(ForwardOutcome::Unknown, ForwardOutcome::Replied)
     }
 
     /// Returns the other node that owns a job, if any.
@@ -99,11 +99,11 @@ impl Shared {
 
     /// Returns an empty set if some node that accepts jobs is known to meet all `needs`. Otherwise returns the needs
     /// that no such node has, or all of them if they are only missing in combination.
-    pub(super) async fn lacking(&self, needs: &Resources) -> Result<Resources, UserError> {
-        let unmet = if self.places.is_closed() {
+    pub(super) async fn needs_missing_in_cluster(&self, needs: &Resources) -> Result<Resources, UserError> {
+        let unmet = if self.slots.is_closed() {
             needs.clone()
         } else {
-            self.unmet(needs).await?
+            self.unmet_needs(needs).await?
         };
         if unmet.is_empty() || !self.peers_with(needs).is_empty() {
             return Ok(Resources::new());
@@ -118,7 +118,7 @@ impl Shared {
     }
 
     /// Whether each of these needs is advertised by some node, even a draining one.
-    pub(super) fn are_listed(&self, needs: &Resources) -> bool {
+    pub(super) fn are_advertised(&self, needs: &Resources) -> bool {
         let cards = self.cluster.cards();
         needs
             .iter()
@@ -127,18 +127,18 @@ impl Shared {
 
     /// Updates this node's card if its resources or its number of slots have changed, or it has started to drain.
     pub(super) async fn publish_card(&self) -> Result<(), UserError> {
-        let offers = self.ask_admission(|admission| admission.offers()).await?;
+        let offers = self.with_admission(|admission| admission.offers()).await?;
         let change = |card: &mut NodeCard| {
             card.offers = offers;
-            card.jobs_max = self.places.jobs_max() as u64;
-            card.is_draining = self.places.is_closed();
+            card.jobs_max = self.slots.jobs_max() as u64;
+            card.is_draining = self.slots.is_closed();
         };
         self.cluster.update_card(change).await
     }
 }
 
 /// Formats needs for an error message. A machine's paths are shown only to its owner.
-pub(super) fn in_words(needs: &Resources, caller: &Caller) -> String {
+pub(super) fn format_needs(needs: &Resources, caller: &Caller) -> String {
     let shown = |need: &String| match need.split_once(':') {
         Some((kind, name)) if name.starts_with('/') && !caller.is_owner => format!("a {kind} of the machine"),
         _ => format!("`{need}`"),
@@ -147,7 +147,7 @@ pub(super) fn in_words(needs: &Resources, caller: &Caller) -> String {
 }
 
 /// Returns the error for a job whose needs no node meets.
-pub(super) fn no_node(needs: &Resources, caller: &Caller) -> UserError {
-    let message = format!("no node that accepts jobs has {}", in_words(needs, caller));
+pub(super) fn no_node_error(needs: &Resources, caller: &Caller) -> UserError {
+    let message = format!("no node that accepts jobs has {}", format_needs(needs, caller));
     UserError::new(&codes::NO_NODE, message)
 }

@@ -13,8 +13,8 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::OwnedMutexGuard;
 
-use super::ownership::Held;
-use super::{Room, Shared};
+use super::ownership::HeldJobPolicy;
+use super::{JobPermit, JobServiceInner};
 
 /// The limits of a tenant that has a queue.
 #[derive(Debug, Clone, Copy)]
@@ -41,56 +41,56 @@ impl QueueLimits {
 /// A new job that this node owns.
 pub(super) struct NewJob {
     /// The job's permit, or `None` if it must be queued.
-    pub(super) room: Option<Room>,
+    pub(super) permit: Option<JobPermit>,
     /// The locks to hold until the job has started or been released.
-    pub(super) turns: Vec<OwnedMutexGuard<()>>,
+    pub(super) guards: Vec<OwnedMutexGuard<()>>,
 }
 
-impl Shared {
+impl JobServiceInner {
     /// Takes a permit for a new job. Returns `None` if the job must be queued.
-    pub(super) async fn room_or_queue(
+    pub(super) async fn take_permit_or_queue(
         self: &Arc<Self>,
         job_id: JobId,
         caller: &Caller,
         tenant: &TenantId,
-    ) -> Result<Option<Room>, UserError> {
+    ) -> Result<Option<JobPermit>, UserError> {
         let Some(limits) = self.queue_limits(job_id, tenant) else {
-            return self.room_of(job_id, caller, tenant).map(Some);
+            return self.take_permit(job_id, caller, tenant).map(Some);
         };
-        let queue = self.queue_of(tenant).await?;
+        let queue = self.tenant_queue(tenant).await?;
         limits.check(tenant, queue.running + queue.waiting + 1)?;
         if queue.waiting > 0 || queue.running >= limits.jobs_max {
             return Ok(None);
         }
-        Ok(self.room_of(job_id, caller, tenant).ok())
+        Ok(self.take_permit(job_id, caller, tenant).ok())
     }
 
-    /// Acquires a new job, given the result of [`Self::room_or_queue`].
+    /// Acquires a new job, given the result of [`Self::take_permit_or_queue`].
     pub(super) async fn acquire_new(
         &self,
         job_id: JobId,
         tenant: &TenantId,
-        room: Option<Room>,
+        room: Option<JobPermit>,
     ) -> Result<NewJob, UserError> {
         let limits = self.queue_limits(job_id, tenant);
         if let Some(room) = room {
-            let turns = vec![self.turn_with(job_id).await];
+            let guards = vec![self.lock_job(job_id).await];
             match self.acquire_to_run(job_id, tenant).await {
                 // Another node has taken the tenant's last slot.
                 Err(problem) if problem.code == &codes::TENANT_LIMIT && limits.is_some() => {}
                 acquired => {
-                    let room = Some(room);
-                    return acquired.map(|()| NewJob { room, turns });
+                    let permit = Some(room);
+                    return acquired.map(|()| NewJob { permit, guards });
                 }
             }
         }
         let name = format!("queue:{tenant}");
-        let turns = vec![self.turns.take(&name).await, self.turn_with(job_id).await];
+        let guards = vec![self.locks.lock(&name).await, self.lock_job(job_id).await];
         self.acquire(job_id, tenant).await?;
         // Count after acquiring, so that the count includes this job. Nodes that queue jobs concurrently then cannot
         // exceed the limit together.
         let checked = self
-            .queue_of(tenant)
+            .tenant_queue(tenant)
             .await
             .map_err(UserError::from)
             .and_then(|queue| {
@@ -99,16 +99,16 @@ impl Shared {
                 })
             });
         if checked.is_err() {
-            self.release(job_id, tenant, Held::MayResume).await;
+            self.release(job_id, tenant, HeldJobPolicy::MayResume).await;
         }
-        checked.map(|()| NewJob { room: None, turns })
+        checked.map(|()| NewJob { permit: None, guards })
     }
 
     /// Returns how long the first job of each queue has waited.
     pub(super) async fn queue_ages(&self) -> Result<BTreeMap<TenantId, Duration>, StoreError> {
         let mut ages = BTreeMap::new();
         for tenant in self.admission.queues().into_keys() {
-            if let Some(job_id) = self.queue_of(&tenant).await?.first
+            if let Some(job_id) = self.tenant_queue(&tenant).await?.first
                 && let Some(job) = self.store.job(job_id).await?
             {
                 let since = job.until.unwrap_or_default().max(job.updated_at);
@@ -125,7 +125,7 @@ impl Shared {
     pub(super) async fn queued_at_limit(&self) -> Result<u64, StoreError> {
         let mut jobs = 0;
         for tenant in self.admission.queues().into_keys() {
-            let queue = self.queue_of(&tenant).await?;
+            let queue = self.tenant_queue(&tenant).await?;
             if self
                 .admission
                 .jobs_max(&tenant)
@@ -138,7 +138,7 @@ impl Shared {
     }
 
     /// Returns the queue of a tenant.
-    pub(super) async fn queue_of(&self, tenant: &TenantId) -> Result<TenantQueue, StoreError> {
+    pub(super) async fn tenant_queue(&self, tenant: &TenantId) -> Result<TenantQueue, StoreError> {
         self.cluster
             .coordinator()
             .queue(tenant.clone(), self.clock.now())
@@ -150,6 +150,6 @@ impl Shared {
     fn queue_limits(&self, job_id: JobId, tenant: &TenantId) -> Option<QueueLimits> {
         let queue_max = *self.admission.queues().get(tenant)?;
         let jobs_max = self.admission.jobs_max(tenant)?;
-        (!job_id.is_call() && !self.places.is_closed()).then_some(QueueLimits { jobs_max, queue_max })
+        (!job_id.is_call() && !self.slots.is_closed()).then_some(QueueLimits { jobs_max, queue_max })
     }
 }

@@ -4,85 +4,92 @@ use std::ops::Range;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::comparison::JobComparison;
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::supervision::JobRestarts;
 use anthill_contracts::job::table::TableFormat;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::usage::JobLessons;
 use anthill_contracts::ports::actor_tree::ActorTree;
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
-use anthill_contracts::ports::colony::{Answer, BatchFilter, JobReads, JobUpdates, JobView};
+use anthill_contracts::ports::services::{BatchFilter, JobReads, JobUpdates, JobView, PortFuture};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 
-use super::leads::Leads;
-use super::wall::Wall;
-use super::watching::Watching;
-use super::{audit, calls, comparing, why};
+use super::leads::LeadProcess;
+use super::tenant_scope::TenantScope;
+use super::watch::JobWatcher;
+use super::{audit, calls, comparison, why};
 use crate::table_file;
 
 /// One caller's read access to jobs.
-pub(super) struct Reads(pub(super) Wall);
+pub(super) struct CallerJobReads(pub(super) TenantScope);
 
-impl JobReads for Reads {
-    fn list(&self, filter: JobFilter) -> Answer<'_, Vec<JobView>> {
+impl JobReads for CallerJobReads {
+    fn list(&self, filter: JobFilter) -> PortFuture<'_, Vec<JobView>> {
         Box::pin(async move {
             filter.check()?;
             Ok(self.0.list(filter).await?)
         })
     }
 
-    fn show(&self, job_id: JobId) -> Answer<'_, JobView> {
+    fn show(&self, job_id: JobId) -> PortFuture<'_, JobView> {
         Box::pin(self.0.view(job_id))
     }
 
-    fn why(&self, job_id: JobId) -> Answer<'_, Why> {
+    fn why(&self, job_id: JobId) -> PortFuture<'_, JobExplanation> {
         Box::pin(why::explain(&self.0, job_id))
     }
 
-    fn compare(&self, jobs: [JobId; 2]) -> Answer<'_, Comparison> {
-        Box::pin(comparing::compare(&self.0, jobs))
+    fn compare(&self, jobs: [JobId; 2]) -> PortFuture<'_, JobComparison> {
+        Box::pin(comparison::compare(&self.0, jobs))
     }
 
-    fn plan(&self, job_id: JobId) -> Answer<'_, Plan> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.plan().await?) })
+    fn plan(&self, job_id: JobId) -> PortFuture<'_, Plan> {
+        Box::pin(async move { Ok(self.0.authorize(job_id).await?.plan().await?) })
     }
 
-    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<TaskRow>> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.tasks_at(positions).await?) })
+    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<TaskRow>> {
+        Box::pin(async move { Ok(self.0.authorize(job_id).await?.tasks_at(positions).await?) })
     }
 
-    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<StepRow>> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.steps_at(positions).await?) })
+    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<StepRow>> {
+        Box::pin(async move { Ok(self.0.authorize(job_id).await?.steps_at(positions).await?) })
     }
 
-    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.artifacts_at(positions).await?) })
+    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> PortFuture<'_, Vec<ArtifactRow>> {
+        Box::pin(async move { Ok(self.0.authorize(job_id).await?.artifacts_at(positions).await?) })
     }
 
-    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+    fn calls(&self, filter: CallFilter) -> PortFuture<'_, Vec<CallView>> {
         Box::pin(calls::list(&self.0, filter))
     }
 
-    fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit> {
+    fn audit_calls(&self, query: CallAuditQuery) -> PortFuture<'_, CallAudit> {
         Box::pin(audit::page(&self.0, query))
     }
 
-    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.frames(from_seq, frames_max).await?) })
+    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> PortFuture<'_, Vec<Frame>> {
+        Box::pin(async move {
+            Ok(self
+                .0
+                .authorize(job_id)
+                .await?
+                .frames(from_seq, frames_max)
+                .await?)
+        })
     }
 
-    fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob> {
-        Box::pin(async move { Ok(self.0.pass(job_id).await?.body(digest).await?) })
+    fn body(&self, job_id: JobId, digest: Digest) -> PortFuture<'_, Blob> {
+        Box::pin(async move { Ok(self.0.authorize(job_id).await?.blob(digest).await?) })
     }
 
-    fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
+    fn batch(&self, job_id: JobId, batch: usize) -> PortFuture<'_, BatchResults> {
         Box::pin(super::batches::results(&self.0, job_id, batch))
     }
 
-    fn restarts(&self, job_id: JobId) -> Answer<'_, JobRestarts> {
+    fn restarts(&self, job_id: JobId) -> PortFuture<'_, JobRestarts> {
         Box::pin(async move {
             let mut restarts = JobRestarts::default();
             super::lessons::read_events(&self.0, job_id, |event| restarts.apply(event)).await?;
@@ -90,17 +97,17 @@ impl JobReads for Reads {
         })
     }
 
-    fn actor_tree(&self, job_id: Option<JobId>) -> Answer<'_, ActorTree> {
+    fn actor_tree(&self, job_id: Option<JobId>) -> PortFuture<'_, ActorTree> {
         Box::pin(async move {
             match self.0.leads() {
-                Leads::Own(shared) => super::actor_tree::of_cluster(shared, &self.0, job_id).await,
-                Leads::Other(..) => Ok(ActorTree::default()),
+                LeadProcess::Local(shared) => super::actor_tree::cluster_tree(shared, &self.0, job_id).await,
+                LeadProcess::External(..) => Ok(ActorTree::default()),
             }
         })
     }
 
-    fn lessons(&self, job_id: JobId) -> Answer<'_, JobLessons> {
-        Box::pin(super::lessons::of_job(&self.0, job_id))
+    fn lessons(&self, job_id: JobId) -> PortFuture<'_, JobLessons> {
+        Box::pin(super::lessons::job_lessons(&self.0, job_id))
     }
 
     fn table<'a>(
@@ -108,15 +115,15 @@ impl JobReads for Reads {
         job_id: JobId,
         format: Option<TableFormat>,
         filter: &'a BatchFilter,
-    ) -> Answer<'a, Vec<u8>> {
+    ) -> PortFuture<'a, Vec<u8>> {
         Box::pin(table_file::write(Vec::new(), self, job_id, format, filter))
     }
 
-    fn verify(&self, job_id: Option<JobId>) -> Answer<'_, AuditReport> {
+    fn verify(&self, job_id: Option<JobId>) -> PortFuture<'_, AuditReport> {
         Box::pin(self.0.verify(job_id))
     }
 
-    fn watch(&self, job_id: JobId, from_seq: u64) -> Answer<'_, JobUpdates> {
-        Box::pin(async move { Ok(Watching::new(self.0.pass(job_id).await?, from_seq).updates()) })
+    fn watch(&self, job_id: JobId, from_seq: u64) -> PortFuture<'_, JobUpdates> {
+        Box::pin(async move { Ok(JobWatcher::new(self.0.authorize(job_id).await?, from_seq).updates()) })
     }
 }

@@ -8,23 +8,27 @@ use anthill_contracts::job::run::JobUpdate;
 use futures::stream::{self, Stream};
 use tokio::time::{sleep, timeout};
 
-use super::{Shared, peers};
-use crate::services::cluster::Feed;
+use super::{JobServiceInner, peers};
+use crate::services::cluster::RelayFeed;
 
 /// The interval between checks of a quiet job's owner.
-const OWNER_CHECK: Duration = Duration::from_secs(1);
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns an endless stream of a job's live text, which follows the job when its owner changes.
-pub(super) fn of(shared: Arc<Shared>, job_id: JobId) -> impl Stream<Item = JobUpdate> {
+pub(super) fn subscribe(shared: Arc<JobServiceInner>, job_id: JobId) -> impl Stream<Item = JobUpdate> {
     stream::unfold((shared, None), move |(shared, mut source)| async move {
-        Some((next(&shared, job_id, &mut source).await, (shared, source)))
+        Some((next_update(&shared, job_id, &mut source).await, (shared, source)))
     })
 }
 
-async fn next(shared: &Shared, job_id: JobId, source: &mut Option<(NodeId, Feed)>) -> JobUpdate {
+async fn next_update(
+    shared: &JobServiceInner,
+    job_id: JobId,
+    source: &mut Option<(NodeId, RelayFeed)>,
+) -> JobUpdate {
     loop {
         if let Some((_, feed)) = source {
-            match timeout(OWNER_CHECK, feed.next()).await {
+            match timeout(OWNER_CHECK_INTERVAL, feed.next()).await {
                 Ok(Some((task_id, delta))) => return JobUpdate::Live { task_id, delta },
                 Ok(None) => *source = None,
                 Err(_) => {}
@@ -37,15 +41,15 @@ async fn next(shared: &Shared, job_id: JobId, source: &mut Option<(NodeId, Feed)
         };
         source.take_if(|(node, _)| Some(*node) != owner);
         if let Some(owner) = owner.filter(|_| source.is_none()) {
-            let feed = shared.cluster.feed();
+            let feed = shared.cluster.open_feed();
             let is_open = shared
                 .cluster
-                .ask_directly(owner, peers::LIVE, &(job_id, feed.address))
+                .request_directly(owner, peers::LIVE, &(job_id, feed.address))
                 .await;
             *source = (is_open == Ok(true)).then_some((owner, feed));
         }
         if source.is_none() {
-            sleep(OWNER_CHECK / 2).await;
+            sleep(OWNER_CHECK_INTERVAL / 2).await;
         }
     }
 }

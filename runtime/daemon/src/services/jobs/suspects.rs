@@ -20,23 +20,23 @@ pub(super) const SUSPECT_DEATHS: u32 = 2;
 const SMALL_NODES: usize = 3;
 
 /// The pause detail of a quarantined job.
-pub(super) const WHY: &str = "nodes died repeatedly while they ran this job, and it made no progress in between; the job is no \
+pub(super) const QUARANTINE_DETAIL: &str = "nodes died repeatedly while they ran this job, and it made no progress in between; the job is no \
  longer resumed automatically, but `anthill job resume` retries it";
 
 /// The action to take for a claimed job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Treatment {
+pub(super) enum ClaimAction {
     /// Run it normally.
     Run,
     /// Run it on a node without another suspect.
     Trial,
     /// Pause it until a person resumes it.
-    SetAside,
+    Quarantine,
 }
 
 /// The state of the cluster when a node claimed some jobs.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Scene {
+pub(super) struct ClaimClusterState {
     /// The number of live nodes.
     pub(super) nodes: usize,
     /// The largest number of live nodes that this node has seen.
@@ -45,14 +45,14 @@ pub(super) struct Scene {
     pub(super) suspects: usize,
 }
 
-impl Scene {
+impl ClaimClusterState {
     /// Returns the action for a job whose progress counter is `done`.
-    pub(super) fn treatment(self, row: &Assignment, done: u64) -> Treatment {
+    pub(super) fn action_for(self, row: &Assignment, done: u64) -> ClaimAction {
         let is_alone = self.suspects <= 1 && !row.needs.contains(TRIAL);
-        match deaths(row, done) {
-            ..SUSPECT_DEATHS => Treatment::Run,
-            SUSPECT_DEATHS if !is_alone || self.nodes > SMALL_NODES => Treatment::Trial,
-            _ => Treatment::SetAside,
+        match counted_deaths(row, done) {
+            ..SUSPECT_DEATHS => ClaimAction::Run,
+            SUSPECT_DEATHS if !is_alone || self.nodes > SMALL_NODES => ClaimAction::Trial,
+            _ => ClaimAction::Quarantine,
         }
     }
 
@@ -64,7 +64,7 @@ impl Scene {
 
 /// Returns the deaths that count against a job whose progress counter is `done`. Progress clears all but the last, at
 /// which the job was still running.
-pub(super) fn deaths(row: &Assignment, done: u64) -> u32 {
+pub(super) fn counted_deaths(row: &Assignment, done: u64) -> u32 {
     if done == row.progress {
         row.deaths
     } else {
@@ -73,7 +73,7 @@ pub(super) fn deaths(row: &Assignment, done: u64) -> u32 {
 }
 
 /// Returns the marker need of the jobs that a single daemon resumes in this group.
-pub(super) fn group(number: usize) -> String {
+pub(super) fn group_marker(number: usize) -> String {
     format!("{PREFIX}{number}")
 }
 

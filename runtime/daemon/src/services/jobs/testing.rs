@@ -6,9 +6,9 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, StepId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, arguments_blob};
+use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, PolicyDecision, arguments_blob};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::Store;
@@ -17,8 +17,8 @@ use anthill_kit::jobs::append_frames;
 use anthill_store::{SqliteStore, StoreOptions};
 use serde_json::{Value, json};
 
-use super::leads::Leads;
-use super::wall::Wall;
+use super::leads::LeadProcess;
+use super::tenant_scope::TenantScope;
 use crate::boot;
 
 /// The journal of a job with one task, written as one frame at time 1.
@@ -71,7 +71,9 @@ impl Journal {
             effect: EffectClass::Irreversible,
             arguments: arguments.digest(),
             reason: None,
-            decision: approval.as_ref().map_or(Decision::Allow, |_| Decision::Ask),
+            decision: approval
+                .as_ref()
+                .map_or(PolicyDecision::Allow, |_| PolicyDecision::Ask),
             rule: Some("refunds".to_owned()),
             message: String::new(),
             approval,
@@ -127,7 +129,7 @@ impl Journal {
         let step = StepRecord {
             step_id: StepId::derive(task_id, seq),
             seq,
-            phase: Phase::Work,
+            phase: StepPhase::Work,
             round: 0,
             kind: StepKind::Tool {
                 call_id,
@@ -153,10 +155,10 @@ pub(crate) async fn store_with(dir: &Path, journals: impl IntoIterator<Item = Jo
 }
 
 /// Returns the store as an admin of one tenant sees it.
-pub(super) fn wall_of(store: &Arc<dyn Store>, tenant: &str) -> Wall {
+pub(super) fn wall_of(store: &Arc<dyn Store>, tenant: &str) -> TenantScope {
     let caller = Caller::owner().of_tenant(tenant.parse().expect("a tenant"));
-    let leads = Leads::Other(Arc::new(|| false), boot::clock());
-    Wall::new(
+    let leads = LeadProcess::External(Arc::new(|| false), boot::clock());
+    TenantScope::new(
         caller.expect("the owner sees it"),
         Arc::clone(store),
         Arc::default(),

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::explanation::JobExplanation;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::WorkSpec;
-use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::cluster::Assignment;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{JobRow, StoreError};
-use open_calls::OpenCalls;
-use reasons::{Facts, Led, Room, SeenTasks, waits_for_person};
+use open_calls::OpenCallReasons;
+use reasons::{LeadPresence, StartBlocker, WhyFacts, WhyTaskSummary, waits_for_person};
 
-use super::leads::{self, Leads};
-use super::wall::{VisibleJob, Wall};
-use super::{Shared, peers, suspects};
+use super::leads::{self, LeadProcess};
+use super::tenant_scope::{TenantScope, VisibleJob};
+use super::{JobServiceInner, peers, suspects};
 
 mod open_calls;
 mod reasons;
@@ -29,82 +29,92 @@ mod reasons;
 const PAGE_ROWS: u64 = 10_000;
 
 /// The timeout for the explanation from a job's owner.
-const OWNER_WAIT: Duration = Duration::from_secs(3);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Explains why a caller's job is not progressing. Prefers the explanation of the job's owner, if that node responds.
-pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
-    if let Leads::Own(shared) = wall.pass(job_id).await?.leads()
+pub(super) async fn explain(wall: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
+    if let LeadProcess::Local(shared) = wall.authorize(job_id).await?.leads()
         && let Some(owner) = shared.remote_owner(job_id).await?
         && shared.cluster.is_responsive(owner)
     {
         let asking = shared.forward(owner, peers::WHY, wall.caller(), &job_id);
-        if let Ok(peers::Forwarded::Replied(why)) = tokio::time::timeout(OWNER_WAIT, asking).await {
+        if let Ok(peers::ForwardOutcome::Replied(why)) = tokio::time::timeout(OWNER_TIMEOUT, asking).await {
             return why;
         }
     }
-    explain_here(wall, job_id).await
+    explain_locally(wall, job_id).await
 }
 
 /// Explains a job using only this process's information.
-pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
+pub(super) async fn explain_locally(wall: &TenantScope, job_id: JobId) -> Result<JobExplanation, UserError> {
     let mut job = wall.row(job_id).await?;
-    let visible = wall.pass(job_id).await?;
+    let visible = wall.authorize(job_id).await?;
     let leads = visible.leads();
-    let mut led = led_by(wall, leads, &job).await?;
-    if matches!(led, Led::Not(_)) && !job.status.is_terminal() {
+    let mut lead = lead_presence(wall, leads, &job).await?;
+    if matches!(lead, LeadPresence::Absent(_)) && !job.status.is_terminal() {
         // Read again: since the first read, the run may have ended and recorded how, or another may have started.
         job = visible.row().await?;
-        led = led_by(wall, leads, &job).await?;
+        lead = lead_presence(wall, leads, &job).await?;
     }
     let clock = match leads {
-        Leads::Own(shared) => &shared.clock,
-        Leads::Other(_, clock) => clock,
+        LeadProcess::Local(shared) => &shared.clock,
+        LeadProcess::External(_, clock) => clock,
     };
-    let open = OpenCalls::read(&visible, &job).await?;
-    let mut facts = Facts {
+    let open = OpenCallReasons::read(&visible, &job).await?;
+    let mut facts = WhyFacts {
         now: clock.now(),
         caller: wall.caller().tenant.clone(),
         job,
-        led,
+        lead,
         calls: open.reasons,
-        outlook: None,
-        tasks: SeenTasks::default(),
+        gate_status: None,
+        tasks: WhyTaskSummary::default(),
         plan: Plan::default(),
         workers_max: 0,
         delays: BTreeMap::new(),
     };
-    if matches!(facts.led, Led::Now) || facts.job.reason.is_some_and(waits_for_person) {
-        facts.tasks = tasks(&visible, &open.tasks).await?;
+    if matches!(facts.lead, LeadPresence::Running) || facts.job.reason.is_some_and(waits_for_person) {
+        facts.tasks = summarize_tasks(&visible, &open.tasks).await?;
         facts.plan = visible.plan().await?;
         facts.workers_max = workers_max(&visible).await?;
     }
-    if let Leads::Own(shared) = leads {
-        facts.outlook = shared.node.outlook(&facts.job);
-        let requests = facts.outlook.iter().flat_map(|outlook| &outlook.requests);
+    if let LeadProcess::Local(shared) = leads {
+        facts.gate_status = shared.node.gate_status(&facts.job);
+        let requests = facts.gate_status.iter().flat_map(|outlook| &outlook.requests);
         let models = requests.map(|request| &request.model);
         let delays = models.filter_map(|model| Some((model.clone(), shared.node.delay(model)?)));
         facts.delays = delays.collect();
     }
-    Ok(facts.why())
+    Ok(facts.explain())
 }
 
 /// Determines whether a job has a lead.
-async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserError> {
-    let Leads::Own(shared) = leads else {
+async fn lead_presence(
+    wall: &TenantScope,
+    leads: &LeadProcess,
+    job: &JobRow,
+) -> Result<LeadPresence, UserError> {
+    let LeadProcess::Local(shared) = leads else {
         let is_led = wall.view(job.job_id).await?.is_led;
-        return Ok(if is_led { Led::Now } else { Led::Not(None) });
+        return Ok(if is_led {
+            LeadPresence::Running
+        } else {
+            LeadPresence::Absent(None)
+        });
     };
     if shared.node.is_leading(job.job_id) {
-        return Ok(Led::Now);
+        return Ok(LeadPresence::Running);
     }
     if shared.is_due(job)
-        && let Some(row) = leads::active(shared, vec![job.job_id]).await?.pop()
+        && let Some(row) = leads::active_assignments(shared, vec![job.job_id]).await?.pop()
     {
-        return Ok(Led::Soon(room(shared, row, wall.caller()).await?));
+        return Ok(LeadPresence::Pending(
+            start_blocker(shared, row, wall.caller()).await?,
+        ));
     }
-    let problem = leads.untold_end(job.job_id).and_then(|end| end.problem);
+    let problem = leads.unrecorded_end(job.job_id).and_then(|end| end.problem);
     // Only the machine's owner sees the details of a local fault.
-    Ok(Led::Not(if wall.caller().is_owner {
+    Ok(LeadPresence::Absent(if wall.caller().is_owner {
         problem
     } else {
         problem.map(UserError::for_callers)
@@ -112,22 +122,28 @@ async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserErr
 }
 
 /// Determines why a due job has not started yet.
-async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room, UserError> {
+async fn start_blocker(
+    shared: &JobServiceInner,
+    row: Assignment,
+    caller: &Caller,
+) -> Result<StartBlocker, UserError> {
     let cluster = &shared.cluster;
     let tenant = &row.tenant;
     if row.owner.is_some_and(|owner| owner != cluster.node_id()) {
-        return Ok(Room::OwnerSilent);
+        return Ok(StartBlocker::OwnerUnresponsive);
     }
     let (markers, needs) = row.needs.into_iter().partition(|need| suspects::is_marker(need));
-    let lacking = shared.lacking(&needs).await?;
+    let lacking = shared.needs_missing_in_cluster(&needs).await?;
     if !lacking.is_empty() {
-        return Ok(Room::Lacking(peers::in_words(&lacking, caller)));
+        return Ok(StartBlocker::MissingResources(peers::format_needs(
+            &lacking, caller,
+        )));
     }
-    if !shared.starts.offers().is_superset(&markers) {
+    if !shared.crash_loop.offers().is_superset(&markers) {
         return Ok(if cluster.is_shared() {
-            Room::Trial
+            StartBlocker::Trial
         } else {
-            Room::Suspected
+            StartBlocker::Suspected
         });
     }
     if let Some(most) = shared.admission.jobs_max(tenant) {
@@ -137,28 +153,28 @@ async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room,
             .filter(|other| other.tenant == *tenant && other.job_id != row.job_id && !other.job_id.is_call());
         let jobs = others.count();
         if jobs >= most {
-            return Ok(Room::OfTenant(jobs));
+            return Ok(StartBlocker::TenantLimit(jobs));
         }
     }
     Ok(if cluster.is_shared() {
-        Room::OfCluster
+        StartBlocker::Unclaimed
     } else {
-        Room::OfNode
+        StartBlocker::NodeBusy
     })
 }
 
 /// Summarizes a job's tasks. `blocked` contains the tasks with a call that waits for a person.
-async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks, StoreError> {
-    let mut seen = SeenTasks::default();
+async fn summarize_tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<WhyTaskSummary, StoreError> {
+    let mut seen = WhyTaskSummary::default();
     let mut from = 0;
     loop {
         let page = job.tasks_at(from..from + PAGE_ROWS).await?;
         let is_last = (page.len() as u64) < PAGE_ROWS;
         for task in page {
             if blocked.contains(&task.task_id) && !task.status.is_terminal() {
-                seen.take_parked(task);
+                seen.add_parked(task);
             } else {
-                seen.take(task);
+                seen.add_task(task);
             }
         }
         if is_last {

@@ -52,7 +52,7 @@ async fn opened(control: &Arc<ControlDb>, clock: &Arc<Hand>) -> Keys {
 }
 
 impl Bed {
-    async fn make(&self, role: Role, tenant: Option<&str>) -> NewKey {
+    async fn make(&self, role: CallerRole, tenant: Option<&str>) -> NewKey {
         let made = self
             .keys
             .control(&Caller::owner())
@@ -66,7 +66,7 @@ impl Bed {
     }
 }
 
-fn asked(role: Role, tenant: Option<&str>) -> KeyRequest {
+fn asked(role: CallerRole, tenant: Option<&str>) -> KeyRequest {
     KeyRequest {
         name: "ci".to_owned(),
         role,
@@ -81,7 +81,7 @@ fn tenant_id(name: &str) -> TenantId {
     name.parse().expect("a tenant")
 }
 
-fn caller(role: Role, tenant: Option<&str>) -> Caller {
+fn caller(role: CallerRole, tenant: Option<&str>) -> Caller {
     Caller {
         name: "key x".to_owned(),
         role,
@@ -98,7 +98,7 @@ async fn holder(keys: &Keys, key: &str) -> Result<Caller, UserError> {
 
 /// Waits for what is written down in the background.
 async fn noted(keys: &Keys) {
-    let mut notes = std::mem::take(&mut *keys.0.notes.lock().expect("no test panics with it"));
+    let mut notes = std::mem::take(&mut *keys.0.usage_tasks.lock().expect("no test panics with it"));
     while notes.join_next().await.is_some() {}
 }
 
@@ -108,14 +108,14 @@ fn check_refused<T: std::fmt::Debug>(refused: Result<T, UserError>, code: &codes
 }
 
 #[tokio::test]
-async fn a_key_stands_for_its_caller_until_it_is_revoked() {
+async fn a_key_identifies_its_caller_until_revoked() {
     let bed = bed().await;
-    let made = bed.make(Role::Developer, Some("web")).await;
+    let made = bed.make(CallerRole::Developer, Some("web")).await;
     assert!(made.key.starts_with(&format!("anthill_user_{}_", made.row.id)));
     let found = holder(&bed.keys, &made.key).await.expect("it holds");
     let expected = Caller {
         name: format!("key {}", made.row.id),
-        ..caller(Role::Developer, Some("web"))
+        ..caller(CallerRole::Developer, Some("web"))
     };
     assert_eq!(found, expected);
     let later = opened(&bed.control, &bed.clock).await;
@@ -137,11 +137,11 @@ async fn the_approver_permission_is_stored_listed_and_logged() {
         ..asked(role, None)
     };
     check_refused(
-        desk.create(approver(Role::Metrics)).await,
+        desk.create(approver(CallerRole::Metrics)).await,
         &codes::REQUEST_INVALID,
     );
     let made = desk
-        .create(approver(Role::Viewer))
+        .create(approver(CallerRole::Viewer))
         .await
         .expect("a viewer may approve");
     assert!(desk.list().await.expect("a list")[0].approver);
@@ -150,7 +150,7 @@ async fn the_approver_permission_is_stored_listed_and_logged() {
         entries[0].object,
         format!("{} (ci, viewer, approver)", made.row.id)
     );
-    let operator = bed.make(Role::Operator, None).await;
+    let operator = bed.make(CallerRole::Operator, None).await;
     let later = opened(&bed.control, &bed.clock).await;
     for (key, expected) in [(made.key, true), (operator.key, false)] {
         let caller = holder(&later, &key).await.expect("it is valid");
@@ -159,26 +159,27 @@ async fn the_approver_permission_is_stored_listed_and_logged() {
 }
 
 #[tokio::test]
-async fn every_refusal_reads_the_same() {
+async fn all_rejections_have_the_same_message() {
     let bed = bed().await;
-    let good = bed.make(Role::Viewer, None).await.key;
-    let (unknown, _) = KeyText::make(false, [1, 2]);
-    let revoked = bed.make(Role::Viewer, None).await;
+    let good = bed.make(CallerRole::Viewer, None).await.key;
+    let (unknown, _) = KeyText::generate(false, [1, 2]);
+    let revoked = bed.make(CallerRole::Viewer, None).await;
     let desk = bed.keys.control(&Caller::owner());
     desk.revoke(revoked.row.id.clone()).await.expect("it is there");
     let short = KeyRequest {
         expires_at: Some(Timestamp(bed.clock.now().0 + 5)),
-        ..asked(Role::Viewer, None)
+        ..asked(CallerRole::Viewer, None)
     };
     let ended = desk.create(short).await.expect("it is made").key;
     assert!(holder(&bed.keys, &ended).await.is_ok(), "it holds before its end");
     bed.pass(5);
     // The id of a key that holds, with another secret.
-    let (other, parts) = KeyText::make(false, [3, 4]);
+    let (other, parts) = KeyText::generate(false, [3, 4]);
     let row = ControlRow {
         name: parts.id,
         version: 0,
-        value: Record::write(&bed.keys.0.draw(asked(Role::Admin, None)).2).expect("a record"),
+        value: ApiKeyRecord::encode(&bed.keys.0.generate(asked(CallerRole::Admin, None)).2)
+            .expect("a record"),
     };
     assert_eq!(bed.control.swap(ControlSpace::Keys, row).await, Ok(true));
     let first = holder(&bed.keys, &good[1..]).await.expect_err("it is mistyped");
@@ -190,15 +191,18 @@ async fn every_refusal_reads_the_same() {
 
 /// A command that finds no daemon writes to the store itself, also while one is starting.
 #[tokio::test]
-async fn what_happens_beside_a_daemon_is_known_to_it() {
+async fn daemon_sees_key_changes_made_by_other_processes() {
     let bed = bed().await;
     let beside = opened(&bed.control, &bed.clock).await;
     let desk = beside.control(&Caller::owner());
-    let made = desk.create(asked(Role::Viewer, None)).await.expect("it is made");
+    let made = desk
+        .create(asked(CallerRole::Viewer, None))
+        .await
+        .expect("it is made");
     assert!(holder(&bed.keys, &made.key).await.is_ok(), "it counts at once");
     noted(&bed.keys).await;
     desk.revoke(made.row.id).await.expect("it is there");
-    bed.pass(USE_NOTED_EVERY);
+    bed.pass(USE_RECORD_INTERVAL_MS);
     // This use is the last one: the key is gone when it is written down.
     let _ = holder(&bed.keys, &made.key).await;
     noted(&bed.keys).await;
@@ -206,9 +210,9 @@ async fn what_happens_beside_a_daemon_is_known_to_it() {
 }
 
 #[tokio::test]
-async fn the_last_use_is_known_to_the_minute() {
+async fn last_use_is_recorded_once_a_minute() {
     let bed = bed().await;
-    let made = bed.make(Role::Viewer, None).await;
+    let made = bed.make(CallerRole::Viewer, None).await;
     let used_at = async || {
         noted(&bed.keys).await;
         let later = opened(&bed.control, &bed.clock).await;
@@ -217,7 +221,11 @@ async fn the_last_use_is_known_to_the_minute() {
     };
     assert_eq!(used_at().await, None);
     let first = bed.clock.now();
-    for (time, expected) in [(0, 0), (USE_NOTED_EVERY - 1, 0), (1, USE_NOTED_EVERY)] {
+    for (time, expected) in [
+        (0, 0),
+        (USE_RECORD_INTERVAL_MS - 1, 0),
+        (1, USE_RECORD_INTERVAL_MS),
+    ] {
         bed.pass(time);
         holder(&bed.keys, &made.key).await.expect("it holds");
         assert_eq!(used_at().await, Some(Timestamp(first.0 + expected)), "{time}");
@@ -231,7 +239,7 @@ async fn the_socket_is_for_its_owner_and_for_root() {
         let found = bed.keys.identify(Credential::User(user)).await.expect("it may");
         assert_eq!(
             (found.role, found.tenant, found.is_owner),
-            (Role::Admin, None, true)
+            (CallerRole::Admin, None, true)
         );
         assert_eq!(found.name, format!("user {user}"));
     }
@@ -244,23 +252,23 @@ async fn the_socket_is_for_its_owner_and_for_root() {
 #[tokio::test]
 async fn keys_are_made_by_admins_within_their_tenant() {
     let bed = bed().await;
-    let of_shop = bed.make(Role::Admin, Some("shop")).await;
-    let of_all = bed.make(Role::Admin, None).await;
-    for role in [Role::Viewer, Role::Developer, Role::Operator] {
+    let of_shop = bed.make(CallerRole::Admin, Some("shop")).await;
+    let of_all = bed.make(CallerRole::Admin, None).await;
+    for role in [CallerRole::Viewer, CallerRole::Developer, CallerRole::Operator] {
         let desk = bed.keys.control(&caller(role, None));
         check_refused(
-            desk.create(asked(Role::Viewer, None)).await,
+            desk.create(asked(CallerRole::Viewer, None)).await,
             &codes::CALLER_REFUSED,
         );
         check_refused(desk.list().await, &codes::CALLER_REFUSED);
         check_refused(desk.revoke(of_shop.row.id.clone()).await, &codes::CALLER_REFUSED);
     }
-    let desk = bed.keys.control(&caller(Role::Admin, Some("web")));
+    let desk = bed.keys.control(&caller(CallerRole::Admin, Some("web")));
     check_refused(
-        desk.create(asked(Role::Viewer, Some("shop"))).await,
+        desk.create(asked(CallerRole::Viewer, Some("shop"))).await,
         &codes::CALLER_REFUSED,
     );
-    for role in [Role::Admin, Role::Viewer] {
+    for role in [CallerRole::Admin, CallerRole::Viewer] {
         let made = desk.create(asked(role, None)).await.expect("its own tenant");
         assert_eq!(made.row.tenant, Some(tenant_id("web")));
     }
@@ -277,13 +285,13 @@ async fn keys_are_made_by_admins_within_their_tenant() {
 }
 
 #[tokio::test]
-async fn no_key_that_reads_jobs_is_for_all_tenants_but_an_admin_s() {
+async fn only_admin_and_metrics_keys_span_all_tenants() {
     let bed = bed().await;
     for (role, expected) in [
-        (Role::Viewer, Some("default")),
-        (Role::Operator, Some("default")),
-        (Role::Admin, None),
-        (Role::Metrics, None),
+        (CallerRole::Viewer, Some("default")),
+        (CallerRole::Operator, Some("default")),
+        (CallerRole::Admin, None),
+        (CallerRole::Metrics, None),
     ] {
         let made = bed.make(role, None).await;
         assert_eq!(made.row.tenant, expected.map(tenant_id));
@@ -291,24 +299,24 @@ async fn no_key_that_reads_jobs_is_for_all_tenants_but_an_admin_s() {
     // It would open nothing: metrics name other tenants.
     for (maker, tenant) in [
         (Caller::owner(), Some("web")),
-        (caller(Role::Admin, Some("web")), None),
+        (caller(CallerRole::Admin, Some("web")), None),
     ] {
         let made = bed
             .keys
             .control(&maker)
-            .create(asked(Role::Metrics, tenant))
+            .create(asked(CallerRole::Metrics, tenant))
             .await;
         check_refused(made, &codes::REQUEST_INVALID);
     }
 }
 
 #[tokio::test]
-async fn a_request_that_makes_no_sense_is_refused() {
+async fn an_invalid_key_request_is_rejected() {
     let bed = bed().await;
     let desk = bed.keys.control(&Caller::owner());
     let named = |name: &str| KeyRequest {
         name: name.to_owned(),
-        ..asked(Role::Viewer, None)
+        ..asked(CallerRole::Viewer, None)
     };
     desk.create(named(&"é".repeat(NAME_CHARS_MAX)))
         .await
@@ -318,54 +326,54 @@ async fn a_request_that_makes_no_sense_is_refused() {
     }
     let past = KeyRequest {
         expires_at: Some(bed.clock.now()),
-        ..asked(Role::Viewer, None)
+        ..asked(CallerRole::Viewer, None)
     };
     check_refused(desk.create(past).await, &codes::REQUEST_INVALID);
 }
 
 #[tokio::test]
-async fn keys_that_have_ended_make_room_for_others() {
+async fn expired_keys_free_capacity_for_new_ones() {
     let bed = bed().await;
-    let (_, _, record) = bed.keys.0.draw(asked(Role::Viewer, None));
+    let (_, _, record) = bed.keys.0.generate(asked(CallerRole::Viewer, None));
     let ids = (1..KEYS_MAX).map(|number| number.to_string());
     let records = ids.map(|id| (id, record.clone()));
-    bed.keys.0.known().extend(records);
+    bed.keys.0.cache().extend(records);
     let desk = bed.keys.control(&Caller::owner());
-    desk.create(asked(Role::Viewer, None))
+    desk.create(asked(CallerRole::Viewer, None))
         .await
         .expect("there is room for one");
     check_refused(
-        desk.create(asked(Role::Viewer, None)).await,
+        desk.create(asked(CallerRole::Viewer, None)).await,
         &codes::REQUEST_INVALID,
     );
     let ended = bed.clock.now();
-    bed.keys.0.known().get_mut("7").expect("it is there").expires_at = Some(ended);
-    desk.create(asked(Role::Viewer, None))
+    bed.keys.0.cache().get_mut("7").expect("it is there").expires_at = Some(ended);
+    desk.create(asked(CallerRole::Viewer, None))
         .await
         .expect("there is room again");
-    assert_eq!(bed.keys.0.known().len(), KEYS_MAX);
+    assert_eq!(bed.keys.0.cache().len(), KEYS_MAX);
 }
 
 #[tokio::test]
-async fn no_tenant_uses_up_the_keys_of_all() {
+async fn keys_are_limited_per_tenant() {
     let bed = bed().await;
-    let (_, _, record) = bed.keys.0.draw(asked(Role::Viewer, Some("web")));
+    let (_, _, record) = bed.keys.0.generate(asked(CallerRole::Viewer, Some("web")));
     let records = (1..TENANT_KEYS_MAX).map(|number| (number.to_string(), record.clone()));
-    bed.keys.0.known().extend(records);
-    bed.make(Role::Viewer, Some("web")).await;
+    bed.keys.0.cache().extend(records);
+    bed.make(CallerRole::Viewer, Some("web")).await;
     let desk = bed.keys.control(&Caller::owner());
     check_refused(
-        desk.create(asked(Role::Viewer, Some("web"))).await,
+        desk.create(asked(CallerRole::Viewer, Some("web"))).await,
         &codes::REQUEST_INVALID,
     );
-    bed.make(Role::Viewer, Some("shop")).await;
+    bed.make(CallerRole::Viewer, Some("shop")).await;
 }
 
 #[tokio::test]
-async fn the_first_admin_finds_a_key_in_a_file() {
+async fn bootstrap_writes_an_admin_key_to_a_file() {
     let bed = bed().await;
     // A key of one tenant does not open the rest.
-    bed.make(Role::Admin, Some("web")).await;
+    bed.make(CallerRole::Admin, Some("web")).await;
     let file = bed
         .keys
         .bootstrap(bed.folder.path(), None)
@@ -375,7 +383,7 @@ async fn the_first_admin_finds_a_key_in_a_file() {
     let found = holder(&bed.keys, text.trim()).await.expect("it holds");
     assert_eq!(
         (found.role, found.tenant, found.is_owner),
-        (Role::Admin, None, false)
+        (CallerRole::Admin, None, false)
     );
     let later = opened(&bed.control, &bed.clock).await;
     assert_eq!(
@@ -386,13 +394,13 @@ async fn the_first_admin_finds_a_key_in_a_file() {
 }
 
 #[tokio::test]
-async fn a_given_key_is_the_first_admin_s_until_it_is_revoked() {
+async fn provided_bootstrap_key_is_valid_until_revoked() {
     let bed = bed().await;
     let file = bed.folder.path().join("given");
-    let (text, parts) = KeyText::make(true, [1, 2]);
-    let (of_developer, _) = KeyText::make(false, [3, 4]);
+    let (text, parts) = KeyText::generate(true, [1, 2]);
+    let (of_developer, _) = KeyText::generate(false, [3, 4]);
     let start = async || bed.keys.bootstrap(bed.folder.path(), Some(&file)).await;
-    let long = " ".repeat(usize::try_from(GIVEN_KEY_BYTES_MAX).expect("it is small") + 1);
+    let long = " ".repeat(usize::try_from(ADMIN_KEY_FILE_BYTES_MAX).expect("it is small") + 1);
     for (content, mode, part) in [
         (&*text, 0o644, "invalid mode 644"),
         (&text[1..], 0o600, "invalid API key"),
@@ -407,10 +415,10 @@ async fn a_given_key_is_the_first_admin_s_until_it_is_revoked() {
     std::fs::write(&file, format!("{text}\n")).expect("a file");
     assert_eq!(start().await, Ok(None), "no other one is made");
     let admin = holder(&bed.keys, &text).await.expect("it holds");
-    assert_eq!((admin.role, admin.tenant), (Role::Admin, None));
-    assert_eq!(bed.keys.0.why_unused(&file), None);
-    std::fs::write(&file, KeyText::make(true, [5, 6]).0).expect("a file");
-    let warned = bed.keys.0.why_unused(&file).expect("it is another one");
+    assert_eq!((admin.role, admin.tenant), (CallerRole::Admin, None));
+    assert_eq!(bed.keys.0.why_key_file_ignored(&file), None);
+    std::fs::write(&file, KeyText::generate(true, [5, 6]).0).expect("a file");
+    let warned = bed.keys.0.why_key_file_ignored(&file).expect("it is another one");
     assert!(
         warned.contains("anthill key create NAME --role admin"),
         "{warned}"
@@ -426,11 +434,11 @@ async fn a_given_key_is_the_first_admin_s_until_it_is_revoked() {
 
 /// No second row was possible under its id, so the daemon did not start.
 #[tokio::test]
-async fn a_key_that_has_ended_is_not_the_first_admin_s_again() {
+async fn an_expired_bootstrap_key_is_replaced() {
     let bed = bed().await;
     let request = KeyRequest {
         expires_at: Some(Timestamp(bed.clock.now().0 + 1)),
-        ..asked(Role::Admin, None)
+        ..asked(CallerRole::Admin, None)
     };
     let made = bed.keys.control(&Caller::owner()).create(request).await;
     let file = bed.folder.path().join("given");
@@ -443,10 +451,10 @@ async fn a_key_that_has_ended_is_not_the_first_admin_s_again() {
 
 /// Keys outlive the program that has made them.
 #[test]
-fn a_record_is_read_as_it_was_first_written() {
-    let record = Record {
+fn the_original_record_format_still_decodes() {
+    let record = ApiKeyRecord {
         name: "ci".to_owned(),
-        role: Role::Developer,
+        role: CallerRole::Developer,
         tenant: Some(tenant_id("web")),
         created_at: Timestamp(1000),
         expires_at: None,
@@ -458,20 +466,20 @@ fn a_record_is_read_as_it_was_first_written() {
     let head = b"\x97\xa2ci\xa9developer\xa3web\xcd\x03\xe8\xc0\x02\xc4\x20";
     let value = [head.as_slice(), &[7; 32]].concat();
     let with_permission = [b"\x98", &value[1..], b"\xc2"].concat();
-    assert_eq!(record.write(), Ok(with_permission));
+    assert_eq!(record.encode(), Ok(with_permission));
     let row = ControlRow {
         name: "id".to_owned(),
         version: 1,
         value,
     };
-    assert_eq!(Record::read(&row), Ok(record));
+    assert_eq!(ApiKeyRecord::from_row(&row), Ok(record));
 }
 
 /// The daemon did not start any more, over a key that was not even in use.
 #[tokio::test]
-async fn a_damaged_key_keeps_no_other_one_from_its_holder() {
+async fn a_corrupt_key_does_not_affect_others() {
     let bed = bed().await;
-    let good = bed.make(Role::Viewer, None).await;
+    let good = bed.make(CallerRole::Viewer, None).await;
     let row = ControlRow {
         name: "broken".to_owned(),
         version: 0,
@@ -482,7 +490,7 @@ async fn a_damaged_key_keeps_no_other_one_from_its_holder() {
     assert!(holder(&later, &good.key).await.is_ok());
     assert_eq!(later.damaged(), ["broken"]);
     let revoke = async |tenant| {
-        let desk = later.control(&caller(Role::Admin, tenant));
+        let desk = later.control(&caller(CallerRole::Admin, tenant));
         desk.revoke("broken".to_owned()).await
     };
     check_refused(revoke(Some("web")).await, &codes::KEY_NOT_FOUND);
@@ -496,8 +504,8 @@ async fn a_damaged_key_keeps_no_other_one_from_its_holder() {
 async fn no_key_revokes_itself() {
     let bed = bed().await;
     let [first, second] = [
-        bed.make(Role::Admin, None).await,
-        bed.make(Role::Admin, None).await,
+        bed.make(CallerRole::Admin, None).await,
+        bed.make(CallerRole::Admin, None).await,
     ];
     let admin = holder(&bed.keys, &first.key).await.expect("it holds");
     let desk = bed.keys.control(&admin);
@@ -507,7 +515,7 @@ async fn no_key_revokes_itself() {
 }
 
 #[tokio::test]
-async fn nodes_that_start_at_once_have_one_first_admin() {
+async fn concurrently_starting_nodes_share_one_bootstrap_key() {
     for is_given in [false, true] {
         let bed = bed().await;
         let (_, nodes) = two_nodes().await;
@@ -516,7 +524,7 @@ async fn nodes_that_start_at_once_have_one_first_admin() {
         one.follow(&nodes[0]);
         two.follow(&nodes[1]);
         let file = bed.folder.path().join("given");
-        let given = KeyText::make(true, [1, 2]).0;
+        let given = KeyText::generate(true, [1, 2]).0;
         std::fs::write(&file, &given).expect("a file");
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("it is one's own");
         let start = async |keys: &Keys| {
@@ -529,25 +537,25 @@ async fn nodes_that_start_at_once_have_one_first_admin() {
         let text = std::fs::read_to_string(files.first().unwrap_or(&file)).expect("it is read");
         for keys in [one, two] {
             assert!(holder(keys, text.trim()).await.is_ok());
-            assert_eq!(keys.0.known().len(), 1);
+            assert_eq!(keys.0.cache().len(), 1);
         }
     }
 }
 
 #[tokio::test]
-async fn unknown_keys_share_their_lookups_and_a_new_one_counts_at_once() {
+async fn unknown_keys_share_lookups_and_new_keys_work_immediately() {
     let bed = bed().await;
     let (tables, nodes) = two_nodes().await;
     let other = opened(&bed.control, &bed.clock).await;
     other.0.peers.set(&nodes[1]);
     let invalid: Vec<String> = (0..100)
-        .map(|number| KeyText::make(false, [number; 2]).0)
+        .map(|number| KeyText::generate(false, [number; 2]).0)
         .collect();
     for refused in futures::future::join_all(invalid.iter().map(|key| holder(&other, key))).await {
         check_refused(refused, &codes::CALLER_UNKNOWN);
     }
     assert!((1..=2).contains(&other.0.checks.started.load(Ordering::SeqCst)));
-    let made = bed.make(Role::Viewer, None).await;
-    tables.tables().touch(ControlSpace::Keys);
+    let made = bed.make(CallerRole::Viewer, None).await;
+    tables.tables().bump_version(ControlSpace::Keys);
     assert!(holder(&other, &made.key).await.is_ok());
 }

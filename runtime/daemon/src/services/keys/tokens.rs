@@ -9,7 +9,7 @@ mod claims;
 mod jwk;
 mod key_set;
 mod provider;
-mod refusal;
+mod rejection;
 mod signature;
 #[cfg(test)]
 mod testing;
@@ -29,40 +29,40 @@ use futures::future::BoxFuture;
 
 use super::Keys;
 use crate::config::LiveConfig;
-use provider::Provider;
-use refusal::{Refusal, Rejection};
-use userinfo::Userinfo;
+use provider::OidcKeyFetcher;
+use rejection::{TokenRejection, TokenRejectionKind};
+use userinfo::UserinfoCache;
 
 /// Authenticates callers by API key or token. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct KeysAndTokens(Arc<Shared>);
+pub(crate) struct KeyAndTokenAuthenticator(Arc<AuthenticatorInner>);
 
-struct Shared {
+struct AuthenticatorInner {
     keys: Keys,
     serve: LiveConfig,
     clock: Arc<dyn Clock>,
     /// The identity providers, by issuer.
-    providers: Mutex<BTreeMap<String, Arc<Provider>>>,
-    userinfo: Userinfo,
+    providers: Mutex<BTreeMap<String, Arc<OidcKeyFetcher>>>,
+    userinfo: UserinfoCache,
 }
 
-impl KeysAndTokens {
+impl KeyAndTokenAuthenticator {
     /// Creates an authenticator from a daemon's keys and configured providers. Must be called within a tokio runtime.
     pub(crate) fn new(keys: Keys, serve: LiveConfig, clock: Arc<dyn Clock>) -> Self {
-        let callers = Self(Arc::new(Shared {
+        let callers = Self(Arc::new(AuthenticatorInner {
             keys,
             serve,
             clock,
             providers: Mutex::default(),
-            userinfo: Userinfo::new(),
+            userinfo: UserinfoCache::new(),
         }));
-        callers.change();
+        callers.reload();
         callers
     }
 
     /// Drops the providers that are no longer configured, and starts fetching the keys of new ones immediately, because
     /// a CLI command may time out before a provider responds.
-    pub(crate) fn change(&self) {
+    pub(crate) fn reload(&self) {
         let serve = self.0.serve.now();
         let is_named = |issuer: &String| serve.oidc.values().any(|config| config.issuer == *issuer);
         self.0.providers().retain(|issuer, _| is_named(issuer));
@@ -75,7 +75,7 @@ impl KeysAndTokens {
     pub(crate) async fn health(&self) -> Vec<IdentityProvider> {
         let serve = self.0.serve.now();
         // Start all providers before waiting for the first.
-        let providers: Vec<(&String, Arc<Provider>)> = serve
+        let providers: Vec<(&String, Arc<OidcKeyFetcher>)> = serve
             .oidc
             .iter()
             .map(|(name, config)| (name, self.0.provider(&config.issuer)))
@@ -84,65 +84,65 @@ impl KeysAndTokens {
         for (name, provider) in providers {
             rows.push(IdentityProvider {
                 name: name.clone(),
-                trouble: provider.trouble().await,
+                trouble: provider.last_error().await,
             });
         }
         rows
     }
 }
 
-impl Identities for KeysAndTokens {
+impl Identities for KeyAndTokenAuthenticator {
     fn identify(&self, credential: Credential) -> BoxFuture<'_, Result<Caller, UserError>> {
         Box::pin(async move {
             match credential {
                 // Every token has dots, and no key has one.
                 Credential::Key(text) if text.contains('.') && !self.0.serve.now().oidc.is_empty() => {
-                    self.0.counted_holder(&text, &text).await
+                    self.0.authenticate_token(&text, &text).await
                 }
-                Credential::SignIn { token, access } => self.0.counted_holder(&token, &access).await,
+                Credential::SignIn { token, access } => self.0.authenticate_token(&token, &access).await,
                 other => self.0.keys.identify(other).await,
             }
         })
     }
 }
 
-impl Shared {
-    async fn counted_holder(&self, text: &str, access: &str) -> Result<Caller, UserError> {
-        let found = self.holder(text, access).await;
+impl AuthenticatorInner {
+    async fn authenticate_token(&self, text: &str, access: &str) -> Result<Caller, UserError> {
+        let found = self.verify_token(text, access).await;
         let outcome = found
             .as_ref()
-            .map_or_else(|rejection| rejection.refusal.as_str(), |_| "accepted");
+            .map_or_else(|rejection| rejection.kind.as_str(), |_| "accepted");
         metrics::counter!(TOKENS, "outcome" => outcome).increment(1);
         found.map_err(|rejection| {
-            let code = match rejection.refusal {
+            let code = match rejection.kind {
                 // The token may be valid, so the caller should retry with it rather than get a new one.
-                Refusal::Away => &codes::SERVER_BUSY,
+                TokenRejectionKind::KeysUnavailable => &codes::SERVER_BUSY,
                 _ => &codes::CALLER_UNKNOWN,
             };
             UserError::new(code, format!("token rejected: {rejection}"))
         })
     }
 
-    async fn holder(&self, text: &str, access: &str) -> Result<Caller, Rejection> {
-        let issuer = token::issuer_of(text)?;
+    async fn verify_token(&self, text: &str, access: &str) -> Result<Caller, TokenRejection> {
+        let issuer = token::unverified_issuer(text)?;
         let serve = self.serve.now();
         let named = serve.oidc.iter().find(|(_, config)| config.issuer == issuer);
-        let (name, config) = named.ok_or(Refusal::Issuer)?;
+        let (name, config) = named.ok_or(TokenRejectionKind::Issuer)?;
         let provider = self.provider(&issuer);
         let check = || {
-            let known = provider.known();
+            let known = provider.key_set();
             match known.keys(self.clock.mono()) {
-                [] => Err(Refusal::Away.into()),
+                [] => Err(TokenRejectionKind::KeysUnavailable.into()),
                 keys => token::verified_claims(text, keys, config, self.clock.now()),
             }
         };
         let mut verified = match check() {
             // The provider may have added a key since the last fetch.
-            Err(Rejection {
-                refusal: Refusal::Key | Refusal::Away,
+            Err(TokenRejection {
+                kind: TokenRejectionKind::Key | TokenRejectionKind::KeysUnavailable,
                 ..
             }) => {
-                provider.renew().await;
+                provider.refresh().await;
                 check()
             }
             found => found,
@@ -160,15 +160,15 @@ impl Shared {
     }
 
     /// Returns the provider of a configured issuer, starting it if necessary.
-    fn provider(&self, issuer: &str) -> Arc<Provider> {
+    fn provider(&self, issuer: &str) -> Arc<OidcKeyFetcher> {
         let mut providers = self.providers();
         let provider = providers
             .entry(issuer.to_owned())
-            .or_insert_with(|| Arc::new(Provider::start(issuer, Arc::clone(&self.clock))));
+            .or_insert_with(|| Arc::new(OidcKeyFetcher::start(issuer, Arc::clone(&self.clock))));
         Arc::clone(provider)
     }
 
-    fn providers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Provider>>> {
+    fn providers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<OidcKeyFetcher>>> {
         self.providers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

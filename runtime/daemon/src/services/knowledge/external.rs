@@ -6,8 +6,8 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{
-    Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
-    ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken, RunVerdict,
+    AcceptedLesson, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, OutcomeStatus, RecallQuery,
+    RecallResponse, ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken, RunVerdict,
 };
 use anthill_contracts::knowledge::signal::{EvidenceClass, TaskExcerpt};
 use anthill_contracts::knowledge::verdict::lesson_text;
@@ -16,11 +16,11 @@ use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_knowledge::KnowledgeHandle;
 use anthill_signals::base::ExternalRecall;
-use anthill_signals::choice::hygiene::task_excerpt;
+use anthill_signals::choice::sanitize::task_excerpt;
 
 use super::KnowledgeServiceArguments;
 use crate::entropy;
-use crate::services::gc::links::{Link, receipt_in};
+use crate::services::gc::links::{ProvenanceLink, receipt_in};
 
 /// Handles the external agent calls of one caller.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ impl ExternalCalls<'_> {
         query: RecallQuery,
         response: Option<Digest>,
         mut users: Vec<String>,
-    ) -> Result<Recalled, UserError> {
+    ) -> Result<RecallResponse, UserError> {
         query.check()?;
         users.extend(
             query
@@ -62,11 +62,11 @@ impl ExternalCalls<'_> {
         };
         let earlier = match response {
             Some(response) => self.receipt_of(response).await?,
-            None => has_episode.then_some(recall.ask.receipt_id),
+            None => has_episode.then_some(recall.request.receipt_id),
         };
         // Link the users first, so that no receipt exists without its link. If the earlier receipt has expired, the
         // recall issues a new one.
-        let expected = earlier.unwrap_or(recall.ask.receipt_id);
+        let expected = earlier.unwrap_or(recall.request.receipt_id);
         self.link_users(&users, expected).await?;
         let recalled = self.handle.recall_external(recall, earlier).await?;
         if recalled.receipt.id != expected {
@@ -89,7 +89,7 @@ impl ExternalCalls<'_> {
 
     async fn link(self, tenant: &TenantId, source: ErasureSubject, target: JobId) -> Result<(), UserError> {
         if let Some(control) = &self.arguments.control {
-            Link::new(tenant.clone(), &source, target, self.arguments.clock.now())
+            ProvenanceLink::new(tenant.clone(), &source, target, self.arguments.clock.now())
                 .save(&**control)
                 .await?;
         }
@@ -122,10 +122,10 @@ impl ExternalCalls<'_> {
             }
             ReceiptResult::Outcome(status, task) => (status, task, None),
             ReceiptResult::Judged(status, task, lesson) => (status, task, lesson),
-            other => return Err(failure(other, report.receipt, "used")),
+            other => return Err(receipt_error(other, report.receipt, "used")),
         };
-        let counted = status == Counting::Counted;
-        let mut reason = if counted && self.is_person(class) {
+        let counted = status == OutcomeStatus::Counted;
+        let mut reason = if counted && self.is_human_verdict(class) {
             "a person's verdict"
         } else {
             status.reason()
@@ -175,7 +175,7 @@ impl ExternalCalls<'_> {
         class: EvidenceClass,
     ) -> Result<ReceiptRequest, UserError> {
         let lesson = lesson_text(report.comment.as_deref(), report.answer.as_deref())?;
-        if lesson.is_some() && !self.is_person(class) {
+        if lesson.is_some() && !self.is_human_verdict(class) {
             let message = "`comment` and `answer` belong to a person's verdict: pass `--evidence human`, use a key of that class, \
                            or add the lesson with `propose`";
             return Err(UserError::new(&codes::CALLER_REFUSED, message));
@@ -186,7 +186,7 @@ impl ExternalCalls<'_> {
             class,
             cost_micro: report.cost.map(|cost| (cost * 1e6).round() as u64),
             used: report.used.clone(),
-            verdict: self.is_person(class).then(|| RunVerdict {
+            verdict: self.is_human_verdict(class).then(|| RunVerdict {
                 score_milli,
                 lesson,
                 ..RunVerdict::default()
@@ -195,11 +195,11 @@ impl ExternalCalls<'_> {
     }
 
     /// Returns whether a report is a verdict. A checker's key may claim the weaker class `human`, but cannot overrule with it.
-    fn is_person(self, class: EvidenceClass) -> bool {
+    fn is_human_verdict(self, class: EvidenceClass) -> bool {
         class == EvidenceClass::Human && (self.caller.evidence == class || self.caller.is_owner)
     }
 
-    pub(super) async fn propose(self, proposal: LessonProposal) -> Result<Proposed, UserError> {
+    pub(super) async fn propose(self, proposal: LessonProposal) -> Result<AcceptedLesson, UserError> {
         proposal.check()?;
         let LessonProposal {
             receipt,
@@ -213,7 +213,7 @@ impl ExternalCalls<'_> {
         };
         match self.call(receipt, request).await? {
             ReceiptResult::Proposed(proposed) => Ok(proposed),
-            other => Err(failure(other, receipt, "supersedes")),
+            other => Err(receipt_error(other, receipt, "supersedes")),
         }
     }
 
@@ -259,7 +259,7 @@ impl ExternalCalls<'_> {
 }
 
 /// Returns the error of a call that failed. `field` is the request's field that names lessons.
-fn failure(result: ReceiptResult, receipt: ReceiptToken, field: &str) -> UserError {
+fn receipt_error(result: ReceiptResult, receipt: ReceiptToken, field: &str) -> UserError {
     match result {
         ReceiptResult::Rejected(detail) => UserError::new(&codes::SIGNAL_REFUSED, detail),
         ReceiptResult::NotShown(lesson) => UserError::new(

@@ -8,69 +8,71 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ScopePath, SignalId, TenantId};
 use anthill_contracts::knowledge::benefit::Benefit;
-use anthill_contracts::knowledge::external::{ArmReports, Reporting};
+use anthill_contracts::knowledge::external::{ArmReports, ExternalRecallStats};
 use anthill_contracts::knowledge::recall::ModelOption;
 use anthill_contracts::knowledge::report::{
-    GuardStanding, Interval, KnowledgeQuery, KnowledgeStats, QueryAnswer, SignalFilter, SignalLife,
-    SignalRow, Stats,
+    GuardEnforcement, Interval, KnowledgeBaseStats, KnowledgeQuery, KnowledgeStats, QueryAnswer,
+    SignalDetails, SignalFilter, SignalRow,
 };
-use anthill_contracts::knowledge::signal::{EvidenceClass, GuardMode, Origin};
+use anthill_contracts::knowledge::signal::{EvidenceClass, FactOrigin, GuardMode};
 use anthill_contracts::knowledge::usage::KindCost;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::colony::{Answer, KnowledgeReads};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::model::Models;
-use anthill_signals::base::{KnowledgeBase, Query};
-use anthill_signals::facts::codec::{read_snapshot, snapshot_of};
-use anthill_signals::facts::fact::{Fact, Stream};
+use anthill_contracts::ports::services::{KnowledgeReads, PortFuture};
+use anthill_signals::base::{ExplainQuery, KnowledgeBase};
+use anthill_signals::facts::codec::{encode_snapshot, read_snapshot};
+use anthill_signals::facts::fact::{Fact, OriginStream};
 use anthill_signals::facts::replica::notes;
 
-use super::{Look, Shared};
+use super::{KnowledgeServiceInner, KnowledgeView};
 
 /// The default number of rows in a response.
-const ROWS: u32 = 50;
+const DEFAULT_ROWS: u32 = 50;
 
 /// Maximum number of rows in a response.
 pub(super) const ROWS_MAX: u32 = 100_000;
 
 /// One caller's read access to the knowledge base.
-pub(super) struct Reads {
-    shared: Arc<Shared>,
+pub(super) struct CallerKnowledgeReads {
+    shared: Arc<KnowledgeServiceInner>,
     /// The tenant to whose knowledge the caller is limited; `None` for no limit.
-    sees: Option<TenantId>,
+    limited_to: Option<TenantId>,
     /// The tenant for which the caller acts.
     acts_for: TenantId,
-    role: Role,
+    role: CallerRole,
 }
 
-impl Reads {
-    pub(super) fn new(caller: &Caller, shared: Arc<Shared>) -> Self {
+impl CallerKnowledgeReads {
+    pub(super) fn new(caller: &Caller, shared: Arc<KnowledgeServiceInner>) -> Self {
         Self {
             shared,
-            sees: caller.tenant.clone(),
+            limited_to: caller.tenant.clone(),
             acts_for: caller.acting_tenant(),
             role: caller.role,
         }
     }
 
     /// Runs `read` on the caller's view, passing the number of the tenant for which the caller acts.
-    async fn look<T: Send + 'static>(
+    async fn with_view<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&mut Look, u128) -> Result<T, UserError> + Send + 'static,
+        read: impl FnOnce(&mut KnowledgeView, u128) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
-        let tenant = Origin::tenant_number(&self.acts_for);
-        let for_tenant = move |look: &mut Look| read(look, tenant);
-        self.shared.look(self.sees.clone(), None, for_tenant).await
+        let tenant = FactOrigin::tenant_number(&self.acts_for);
+        let for_tenant = move |look: &mut KnowledgeView| read(look, tenant);
+        self.shared
+            .with_view(self.limited_to.clone(), None, for_tenant)
+            .await
     }
 }
 
-impl KnowledgeReads for Reads {
-    fn signals(&self, filter: SignalFilter) -> Answer<'_, Vec<SignalRow>> {
+impl KnowledgeReads for CallerKnowledgeReads {
+    fn signals(&self, filter: SignalFilter) -> PortFuture<'_, Vec<SignalRow>> {
         Box::pin(async move {
             let rows_max = rows_max(&filter)?;
-            self.look(move |look, tenant| {
+            self.with_view(move |look, tenant| {
                 let rows = look.report.base.list(tenant, look.now).into_iter();
-                let fitting = rows.filter(|row| fits(row, &filter));
+                let fitting = rows.filter(|row| matches_filter(row, &filter));
                 let from = filter.from.unwrap_or(0) as usize;
                 Ok(fitting.skip(from).take(rows_max).collect())
             })
@@ -78,17 +80,17 @@ impl KnowledgeReads for Reads {
         })
     }
 
-    fn signal(&self, signal: SignalId) -> Answer<'_, SignalLife> {
+    fn signal(&self, signal: SignalId) -> PortFuture<'_, SignalDetails> {
         let mode_max = self.shared.arguments.guards;
-        Box::pin(self.look(move |look, tenant| {
-            let life = look.report.base.show(signal, tenant, look.now);
+        Box::pin(self.with_view(move |look, tenant| {
+            let life = look.report.base.signal_history(signal, tenant, look.now);
             let life = life.ok_or_else(|| not_found(signal))?;
-            let guard = standing(look, (tenant, signal), mode_max);
-            Ok(SignalLife { life, guard })
+            let guard = guard_status(look, (tenant, signal), mode_max);
+            Ok(SignalDetails { life, guard })
         }))
     }
 
-    fn query(&self, query: KnowledgeQuery) -> Answer<'_, QueryAnswer> {
+    fn query(&self, query: KnowledgeQuery) -> PortFuture<'_, QueryAnswer> {
         let shared = Arc::clone(&self.shared);
         let tenant = self.acts_for.clone();
         Box::pin(async move {
@@ -97,8 +99,8 @@ impl KnowledgeReads for Reads {
                 None => None,
             };
             self.shared
-                .look(self.sees.clone(), Some(query.scope.clone()), move |look| {
-                    let roles = &shared.arguments.usual;
+                .with_view(self.limited_to.clone(), Some(query.scope.clone()), move |look| {
+                    let roles = &shared.arguments.builtin_roles;
                     let KnowledgeQuery {
                         scope,
                         text,
@@ -110,12 +112,12 @@ impl KnowledgeReads for Reads {
                     let family = model_family(&model);
                     state.entry("model_family".to_owned()).or_insert(family);
                     let base = &mut look.report.base;
-                    let asked = Query {
+                    let asked = ExplainQuery {
                         vector,
-                        models: models(&*shared.arguments.models, base, &scope),
+                        models: model_options(&*shared.arguments.models, base, &scope),
                         quality_min,
                         judge: EvidenceClass::Verifier,
-                        bundle: bundle_class(&model, roles.working_on(&scope), &[]),
+                        bundle: bundle_class(&model, roles.role_for_scope(&scope), &[]),
                         tenant,
                         scope,
                         text,
@@ -128,44 +130,44 @@ impl KnowledgeReads for Reads {
         })
     }
 
-    fn stats(&self) -> Answer<'_, KnowledgeStats> {
-        let sees_all = self.sees.is_none();
-        Box::pin(self.look(move |look, tenant| {
+    fn stats(&self) -> PortFuture<'_, KnowledgeStats> {
+        let sees_all = self.limited_to.is_none();
+        Box::pin(self.with_view(move |look, tenant| {
             let reporting = look.report.reporting.iter();
             let seen = reporting.filter(|(of, _)| sees_all || **of == tenant);
             Ok(KnowledgeStats {
-                external: Reporting {
+                external: ExternalRecallStats {
                     treated: sum(seen.clone().map(|(_, counts)| counts.treated)),
                     control: sum(seen.map(|(_, counts)| counts.control)),
                 },
-                stats: finite(look.report.base.stats(tenant, look.now)),
+                stats: drop_non_finite(look.report.base.stats(tenant, look.now)),
                 benefit: look.report.base.benefit(tenant, look.now),
                 damaged_rows: look.report.damaged,
             })
         }))
     }
 
-    fn benefit(&self) -> Answer<'_, Benefit> {
-        Box::pin(self.look(|look, tenant| Ok(look.report.base.benefit(tenant, look.now))))
+    fn benefit(&self) -> PortFuture<'_, Benefit> {
+        Box::pin(self.with_view(|look, tenant| Ok(look.report.base.benefit(tenant, look.now))))
     }
 
-    fn costs(&self) -> Answer<'_, Vec<KindCost>> {
-        Box::pin(self.look(|look, _| Ok(look.report.base.costs(look.now))))
+    fn costs(&self) -> PortFuture<'_, Vec<KindCost>> {
+        Box::pin(self.with_view(|look, _| Ok(look.report.base.costs(look.now))))
     }
 
-    fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {
-        let tenant = Origin::tenant_number(&self.acts_for);
+    fn export(&self, known: Vec<u8>) -> PortFuture<'_, Vec<u8>> {
+        let tenant = FactOrigin::tenant_number(&self.acts_for);
         // Agents use the lower roles, and may not read the tasks of others.
-        let has_tasks = self.role >= Role::Operator;
+        let has_tasks = self.role >= CallerRole::Operator;
         // Use the unrestricted view, because the facts that another node may read are selected individually below.
-        Box::pin(self.shared.look(None, None, move |look| {
+        Box::pin(self.shared.with_view(None, None, move |look| {
             let known = stamps_in(&known)?;
-            let mut facts = look.report.base.shared(tenant);
+            let mut facts = look.report.base.facts_shared_with(tenant);
             facts.retain(|fact| !known.contains(&(fact.stream(), fact.stamp().seq)));
             facts.retain(|fact| {
                 has_tasks || !matches!(fact, Fact::Other { other, .. } if other.kind == notes::TASK)
             });
-            Ok(snapshot_of(&facts))
+            Ok(encode_snapshot(&facts))
         }))
     }
 }
@@ -181,7 +183,7 @@ fn sum(arms: impl Iterator<Item = ArmReports>) -> ArmReports {
 
 /// Returns the filter's validated row limit.
 fn rows_max(filter: &SignalFilter) -> Result<usize, UserError> {
-    let limit = filter.limit.unwrap_or(ROWS);
+    let limit = filter.limit.unwrap_or(DEFAULT_ROWS);
     if !(1..=ROWS_MAX).contains(&limit) {
         let message = format!("invalid limit `{limit}`: expected 1 to {ROWS_MAX}");
         return Err(UserError::new(&codes::REQUEST_INVALID, message));
@@ -189,7 +191,7 @@ fn rows_max(filter: &SignalFilter) -> Result<usize, UserError> {
     Ok(limit as usize)
 }
 
-fn fits(row: &SignalRow, filter: &SignalFilter) -> bool {
+fn matches_filter(row: &SignalRow, filter: &SignalFilter) -> bool {
     let SignalFilter { state, scope, id, .. } = filter;
     let is_below = |scope: &ScopePath| row.scope.lineage().any(|of| of == *scope);
     state.is_none_or(|state| row.state == state)
@@ -205,13 +207,13 @@ pub(super) fn not_found(signal: SignalId) -> UserError {
 }
 
 /// Returns a signal's status as a guard on this node, or `None` if it is not an active guard.
-fn standing(look: &Look, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardStanding> {
+fn guard_status(look: &KnowledgeView, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardEnforcement> {
     let (tenant, signal) = of;
     let book = look.report.base.guards(tenant, mode_max, look.now);
     let entry = book.entries().find(|entry| entry.signal == signal)?;
     let breaker = look.report.breakers.get(&of).copied().unwrap_or_default();
     let state = breaker.state(entry.cool_down_ms(&breaker), look.now);
-    Some(GuardStanding {
+    Some(GuardEnforcement {
         mode: entry.mode,
         breaker: state.as_str().to_owned(),
         blocked_since: breaker.blocked_since.map(Timestamp),
@@ -221,8 +223,8 @@ fn standing(look: &Look, of: (u128, SignalId), mode_max: GuardMode) -> Option<Gu
 }
 
 /// Returns the models for which a scope has evidence, with this node's configured prices.
-fn models(models: &dyn Models, base: &KnowledgeBase, scope: &ScopePath) -> Vec<ModelOption> {
-    let known = base.models_known(scope).into_iter();
+fn model_options(models: &dyn Models, base: &KnowledgeBase, scope: &ScopePath) -> Vec<ModelOption> {
+    let known = base.known_models(scope).into_iter();
     let option = known.map(|(model, bundle)| ModelOption {
         // A model that this node lacks is reported without a price.
         price: models.provider(&model).ok().and_then(|own| own.price(&model)),
@@ -238,10 +240,10 @@ fn models(models: &dyn Models, base: &KnowledgeBase, scope: &ScopePath) -> Vec<M
 
 /// Replaces non-finite statistics with `None`. JSON cannot represent them, so they would arrive as `null` or invalidate
 /// the whole response.
-fn finite(stats: Stats) -> Stats {
+fn drop_non_finite(stats: KnowledgeBaseStats) -> KnowledgeBaseStats {
     let interval =
         |of: Option<Interval>| of.filter(|of| [of.mean, of.low, of.high].into_iter().all(f64::is_finite));
-    Stats {
+    KnowledgeBaseStats {
         gain: interval(stats.gain),
         lift: stats.lift.filter(|lift| lift.is_finite()),
         against_control: interval(stats.against_control),
@@ -253,7 +255,7 @@ fn finite(stats: Stats) -> Stats {
 
 /// Returns the stamps that identify the facts of an export, which may be empty. The highest position of each stream
 /// would not suffice: other nodes' facts arrive in any order, so an earlier one may have arrived since.
-fn stamps_in(export: &[u8]) -> Result<BTreeSet<(Stream, u64)>, UserError> {
+fn stamps_in(export: &[u8]) -> Result<BTreeSet<(OriginStream, u64)>, UserError> {
     if export.is_empty() {
         return Ok(BTreeSet::new());
     }

@@ -15,11 +15,11 @@ use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
 use anthill_contracts::knowledge::signal::EXAMPLE_PREFIX;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::Submission;
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
+use anthill_contracts::ports::services::Submission;
 use anthill_contracts::ports::store::{JobFilter, JobStatus};
-use anthill_knowledge::{KnowledgeHandle, WrittenLesson};
-use anthill_signals::base::Mergeable;
+use anthill_knowledge::{DerivedLesson, KnowledgeHandle};
+use anthill_signals::base::DuplicateGroup;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use self::texts::{excerpt, lesson_in, without_replacement};
+use self::texts::{excerpt, parse_lesson, split_replacement};
 use crate::bundles;
 use crate::config::ReflectionConfig;
 use crate::services::jobs::JobService;
@@ -57,29 +57,29 @@ const PAUSED_POLL: Duration = Duration::from_secs(10);
 const RECOVERED_JOBS: usize = 1000;
 
 /// The service that submits reflection jobs and adds their lessons.
-pub struct Reflection {
+pub struct ReflectionService {
     config: ReflectionConfig,
     jobs: JobService,
     knowledge: KnowledgeHandle,
     clock: Arc<dyn Clock>,
-    state: Mutex<State>,
+    state: Mutex<ReflectionState>,
     submitted: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct ReflectionState {
     /// The start time and tenant of each job of the last hour.
     started: VecDeque<(u64, TenantId)>,
     /// Jobs that are not being watched yet.
-    new: Vec<JobId>,
-    failures: VecDeque<(Digest, ReceiptId, Params)>,
+    unwatched: Vec<JobId>,
+    failures: VecDeque<(Digest, ReceiptId, ReflectionJobParams)>,
     /// The groups that were submitted for consolidation. Some of them yield no lesson.
-    rewritten: BTreeSet<Vec<SignalId>>,
+    consolidated: BTreeSet<Vec<SignalId>>,
 }
 
 /// The parameters of a reflection job.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Params {
+struct ReflectionJobParams {
     kind: Option<ScopePath>,
     task: String,
     tried: String,
@@ -101,7 +101,7 @@ struct Params {
     sources: Vec<JobId>,
 }
 
-impl Reflection {
+impl ReflectionService {
     pub(crate) fn new(
         config: ReflectionConfig,
         jobs: JobService,
@@ -118,7 +118,7 @@ impl Reflection {
         }
     }
 
-    pub(super) fn consolidate_every(&self) -> Duration {
+    pub(super) fn consolidation_interval(&self) -> Duration {
         self.config.consolidate_every.duration()
     }
 
@@ -144,12 +144,12 @@ impl Reflection {
                 .position(|(digest, ..)| Some(*digest) == same_task);
             match place.and_then(|place| failures.remove(place)) {
                 _ if is_failure => {
-                    let params = Params {
+                    let params = ReflectionJobParams {
                         kind: Some(task.scope),
                         task: excerpt(&text.unwrap_or_default()),
                         tried,
                         why,
-                        ..Params::default()
+                        ..ReflectionJobParams::default()
                     };
                     if let Some(digest) = same_task {
                         failures.push_front((digest, report.receipt.id, params.clone()));
@@ -159,7 +159,7 @@ impl Reflection {
                 }
                 Some((_, receipt, failure)) => {
                     receipts.push(receipt);
-                    Params {
+                    ReflectionJobParams {
                         success: tried,
                         ..failure
                     }
@@ -185,7 +185,11 @@ impl Reflection {
 
     /// Adds the lessons that a run was shown, which the model may replace. Examples are not offered for replacement,
     /// because they are not rules.
-    async fn add_shown_lessons(&self, params: &mut Params, receipt: ReceiptId) -> Result<(), UserError> {
+    async fn add_shown_lessons(
+        &self,
+        params: &mut ReflectionJobParams,
+        receipt: ReceiptId,
+    ) -> Result<(), UserError> {
         let shown = self.knowledge.shown_lessons(receipt).await?.into_iter();
         let (examples, rules): (Vec<_>, Vec<_>) =
             shown.partition(|(_, text)| text.starts_with(EXAMPLE_PREFIX));
@@ -199,21 +203,21 @@ impl Reflection {
     pub(super) async fn consolidate(
         &self,
         tenant: &TenantId,
-        groups: Vec<Mergeable>,
+        groups: Vec<DuplicateGroup>,
     ) -> Result<Vec<JobId>, UserError> {
         let mut jobs = Vec::new();
         for group in groups {
             let (parents, lessons): (Vec<_>, Vec<_>) = group.lessons.into_iter().unzip();
-            if jobs.len() == ROUND_JOBS_MAX || self.state().rewritten.contains(&parents) {
+            if jobs.len() == ROUND_JOBS_MAX || self.state().consolidated.contains(&parents) {
                 continue;
             }
             // This idempotency key makes the nodes of a cluster share one job.
             let key = Digest::of_parts(parents.iter().map(|id| &id.as_bytes()[..])).to_string();
-            let params = Params {
+            let params = ReflectionJobParams {
                 kind: Some(group.scope),
                 lessons: lessons.iter().map(|text| excerpt(text)).collect(),
                 parents,
-                ..Params::default()
+                ..ReflectionJobParams::default()
             };
             match self.submit(tenant, "consolidate", &params, key).await {
                 Ok(job_id) => jobs.push(job_id),
@@ -222,7 +226,7 @@ impl Reflection {
                 Err(problem) if jobs.is_empty() => return Err(problem),
                 Err(_) => break,
             }
-            self.state().rewritten.insert(params.parents);
+            self.state().consolidated.insert(params.parents);
         }
         Ok(jobs)
     }
@@ -231,7 +235,7 @@ impl Reflection {
         &self,
         tenant: &TenantId,
         shape: &str,
-        params: &Params,
+        params: &ReflectionJobParams,
         key: String,
     ) -> Result<JobId, UserError> {
         self.check_rate(tenant)?;
@@ -256,7 +260,7 @@ impl Reflection {
             .control(&submitter(Some(tenant)))
             .submit(submission)
             .await?;
-        self.state().new.push(job_id);
+        self.state().unwatched.push(job_id);
         self.submitted.notify_one();
         Ok(job_id)
     }
@@ -275,7 +279,7 @@ impl Reflection {
     }
 
     /// Adds each job's lesson when the job ends. Runs for as long as it is polled.
-    pub(super) async fn collect(&self) {
+    pub(super) async fn collect_lessons(&self) {
         let filter = JobFilter {
             skips_calls: true,
             rows_max: RECOVERED_JOBS,
@@ -287,16 +291,16 @@ impl Reflection {
                     .iter()
                     .filter(|job| job.row.submitter.as_deref() == Some(SUBMITTER));
                 let useful = own.filter(|job| job.row.output.is_some() || !job.row.status.is_terminal());
-                self.state().new.extend(useful.map(|job| job.row.job_id));
+                self.state().unwatched.extend(useful.map(|job| job.row.job_id));
             }
             Err(problem) => warn!(%problem, "cannot list earlier reflection jobs"),
         }
         let mut following = FuturesUnordered::new();
         loop {
-            let new = std::mem::take(&mut self.state().new);
+            let new = std::mem::take(&mut self.state().unwatched);
             following.extend(
                 new.into_iter()
-                    .map(|job_id| async move { (job_id, self.follow(job_id).await) }),
+                    .map(|job_id| async move { (job_id, self.await_lesson(job_id).await) }),
             );
             tokio::select! {
                 () = self.submitted.notified() => {}
@@ -308,7 +312,7 @@ impl Reflection {
         }
     }
 
-    async fn follow(&self, job_id: JobId) -> Result<Option<SignalId>, UserError> {
+    async fn await_lesson(&self, job_id: JobId) -> Result<Option<SignalId>, UserError> {
         let caller = submitter(None);
         let jobs = self.jobs.reads(&caller);
         let ending = async {
@@ -336,12 +340,12 @@ impl Reflection {
             return Ok(None);
         };
         let spec = jobs.spec(job_id).await?;
-        let params = spec.and_then(|spec| Params::deserialize(json!(spec.params)).ok());
+        let params = spec.and_then(|spec| ReflectionJobParams::deserialize(json!(spec.params)).ok());
         let answer = jobs.body(job_id, output).await?;
         let answer = String::from_utf8_lossy(answer.bytes());
-        let (replaced, answer) = without_replacement(&answer);
+        let (replaced, answer) = split_replacement(&answer);
         let (
-            Some(Params {
+            Some(ReflectionJobParams {
                 kind: Some(scope),
                 task,
                 parents,
@@ -349,11 +353,11 @@ impl Reflection {
                 ..
             }),
             Some((polarity, text)),
-        ) = (params, lesson_in(answer))
+        ) = (params, parse_lesson(answer))
         else {
             return Ok(None);
         };
-        let lesson = WrittenLesson {
+        let lesson = DerivedLesson {
             job_id,
             tenant: job.tenant,
             scope,
@@ -366,7 +370,7 @@ impl Reflection {
         Ok(Some(self.knowledge.learn(lesson).await?))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ReflectionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -374,7 +378,7 @@ impl Reflection {
 fn submitter(tenant: Option<&TenantId>) -> Caller {
     Caller {
         name: SUBMITTER.to_owned(),
-        role: Role::Developer,
+        role: CallerRole::Developer,
         tenant: tenant.cloned(),
         is_owner: false,
         is_approver: false,

@@ -3,17 +3,17 @@
 use anthill_contracts::codes::Code;
 use anthill_contracts::id::{ModelName, SignalId};
 use anthill_contracts::knowledge::report::{
-    KnowledgeQuery, KnowledgeStats, QueryAnswer, RevocationRequest, Revoked, SignalContribution,
-    SignalFilter, SignalLife, SignalRow,
+    KnowledgeQuery, KnowledgeStats, QueryAnswer, RevocationRequest, RevocationTarget, SignalContribution,
+    SignalDetails, SignalFilter, SignalRow,
 };
 use anthill_contracts::knowledge::signal::{
     GUARD_SCHEMA, Polarity, Proposal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::SystemClock;
-use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::model::{ModelError, Provider};
+use anthill_contracts::ports::identity::CallerRole;
+use anthill_contracts::ports::model::{ModelError, ModelProvider};
 use anthill_knowledge::KnowledgeArguments;
-use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot, snapshot_of};
+use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, encode_snapshot, read_snapshot};
 use anthill_store::MemoryKnowledge;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +29,7 @@ const CANARY: &str = "kolibrium";
 struct NoModels;
 
 impl Models for NoModels {
-    fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
+    fn provider(&self, model: &ModelName) -> Result<Arc<dyn ModelProvider>, ModelError> {
         Err(ModelError::Unknown {
             model: model.to_string(),
             known: String::new(),
@@ -60,7 +60,7 @@ impl Rig {
             groups: BTreeSet::new(),
             guards: GuardMode::Block,
             models: Arc::new(NoModels),
-            usual: Arc::clone(crate::bundles::own()),
+            builtin_roles: Arc::clone(crate::bundles::default_bundle()),
             bundles: None,
             fleet: None,
             control: None,
@@ -93,7 +93,7 @@ impl Rig {
 fn operator(tenant: &str) -> Caller {
     Caller {
         name: format!("key of {tenant}"),
-        role: Role::Operator,
+        role: CallerRole::Operator,
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
         is_approver: false,
@@ -146,7 +146,7 @@ fn code<T>(answer: Result<T, UserError>) -> Option<&'static Code> {
 }
 
 #[tokio::test]
-async fn no_word_of_one_team_reaches_another() {
+async fn no_text_leaks_between_tenants() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let theirs = operator("theirs");
@@ -161,7 +161,7 @@ async fn no_word_of_one_team_reaches_another() {
         let unknown = SignalId::of_parts(&[b"unknown"]);
         let hidden = reads.signal(*signal).await;
         let missing = reads.signal(unknown).await;
-        let told = |answer: Result<SignalLife, UserError>, id: &SignalId| {
+        let told = |answer: Result<SignalDetails, UserError>, id: &SignalId| {
             let problem = answer.expect_err("it is not there");
             problem.message.replace(&id.to_string(), "ID")
         };
@@ -194,7 +194,7 @@ async fn no_word_of_one_team_reaches_another() {
 }
 
 #[tokio::test]
-async fn what_two_teams_say_alike_is_new_to_both() {
+async fn an_identical_signal_is_new_to_each_tenant() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let theirs = operator("theirs");
@@ -220,7 +220,7 @@ async fn what_two_teams_say_alike_is_new_to_both() {
 
 /// Agents read what was learned, so a word to all would be an order to the agents of another team.
 #[tokio::test]
-async fn a_team_speaks_to_no_agent_of_another_one() {
+async fn a_tenant_cannot_publish_signals_to_others() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let theirs = operator("theirs");
@@ -233,7 +233,10 @@ async fn a_team_speaks_to_no_agent_of_another_one() {
     let heard: Vec<SignalId> = rig.listed(&ours).await.iter().map(|row| row.signal).collect();
     assert_eq!(heard, [signal], "the owner speaks to all");
     // It said that there was no such source, beside a list that named it.
-    for what in [Revoked::Signal(signal), Revoked::Source(Caller::owner().name)] {
+    for what in [
+        RevocationTarget::Signal(signal),
+        RevocationTarget::Source(Caller::owner().name),
+    ] {
         let request = RevocationRequest { what, erase: false };
         let refused = rig.control(&ours).revoke(request).await;
         assert_eq!(code(refused), Some(&codes::CALLER_REFUSED));
@@ -241,7 +244,7 @@ async fn a_team_speaks_to_no_agent_of_another_one() {
 }
 
 #[tokio::test]
-async fn a_team_revokes_what_it_alone_has_said() {
+async fn a_tenant_revokes_only_its_exclusive_signals() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let theirs = operator("theirs");
@@ -253,31 +256,31 @@ async fn a_team_revokes_what_it_alone_has_said() {
         let request = RevocationRequest { what, erase: false };
         rig.control(caller).revoke(request).await
     };
-    let refused = revoke(&theirs, Revoked::Signal(own)).await;
+    let refused = revoke(&theirs, RevocationTarget::Signal(own)).await;
     assert_eq!(code(refused), Some(&codes::SIGNAL_NOT_FOUND));
-    let refused = revoke(&theirs, Revoked::Signal(shared)).await;
+    let refused = revoke(&theirs, RevocationTarget::Signal(shared)).await;
     assert_eq!(
         code(refused),
         Some(&codes::CALLER_REFUSED),
         "the others would lose it"
     );
-    let everything = Revoked::Tenant("ours".parse().expect("a tenant"));
+    let everything = RevocationTarget::Tenant("ours".parse().expect("a tenant"));
     for caller in [&ours, &theirs] {
         let refused = revoke(caller, everything.clone()).await;
         assert_eq!(code(refused), Some(&codes::CALLER_REFUSED));
     }
-    let refused = revoke(&theirs, Revoked::Source(ours.name.clone())).await;
+    let refused = revoke(&theirs, RevocationTarget::Source(ours.name.clone())).await;
     assert_eq!(
         code(refused),
         Some(&codes::SIGNAL_NOT_FOUND),
         "it names nothing of theirs"
     );
 
-    let reach = revoke(&ours, Revoked::Signal(own))
+    let reach = revoke(&ours, RevocationTarget::Signal(own))
         .await
         .expect("it is their own");
     assert_eq!((reach.named, reach.revoked), (vec![own], vec![own]));
-    let reach = revoke(&Caller::owner(), Revoked::Signal(shared)).await;
+    let reach = revoke(&Caller::owner(), RevocationTarget::Signal(shared)).await;
     assert_eq!(reach.expect("the owner may").revoked, [shared]);
     for caller in [&ours, &theirs] {
         let rows = rig.listed(caller).await;
@@ -290,7 +293,7 @@ async fn a_team_revokes_what_it_alone_has_said() {
 
 /// A node that was revoked had taught the others, and that went on counting.
 #[tokio::test]
-async fn what_a_node_has_taught_is_revoked_for_one_team_or_for_all() {
+async fn a_nodes_signals_are_revoked_per_tenant_or_globally() {
     let rig = Rig::start(1).await;
     let liar = Rig::start(2).await;
     let teams = ["ours", "theirs"].map(operator);
@@ -305,7 +308,7 @@ async fn what_a_node_has_taught_is_revoked_for_one_team_or_for_all() {
         taken.expect("it is whole");
     }
     let revoke = async |caller: &Caller, node: &str| {
-        let what = Revoked::Node(node.to_owned());
+        let what = RevocationTarget::Node(node.to_owned());
         let request = RevocationRequest { what, erase: false };
         rig.control(caller).revoke(request).await
     };
@@ -326,7 +329,7 @@ async fn what_a_node_has_taught_is_revoked_for_one_team_or_for_all() {
 }
 
 #[tokio::test]
-async fn facts_are_handed_in_by_those_who_answer_for_all() {
+async fn importing_facts_requires_a_global_caller() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let signal = rig.say(&ours, text("Read the tables before the text.")).await;
@@ -340,7 +343,7 @@ async fn facts_are_handed_in_by_those_who_answer_for_all() {
     assert!(known.len() < export.len(), "what the reader has is left out");
     // What other nodes have written may come behind what they have written later.
     let facts = read_snapshot(&export).expect("it is whole");
-    let late = rig.reads(&ours).export(snapshot_of(&facts[1..])).await;
+    let late = rig.reads(&ours).export(encode_snapshot(&facts[1..])).await;
     let late = read_snapshot(&late.expect("it can be made")).expect("it is whole");
     assert_eq!(late, facts[..1]);
 
@@ -361,7 +364,7 @@ async fn facts_are_handed_in_by_those_who_answer_for_all() {
 
 /// A value that is no number becomes null in JSON, which no client reads as a number again.
 #[tokio::test]
-async fn figures_of_an_empty_knowledge_survive_json() {
+async fn empty_base_statistics_round_trip_as_json() {
     fn there_and_back<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T) {
         let text = serde_json::to_string(value).expect("it is data");
         let back: T = serde_json::from_str(&text).expect("it can be read again");
@@ -382,7 +385,7 @@ async fn figures_of_an_empty_knowledge_survive_json() {
 }
 
 #[tokio::test]
-async fn rows_are_chosen_and_bounded() {
+async fn listed_signals_are_filtered_and_limited() {
     let rig = Rig::start(1).await;
     let ours = operator("ours");
     let first = rig.say(&ours, text("Read the tables before the text.")).await;

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> Target {
-    Target {
+fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> MigrationTarget {
+    MigrationTarget {
         origin: origin.map(str::to_owned),
         summary: summary.map(str::to_owned),
         nodes,
@@ -12,20 +12,23 @@ fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> Target {
 }
 
 #[test]
-fn a_move_starts_resumes_or_reports_only_on_its_own_database() {
+fn migration_proceeds_only_on_its_own_database() {
     let origin = "a".to_owned();
     let summary = "{}".to_owned();
-    assert_eq!(decide("", target(None, None, 0)), Ok(Step::Start));
-    assert_eq!(decide("moving a", target(None, None, 0)), Ok(Step::Start));
-    let resume = Step::Resume {
+    assert_eq!(decide("", target(None, None, 0)), Ok(MigrationStep::Start));
+    assert_eq!(
+        decide("moving a", target(None, None, 0)),
+        Ok(MigrationStep::Start)
+    );
+    let resume = MigrationStep::Resume {
         origin: origin.clone(),
     };
     assert_eq!(decide("moving a", target(Some("a"), None, 0)), Ok(resume));
-    let report = Ok(Step::Report { origin, summary });
+    let report = Ok(MigrationStep::Report { origin, summary });
     for note in ["moving a", "moved a"] {
         assert_eq!(decide(note, target(Some("a"), Some("{}"), 3)), report);
     }
-    let used = Target {
+    let used = MigrationTarget {
         has_data: true,
         ..target(None, None, 0)
     };

@@ -6,22 +6,22 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NAME_CHARS_MAX;
-use anthill_contracts::ports::colony::{Answer, BundleControl};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use anthill_contracts::ports::rollouts::{
-    Rollout, RolloutControl, RolloutRequest, RolloutState, ShadowReport, Tally,
+    Rollout, RolloutControl, RolloutRequest, RolloutState, RolloutTally, ShadowReport,
 };
-use anthill_scheduling::rollout::{Course, stages};
+use anthill_contracts::ports::services::{BundleControl, PortFuture};
+use anthill_scheduling::rollout::{RolloutMachine, stages};
 use anthill_text::line::shortened;
 
-use super::record::{Record, Subject};
+use super::record::{RolloutRecord, RolloutSubject};
 use super::{Rollouts, lock};
 
 /// Maximum number of characters in the reason for an abort.
 const REASON_CHARS_MAX: usize = 500;
 
 /// One caller's handle for rollouts.
-pub(crate) struct RolloutDesk {
+pub(crate) struct CallerRollouts {
     pub(super) rollouts: Arc<Rollouts>,
     pub(super) caller: Caller,
     /// The caller's bundles.
@@ -31,8 +31,12 @@ pub(crate) struct RolloutDesk {
 impl Rollouts {
     /// Returns a caller's handle for rollouts. It also wraps `bundles`, so that a rollback withdraws the version's
     /// lessons.
-    pub(crate) fn of(self: &Arc<Self>, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<RolloutDesk> {
-        Arc::new(RolloutDesk {
+    pub(crate) fn for_caller(
+        self: &Arc<Self>,
+        caller: &Caller,
+        bundles: Arc<dyn BundleControl>,
+    ) -> Arc<CallerRollouts> {
+        Arc::new(CallerRollouts {
             rollouts: Arc::clone(self),
             caller: caller.clone(),
             bundles,
@@ -40,7 +44,7 @@ impl Rollouts {
     }
 }
 
-fn refused(message: impl std::fmt::Display) -> UserError {
+fn state_error(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::ROLLOUT_STATE, message)
 }
 
@@ -48,14 +52,17 @@ fn invalid(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::REQUEST_INVALID, message)
 }
 
-fn active<'a>(record: &'a mut Record, name: &str) -> Result<&'a mut Course, UserError> {
+fn require_active<'a>(
+    record: &'a mut RolloutRecord,
+    name: &str,
+) -> Result<&'a mut RolloutMachine, UserError> {
     let course = record.course.as_mut().filter(|course| course.rollout.is_active());
-    course.ok_or_else(|| refused(format!("the bundle `{name}` has no active rollout")))
+    course.ok_or_else(|| state_error(format!("the bundle `{name}` has no active rollout")))
 }
 
-impl RolloutDesk {
+impl CallerRollouts {
     /// Resolves a bundle name, if the caller may control that bundle's rollouts.
-    fn subject(&self, name: &str) -> Result<Subject, UserError> {
+    fn subject(&self, name: &str) -> Result<RolloutSubject, UserError> {
         if name.len() > NAME_CHARS_MAX || name.contains(char::is_control) {
             return Err(UserError::new(
                 &codes::BUNDLE_NOT_FOUND,
@@ -65,7 +72,9 @@ impl RolloutDesk {
         let subject = self
             .rollouts
             .subject(&self.caller.acting_tenant(), name, self.caller.tenant.is_none());
-        if subject.tenant.is_none() && (self.caller.tenant.is_some() || self.caller.role < Role::Operator) {
+        if subject.tenant.is_none()
+            && (self.caller.tenant.is_some() || self.caller.role < CallerRole::Operator)
+        {
             let message = format!(
                 "`{name}` is listed in the configuration, so its rollouts require an operator of all tenants"
             );
@@ -75,11 +84,11 @@ impl RolloutDesk {
     }
 
     /// Runs a command, and returns the rollout once every node has applied the change.
-    pub(super) async fn command(
+    pub(super) async fn run_command(
         &self,
-        subject: &Subject,
+        subject: &RolloutSubject,
         command: &str,
-        change: impl FnMut(&mut Record) -> Result<(), UserError> + Send,
+        change: impl FnMut(&mut RolloutRecord) -> Result<(), UserError> + Send,
     ) -> Result<Rollout, UserError> {
         let rollouts = &self.rollouts;
         rollouts.sync().await?;
@@ -88,24 +97,24 @@ impl RolloutDesk {
             .change(subject, Some((&self.caller, command)), change)
             .await?;
         let record = rollouts.reconcile(subject).await?;
-        rollouts.parts.cluster.applied_everywhere().await?;
+        rollouts.deps.cluster.wait_until_applied().await?;
         record
             .course
             .as_ref()
             .map(|course| course.rollout.clone())
-            .ok_or_else(|| refused("the rollout is gone"))
+            .ok_or_else(|| state_error("the rollout is gone"))
     }
 
     /// Returns the names of the stable version and the candidate, and their addresses if they were pushed.
     async fn versions(
         &self,
-        subject: &Subject,
+        subject: &RolloutSubject,
         request: &RolloutRequest,
     ) -> Result<([String; 2], Option<[Digest; 2]>), UserError> {
         let name = &subject.name;
         let asked = request.candidate.as_deref();
         let Some(tenant) = &subject.tenant else {
-            let serve = self.rollouts.parts.serve.now();
+            let serve = self.rollouts.deps.serve.now();
             let candidate =
                 asked.filter(|candidate| candidate != name && serve.bundles.contains_key(*candidate));
             let remedy = || {
@@ -143,7 +152,7 @@ impl RolloutDesk {
             ));
         }
         let missing = |what: String| UserError::new(&codes::BUNDLE_NOT_FOUND, what);
-        let versions = self.rollouts.parts.bundles.versions(tenant, name).await?;
+        let versions = self.rollouts.deps.bundles.versions(tenant, name).await?;
         let versions =
             versions.ok_or_else(|| missing(format!("tenant `{tenant}` has no bundle `{name}`")))?;
         let is_meant = |number: u64, address: Digest| {
@@ -161,7 +170,7 @@ impl RolloutDesk {
         let candidate =
             candidate.ok_or_else(|| missing(format!("no such version of the bundle `{name}`")))?;
         if *candidate == versions.in_use {
-            return Err(refused(format!(
+            return Err(state_error(format!(
                 "version {} of `{name}` is already in use: push a new one first",
                 candidate.number
             )));
@@ -175,8 +184,8 @@ impl RolloutDesk {
 
     /// Returns the final state of a configured bundle's rollout after its last stage, once the operator has changed the
     /// configuration.
-    fn end_of_listed(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
-        let serve = self.rollouts.parts.serve.now();
+    fn configured_bundle_end(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
+        let serve = self.rollouts.deps.serve.now();
         let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);
         match path(&rollout.candidate) {
             _ if rollout.tenant.is_some() => None,
@@ -187,17 +196,17 @@ impl RolloutDesk {
     }
 }
 
-impl RolloutControl for RolloutDesk {
-    fn list(&self) -> Answer<'_, Vec<Rollout>> {
+impl RolloutControl for CallerRollouts {
+    fn list(&self) -> PortFuture<'_, Vec<Rollout>> {
         Box::pin(async move {
             self.rollouts.sync().await?;
-            let is_visible = |subject: &&Subject| {
+            let is_visible = |subject: &&RolloutSubject| {
                 subject
                     .tenant
                     .as_ref()
                     .map_or(self.caller.tenant.is_none(), |tenant| self.caller.sees(tenant))
             };
-            let subjects: Vec<Subject> = lock(&self.rollouts.records)
+            let subjects: Vec<RolloutSubject> = lock(&self.rollouts.records)
                 .keys()
                 .filter(is_visible)
                 .cloned()
@@ -217,13 +226,13 @@ impl RolloutControl for RolloutDesk {
         })
     }
 
-    fn start(&self, bundle: String, request: RolloutRequest) -> Answer<'_, Rollout> {
+    fn start(&self, bundle: String, request: RolloutRequest) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
             let subject = self.subject(&bundle)?;
             let stages = stages(&request).map_err(invalid)?;
             let ([stable, candidate], addresses) = self.versions(&subject, &request).await?;
             let shown = self.bundles.show(candidate.clone()).await?;
-            let parts = &self.rollouts.parts;
+            let parts = &self.rollouts.deps;
             if request.shadow_percent.is_some() {
                 parts.node.check_draft(&shown)?;
             }
@@ -234,7 +243,7 @@ impl RolloutControl for RolloutDesk {
                 .await
                 .map(|bundle| bundle.name.clone())
                 .unwrap_or_default();
-            let course = Course::new(Rollout {
+            let course = RolloutMachine::new(Rollout {
                 rollout_id: Digest::of(parts.node.new_job_id().as_bytes()),
                 bundle: bundle.clone(),
                 tenant: subject.tenant.clone(),
@@ -248,8 +257,8 @@ impl RolloutControl for RolloutDesk {
                 stage_jobs_needed: request.jobs,
                 cost_tolerance_percent: request.cost_tolerance_percent,
                 shadow_usd: request.shadow_usd,
-                of_stable: Tally::default(),
-                of_candidate: Tally::default(),
+                of_stable: RolloutTally::default(),
+                of_candidate: RolloutTally::default(),
                 evidence: Vec::new(),
                 by: self.caller.name.clone(),
                 started_at: parts.clock.now(),
@@ -257,9 +266,9 @@ impl RolloutControl for RolloutDesk {
                 awaited_jobs: 0,
                 of_earlier: self.rollouts.earlier_jobs(&request.tenants, &own_name).await?,
             });
-            self.command(&subject, "bundle rollout start", |record| {
+            self.run_command(&subject, "bundle rollout start", |record| {
                 if let Some(other) = record.active() {
-                    return Err(refused(format!(
+                    return Err(state_error(format!(
                         "`{bundle}` has a rollout to `{}` that is still active: abort it first",
                         other.rollout.candidate
                     )));
@@ -273,16 +282,16 @@ impl RolloutControl for RolloutDesk {
         })
     }
 
-    fn advance(&self, bundle: String) -> Answer<'_, Rollout> {
+    fn advance(&self, bundle: String) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
-            self.command(&self.subject(&bundle)?, "bundle rollout advance", |record| {
-                let course = active(record, &bundle)?;
+            self.run_command(&self.subject(&bundle)?, "bundle rollout advance", |record| {
+                let course = require_active(record, &bundle)?;
                 if !course.rollout.is_at_end() {
                     course.advance();
-                } else if let Some((state, why)) = self.end_of_listed(&course.rollout) {
+                } else if let Some((state, why)) = self.configured_bundle_end(&course.rollout) {
                     course.end(state, why.to_owned());
                 } else {
-                    return Err(refused(course.rollout.standing()));
+                    return Err(state_error(course.rollout.status_message()));
                 }
                 Ok(())
             })
@@ -290,20 +299,20 @@ impl RolloutControl for RolloutDesk {
         })
     }
 
-    fn abort(&self, bundle: String, because: String) -> Answer<'_, Rollout> {
+    fn abort(&self, bundle: String, because: String) -> PortFuture<'_, Rollout> {
         Box::pin(async move {
             let reason = if because.is_empty() {
                 because
             } else {
                 format!(": {}", shortened(&because, REASON_CHARS_MAX))
             };
-            self.command(&self.subject(&bundle)?, "bundle rollout abort", |record| {
-                if record.is_due() {
-                    return Err(refused(
+            self.run_command(&self.subject(&bundle)?, "bundle rollout abort", |record| {
+                if record.is_ready_to_promote() {
+                    return Err(state_error(
                         "the candidate is being promoted: use `anthill bundle rollback`",
                     ));
                 }
-                active(record, &bundle)?.end(
+                require_active(record, &bundle)?.end(
                     RolloutState::Aborted,
                     format!("aborted by {}{reason}", self.caller.name),
                 );
@@ -313,11 +322,11 @@ impl RolloutControl for RolloutDesk {
         })
     }
 
-    fn shadow_report(&self, bundle: String) -> Answer<'_, ShadowReport> {
+    fn shadow_report(&self, bundle: String) -> PortFuture<'_, ShadowReport> {
         Box::pin(async move {
-            let (_, record) = self.rollouts.load(&self.subject(&bundle)?.row()).await?;
+            let (_, record) = self.rollouts.load(&self.subject(&bundle)?.row_name()).await?;
             if record.course.is_none() {
-                return Err(refused(format!("the bundle `{bundle}` has had no rollout")));
+                return Err(state_error(format!("the bundle `{bundle}` has had no rollout")));
             }
             Ok(self.rollouts.report(&record).await?)
         })

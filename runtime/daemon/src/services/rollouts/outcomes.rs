@@ -3,11 +3,11 @@
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::{CallCounts, CallState};
+use anthill_contracts::job::failures::is_clean;
 use anthill_contracts::job::provenance::Trial;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::trouble::is_clean;
 use anthill_contracts::ports::calls::CallFilter;
-use anthill_contracts::ports::rollouts::Tally;
+use anthill_contracts::ports::rollouts::RolloutTally;
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
 use tracing::warn;
 
@@ -36,21 +36,21 @@ pub(super) fn score_of(job: &JobRow) -> Option<u64> {
 
 impl Rollouts {
     /// Returns the tally of a single job.
-    pub(super) async fn tally(&self, job: &JobRow) -> Result<Tally, StoreError> {
+    pub(super) async fn tally(&self, job: &JobRow) -> Result<RolloutTally, StoreError> {
         let filter = CallFilter {
             job_id: Some(job.job_id),
             state: Some(CallState::Denied),
             rows_max: DENIED_MAX,
             ..CallFilter::default()
         };
-        let denied = self.parts.store.calls(filter).await?;
+        let denied = self.deps.store.calls(filter).await?;
         // A shadow cannot send its writes.
         let effects = if job.job_id.is_shadow() {
             CallCounts::default()
         } else {
             job.effects
         };
-        Ok(Tally {
+        Ok(RolloutTally {
             jobs: 1,
             failures: u64::from(!is_clean(job.status, job.trouble.as_deref(), effects)),
             denials: u64::from(denied.iter().any(|call| call.settled_by.is_none())),
@@ -62,7 +62,7 @@ impl Rollouts {
     }
 
     /// Counts a job whose run has ended, if it takes part in a rollout.
-    pub(in crate::services) async fn ended(&self, job_id: JobId) {
+    pub(in crate::services) async fn record_end(&self, job_id: JobId) {
         if lock(&self.records)
             .values()
             .all(|(_, record)| record.active().is_none())
@@ -70,7 +70,7 @@ impl Rollouts {
             return;
         }
         let counting = async {
-            let Some(job) = self.parts.store.job(job_id).await?.filter(has_outcome) else {
+            let Some(job) = self.deps.store.job(job_id).await?.filter(has_outcome) else {
                 return Ok(());
             };
             match trial_of(&job) {
@@ -87,15 +87,15 @@ impl Rollouts {
     }
 
     /// Counts a job that the candidate rejected as a failure of the candidate.
-    pub(in crate::services) async fn rejected(&self, job_id: JobId, trial: Trial) {
+    pub(in crate::services) async fn record_rejection(&self, job_id: JobId, trial: Trial) {
         if let Err(problem) = self
             .count(
                 job_id,
                 trial,
-                Tally {
+                RolloutTally {
                     jobs: 1,
                     failures: 1,
-                    ..Tally::default()
+                    ..RolloutTally::default()
                 },
                 None,
             )
@@ -109,16 +109,16 @@ impl Rollouts {
         &self,
         job_id: JobId,
         trial: Trial,
-        job: Tally,
+        job: RolloutTally,
         score: Option<u64>,
     ) -> Result<(), UserError> {
         let subject = lock(&self.records).iter().find_map(|(subject, (_, record))| {
             (record.active()?.rollout.rollout_id == trial.rollout_id).then(|| subject.clone())
         });
         let Some(subject) = subject else { return Ok(()) };
-        metrics::rollout_jobs(trial.is_candidate, job.failures == 0).increment(1);
+        metrics::rollout_job_counter(trial.is_candidate, job.failures == 0).increment(1);
         {
-            let mut ends = lock(&self.ends);
+            let mut ends = lock(&self.pending_outcomes);
             let waiting = ends.entry(subject.clone()).or_default();
             waiting.push((job_id, trial, job, score));
             if waiting.len() > 1 {
@@ -129,7 +129,8 @@ impl Rollouts {
         let mut taken = None;
         let changed = self
             .change(&subject, None, |record| {
-                let ends = taken.get_or_insert_with(|| lock(&self.ends).remove(&subject).unwrap_or_default());
+                let ends = taken
+                    .get_or_insert_with(|| lock(&self.pending_outcomes).remove(&subject).unwrap_or_default());
                 if let Some(course) = &mut record.course {
                     for (job_id, trial, job, score) in &*ends {
                         course.observe_scored(*job_id, *trial, *job, *score);
@@ -139,7 +140,7 @@ impl Rollouts {
             })
             .await;
         if taken.is_none() {
-            lock(&self.ends).remove(&subject);
+            lock(&self.pending_outcomes).remove(&subject);
         }
         changed.map(drop)
     }

@@ -3,23 +3,23 @@
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::rollouts::RolloutState;
-use anthill_scheduling::rollout::Course;
+use anthill_scheduling::rollout::RolloutMachine;
 use serde::{Deserialize, Serialize};
 
-use crate::services::bundles::Versions;
+use crate::services::bundles::PushedBundleVersions;
 
 /// Maximum number of withdrawn versions that are remembered for nodes that are down.
 const WITHDRAWN_MAX: usize = 100;
 
 /// The bundle that a rollout applies to: one that a tenant has pushed, or one in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Subject {
+pub(super) struct RolloutSubject {
     pub(super) tenant: Option<TenantId>,
     pub(super) name: String,
 }
 
-impl Subject {
-    pub(super) fn row(&self) -> String {
+impl RolloutSubject {
+    pub(super) fn row_name(&self) -> String {
         format!(
             "{}/{}",
             self.tenant.as_ref().map_or("", TenantId::as_str),
@@ -27,7 +27,7 @@ impl Subject {
         )
     }
 
-    pub(super) fn of_row(row: &str) -> Option<Self> {
+    pub(super) fn from_row_name(row: &str) -> Option<Self> {
         let (tenant, name) = row.split_once('/')?;
         Some(Self {
             tenant: tenant.parse().ok(),
@@ -43,11 +43,11 @@ impl Subject {
 /// A bundle's rollout row, stored as JSON.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Record {
-    pub(super) course: Option<Course>,
+pub(super) struct RolloutRecord {
+    pub(super) course: Option<RolloutMachine>,
     /// The addresses of the stable version and the candidate, if they were pushed.
     pub(super) addresses: Option<[Digest; 2]>,
-    pub(super) samples: Vec<Sample>,
+    pub(super) samples: Vec<ShadowSample>,
     /// Withdrawn versions, with the number of times that each was withdrawn. A version that is put back in use records
     /// its lessons under a new key.
     pub(super) withdrawn: Vec<(Digest, u32)>,
@@ -55,7 +55,7 @@ pub(super) struct Record {
 
 /// A live job that is shadowed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sample {
+pub(super) struct ShadowSample {
     pub(super) live: JobId,
     /// The shadow's maximum cost, or its actual cost once it has ended.
     pub(super) usd_micro: u64,
@@ -65,8 +65,8 @@ pub(super) struct Sample {
     pub(super) problem: Option<String>,
 }
 
-impl Record {
-    pub(super) fn active(&self) -> Option<&Course> {
+impl RolloutRecord {
+    pub(super) fn active(&self) -> Option<&RolloutMachine> {
         self.course.as_ref().filter(|course| course.rollout.is_active())
     }
 
@@ -82,12 +82,12 @@ impl Record {
     }
 
     /// Whether a pushed candidate has passed every stage.
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn is_ready_to_promote(&self) -> bool {
         self.addresses.is_some() && self.active().is_some_and(|course| course.rollout.is_at_end())
     }
 
     /// Returns the final state of an active rollout, if its bundle's current versions end it.
-    pub(super) fn verdict(&self, versions: &Versions) -> Option<(RolloutState, &'static str)> {
+    pub(super) fn end_state(&self, versions: &PushedBundleVersions) -> Option<(RolloutState, &'static str)> {
         let [stable, candidate] = self.active().and(self.addresses)?;
         if versions.in_use.address == candidate {
             Some((RolloutState::Completed, "the candidate is in use"))
@@ -103,8 +103,8 @@ impl Record {
     }
 
     /// Returns the key under which a version's lessons are currently recorded.
-    pub(super) fn key(&self, subject: &Subject, version: Digest) -> Digest {
-        key(
+    pub(super) fn lesson_key(&self, subject: &RolloutSubject, version: Digest) -> Digest {
+        derive_lesson_key(
             subject,
             version,
             self.withdrawn
@@ -114,10 +114,10 @@ impl Record {
         )
     }
 
-    pub(super) fn withdrawn_keys(&self, subject: &Subject) -> Vec<Digest> {
+    pub(super) fn withdrawn_keys(&self, subject: &RolloutSubject) -> Vec<Digest> {
         self.withdrawn
             .iter()
-            .flat_map(|(version, times)| (0..*times).map(|time| key(subject, *version, time)))
+            .flat_map(|(version, times)| (0..*times).map(|time| derive_lesson_key(subject, *version, time)))
             .collect()
     }
 
@@ -133,8 +133,12 @@ impl Record {
     }
 }
 
-fn key(subject: &Subject, version: Digest, time: u32) -> Digest {
-    Digest::of_parts([subject.row().as_bytes(), version.as_bytes(), &time.to_le_bytes()])
+fn derive_lesson_key(subject: &RolloutSubject, version: Digest, time: u32) -> Digest {
+    Digest::of_parts([
+        subject.row_name().as_bytes(),
+        version.as_bytes(),
+        &time.to_le_bytes(),
+    ])
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow};
 use anthill_contracts::ports::rollouts::{RolloutControl as _, RolloutState};
+use anthill_contracts::ports::services::{BundleControl, BundleRow, PortFuture};
 
-use super::control::RolloutDesk;
-use super::record::Subject;
+use super::control::CallerRollouts;
+use super::record::RolloutSubject;
 
-impl RolloutDesk {
-    async fn withdraw(&self, subject: &Subject, version: Digest) -> Result<(), UserError> {
+impl CallerRollouts {
+    async fn withdraw(&self, subject: &RolloutSubject, version: Digest) -> Result<(), UserError> {
         self.rollouts
             .change(subject, None, |record| {
                 let is_candidate = record.candidate() == version;
@@ -29,28 +29,28 @@ impl RolloutDesk {
                 Ok(())
             })
             .await?;
-        self.rollouts.parts.cluster.applied_everywhere().await
+        self.rollouts.deps.cluster.wait_until_applied().await
     }
 }
 
-impl BundleControl for RolloutDesk {
-    fn list(&self) -> Answer<'_, Vec<BundleRow>> {
+impl BundleControl for CallerRollouts {
+    fn list(&self) -> PortFuture<'_, Vec<BundleRow>> {
         self.bundles.list()
     }
 
-    fn show(&self, name: String) -> Answer<'_, Bundle> {
+    fn show(&self, name: String) -> PortFuture<'_, Bundle> {
         self.bundles.show(name)
     }
 
-    fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow> {
+    fn push(&self, archive: Vec<u8>) -> PortFuture<'_, BundleRow> {
         self.bundles.push(archive)
     }
 
-    fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow> {
+    fn promote(&self, name: String, address: Digest) -> PortFuture<'_, BundleRow> {
         self.bundles.promote(name, address)
     }
 
-    fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
+    fn rollback(&self, name: String) -> PortFuture<'_, BundleRow> {
         Box::pin(async move {
             let tenant = self.caller.acting_tenant();
             let rollouts = &self.rollouts;
@@ -58,7 +58,7 @@ impl BundleControl for RolloutDesk {
             rollouts.sync().await?;
             let is_active = rollouts.reconcile(&subject).await?.active().is_some();
             let versions = rollouts
-                .parts
+                .deps
                 .bundles
                 .versions(&tenant, &name)
                 .await?
@@ -89,7 +89,7 @@ impl BundleControl for RolloutDesk {
         })
     }
 
-    fn remove(&self, name: String) -> Answer<'_, ()> {
+    fn remove(&self, name: String) -> PortFuture<'_, ()> {
         self.bundles.remove(name)
     }
 }

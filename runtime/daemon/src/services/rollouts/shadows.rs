@@ -8,19 +8,19 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::provenance::name_of_copy;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
-use anthill_contracts::ports::rollouts::{ShadowPair, ShadowReport, ShadowSide, Tally};
+use anthill_contracts::ports::rollouts::{RolloutTally, ShadowPair, ShadowReport, ShadowSide};
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
 use anthill_text::line::shortened;
 
 use super::outcomes::has_outcome;
-use super::record::{Record, Sample};
-use super::{Placement, Rollouts};
+use super::record::{RolloutRecord, ShadowSample};
+use super::{Rollouts, VersionAssignment};
 use crate::services::effects;
 
 /// Maximum number of shadows of one rollout.
 const SAMPLES_MAX: usize = 200;
 /// Maximum number of concurrent shadows. Each may spend the budget divided by this number.
-const AT_ONCE: u64 = 4;
+const CONCURRENT_MAX: u64 = 4;
 /// The age in milliseconds after which a shadow without a journal is assumed lost with its node.
 const LOST_MS: u64 = 600_000;
 /// Maximum number of a job's writes in a report.
@@ -33,7 +33,7 @@ const PROBLEM_BYTES_MAX: usize = 80;
 impl Rollouts {
     /// Whether a job's bundle is being shadowed.
     pub(in crate::services) fn may_shadow(&self, spec: &JobSpec) -> bool {
-        let is_open = |record: &Record| {
+        let is_open = |record: &RolloutRecord| {
             record.samples.len() < SAMPLES_MAX
                 && record
                     .active()
@@ -45,27 +45,28 @@ impl Rollouts {
 
     /// Reserves budget for a shadow of a live job, and returns its spec and version. Returns `None` if the job is not
     /// sampled or a limit is reached.
-    pub(in crate::services) async fn shadow(
+    pub(in crate::services) async fn reserve_shadow(
         &self,
         live: JobId,
         mut spec: JobSpec,
-    ) -> Result<Option<(JobSpec, Placement)>, UserError> {
+    ) -> Result<Option<(JobSpec, VersionAssignment)>, UserError> {
         let Some(subject) = self.subject_of(&spec) else {
             return Ok(None);
         };
         let known = self.record(&subject);
-        let is_drawn = |record: &Record| {
+        let is_drawn = |record: &RolloutRecord| {
             record.active().is_some_and(|course| {
-                course.shadows(live) && self.offers(&subject, &course.rollout.candidate, &spec.tenant)
+                course.should_shadow(live)
+                    && self.has_candidate(&subject, &course.rollout.candidate, &spec.tenant)
             })
         };
         if !is_drawn(&known) {
             return Ok(None);
         }
         let mut costs = Vec::new();
-        let lost_before = JobId::new(self.parts.clock.now().0.saturating_sub(LOST_MS), 0);
+        let lost_before = JobId::new(self.deps.clock.now().0.saturating_sub(LOST_MS), 0);
         for sample in known.samples.iter().filter(|sample| !sample.has_ended) {
-            match self.parts.store.job(sample.live.shadow()).await? {
+            match self.deps.store.job(sample.live.shadow()).await? {
                 Some(job) if job.status.is_terminal() => costs.push((sample.live, job.spent.usd_micro)),
                 None if sample.live < lost_before => costs.push((sample.live, 0)),
                 _ => {}
@@ -81,7 +82,7 @@ impl Rollouts {
                     }
                 }
                 reserved = allowance(record, spec.budget.usd).filter(|_| is_drawn(record));
-                record.samples.extend(reserved.map(|usd_micro| Sample {
+                record.samples.extend(reserved.map(|usd_micro| ShadowSample {
                     live,
                     usd_micro,
                     has_ended: false,
@@ -101,12 +102,12 @@ impl Rollouts {
         spec.work.priority = WorkSpec::PRIORITY_MAX;
         Ok(Some((
             spec,
-            record.placement(&subject, course.rollout.candidate.clone(), record.candidate()),
+            record.assignment(&subject, course.rollout.candidate.clone(), record.candidate()),
         )))
     }
 
     /// Frees the reservation of a shadow that did not start. `problem` is set if the candidate rejected the job.
-    pub(in crate::services) async fn unstarted(
+    pub(in crate::services) async fn release_shadow(
         &self,
         live: JobId,
         spec: &JobSpec,
@@ -124,7 +125,7 @@ impl Rollouts {
         });
         self.change(&subject, None, |record| {
             record.samples.retain(|sample| sample.live != live);
-            record.samples.extend(problem.iter().map(|problem| Sample {
+            record.samples.extend(problem.iter().map(|problem| ShadowSample {
                 live,
                 usd_micro: 0,
                 has_ended: true,
@@ -137,9 +138,9 @@ impl Rollouts {
     }
 
     /// Pairs a record's shadows with their live jobs, omitting pairs with a removed job.
-    pub(super) async fn report(&self, record: &Record) -> Result<ShadowReport, StoreError> {
+    pub(super) async fn report(&self, record: &RolloutRecord) -> Result<ShadowReport, StoreError> {
         let mut report = ShadowReport::default();
-        let store = &self.parts.store;
+        let store = &self.deps.store;
         for sample in &record.samples {
             let Some(live) = store.job(sample.live).await? else {
                 continue;
@@ -152,14 +153,14 @@ impl Rollouts {
                 report.open += 1;
                 continue;
             }
-            let (of_live, made) = self.side(&live).await?;
+            let (of_live, made) = self.report_side(&live).await?;
             let (of_shadow, drafted) = if let Some(shadow) = &shadow {
-                self.side(shadow).await?
+                self.report_side(shadow).await?
             } else {
-                let tally = Tally {
+                let tally = RolloutTally {
                     jobs: 1,
                     failures: 1,
-                    ..Tally::default()
+                    ..RolloutTally::default()
                 };
                 (
                     ShadowSide {
@@ -187,8 +188,8 @@ impl Rollouts {
     }
 
     /// Returns a job's side of a report, and all its writes.
-    async fn side(&self, job: &JobRow) -> Result<(ShadowSide, Vec<(String, String)>), StoreError> {
-        let all = effects::of(&*self.parts.store, job.job_id).await?;
+    async fn report_side(&self, job: &JobRow) -> Result<(ShadowSide, Vec<(String, String)>), StoreError> {
+        let all = effects::describe_writes(&*self.deps.store, job.job_id).await?;
         let effects = all
             .iter()
             .take(EFFECTS_MAX)
@@ -208,13 +209,13 @@ impl Rollouts {
 
 /// Returns the cost limit of the next shadow, or `None` if no more may start. The limit is never reduced to fit the
 /// remaining budget, because the shadow would then fail where the live job does not.
-fn allowance(record: &Record, limit: Option<Usd>) -> Option<u64> {
+fn allowance(record: &RolloutRecord, limit: Option<Usd>) -> Option<u64> {
     let budget = record.active()?.rollout.shadow_usd.0;
     let allowance = limit
         .map_or(u64::MAX, |limit| limit.0)
-        .min(budget.div_ceil(AT_ONCE));
+        .min(budget.div_ceil(CONCURRENT_MAX));
     let running = record.samples.iter().filter(|sample| !sample.has_ended).count() as u64;
     let spent: u64 = record.samples.iter().map(|sample| sample.usd_micro).sum();
-    (record.samples.len() < SAMPLES_MAX && running < AT_ONCE && spent + allowance <= budget)
+    (record.samples.len() < SAMPLES_MAX && running < CONCURRENT_MAX && spent + allowance <= budget)
         .then_some(allowance)
 }

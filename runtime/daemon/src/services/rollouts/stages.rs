@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::rollouts::Tally;
+use anthill_contracts::ports::rollouts::RolloutTally;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
-use anthill_scheduling::rollout::{Closing, Course};
+use anthill_scheduling::rollout::{RolloutMachine, StageWait};
 use tracing::warn;
 
 use super::outcomes::{has_outcome, score_of, trial_of};
-use super::record::{Record, Subject};
+use super::record::{RolloutRecord, RolloutSubject};
 use super::{Rollouts, lock};
 
 /// The interval between checks of a full stage. A job that has just ended is counted in the meantime.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum interval between checks of a stage that is not full.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of jobs that a stage waits for. The oldest are chosen.
 const AWAITED_MAX: usize = 1000;
@@ -31,23 +31,25 @@ const SEARCHED_MAX: usize = 2000;
 
 impl Rollouts {
     /// Advances the rollouts whose stage is complete. Never returns.
-    pub(super) async fn keep_advancing(&self) {
+    pub(super) async fn advance_loop(&self) {
         for tick in 0_u64.. {
             tokio::time::sleep(INTERVAL).await;
             // A stage whose jobs hang never becomes full, so it is also checked periodically.
-            let is_due = |course: &Course| {
+            let is_due = |course: &RolloutMachine| {
                 let ticks =
-                    course.rollout.wait.duration().min(LOOK_INTERVAL_MAX).as_millis() / INTERVAL.as_millis();
+                    course.rollout.wait.duration().min(CHECK_INTERVAL_MAX).as_millis() / INTERVAL.as_millis();
                 !course.rollout.is_at_end() && u128::from(tick).is_multiple_of(ticks.max(1))
             };
             let records = lock(&self.records).clone();
             for (subject, (_, record)) in records {
                 let advancing = match record.active() {
-                    Some(Course {
+                    Some(RolloutMachine {
                         closing: Some(closing),
                         ..
-                    }) => self.conclude(&subject, closing).await,
-                    Some(course) if course.is_full() || is_due(course) => self.close(&subject, course).await,
+                    }) => self.conclude_stage(&subject, closing).await,
+                    Some(course) if course.can_advance() || is_due(course) => {
+                        self.close_stage(&subject, course).await
+                    }
                     _ => Ok(()),
                 };
                 if let Err(problem) = advancing {
@@ -57,9 +59,9 @@ impl Rollouts {
         }
     }
 
-    async fn close(&self, subject: &Subject, course: &Course) -> Result<(), UserError> {
-        let place = |course: &Course| (course.rollout.rollout_id, course.rollout.stage);
-        let now = self.parts.clock.now();
+    async fn close_stage(&self, subject: &RolloutSubject, course: &RolloutMachine) -> Result<(), UserError> {
+        let place = |course: &RolloutMachine| (course.rollout.rollout_id, course.rollout.stage);
+        let now = self.deps.clock.now();
         let mut open = Vec::new();
         for state in [JobStatus::Running, JobStatus::Paused] {
             let filter = JobFilter {
@@ -74,7 +76,7 @@ impl Rollouts {
                     && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(course))
             };
             open.extend(
-                self.parts
+                self.deps
                     .store
                     .jobs(filter)
                     .await?
@@ -92,20 +94,20 @@ impl Rollouts {
         open.dedup();
         let of_candidate = open.iter().filter(|(_, is_candidate)| *is_candidate).count();
         let open: Vec<_> = open.iter().take(AWAITED_MAX).map(|(job, _)| *job).collect();
-        let closing = self.change_course(subject, |stored| {
+        let closing = self.change_machine(subject, |stored| {
             if place(stored) == place(course) {
-                stored.close(&open, of_candidate, now);
+                stored.close_stage(&open, of_candidate, now);
             }
         });
         closing.await
     }
 
     /// Counts the awaited jobs that are overdue, or that their node has not counted, and advances after the last.
-    async fn conclude(&self, subject: &Subject, closing: &Closing) -> Result<(), UserError> {
-        let is_overdue = self.parts.clock.now() >= closing.deadline;
+    async fn conclude_stage(&self, subject: &RolloutSubject, closing: &StageWait) -> Result<(), UserError> {
+        let is_overdue = self.deps.clock.now() >= closing.deadline;
         let mut ends = Vec::new();
         for job_id in &closing.open {
-            let end = match self.parts.store.job(*job_id).await? {
+            let end = match self.deps.store.job(*job_id).await? {
                 Some(job) if !has_outcome(&job) && !is_overdue => break,
                 Some(job) => trial_of(&job).zip(Some((self.tally(&job).await?, score_of(&job)))),
                 None => None,
@@ -115,7 +117,7 @@ impl Rollouts {
         if ends.is_empty() && !closing.open.is_empty() {
             return Ok(());
         }
-        let concluding = self.change_course(subject, |course| {
+        let concluding = self.change_machine(subject, |course| {
             for (job_id, end) in &ends {
                 let is_awaited = course
                     .closing
@@ -125,20 +127,20 @@ impl Rollouts {
                     Some((trial, (job, score))) if is_awaited => {
                         course.observe_scored(*job_id, *trial, *job, *score);
                     }
-                    _ => course.forget(*job_id),
+                    _ => course.stop_awaiting(*job_id),
                 }
             }
-            course.conclude();
+            course.advance_if_ready();
         });
         concluding.await
     }
 
-    async fn change_course(
+    async fn change_machine(
         &self,
-        subject: &Subject,
-        mut change: impl FnMut(&mut Course) + Send,
+        subject: &RolloutSubject,
+        mut change: impl FnMut(&mut RolloutMachine) + Send,
     ) -> Result<(), UserError> {
-        let changing = self.change(subject, None, |record: &mut Record| {
+        let changing = self.change(subject, None, |record: &mut RolloutRecord| {
             record
                 .course
                 .iter_mut()
@@ -146,7 +148,7 @@ impl Rollouts {
                 .for_each(&mut change);
             Ok(())
         });
-        if changing.await?.is_due() {
+        if changing.await?.is_ready_to_promote() {
             self.reconcile(subject).await?;
         }
         Ok(())
@@ -157,7 +159,7 @@ impl Rollouts {
         &self,
         tenants: &BTreeSet<TenantId>,
         bundle: &str,
-    ) -> Result<Tally, StoreError> {
+    ) -> Result<RolloutTally, StoreError> {
         let mut jobs = Vec::new();
         for tenant in tenants {
             let filter = JobFilter {
@@ -165,7 +167,7 @@ impl Rollouts {
                 rows_max: SEARCHED_MAX,
                 ..JobFilter::default()
             };
-            jobs.extend(self.parts.store.jobs(filter).await?.into_iter().filter(|job| {
+            jobs.extend(self.deps.store.jobs(filter).await?.into_iter().filter(|job| {
                 let is_usual = job
                     .provenance
                     .as_ref()
@@ -175,7 +177,7 @@ impl Rollouts {
             jobs.sort_by_key(|job| std::cmp::Reverse(job.job_id));
             jobs.truncate(EARLIER_MAX);
         }
-        let mut sum = Tally::default();
+        let mut sum = RolloutTally::default();
         for job in &jobs {
             sum = sum.plus(self.tally(job).await?);
         }

@@ -7,9 +7,9 @@ fn nodes_with_other_limits_or_prices_are_named() {
     let cards = |third: &str, imported: Option<&PriceTable>| {
         let third = hashes(&toml::from_str(third).expect("a configuration"), imported);
         let usual = hashes(&Config::default(), None);
-        let settings = [usual.clone(), usual, third, Hashes::new()];
+        let settings = [usual.clone(), usual, third, SettingHashes::new()];
         let cards = (1..).zip(["a", "b", "c", "starting"]).zip(settings);
-        let card = |((number, name), settings): ((u128, &str), Hashes)| {
+        let card = |((number, name), settings): ((u128, &str), SettingHashes)| {
             let name = name.to_owned();
             (
                 NodeId::new(1, number),
@@ -27,7 +27,7 @@ fn nodes_with_other_limits_or_prices_are_named() {
         None
     );
     let other = cards("serve.tenants.web.jobs_max = 3", Some(PriceTable::built_in()));
-    assert_eq!(differing(&other), ["price tables", "serve.tenants"]);
+    assert_eq!(differing_keys(&other), ["price tables", "serve.tenants"]);
     let text = warning(&other).expect("they differ");
     assert!(text.contains("(`a`, `b` versus `c`)"), "{text}");
 }

@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn secrets(letters: &[&str]) -> Secrets {
+fn secrets(letters: &[&str]) -> WebhookSecrets {
     let key = |letter: &&str| {
         key_of(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).expect("valid test data")
     };
-    Secrets(letters.iter().map(key).collect())
+    WebhookSecrets(letters.iter().map(key).collect())
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_short_or_plain_secret_is_invalid() {
 }
 
 #[test]
-fn svix_headers_are_standard_ones() {
+fn svix_headers_are_accepted_as_standard_headers() {
     let secrets = secrets(&["a"]);
     let mut headers = HeaderMap::new();
     for (name, value) in [

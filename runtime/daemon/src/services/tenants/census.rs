@@ -9,103 +9,103 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::accounts::Statement;
+use anthill_actors::gate::budgets::SpendingStatement;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
-use anthill_contracts::ports::calls::OpenCalls;
+use anthill_contracts::ports::calls::OpenCallCounts;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{OpenJobs, StoreError};
-use anthill_scheduling::periods::{Period, share_spent};
+use anthill_scheduling::periods::{Period, fraction_spent};
 use tokio::sync::watch;
 use tokio::time::{self, MissedTickBehavior};
 use tracing::debug;
 
 use super::TenantService;
-use super::activity::{self, Activities};
-use anthill_supervisors::metrics::{self, Doing};
-use anthill_supervisors::node::LedJob;
+use super::activity::{self, ActivityByTenant};
+use anthill_supervisors::metrics::{self, OpenJobState};
+use anthill_supervisors::node::RunningJob;
 
 /// The interval between rounds.
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval between the cluster leader's store queries while no node has a job.
-const IDLE_ROUND: Duration = Duration::from_secs(10);
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same value.
 const STUCK_AFTER: Duration = Duration::from_mins(30);
 
 /// Exports the metrics of all tenants in every round, including the tenants in `keys`. Never returns.
-pub(super) async fn keep(
+pub(super) async fn run(
     service: TenantService,
     keys: watch::Receiver<BTreeSet<TenantId>>,
     clock: Arc<dyn Clock>,
 ) {
-    let mut rounds = time::interval(ROUND);
+    let mut rounds = time::interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut census = Census::default();
-    let mut seen = Seen::default();
+    let mut seen = CensusSample::default();
     // The time of the last count, if the cluster was idle then.
     let mut idle_at = None;
     loop {
         rounds.tick().await;
-        service.turns.tell_longest_waits();
+        service.scheduler.record_longest_waits();
         seen.tenants.clone_from(&keys.borrow());
         seen.tenants.insert(TenantId::default());
         seen.at = clock.now();
-        seen.led = service.jobs.led();
+        seen.running_jobs = service.jobs.running_jobs();
         let cluster = &service.cluster;
         let polled = Arc::clone(&cluster.polls().borrow());
         let busy = polled.nodes.iter().filter(|node| node.jobs > 0);
         let busy: Vec<NodeId> = busy.map(|node| node.node_id).collect();
-        let is_idle = cluster.is_shared() && busy.is_empty() && seen.led.is_empty();
+        let is_idle = cluster.is_shared() && busy.is_empty() && seen.running_jobs.is_empty();
         if cluster.is_shared() && !cluster.is_leader() {
-            seen.totals = Totals::default();
+            seen.totals = CensusTotals::default();
             idle_at = None;
-        } else if !is_idle || idle_at.is_none_or(|at| clock.mono() >= at + IDLE_ROUND) {
-            match count(&service, busy).await {
+        } else if !is_idle || idle_at.is_none_or(|at| clock.mono() >= at + IDLE_ROUND_INTERVAL) {
+            match collect_totals(&service, busy).await {
                 Ok(totals) => (seen.totals, idle_at) = (totals, is_idle.then(|| clock.mono())),
                 // The daemon's health probes report the failure, and the next round retries.
                 Err(error) => debug!(%error, "cannot count the open jobs"),
             }
         }
-        tell(&mut census, &seen, clock.mono());
+        export(&mut census, &seen, clock.mono());
     }
 }
 
 /// The data collected in one round.
 #[derive(Default)]
-struct Seen {
+struct CensusSample {
     /// The tenants to report even if they have no jobs.
     tenants: BTreeSet<TenantId>,
     /// The time of the round.
     at: Timestamp,
     /// The jobs on this node.
-    led: Vec<LedJob>,
-    totals: Totals,
+    running_jobs: Vec<RunningJob>,
+    totals: CensusTotals,
 }
 
 /// Statistics of the whole cluster. They are empty on all nodes but the leader, so that summing over the nodes gives
 /// the right value.
 #[derive(Default)]
-struct Totals {
+struct CensusTotals {
     open: OpenJobs,
-    calls: BTreeMap<TenantId, OpenCalls>,
+    calls: BTreeMap<TenantId, OpenCallCounts>,
     queue_ages: BTreeMap<TenantId, Duration>,
-    active: Activities,
-    statements: BTreeMap<TenantId, Statement>,
-    common: Statement,
+    active: ActivityByTenant,
+    statements: BTreeMap<TenantId, SpendingStatement>,
+    common: SpendingStatement,
 }
 
-async fn count(service: &TenantService, busy: Vec<NodeId>) -> Result<Totals, StoreError> {
-    let mut active = activity::local(&service.jobs, &service.turns);
+async fn collect_totals(service: &TenantService, busy: Vec<NodeId>) -> Result<CensusTotals, StoreError> {
+    let mut active = activity::local(&service.jobs, &service.scheduler);
     activity::add_remote(&mut active, &service.cluster, busy).await;
-    let (common, statements) = if service.cluster.is_shared() && !service.accounts.has_budgets() {
+    let (common, statements) = if service.cluster.is_shared() && !service.budgets.has_budgets() {
         Default::default()
     } else {
-        service.accounts.all_statements().await?
+        service.budgets.all_statements().await?
     };
-    Ok(Totals {
+    Ok(CensusTotals {
         open: service.jobs.open_jobs().await?,
         calls: service.jobs.open_calls().await?,
         queue_ages: service.jobs.queue_ages().await?,
@@ -115,23 +115,23 @@ async fn count(service: &TenantService, busy: Vec<NodeId>) -> Result<Totals, Sto
     })
 }
 
-fn tell(census: &mut Census, seen: &Seen, now: Duration) {
-    census.take(seen, now);
-    for (tenant, figures) in &census.figures {
-        metrics::tenant_known(tenant);
-        for doing in Doing::ALL {
+fn export(census: &mut Census, seen: &CensusSample, now: Duration) {
+    census.update(seen, now);
+    for (tenant, figures) in &census.stats {
+        metrics::init_tenant(tenant);
+        for doing in OpenJobState::ALL {
             metrics::open_jobs(tenant, doing, figures.jobs[doing as usize]);
         }
-        metrics::still(tenant, figures.still, figures.stuck);
+        metrics::job_inactivity(tenant, figures.longest_stall, figures.stuck);
         metrics::effects_in_doubt(tenant, figures.in_doubt);
         metrics::waiting_approvals(tenant, figures.approvals, figures.approval_age);
         metrics::queue_age(tenant, figures.queue_age);
-        tell_budget(tenant, figures.used);
+        export_budget(tenant, figures.budget_used);
     }
-    tell_budget(&Arc::from(""), used(&seen.totals.common));
+    export_budget(&Arc::from(""), budget_shares(&seen.totals.common));
 }
 
-fn tell_budget(tenant: &Arc<str>, used: [f64; 3]) {
+fn export_budget(tenant: &Arc<str>, used: [f64; 3]) {
     for (period, share) in Period::ALL.into_iter().zip(used) {
         metrics::budget_used(tenant, period, share);
     }
@@ -141,22 +141,22 @@ fn tell_budget(tenant: &Arc<str>, used: [f64; 3]) {
 #[derive(Default)]
 struct Census {
     /// The statistics by metric label, which several tenants may share.
-    figures: BTreeMap<Arc<str>, Figures>,
+    stats: BTreeMap<Arc<str>, TenantGauges>,
     /// The progress counter of each running job, and the time since which it has not changed.
-    signs: BTreeMap<JobId, (u64, Duration)>,
+    progress: BTreeMap<JobId, (u64, Duration)>,
 }
 
 /// The statistics of the tenants with one metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-struct Figures {
-    /// The numbers of open jobs, in the order of [`Doing::ALL`].
+struct TenantGauges {
+    /// The numbers of open jobs, in the order of [`OpenJobState::ALL`].
     jobs: [u64; 5],
     /// The longest time without progress of any job that is not known to be waiting.
-    still: Duration,
+    longest_stall: Duration,
     /// Number of stuck jobs.
     stuck: u64,
     /// For each period, the highest used share of a budget, in the order of [`Period::ALL`].
-    used: [f64; 3],
+    budget_used: [f64; 3],
     /// Number of writes in doubt.
     in_doubt: u64,
     /// Number of calls waiting for approval.
@@ -169,18 +169,18 @@ struct Figures {
 
 impl Census {
     /// Recomputes the statistics from one round's data.
-    fn take(&mut self, seen: &Seen, now: Duration) {
-        for figures in self.figures.values_mut() {
-            *figures = Figures::default();
+    fn update(&mut self, seen: &CensusSample, now: Duration) {
+        for figures in self.stats.values_mut() {
+            *figures = TenantGauges::default();
         }
         for tenant in &seen.tenants {
-            self.of(tenant);
+            self.stats_mut(tenant);
         }
         for ((tenant, reason), jobs) in &seen.totals.open {
-            self.of(tenant).jobs[doing(*reason) as usize] += jobs;
+            self.stats_mut(tenant).jobs[classify(*reason) as usize] += jobs;
         }
         for (tenant, calls) in &seen.totals.calls {
-            let figures = self.of(tenant);
+            let figures = self.stats_mut(tenant);
             let age_ms = calls
                 .waiting_since
                 .map_or(0, |since| seen.at.0.saturating_sub(since.0));
@@ -189,21 +189,21 @@ impl Census {
             figures.approval_age = figures.approval_age.max(Duration::from_millis(age_ms));
         }
         for (tenant, age) in &seen.totals.queue_ages {
-            let figures = self.of(tenant);
+            let figures = self.stats_mut(tenant);
             figures.queue_age = figures.queue_age.max(*age);
         }
-        let before = mem::take(&mut self.signs);
-        for job in &seen.led {
+        let before = mem::take(&mut self.progress);
+        for job in &seen.running_jobs {
             let silent = before.get(&job.job_id);
-            let silent = silent.filter(|(signs, _)| *signs == job.signs && !job.only_waits);
+            let silent = silent.filter(|(signs, _)| *signs == job.progress_counter && !job.is_waiting);
             let since = silent.map_or(now, |(_, since)| *since);
-            self.signs.insert(job.job_id, (job.signs, since));
-            let figures = self.of(&job.tenant);
-            figures.still = figures.still.max(now.saturating_sub(since));
+            self.progress.insert(job.job_id, (job.progress_counter, since));
+            let figures = self.stats_mut(&job.tenant);
+            figures.longest_stall = figures.longest_stall.max(now.saturating_sub(since));
             figures.stuck += u64::from(now.saturating_sub(since) > STUCK_AFTER);
         }
         for (tenant, activity) in &seen.totals.active {
-            let [running, waiting, ..] = &mut self.of(tenant).jobs;
+            let [running, waiting, ..] = &mut self.stats_mut(tenant).jobs;
             // The query tables may not show yet that a job has started.
             (*running, *waiting) = (
                 *running + activity.running,
@@ -211,35 +211,35 @@ impl Census {
             );
         }
         for (tenant, statement) in &seen.totals.statements {
-            let figures = self.of(tenant);
-            for (most, share) in figures.used.iter_mut().zip(used(statement)) {
+            let figures = self.stats_mut(tenant);
+            for (most, share) in figures.budget_used.iter_mut().zip(budget_shares(statement)) {
                 *most = most.max(share);
             }
         }
     }
 
-    fn of(&mut self, tenant: &TenantId) -> &mut Figures {
+    fn stats_mut(&mut self, tenant: &TenantId) -> &mut TenantGauges {
         let label = labels::TENANTS.of(tenant.as_str());
-        self.figures.entry(label).or_default()
+        self.stats.entry(label).or_default()
     }
 }
 
 /// Classifies an open job that is not known to have a lead.
-const fn doing(reason: Option<ReasonCode>) -> Doing {
+const fn classify(reason: Option<ReasonCode>) -> OpenJobState {
     match reason {
-        None => Doing::Waiting,
-        Some(ReasonCode::Held) => Doing::Held,
+        None => OpenJobState::Waiting,
+        Some(ReasonCode::Held) => OpenJobState::Held,
         Some(ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt) => {
-            Doing::Asking
+            OpenJobState::Asking
         }
-        Some(_) => Doing::Paused,
+        Some(_) => OpenJobState::Paused,
     }
 }
 
 /// Returns the used share of the budget for each period.
-fn used(statement: &Statement) -> [f64; 3] {
+fn budget_shares(statement: &SpendingStatement) -> [f64; 3] {
     let spent = [&statement.hour, &statement.today, &statement.month];
-    Period::ALL.map(|period| share_spent(period.limits(&statement.budget), spent[period as usize]))
+    Period::ALL.map(|period| fraction_spent(period.limits(&statement.budget), spent[period as usize]))
 }
 
 #[cfg(test)]

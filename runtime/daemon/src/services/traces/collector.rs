@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anthill_api::{cause_of, is_loopback};
+use anthill_api::{is_loopback, root_cause};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_models::tls::{Roots, client_tls};
@@ -27,10 +27,10 @@ use crate::{notices, read_file};
 const CERTIFICATES_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Default timeout of a request.
-const ANSWER_TIME: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An OTLP/HTTP client for a trace collector.
-pub(super) struct Collector {
+pub(super) struct CollectorClient {
     http: Client,
     url: Url,
     is_gzip: bool,
@@ -38,18 +38,18 @@ pub(super) struct Collector {
 
 /// The outcome of sending a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SpanBatchOutcome {
     /// The batch was accepted, except for this many spans.
-    Taken(u64),
+    Accepted(u64),
     /// The batch was rejected permanently.
-    Refused(String),
+    Rejected(String),
     /// The batch can be retried after at least this delay.
-    Away(String, Duration),
+    Unavailable(String, Duration),
 }
 
-impl Collector {
+impl CollectorClient {
     /// Creates a client for the configured collector, or returns `None` if there is none.
-    pub(super) fn of(config: &TracesConfig) -> Result<Option<Self>, UserError> {
+    pub(super) fn from_config(config: &TracesConfig) -> Result<Option<Self>, UserError> {
         let Some(url) = config.url()? else { return Ok(None) };
         let options = &config.options;
         let given = options.headers.as_ref();
@@ -66,7 +66,7 @@ impl Collector {
             .default_headers(headers?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
-            .timeout(options.timeout.unwrap_or(ANSWER_TIME));
+            .timeout(options.timeout.unwrap_or(REQUEST_TIMEOUT));
         let mut roots = Vec::new();
         if let Some(file) = options.certificate.as_ref().filter(|_| url.scheme() == "https") {
             match certificates(file) {
@@ -99,7 +99,7 @@ impl Collector {
     }
 
     /// Sends an encoded batch.
-    pub(super) async fn send(&self, batch: Vec<u8>) -> Answer {
+    pub(super) async fn send(&self, batch: Vec<u8>) -> SpanBatchOutcome {
         let request = self.http.post(self.url.clone());
         let request = match self.is_gzip.then(|| gzipped(&batch)).flatten() {
             Some(compressed) => request.header(CONTENT_ENCODING, "gzip").body(compressed),
@@ -107,21 +107,23 @@ impl Collector {
         };
         let mut response = match request.send().await {
             Ok(response) => response,
-            Err(error) => return Answer::Away(cause_of(&error.without_url()), Duration::ZERO),
+            Err(error) => {
+                return SpanBatchOutcome::Unavailable(root_cause(&error.without_url()), Duration::ZERO);
+            }
         };
         let status = response.status();
         if status.is_success() {
             // The short body arrives in one chunk. An empty or unparsable one means that all spans were accepted.
             let said = response.chunk().await.ok().flatten().unwrap_or_default();
-            return Answer::Taken(refused_of(&said));
+            return SpanBatchOutcome::Accepted(rejected_span_count(&said));
         }
         let why = format!("it responded with {status}");
-        if is_passing(status) {
+        if is_retryable(status) {
             let wait = response.headers().get(RETRY_AFTER);
             let wait = wait.and_then(|wait| wait.to_str().ok()?.parse().ok());
-            return Answer::Away(why, Duration::from_secs(wait.unwrap_or_default()));
+            return SpanBatchOutcome::Unavailable(why, Duration::from_secs(wait.unwrap_or_default()));
         }
-        Answer::Refused(why)
+        SpanBatchOutcome::Rejected(why)
     }
 }
 
@@ -134,7 +136,7 @@ fn gzipped(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Reads the certificates of a PEM file.
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read_file::text(file, CERTIFICATES_BYTES_MAX);
-    let text = text.map_err(|error| error.of(file, &codes::CONFIG_INVALID).message)?;
+    let text = text.map_err(|error| error.to_user_error(file, &codes::CONFIG_INVALID).message)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     found
         .ok()
@@ -143,7 +145,7 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// Whether OTLP defines a status as retryable.
-const fn is_passing(status: StatusCode) -> bool {
+const fn is_retryable(status: StatusCode) -> bool {
     matches!(
         status,
         StatusCode::TOO_MANY_REQUESTS
@@ -154,7 +156,7 @@ const fn is_passing(status: StatusCode) -> bool {
 }
 
 /// Returns the number of spans that a response reports as rejected.
-fn refused_of(said: &[u8]) -> u64 {
+fn rejected_span_count(said: &[u8]) -> u64 {
     let said = ExportTraceServiceResponse::decode(said).unwrap_or_default();
     let refused = said.partial_success.map_or(0, |partial| partial.rejected_spans);
     u64::try_from(refused).unwrap_or_default()

@@ -5,7 +5,7 @@
 //! the journal's blobs, from which the secrets of programs and tools are already removed.
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::request::{Addition, KeptRequest};
+use anthill_contracts::job::request::{JournaledRequest, RequestDelta};
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use super::spans::{number, text, texts};
 
 /// Maximum number of characters of one message, argument or result, since a document can be as long as a book.
-const CHARS_TOLD: usize = 8_000;
+const CONTENT_CHARS_MAX: usize = 8_000;
 
 /// Returns the attributes of a step with these request and response blobs. Unreadable parts are omitted.
-pub(super) async fn of_step(store: &dyn BlobStore, request: Digest, answer: Digest) -> Vec<KeyValue> {
+pub(super) async fn step_attributes(store: &dyn BlobStore, request: Digest, answer: Digest) -> Vec<KeyValue> {
     let (Ok(request), Ok(answer)) = (store.blob(request).await, store.blob(answer).await) else {
         return Vec::new();
     };
@@ -29,29 +29,31 @@ pub(super) async fn of_step(store: &dyn BlobStore, request: Digest, answer: Dige
     if let (Ok(request), Ok(reply)) = (serde_json::from_slice(request), serde_json::from_slice(answer)) {
         let load = |digest| store.blob(digest).err_into().boxed();
         let request = match request {
-            KeptRequest::Whole(request) => *request,
-            KeptRequest::Added(addition) => addition
+            JournaledRequest::Whole(request) => *request,
+            JournaledRequest::Added(addition) => addition
                 .unquoted(&load)
                 .await
-                .map(Addition::alone)
+                .map(RequestDelta::into_partial_request)
                 .unwrap_or_default(),
-            KeptRequest::Chained(request) => request.read(&load).await.unwrap_or_default(),
+            JournaledRequest::Chained(request) => request.read(&load).await.unwrap_or_default(),
         };
-        return [of_model(request, &reply), of_answer(answer)].concat();
+        return [model_call_attributes(request, &reply), reply_metadata(answer)].concat();
     }
     match (serde_json::from_slice(request), serde_json::from_slice(answer)) {
-        (Ok(call), Ok(output)) => of_tool(&call, &output),
+        (Ok(call), Ok(output)) => tool_call_attributes(&call, &output),
         _ => Vec::new(),
     }
 }
 
 /// Returns the attributes of a model's reply that reveal none of its text.
-pub(super) async fn of_reply(store: &dyn BlobStore, answer: Digest) -> Vec<KeyValue> {
+pub(super) async fn reply_attributes(store: &dyn BlobStore, answer: Digest) -> Vec<KeyValue> {
     let answer = store.blob(answer).await;
-    answer.map(|answer| of_answer(answer.bytes())).unwrap_or_default()
+    answer
+        .map(|answer| reply_metadata(answer.bytes()))
+        .unwrap_or_default()
 }
 
-fn of_answer(answer: &[u8]) -> Vec<KeyValue> {
+fn reply_metadata(answer: &[u8]) -> Vec<KeyValue> {
     #[derive(Deserialize)]
     struct ReplyFacts {
         #[serde(default)]
@@ -86,13 +88,13 @@ const fn finish_reason(stop: StopReason) -> &'static str {
     }
 }
 
-fn of_model(mut request: ModelRequest, reply: &ModelReply) -> Vec<KeyValue> {
+fn model_call_attributes(mut request: ModelRequest, reply: &ModelReply) -> Vec<KeyValue> {
     anthill_endpoint::view::make_readable(&mut request);
     let system = request.system.as_str();
     let asked: Value = request.messages.iter().map(message).collect();
-    let mut answered = said("assistant", &reply.text, &reply.tool_calls);
+    let mut answered = chat_message("assistant", &reply.text, &reply.tool_calls);
     answered["finish_reason"] = finish_reason(reply.stop).into();
-    let system = (!system.is_empty()).then(|| json!([part(system)]));
+    let system = (!system.is_empty()).then(|| json!([text_part(system)]));
     let system = system.map(|system| text("gen_ai.system_instructions", system.to_string()));
     let messages = [
         text("gen_ai.input.messages", asked.to_string()),
@@ -101,40 +103,44 @@ fn of_model(mut request: ModelRequest, reply: &ModelReply) -> Vec<KeyValue> {
     system.into_iter().chain(messages).collect()
 }
 
-fn of_tool(call: &ToolCall, output: &ToolOutput) -> Vec<KeyValue> {
+fn tool_call_attributes(call: &ToolCall, output: &ToolOutput) -> Vec<KeyValue> {
     vec![
-        text("gen_ai.tool.call.arguments", told(&call.args.to_string())),
-        text("gen_ai.tool.call.result", told(&output.text)),
+        text(
+            "gen_ai.tool.call.arguments",
+            truncate_content(&call.args.to_string()),
+        ),
+        text("gen_ai.tool.call.result", truncate_content(&output.text)),
     ]
 }
 
 /// Converts a message to the format of the semantic conventions.
 fn message(message: &Message) -> Value {
     match message {
-        Message::User { text, .. } => said("user", text, &[]),
-        Message::Assistant { text, tool_calls, .. } => said("assistant", text, tool_calls),
+        Message::User { text, .. } => chat_message("user", text, &[]),
+        Message::Assistant { text, tool_calls, .. } => chat_message("assistant", text, tool_calls),
         Message::Tool { call, text, .. } => {
-            let response = json!({ "type": "tool_call_response", "id": call, "response": told(text) });
+            let response =
+                json!({ "type": "tool_call_response", "id": call, "response": truncate_content(text) });
             json!({ "role": "tool", "parts": [response] })
         }
     }
 }
 
-fn said(role: &str, text: &str, calls: &[ToolCall]) -> Value {
-    let words = (!text.is_empty()).then(|| part(text));
+fn chat_message(role: &str, text: &str, calls: &[ToolCall]) -> Value {
+    let words = (!text.is_empty()).then(|| text_part(text));
     let calls = calls.iter().map(|call| {
-        let arguments = told(&call.args.to_string());
+        let arguments = truncate_content(&call.args.to_string());
         json!({ "type": "tool_call", "id": call.call, "name": call.tool, "arguments": arguments })
     });
     let parts: Vec<Value> = words.into_iter().chain(calls).collect();
     json!({ "role": role, "parts": parts })
 }
 
-fn part(text: &str) -> Value {
-    json!({ "type": "text", "content": told(text) })
+fn text_part(text: &str) -> Value {
+    json!({ "type": "text", "content": truncate_content(text) })
 }
 
-/// Truncates a text to [`CHARS_TOLD`] characters.
-fn told(text: &str) -> String {
-    text.chars().take(CHARS_TOLD).collect()
+/// Truncates a text to [`CONTENT_CHARS_MAX`] characters.
+fn truncate_content(text: &str) -> String {
+    text.chars().take(CONTENT_CHARS_MAX).collect()
 }

@@ -18,9 +18,9 @@ use anthill_contracts::id::{JobId, ModelName, StepId, TaskId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::wait::Wanted;
+use anthill_contracts::job::wait::WaitRequest;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::JobStatus;
@@ -34,7 +34,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use crate::config::Sampler;
 
 /// Maximum number of pause events on a job's span, since a job may pause daily for years.
-const PAUSES_TOLD: usize = 64;
+const PAUSE_EVENTS_MAX: usize = 64;
 
 /// Builds the spans of one job from its journal.
 pub(super) struct JobSpans {
@@ -43,44 +43,44 @@ pub(super) struct JobSpans {
     content: bool,
     trace: JobTrace,
     /// The job's current span, which lasts until the job's next end.
-    own: TraceParent,
+    job_span: TraceParent,
     /// The span of the request that submitted the job.
-    asked_by: Option<TraceParent>,
+    parent_span: Option<TraceParent>,
     /// The time at which the job was submitted, or resumed after its last end.
-    began: Timestamp,
+    started_at: Timestamp,
     /// The time at which the job's latest lead started.
-    led_since: Timestamp,
+    lead_started_at: Timestamp,
     /// The number of times that the job has ended.
     ends: u32,
     /// The spending that the job's earlier spans have already reported.
-    told: Amount,
+    reported_spending: Amount,
     pauses: Vec<Event>,
     tasks: HashMap<TaskId, OpenTask>,
     /// The reservation time of each step in progress.
-    reserved: HashMap<StepId, Timestamp>,
+    reserved_at: HashMap<StepId, Timestamp>,
     /// The time at which each step's request was sent to its model.
-    asked: HashMap<StepId, Timestamp>,
+    sent_at: HashMap<StepId, Timestamp>,
     /// The number of requests that got no response.
     unanswered: u32,
 }
 
 /// A task that has started and not yet ended.
 struct OpenTask {
-    began: Timestamp,
+    started_at: Timestamp,
     events: Vec<Event>,
 }
 
 /// A finished span, before the attributes from its blobs are added.
 #[derive(Debug)]
-pub(super) struct Finished {
+pub(super) struct FinishedSpan {
     pub(super) span: Span,
     /// The blobs from which the span gets further attributes.
-    pub(super) bodies: Option<Bodies>,
+    pub(super) blobs: Option<SpanBlobs>,
 }
 
 /// The blobs of a step that its span describes.
 #[derive(Debug)]
-pub(super) enum Bodies {
+pub(super) enum SpanBlobs {
     /// The request and the response, with their content.
     All(Digest, Digest),
     /// A model's reply, without its content.
@@ -88,7 +88,7 @@ pub(super) enum Bodies {
 }
 
 /// The outcome of a task or job, with its reason code and detail.
-type End<'a> = (&'static str, Option<(ReasonCode, &'a str)>);
+type SpanOutcome<'a> = (&'static str, Option<(ReasonCode, &'a str)>);
 
 impl JobSpans {
     /// Creates a builder that starts at the job's first frame. `content` allows the job's text in spans.
@@ -98,120 +98,122 @@ impl JobSpans {
             job: JobState::without_history(job_id),
             content,
             trace,
-            own: trace.job(job_id, 0),
-            asked_by: None,
-            began: Timestamp::default(),
-            led_since: Timestamp::default(),
+            job_span: trace.job(job_id, 0),
+            parent_span: None,
+            started_at: Timestamp::default(),
+            lead_started_at: Timestamp::default(),
             ends: 0,
-            told: Amount::ZERO,
+            reported_spending: Amount::ZERO,
             pauses: Vec::new(),
             tasks: HashMap::new(),
-            reserved: HashMap::new(),
-            asked: HashMap::new(),
+            reserved_at: HashMap::new(),
+            sent_at: HashMap::new(),
             unanswered: 0,
         }
     }
 
     /// Whether the job has ended or paused.
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(super) fn is_stopped(&self) -> bool {
         self.job.status != JobStatus::Running
     }
 
     /// Whether the sampler selects this job.
     pub(super) const fn is_sampled(&self, sampler: Sampler) -> bool {
-        match self.asked_by {
+        match self.parent_span {
             Some(parent) => sampler.keeps_child(parent.trace_id),
-            None => sampler.keeps_root(self.own.trace_id),
+            None => sampler.keeps_root(self.job_span.trace_id),
         }
     }
 
     /// Applies the events of the next frame, and returns the spans that they finish.
-    pub(super) fn take(&mut self, events: &[JobEvent], at: Timestamp) -> Vec<Finished> {
+    pub(super) fn apply(&mut self, events: &[JobEvent], at: Timestamp) -> Vec<FinishedSpan> {
         let mut finished = Vec::new();
         for event in events {
-            finished.extend(self.ended_by(event, at));
+            finished.extend(self.span_finished_by(event, at));
             self.job.apply(event);
-            self.note(event, at);
+            self.track(event, at);
         }
         finished
     }
 
     /// Returns the span that an event finishes. Must be called before the event is applied to the job's state.
-    fn ended_by(&mut self, event: &JobEvent, at: Timestamp) -> Option<Finished> {
+    fn span_finished_by(&mut self, event: &JobEvent, at: Timestamp) -> Option<FinishedSpan> {
         let because = |reason: &ReasonCode| Some((*reason, ""));
         match event {
             JobEvent::StepRecorded { task_id, step } => {
                 // A call that was relayed to the parent job gets its span there.
                 let wait = self.job.waits.of(*task_id, &self.job.tasks);
-                let is_relayed = wait.is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)));
-                let finished = self.step(*task_id, step, at);
+                let is_relayed =
+                    wait.is_some_and(|state| matches!(state.wait.wanted, WaitRequest::Parent(_)));
+                let finished = self.finish_step(*task_id, step, at);
                 (!is_relayed).then_some(finished)
             }
-            JobEvent::BudgetReleased { task_id, step_id } => self.request_in_vain(*task_id, *step_id, at),
+            JobEvent::BudgetReleased { task_id, step_id } => self.finish_unanswered(*task_id, *step_id, at),
             JobEvent::TaskSucceeded { task_id, reused, .. } => {
                 let how = if reused.is_some() { "reused" } else { "succeeded" };
-                self.task(*task_id, (how, None), at)
+                self.finish_task(*task_id, (how, None), at)
             }
             JobEvent::TaskFailed {
                 task_id,
                 reason,
                 detail,
-            } => self.task(*task_id, ("failed", Some((*reason, detail.as_str()))), at),
+            } => self.finish_task(*task_id, ("failed", Some((*reason, detail.as_str()))), at),
             JobEvent::TaskCancelled { task_id, reason } => {
-                self.task(*task_id, ("cancelled", because(reason)), at)
+                self.finish_task(*task_id, ("cancelled", because(reason)), at)
             }
             JobEvent::TaskReopened { task_id, .. } if self.tasks.contains_key(task_id) => {
-                self.task(*task_id, ("reopened", None), at)
+                self.finish_task(*task_id, ("reopened", None), at)
             }
-            JobEvent::JobSucceeded { .. } => Some(self.whole(("succeeded", None), at)),
+            JobEvent::JobSucceeded { .. } => Some(self.finish_job(("succeeded", None), at)),
             JobEvent::JobFailed { reason, detail, .. } => {
-                Some(self.whole(("failed", Some((*reason, detail.as_str()))), at))
+                Some(self.finish_job(("failed", Some((*reason, detail.as_str()))), at))
             }
             JobEvent::JobCancelled { .. } => {
-                Some(self.whole(("cancelled", because(&ReasonCode::Cancelled)), at))
+                Some(self.finish_job(("cancelled", because(&ReasonCode::Cancelled)), at))
             }
             _ => None,
         }
     }
 
     /// Records the data from an event that a later span needs.
-    fn note(&mut self, event: &JobEvent, at: Timestamp) {
+    fn track(&mut self, event: &JobEvent, at: Timestamp) {
         match event {
             JobEvent::JobSubmitted { spec } => {
-                self.asked_by = spec.trace;
+                self.parent_span = spec.trace;
                 self.trace = JobTrace::new(self.job.job_id, spec.trace.as_ref());
-                self.own = self.trace.job(self.job.job_id, self.ends);
-                self.began = at;
+                self.job_span = self.trace.job(self.job.job_id, self.ends);
+                self.started_at = at;
             }
             JobEvent::LeadChanged { .. } => {
-                self.led_since = at;
-                if self.began == Timestamp::default() {
-                    self.began = at;
+                self.lead_started_at = at;
+                if self.started_at == Timestamp::default() {
+                    self.started_at = at;
                 }
             }
             JobEvent::TaskStarted { task_id, .. } => {
                 let events = Vec::new();
-                self.tasks
-                    .entry(*task_id)
-                    .or_insert(OpenTask { began: at, events });
+                self.tasks.entry(*task_id).or_insert(OpenTask {
+                    started_at: at,
+                    events,
+                });
             }
-            JobEvent::BudgetReserved { step_id, .. } => drop(self.reserved.insert(*step_id, at)),
-            JobEvent::BudgetReleased { step_id, .. } => drop(self.reserved.remove(step_id)),
-            JobEvent::StepAsked { step_id, .. } => drop(self.asked.insert(*step_id, at)),
+            JobEvent::BudgetReserved { step_id, .. } => drop(self.reserved_at.insert(*step_id, at)),
+            JobEvent::BudgetReleased { step_id, .. } => drop(self.reserved_at.remove(step_id)),
+            JobEvent::StepAsked { step_id, .. } => drop(self.sent_at.insert(*step_id, at)),
             // The step is retried, and its span describes that retry.
             JobEvent::StepLost {
                 task_id,
                 step_id,
                 cost,
             } => {
-                self.asked.remove(step_id);
+                self.sent_at.remove(step_id);
                 let lost = Event {
                     time_unix_nano: nanoseconds(at),
                     name: "lost".to_owned(),
-                    attributes: usage(*cost, OWN_TOKENS).collect(),
+                    attributes: usage(*cost, CALL_TOKENS).collect(),
                     ..Event::default()
                 };
-                self.tell(*task_id, lost);
+                self.add_task_event(*task_id, lost);
             }
             JobEvent::TaskRetried {
                 task_id,
@@ -221,7 +223,7 @@ impl JobSpans {
             } => {
                 let reason = reason.map_or_else(|| "crashed".to_owned(), |reason| reason.to_string());
                 let retried = self.event("retried", reason, detail.as_str(), at);
-                self.tell(*task_id, retried);
+                self.add_task_event(*task_id, retried);
             }
             JobEvent::TaskEscalated { task_id, escalation } => {
                 let mut escalated = self.event(
@@ -236,11 +238,11 @@ impl JobSpans {
                 ];
                 let models = models.map(|(key, model)| text(key, model.to_string()));
                 escalated.attributes.extend(models);
-                self.tell(*task_id, escalated);
+                self.add_task_event(*task_id, escalated);
             }
-            JobEvent::TaskParked { task_id } => self.tell(*task_id, mark("parked", at)),
-            JobEvent::TaskResumed { task_id } => self.tell(*task_id, mark("resumed", at)),
-            JobEvent::JobPaused { reason, detail, .. } if self.pauses.len() < PAUSES_TOLD => {
+            JobEvent::TaskParked { task_id } => self.add_task_event(*task_id, plain_event("parked", at)),
+            JobEvent::TaskResumed { task_id } => self.add_task_event(*task_id, plain_event("resumed", at)),
+            JobEvent::JobPaused { reason, detail, .. } if self.pauses.len() < PAUSE_EVENTS_MAX => {
                 let paused = self.event("paused", reason.to_string(), detail.as_str(), at);
                 self.pauses.push(paused);
             }
@@ -261,14 +263,14 @@ impl JobSpans {
         }
     }
 
-    fn tell(&mut self, task_id: TaskId, event: Event) {
+    fn add_task_event(&mut self, task_id: TaskId, event: Event) {
         if let Some(task) = self.tasks.get_mut(&task_id) {
             task.events.push(event);
         }
     }
 
     /// Returns the span of a task's latest run.
-    fn span_of(&self, task_id: TaskId) -> TraceParent {
+    fn task_span(&self, task_id: TaskId) -> TraceParent {
         let times = self.job.tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.trace.task(task_id, times)
     }
@@ -284,13 +286,13 @@ impl JobSpans {
     }
 
     /// Finishes the span of a step that has just been recorded.
-    fn step(&mut self, task_id: TaskId, step: &StepRecord, at: Timestamp) -> Finished {
-        self.asked.remove(&step.step_id);
-        let reserved = self.reserved.remove(&step.step_id).unwrap_or(at);
+    fn finish_step(&mut self, task_id: TaskId, step: &StepRecord, at: Timestamp) -> FinishedSpan {
+        self.sent_at.remove(&step.step_id);
+        let reserved = self.reserved_at.remove(&step.step_id).unwrap_or(at);
         // A step that an earlier lead reserved was not in progress while the job had no lead.
-        let started = reserved.max(self.led_since);
+        let started = reserved.max(self.lead_started_at);
         let mut attributes = vec![number("anthill.step", step.seq.into())];
-        if step.phase == Phase::Review {
+        if step.phase == StepPhase::Review {
             attributes.push(text("anthill.phase", "review"));
         }
         let (name, kind) = match &step.kind {
@@ -324,31 +326,31 @@ impl JobSpans {
                 (format!("execute_tool {tool}"), SpanKind::Internal)
             }
         };
-        attributes.extend(usage(step.cost, OWN_TOKENS).chain(billing(step.billing())));
+        attributes.extend(usage(step.cost, CALL_TOKENS).chain(billing(step.billing())));
         let has_failed = matches!(step.kind, StepKind::Tool { ok: false, .. });
         let span = Span {
             name,
             kind: kind.into(),
             attributes,
-            status: has_failed.then(|| failed(String::new())),
-            ..begun(
+            status: has_failed.then(|| error_status(String::new())),
+            ..new_span(
                 self.trace.step(step.step_id),
-                Some(self.span_of(task_id)),
+                Some(self.task_span(task_id)),
                 started,
                 at,
             )
         };
-        let bodies = match step.kind {
-            _ if self.content => Some(Bodies::All(step.request, step.answer)),
-            StepKind::Model { .. } => Some(Bodies::Reply(step.answer)),
+        let blobs = match step.kind {
+            _ if self.content => Some(SpanBlobs::All(step.request, step.answer)),
+            StepKind::Model { .. } => Some(SpanBlobs::Reply(step.answer)),
             StepKind::Tool { .. } => None,
         };
-        Finished { span, bodies }
+        FinishedSpan { span, blobs }
     }
 
     /// Finishes the span of an abandoned step's request. Returns `None` if no request was sent.
-    fn request_in_vain(&mut self, task_id: TaskId, step_id: StepId, at: Timestamp) -> Option<Finished> {
-        let asked = self.asked.remove(&step_id)?;
+    fn finish_unanswered(&mut self, task_id: TaskId, step_id: StepId, at: Timestamp) -> Option<FinishedSpan> {
+        let asked = self.sent_at.remove(&step_id)?;
         let own = self.trace.unanswered(self.job.job_id, self.unanswered);
         self.unanswered += 1;
         let model = self.model_of(task_id);
@@ -366,14 +368,14 @@ impl JobSpans {
             name: requested.map_or_else(|| "chat".to_owned(), |name| format!("chat {name}")),
             kind: SpanKind::Client.into(),
             attributes,
-            status: Some(failed(String::new())),
-            ..begun(own, Some(self.span_of(task_id)), asked, at)
+            status: Some(error_status(String::new())),
+            ..new_span(own, Some(self.task_span(task_id)), asked, at)
         };
-        Some(Finished { span, bodies: None })
+        Some(FinishedSpan { span, blobs: None })
     }
 
     /// Finishes a task's span. Returns `None` if the task had already ended.
-    fn task(&mut self, task_id: TaskId, end: End<'_>, at: Timestamp) -> Option<Finished> {
+    fn finish_task(&mut self, task_id: TaskId, end: SpanOutcome<'_>, at: Timestamp) -> Option<FinishedSpan> {
         let open = self.tasks.remove(&task_id);
         let task = self.job.tasks.get(&task_id);
         if task.is_some_and(|task| task.status.is_terminal()) {
@@ -402,7 +404,7 @@ impl JobSpans {
             let item = task.item.as_ref().filter(|_| self.content);
             attributes.extend(item.map(|item| text("anthill.item", &item.label)));
         }
-        let (began, events) = open.map_or((at, Vec::new()), |open| (open.began, open.events));
+        let (began, events) = open.map_or((at, Vec::new()), |open| (open.started_at, open.events));
         let span = Span {
             name: if is_agent {
                 format!("invoke_agent {worker}")
@@ -411,22 +413,22 @@ impl JobSpans {
             },
             kind: SpanKind::Internal.into(),
             events,
-            ..begun(
-                self.span_of(task_id),
+            ..new_span(
+                self.task_span(task_id),
                 Some(
                     self.job
                         .parent_of(task_id)
-                        .map_or(self.own, |parent| self.span_of(parent)),
+                        .map_or(self.job_span, |parent| self.task_span(parent)),
                 ),
                 began,
                 at,
             )
         };
-        Some(self.ended(span, attributes, end))
+        Some(self.with_outcome(span, attributes, end))
     }
 
     /// Finishes the job's span.
-    fn whole(&mut self, end: End<'_>, at: Timestamp) -> Finished {
+    fn finish_job(&mut self, end: SpanOutcome<'_>, at: Timestamp) -> FinishedSpan {
         let mut attributes = vec![
             text(OPERATION, "invoke_workflow"),
             text("gen_ai.conversation.id", self.job.job_id.to_string()),
@@ -441,32 +443,37 @@ impl JobSpans {
             ]);
             attributes.extend(self.content.then(|| text("anthill.goal", spec.short_goal())));
         }
-        attributes.extend(usage(self.job.spent.minus(self.told), TOTAL_TOKENS));
+        attributes.extend(usage(self.job.spent.minus(self.reported_spending), TOTAL_TOKENS));
         let span = Span {
             name,
             kind: SpanKind::Internal.into(),
             events: std::mem::take(&mut self.pauses),
-            ..begun(self.own, self.asked_by, self.began, at)
+            ..new_span(self.job_span, self.parent_span, self.started_at, at)
         };
         // If the job resumes, it gets a new span.
         self.ends += 1;
-        self.own = self.trace.job(self.job.job_id, self.ends);
-        self.told = self.job.spent;
-        self.began = Timestamp::default();
-        self.ended(span, attributes, end)
+        self.job_span = self.trace.job(self.job.job_id, self.ends);
+        self.reported_spending = self.job.spent;
+        self.started_at = Timestamp::default();
+        self.with_outcome(span, attributes, end)
     }
 
     /// Adds the outcome to a span. The failure's detail is included only if content is enabled.
-    fn ended(&self, span: Span, mut attributes: Vec<KeyValue>, (how, because): End<'_>) -> Finished {
+    fn with_outcome(
+        &self,
+        span: Span,
+        mut attributes: Vec<KeyValue>,
+        (how, because): SpanOutcome<'_>,
+    ) -> FinishedSpan {
         attributes.push(text("anthill.outcome", how));
         attributes.extend(because.map(|(reason, _)| text(ERROR, reason.to_string())));
         let detail = because.filter(|_| self.content).map_or("", |(_, detail)| detail);
         let span = Span {
             attributes,
-            status: (how == "failed").then(|| failed(detail.to_owned())),
+            status: (how == "failed").then(|| error_status(detail.to_owned())),
             ..span
         };
-        Finished { span, bodies: None }
+        FinishedSpan { span, blobs: None }
     }
 }
 
@@ -477,7 +484,7 @@ const OPERATION: &str = "gen_ai.operation.name";
 const ERROR: &str = "error.type";
 
 /// The attributes for the input and output tokens of one model call.
-const OWN_TOKENS: [&str; 2] = ["gen_ai.usage.input_tokens", "gen_ai.usage.output_tokens"];
+const CALL_TOKENS: [&str; 2] = ["gen_ai.usage.input_tokens", "gen_ai.usage.output_tokens"];
 
 /// The attributes for the sums of these over a task or a job.
 const TOTAL_TOKENS: [&str; 2] = ["anthill.total.input_tokens", "anthill.total.output_tokens"];
@@ -493,7 +500,7 @@ fn provider_name(provider: &str) -> KeyValue {
 }
 
 /// Creates a span with its ids, parent, and start and end times.
-fn begun(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended: Timestamp) -> Span {
+fn new_span(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended: Timestamp) -> Span {
     Span {
         trace_id: own.trace_id.to_be_bytes().to_vec(),
         span_id: own.span_id.to_be_bytes().to_vec(),
@@ -508,7 +515,7 @@ fn begun(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended:
 }
 
 /// Creates an event without attributes.
-fn mark(name: &str, at: Timestamp) -> Event {
+fn plain_event(name: &str, at: Timestamp) -> Event {
     Event {
         time_unix_nano: nanoseconds(at),
         name: name.to_owned(),
@@ -516,7 +523,7 @@ fn mark(name: &str, at: Timestamp) -> Event {
     }
 }
 
-fn failed(message: String) -> Status {
+fn error_status(message: String) -> Status {
     Status {
         message,
         code: StatusCode::Error.into(),

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_api::{Front, InProcess, response_of};
+use anthill_api::{FrontHandler, InProcessApi, problem_response};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::conversations::NewMessage;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::operations::Scope;
+use anthill_contracts::ports::operations::WorkScope;
+use anthill_contracts::ports::services::ServiceProvider;
 use anthill_contracts::secret::Vault;
 use axum::Json;
 use axum::body::{self, Body, Bytes, HttpBody as _};
@@ -29,7 +29,7 @@ use tracing::warn;
 use super::job;
 use crate::config::{LiveConfig, SignatureForm, TriggerConfig};
 use crate::metrics;
-use crate::services::signing::Secrets;
+use crate::services::signing::WebhookSecrets;
 
 /// Maximum size of a body, unless its trigger sets another.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -38,8 +38,8 @@ const BODY_BYTES_MAX: usize = 1024 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handler of `/hooks/`.
-pub(crate) struct Incoming {
-    pub(crate) gate: Arc<dyn ColonyGate>,
+pub(crate) struct IncomingWebhooks {
+    pub(crate) services: Arc<dyn ServiceProvider>,
     pub(crate) serve: LiveConfig,
     pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -53,24 +53,24 @@ struct GithubEvent {
     sender: Value,
 }
 
-impl Front for Incoming {
+impl FrontHandler for IncomingWebhooks {
     fn handles(&self, request: &Request) -> bool {
-        request.method() == Method::POST && self.name_in(request.uri().path()).is_some()
+        request.method() == Method::POST && self.trigger_name(request.uri().path()).is_some()
     }
 
-    fn respond(self: Arc<Self>, request: Request, _: InProcess) -> BoxFuture<'static, Response> {
+    fn respond(self: Arc<Self>, request: Request, _: InProcessApi) -> BoxFuture<'static, Response> {
         Box::pin(async move {
             match self.receive(request).await {
                 Ok(body) => Json(body).into_response(),
-                Err(problem) => response_of(problem),
+                Err(problem) => problem_response(problem),
             }
         })
     }
 }
 
-impl Incoming {
+impl IncomingWebhooks {
     /// Returns the trigger name in a URL path, with or without the base path.
-    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn trigger_name<'a>(&self, path: &'a str) -> Option<&'a str> {
         let (base, name) = path.rsplit_once("/hooks/")?;
         let is_base = || {
             self.serve
@@ -84,21 +84,21 @@ impl Incoming {
     async fn receive(&self, request: Request) -> Result<Value, UserError> {
         let (head, body) = request.into_parts();
         let serve = self.serve.now();
-        let name = self.name_in(head.uri.path()).unwrap_or_default();
+        let name = self.trigger_name(head.uri.path()).unwrap_or_default();
         // An unknown name gets the same response as an invalid signature.
         let trigger = serve
             .triggers
             .get(name)
             .filter(|trigger| trigger.cron.is_none())
-            .ok_or_else(rejected)?;
+            .ok_or_else(authentication_error)?;
         let form = trigger.form.unwrap_or_default();
-        let body = read(body, trigger.body_bytes_max.unwrap_or(BODY_BYTES_MAX)).await?;
-        let secrets = Secrets::read(&self.vault, &trigger.secrets, form)
+        let body = read_body(body, trigger.body_bytes_max.unwrap_or(BODY_BYTES_MAX)).await?;
+        let secrets = WebhookSecrets::read(&self.vault, &trigger.secrets, form)
             .await
             .map_err(|problem| unavailable(name, &problem))?;
         let delivery = secrets
             .verify(form, &head.headers, &body, self.clock.now())
-            .ok_or_else(rejected)?;
+            .ok_or_else(authentication_error)?;
         let (event, payload) = event_of(form, &head.headers, &body);
         let is_ping = form == SignatureForm::Github && event == "ping";
         let about: GithubEvent = (form == SignatureForm::Github)
@@ -107,8 +107,8 @@ impl Incoming {
             .unwrap_or_default();
         let [action, sender] =
             [&about.action, &about.sender["login"]].map(|field| field.as_str().unwrap_or_default());
-        if is_ping || !trigger.takes(&event, action, sender) {
-            metrics::trigger("skipped");
+        if is_ping || !trigger.matches_event(&event, action, sender) {
+            metrics::record_trigger("skipped");
             return Ok(json!({ "job_id": null }));
         }
         self.check_hold(name, trigger)
@@ -144,8 +144,8 @@ impl Incoming {
             tenant: Some(job::load(&trigger.job).await?.tenant),
             ..job::caller(name)
         };
-        let holds = self.gate.enter(&caller)?.holds.list().await?;
-        if holds.iter().any(|hold| hold.scope == Scope::Triggers) {
+        let holds = self.services.enter(&caller)?.holds.list().await?;
+        if holds.iter().any(|hold| hold.scope == WorkScope::Triggers) {
             return Err(UserError::new(
                 &codes::SERVER_BUSY,
                 "triggers are held: run `anthill resume triggers`",
@@ -174,7 +174,7 @@ impl Incoming {
                 "the body exceeds the 64 KiB of a conversation's message",
             ));
         }
-        job::send(&*self.gate.conversations(&sender)?, name, key, message)
+        job::send(&*self.services.conversations(&sender)?, name, key, message)
             .await
             .map_err(failed)
     }
@@ -189,7 +189,7 @@ impl Incoming {
         let mut spec = job::load(&trigger.job).await?;
         let caller = job::caller(name);
         let uploads = self
-            .gate
+            .services
             .enter(&Caller {
                 tenant: Some(spec.tenant.clone()),
                 ..caller.clone()
@@ -201,11 +201,11 @@ impl Incoming {
             include: Vec::new(),
             exclude: Vec::new(),
         });
-        job::submit(&*self.gate.enter(&caller)?.control, spec, name, delivery).await
+        job::submit(&*self.services.enter(&caller)?.control, spec, name, delivery).await
     }
 }
 
-async fn read(body: Body, bytes_max: usize) -> Result<Bytes, UserError> {
+async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, UserError> {
     let too_large = || {
         UserError::new(
             &codes::FILE_TOO_LARGE,
@@ -272,8 +272,8 @@ fn archive_of(event: &str, payload: &[u8]) -> std::io::Result<Vec<u8>> {
     )])
 }
 
-fn rejected() -> UserError {
-    metrics::trigger("rejected");
+fn authentication_error() -> UserError {
+    metrics::record_trigger("rejected");
     let message = "unknown trigger, or invalid signature: check the URL, the secret, the signature's form and the sender's clock";
     UserError::new(&codes::CALLER_UNKNOWN, message)
 }

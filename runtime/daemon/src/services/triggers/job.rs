@@ -8,9 +8,9 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::{JobControl, Submission};
 use anthill_contracts::ports::conversations::{ConversationSettings, Conversations, IfBusy, NewMessage};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::services::{JobControl, Submission};
 
 use crate::config::{ServeConfig, TriggerConfig};
 use crate::{document, metrics};
@@ -75,7 +75,7 @@ pub(super) async fn submit(
         Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS => Ok(None),
         submitted => submitted.map(Some),
     };
-    metrics::trigger(if submitted.is_ok() { "started" } else { "failed" });
+    metrics::record_trigger(if submitted.is_ok() { "started" } else { "failed" });
     submitted
 }
 
@@ -117,13 +117,13 @@ pub(super) async fn send(
             .await
             .is_ok_and(|row| row.pending > 0)
     {
-        metrics::trigger("skipped");
+        metrics::record_trigger("skipped");
         return Ok(false);
     }
     let sent = match conversations.trigger(name.to_owned(), key, message).await {
         Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS => Ok(true),
         sent => sent.map(|_| true),
     };
-    metrics::trigger(if sent.is_ok() { "started" } else { "failed" });
+    metrics::record_trigger(if sent.is_ok() { "started" } else { "failed" });
     sent
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::holds::Holds;
+use anthill_actors::gate::holds::HoldRegistry;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::task::ReasonCode;
@@ -24,18 +24,18 @@ use crate::services::cluster::Cluster;
 use crate::services::conversations::ConversationService;
 use crate::services::jobs::JobService;
 use crate::services::rows;
-use crate::services::signing::Secrets;
+use crate::services::signing::WebhookSecrets;
 
 const SPACE: ControlSpace = ControlSpace::Schedules;
 
 const TICK: Duration = Duration::from_millis(500);
 
 /// The delay before retrying a job that could not be started.
-const RETRY_WAIT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The service that runs cron triggers. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Schedules {
+pub(crate) struct ScheduleService {
     pub(crate) jobs: JobService,
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) cluster: Cluster,
@@ -43,10 +43,10 @@ pub(crate) struct Schedules {
     pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) conversations: Arc<ConversationService>,
-    pub(crate) holds: Arc<Holds>,
+    pub(crate) holds: Arc<HoldRegistry>,
 }
 
-impl Schedules {
+impl ScheduleService {
     /// Starts jobs for as long as it is polled.
     pub(crate) async fn run(self) {
         let mut retry_at = HashMap::new();
@@ -62,7 +62,7 @@ impl Schedules {
                     .is_none_or(|trigger| trigger.cron.is_none())
             }) {
                 if previous.triggers[name].cron.is_some()
-                    && let Err(error) = self.forget(name).await
+                    && let Err(error) = self.remove_state(name).await
                 {
                     warn!(trigger = name, %error, "cannot remove the state of a former schedule");
                 }
@@ -79,7 +79,7 @@ impl Schedules {
             for (name, trigger) in serve.triggers.iter().filter(|_| self.cluster.is_leader()) {
                 match self.tick(name, trigger, !retry_at.contains_key(name)).await {
                     Ok(true) => drop(failing.remove(name)),
-                    Ok(false) => drop(retry_at.insert(name.clone(), self.clock.mono() + RETRY_WAIT)),
+                    Ok(false) => drop(retry_at.insert(name.clone(), self.clock.mono() + RETRY_DELAY)),
                     Err(problem) if failing.insert(name.clone()) => {
                         warn!(trigger = name, %problem, "cannot advance a schedule; retrying");
                     }
@@ -91,7 +91,7 @@ impl Schedules {
     }
 
     /// Removes a schedule's row, so that it does not catch up on missed times if it is added again.
-    async fn forget(&self, name: &str) -> Result<(), StoreError> {
+    async fn remove_state(&self, name: &str) -> Result<(), StoreError> {
         while let Some(row) = self.control.get(SPACE, name.to_owned()).await? {
             self.control.remove(SPACE, row.name, row.version).await?;
         }
@@ -115,7 +115,7 @@ impl Schedules {
             }
             version += 1;
             if is_skipped {
-                metrics::trigger("skipped");
+                metrics::record_trigger("skipped");
             }
         }
         let Some(instant) = table.queued.front().filter(|_| may_start && !is_busy) else {
@@ -123,7 +123,7 @@ impl Schedules {
         };
         if job::load(&trigger.job)
             .await
-            .is_ok_and(|spec| self.holds.has_triggers(&spec.tenant))
+            .is_ok_and(|spec| self.holds.are_triggers_held(&spec.tenant))
         {
             return Ok(false);
         }
@@ -131,7 +131,7 @@ impl Schedules {
         let starting = async {
             if let Some(key) = trigger.conversation.clone() {
                 let (message, sender) = job::message(trigger, name, &instant.0.to_string()).await?;
-                return job::send(&*self.conversations.of(&sender), name, key, message)
+                return job::send(&*self.conversations.for_caller(&sender), name, key, message)
                     .await
                     .map(|_| None);
             }
@@ -201,7 +201,7 @@ impl Schedules {
                 status.schedule = Some(schedule.text);
             }
             let secrets =
-                Secrets::read(&self.vault, &trigger.secrets, trigger.form.unwrap_or_default()).await;
+                WebhookSecrets::read(&self.vault, &trigger.secrets, trigger.form.unwrap_or_default()).await;
             let unreadable = job::load(&trigger.job).await.err().map(|problem| problem.message);
             status.problem = secrets.err().or(unreadable).or(status.problem);
             all.push(status);

@@ -9,7 +9,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Overlap, Schedule};
+use crate::config::{CronSchedule, Overlap};
 
 /// Maximum number of queued times; further ones are skipped.
 const QUEUED_MAX: usize = 100;
@@ -30,7 +30,7 @@ pub(super) struct Timetable {
 
 impl Timetable {
     /// Returns whether [`Self::advance`] would change anything.
-    pub(super) fn is_due(&self, schedule: &Schedule, now: Timestamp) -> bool {
+    pub(super) fn is_due(&self, schedule: &CronSchedule, now: Timestamp) -> bool {
         self.schedule != schedule.text || schedule.after(self.until).is_some_and(|instant| instant <= now)
     }
 
@@ -38,7 +38,7 @@ impl Timetable {
     /// times count as one.
     pub(super) fn advance(
         &mut self,
-        schedule: &Schedule,
+        schedule: &CronSchedule,
         overlap: Overlap,
         is_busy: bool,
         now: Timestamp,

@@ -19,7 +19,7 @@ const HANDLED_MAX: usize = 1500;
 /// The stored position and state of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Cursor {
+pub(super) struct WebhookCursor {
     /// Every event before this time was delivered or has a stored retry.
     pub(super) until: Timestamp,
     /// The later events that were also handled, as their times and the hashes of their ids.
@@ -30,7 +30,7 @@ pub(super) struct Cursor {
     pub(super) gone: Option<u64>,
 }
 
-impl Cursor {
+impl WebhookCursor {
     pub(super) fn has_handled(&self, id: u64) -> bool {
         self.handled.iter().any(|(_, known)| *known == id)
     }
@@ -50,11 +50,11 @@ impl Cursor {
 
 /// The start times of the latest scans, by the monotonic clock and the wall clock.
 #[derive(Default)]
-pub(super) struct Scans(VecDeque<(Duration, Timestamp)>);
+pub(super) struct ScanHistory(VecDeque<(Duration, Timestamp)>);
 
-impl Scans {
+impl ScanHistory {
     /// Records a scan whose events were all handled, and advances the cursor.
-    pub(super) fn succeeded(&mut self, start: (Duration, Timestamp), cursor: &mut Cursor) {
+    pub(super) fn record_success(&mut self, start: (Duration, Timestamp), cursor: &mut WebhookCursor) {
         self.0.push_back(start);
         while let Some((_, at)) = self.0.pop_front_if(|(mono, _)| *mono + MARGIN <= start.0) {
             cursor.advance(at);
@@ -64,7 +64,7 @@ impl Scans {
     }
 
     /// Records that the store was unavailable, so that the writes that waited for it get a full margin to arrive.
-    pub(super) fn interrupted(&mut self) {
+    pub(super) fn record_interruption(&mut self) {
         self.0.clear();
     }
 }

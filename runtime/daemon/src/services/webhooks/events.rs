@@ -2,8 +2,8 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TenantId, ToolCallId};
+use anthill_contracts::job::blocker::Blocker;
 use anthill_contracts::job::event::{Frame, JobEvent};
-use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::clock::Timestamp;
@@ -17,7 +17,7 @@ use crate::services::jobs::{CANNOT_RUN, STRANDED};
 
 /// A webhook message, which is identical in every delivery attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Message {
+pub(super) struct WebhookMessage {
     /// The value of `webhook-id`.
     pub(super) id: String,
     /// The time of its event.
@@ -27,9 +27,9 @@ pub(super) struct Message {
     pub(super) body: String,
 }
 
-impl Message {
+impl WebhookMessage {
     /// Formats the message as a Slack request body.
-    pub(super) fn for_slack(&self) -> String {
+    pub(super) fn slack_body(&self) -> String {
         let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
         let field = |name: &str| {
             body["data"][name]
@@ -65,18 +65,18 @@ impl Message {
 }
 
 /// A message that is sent if its condition, if any, is met.
-pub(super) struct Notice {
-    pub(super) condition: Option<Condition>,
-    pub(super) message: Message,
+pub(super) struct WebhookCandidate {
+    pub(super) condition: Option<WebhookCondition>,
+    pub(super) message: WebhookMessage,
 }
 
 /// A condition for sending a message, which can only be evaluated against the store.
-pub(super) enum Condition {
+pub(super) enum WebhookCondition {
     /// The call still waits for approval. The policy is evaluated again after an approval, and that is not a new
     /// request.
     Waiting(ToolCallId),
     /// The pause in frame `seq` is not just a retry that hit the same blocker again.
-    NewObstacle { seq: u64, obstacle: Box<Obstacle> },
+    NewBlocker { seq: u64, obstacle: Box<Blocker> },
 }
 
 /// Returns a short hash of a text.
@@ -89,12 +89,12 @@ pub(super) fn hash(text: &str) -> u64 {
 }
 
 /// Returns the candidate messages of a frame. `url` is the daemon's, if it has one.
-pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Notice> {
+pub(super) fn frame_candidates(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<WebhookCandidate> {
     let mut notices = Vec::new();
     for (index, event) in frame.events.iter().enumerate() {
-        for (part, (kind, data)) in described(job, event).into_iter().enumerate() {
+        for (part, (kind, data)) in webhook_events(job, event).into_iter().enumerate() {
             // Skip job events for calls of the model endpoint, each of which is a job.
-            if is_of_job(kind) && job.bundle.as_deref() == Some(CALL_BUNDLE) {
+            if is_job_status_event(kind) && job.bundle.as_deref() == Some(CALL_BUNDLE) {
                 continue;
             }
             let mut condition = None;
@@ -107,7 +107,7 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
                     call.call_id,
                     hash(&format!("{}{}", terms.binding, terms.expires_at))
                 );
-                condition = Some(Condition::Waiting(call.call_id));
+                condition = Some(WebhookCondition::Waiting(call.call_id));
             }
             if let JobEvent::JobPaused { obstacle, .. } = event
                 && kind == EventType::JobHeld
@@ -115,10 +115,10 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
                 let seq = frame.seq;
                 condition = obstacle
                     .clone()
-                    .map(|obstacle| Condition::NewObstacle { seq, obstacle });
+                    .map(|obstacle| WebhookCondition::NewBlocker { seq, obstacle });
             }
             let message = message(job, kind, data, id, frame.at, url);
-            notices.push(Notice { condition, message });
+            notices.push(WebhookCandidate { condition, message });
         }
     }
     notices
@@ -126,10 +126,10 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
 
 /// Returns the message for a write in doubt. It is built from the ledger, because ending a task puts a write in doubt
 /// without an event.
-pub(super) fn of_doubt(job: &JobRow, call: &CallRow, url: Option<&str>) -> Notice {
+pub(super) fn in_doubt_candidate(job: &JobRow, call: &CallRow, url: Option<&str>) -> WebhookCandidate {
     let id = format!("msg_{}_{}", call.call_id, call.sends);
     let data = json!({ "call_id": call.call_id });
-    Notice {
+    WebhookCandidate {
         condition: None,
         message: message(job, EventType::EffectInDoubt, data, id, call.updated_at, url),
     }
@@ -142,9 +142,9 @@ fn message(
     id: String,
     at: Timestamp,
     url: Option<&str>,
-) -> Message {
+) -> WebhookMessage {
     let job_id = job.job_id;
-    let page = if is_of_job(kind) {
+    let page = if is_job_status_event(kind) {
         format!("jobs/{job_id}")
     } else {
         format!("?job={job_id}")
@@ -153,7 +153,7 @@ fn message(
     data["job_id"] = json!(job_id);
     data["job_name"] = json!(job.name);
     data["tenant"] = json!(job.tenant);
-    Message {
+    WebhookMessage {
         kind,
         tenant: job.tenant.clone(),
         id,
@@ -162,7 +162,7 @@ fn message(
     }
 }
 
-const fn is_of_job(kind: EventType) -> bool {
+const fn is_job_status_event(kind: EventType) -> bool {
     matches!(
         kind,
         EventType::JobEnded | EventType::JobPaused | EventType::JobHeld
@@ -171,7 +171,7 @@ const fn is_of_job(kind: EventType) -> bool {
 
 /// Returns the webhook event types and fields for a journal event. No field holds text from a model, a tool or a
 /// document.
-fn described(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
+fn webhook_events(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
     let ended = |status: JobStatus, reason: Option<&ReasonCode>| {
         (EventType::JobEnded, json!({ "status": status, "reason": reason }))
     };
@@ -191,10 +191,10 @@ fn described(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
         JobEvent::QuestionAsked { task_id, .. } => vec![(EventType::QuestionAsked, json!({ "task_id": task_id }))],
         JobEvent::JobPaused { reason, detail, obstacle, until, .. } => match (reason, obstacle.as_deref()) {
             (ReasonCode::BudgetExhausted(dimension), _) => vec![spent("job", *dimension)],
-            (_, Some(Obstacle::Budget(short))) => vec![spent(if short.whose.is_some() { "tenant" } else { "shared" }, short.dimension)],
+            (_, Some(Blocker::Budget(short))) => vec![spent(if short.whose.is_some() { "tenant" } else { "shared" }, short.dimension)],
             _ if reason.ends_partial() => vec![ended(JobStatus::Paused, Some(reason))],
             (ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered, _) => Vec::new(),
-            (ReasonCode::Held, Some(Obstacle::Hold(hold))) if is_of_daemon => vec![blocked(Some(hold.scope.to_string()))],
+            (ReasonCode::Held, Some(Blocker::Hold(hold))) if is_of_daemon => vec![blocked(Some(hold.scope.to_string()))],
             (ReasonCode::Held, _) if is_of_daemon => vec![blocked(None)],
             (ReasonCode::Interrupted, _) if detail == STRANDED => vec![blocked(None)],
             // A daemon resumes its own jobs after a restart or a wait.

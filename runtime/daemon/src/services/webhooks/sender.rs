@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anthill_api::cause_of;
-use anthill_contracts::fault::Fault;
+use anthill_api::root_cause;
+use anthill_contracts::fault::FaultKind;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
@@ -23,14 +23,14 @@ use tokio::sync::broadcast;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::cursor::Cursor;
-use super::events::{self, Message};
-use super::scanner::{Feed, PAUSE_MIN, Progress, Scanned, Scanner};
+use super::cursor::WebhookCursor;
+use super::events::{self, WebhookMessage};
+use super::scanner::{PAUSE_MIN, ScanFeed, ScanFeedItem, ScanProgress, WebhookScanner};
 use crate::config::{LiveConfig, MessageForm, SignatureForm, WebhookConfig};
 use crate::metrics;
 use crate::services::cluster::Cluster;
 use crate::services::rows;
-use crate::services::signing::Secrets;
+use crate::services::signing::WebhookSecrets;
 
 const SPACE: ControlSpace = ControlSpace::Webhooks;
 
@@ -56,7 +56,7 @@ pub(super) const RETRY_MS_MAX: u64 = 3 * 24 * 3_600_000;
 
 /// The service that sends outgoing webhooks. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Webhooks {
+pub(crate) struct WebhookService {
     pub(crate) store: Arc<dyn Engine>,
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) cluster: Cluster,
@@ -70,9 +70,9 @@ pub(crate) struct Webhooks {
     pub(crate) started_at: Timestamp,
 }
 
-impl Webhooks {
+impl WebhookService {
     /// Reads the URL and the secrets of an endpoint.
-    pub(super) async fn target(&self, config: &WebhookConfig) -> Result<(Url, Secrets), String> {
+    pub(super) async fn target(&self, config: &WebhookConfig) -> Result<(Url, WebhookSecrets), String> {
         let vault = Arc::clone(&self.vault);
         let url = match config.url.parse::<SecretRef>() {
             Ok(secret) => tokio::task::spawn_blocking(move || vault.value(&secret))
@@ -82,20 +82,20 @@ impl Webhooks {
         };
         Ok((
             WebhookConfig::checked_url(&url, &self.network)?,
-            Secrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await?,
+            WebhookSecrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await?,
         ))
     }
 }
 
 /// A message with its attempts so far.
 #[derive(Serialize, Deserialize)]
-struct Delivery {
-    message: Message,
+struct WebhookDelivery {
+    message: WebhookMessage,
     attempts: u32,
     first_at: Timestamp,
 }
 
-impl Delivery {
+impl WebhookDelivery {
     /// Returns the time of the next attempt after a failure, or `None` if the message is abandoned.
     fn next_attempt(&self, now: Timestamp, retry_after_seconds: u64) -> Option<Timestamp> {
         let seconds = (2 << self.attempts.min(12))
@@ -107,50 +107,54 @@ impl Delivery {
 
 /// A failed attempt.
 #[derive(Clone, Default)]
-struct Failure {
+struct DeliveryFailure {
     problem: String,
     /// The response's status, if there was one.
     status: Option<StatusCode>,
     retry_after_seconds: u64,
     /// Whether the failure concerns only this message, because the endpoint was reached.
-    is_own: bool,
+    is_message_specific: bool,
 }
 
-struct Sender<'a> {
-    service: &'a Webhooks,
+struct EndpointSender<'a> {
+    service: &'a WebhookService,
     name: &'a str,
     config: &'a WebhookConfig,
     client: Result<Client, String>,
-    cursor: Cursor,
+    cursor: WebhookCursor,
     /// The version and content of the cursor's row.
-    saved: (u64, Cursor),
-    feed: &'a Feed,
-    items: broadcast::Receiver<Scanned>,
+    saved: (u64, WebhookCursor),
+    feed: &'a ScanFeed,
+    items: broadcast::Receiver<ScanFeedItem>,
     /// Whether the sender has missed part of the feed.
     is_behind: bool,
     /// The time of the latest frame in any journal.
     latest: Timestamp,
     /// New messages that wait for the rest of their batch.
-    batch: Vec<Message>,
+    batch: Vec<WebhookMessage>,
     /// The earliest time at which a retry may be due; `None` if there are no retries.
     retry_at: Option<Timestamp>,
     /// A connection failure in this round. Further messages are stored for a retry without an attempt.
-    outage: Option<Failure>,
+    outage: Option<DeliveryFailure>,
 }
 
 /// Sends to these endpoints for as long as it is polled. A new endpoint gets the events from `since` on.
-pub(super) async fn run(service: &Webhooks, endpoints: &BTreeMap<String, WebhookConfig>, since: Timestamp) {
-    let feed = Feed::new();
+pub(super) async fn run(
+    service: &WebhookService,
+    endpoints: &BTreeMap<String, WebhookConfig>,
+    since: Timestamp,
+) {
+    let feed = ScanFeed::new();
     let mut senders = Vec::new();
     for (name, config) in endpoints {
-        let mut sender = Sender {
+        let mut sender = EndpointSender {
             service,
             name,
             config,
             client: http_client(&service.network, None),
-            cursor: Cursor {
+            cursor: WebhookCursor {
                 until: since,
-                ..Cursor::default()
+                ..WebhookCursor::default()
             },
             saved: Default::default(),
             feed: &feed,
@@ -163,7 +167,7 @@ pub(super) async fn run(service: &Webhooks, endpoints: &BTreeMap<String, Webhook
         };
         while let Err(error) = sender.load().await {
             // A corrupt row must not stop the other endpoints.
-            if error.fault() != Fault::Transient {
+            if error.fault() != FaultKind::Transient {
                 sender.is_behind = true;
                 break;
             }
@@ -175,8 +179,8 @@ pub(super) async fn run(service: &Webhooks, endpoints: &BTreeMap<String, Webhook
         return;
     };
     let tenants = endpoints.values().map(|config| config.tenant.clone()).collect();
-    let scanning = feed.fill(Scanner::new(service, tenants, earliest));
-    join(scanning, join_all(senders.into_iter().map(Sender::run))).await;
+    let scanning = feed.run(WebhookScanner::new(service, tenants, earliest));
+    join(scanning, join_all(senders.into_iter().map(EndpointSender::run))).await;
 }
 
 /// Returns the rows of an endpoint's retries, the earliest due first.
@@ -197,7 +201,7 @@ fn due_time(row: &ControlRow) -> Timestamp {
     Timestamp(u64::from_str_radix(digits, 16).unwrap_or_default())
 }
 
-impl Sender<'_> {
+impl EndpointSender<'_> {
     async fn run(mut self) {
         let mut has_warned = false;
         loop {
@@ -216,7 +220,7 @@ impl Sender<'_> {
     /// Reads the cursor's row, or creates it.
     async fn load(&mut self) -> Result<(), StoreError> {
         if let (version, Some(cursor)) =
-            rows::load::<Cursor>(&*self.service.control, SPACE, self.name).await?
+            rows::load::<WebhookCursor>(&*self.service.control, SPACE, self.name).await?
         {
             self.saved = (version, cursor.clone());
             self.cursor = cursor;
@@ -236,8 +240,8 @@ impl Sender<'_> {
                 break self.catch_up().await?;
             }
             match self.items.recv().await {
-                Ok(Scanned::Messages(messages)) => self.add(&messages).await?,
-                Ok(Scanned::End(progress)) => break progress,
+                Ok(ScanFeedItem::Messages(messages)) => self.enqueue(&messages).await?,
+                Ok(ScanFeedItem::End(progress)) => break progress,
                 Err(_) => self.is_behind = true,
             }
         };
@@ -252,22 +256,22 @@ impl Sender<'_> {
     }
 
     /// Scans from the cursor to replace the missed part of the feed.
-    async fn catch_up(&mut self) -> Result<Progress, StoreError> {
+    async fn catch_up(&mut self) -> Result<ScanProgress, StoreError> {
         self.items = self.feed.items.subscribe();
         self.batch.clear();
         let progress = *self.feed.progress.borrow();
         let tenants = self.config.tenant.clone().map(|tenant| [tenant].into());
-        let mut scanner = Scanner::new(self.service, tenants, self.cursor.until);
-        for job_id in scanner.changed().await? {
+        let mut scanner = WebhookScanner::new(self.service, tenants, self.cursor.until);
+        for job_id in scanner.changed_jobs().await? {
             let messages = scanner.messages(job_id).await?;
-            self.add(&messages).await?;
+            self.enqueue(&messages).await?;
         }
         self.is_behind = false;
         Ok(progress)
     }
 
     /// Adds the messages that are new to the endpoint to the batch, and delivers full batches.
-    async fn add(&mut self, messages: &[Message]) -> Result<(), StoreError> {
+    async fn enqueue(&mut self, messages: &[WebhookMessage]) -> Result<(), StoreError> {
         for message in messages {
             if self.accepts(message)
                 && message.at >= self.cursor.until
@@ -283,7 +287,7 @@ impl Sender<'_> {
     }
 
     /// Whether the endpoint's current configuration selects a message.
-    fn accepts(&self, message: &Message) -> bool {
+    fn accepts(&self, message: &WebhookMessage) -> bool {
         let WebhookConfig {
             url,
             events: kinds,
@@ -301,7 +305,7 @@ impl Sender<'_> {
             return Ok(());
         }
         let first_at = self.service.clock.now();
-        let deliveries = batch.iter().map(|message| Delivery {
+        let deliveries = batch.iter().map(|message| WebhookDelivery {
             message: message.clone(),
             attempts: 0,
             first_at,
@@ -314,7 +318,7 @@ impl Sender<'_> {
     }
 
     async fn retry(&mut self) -> Result<(), StoreError> {
-        let Webhooks { control, clock, .. } = self.service;
+        let WebhookService { control, clock, .. } = self.service;
         let now = clock.now();
         if self.retry_at.is_none_or(|at| at > now) {
             return Ok(());
@@ -329,7 +333,7 @@ impl Sender<'_> {
             }
             let deliveries = batch
                 .iter()
-                .filter_map(|row| serde_json::from_slice::<Delivery>(&row.value).ok());
+                .filter_map(|row| serde_json::from_slice::<WebhookDelivery>(&row.value).ok());
             self.deliver(
                 deliveries
                     .filter(|delivery| self.accepts(&delivery.message))
@@ -344,7 +348,7 @@ impl Sender<'_> {
     }
 
     /// Attempts each delivery, and stores a retry for each that fails.
-    async fn deliver(&mut self, deliveries: Vec<Delivery>) -> Result<(), StoreError> {
+    async fn deliver(&mut self, deliveries: Vec<WebhookDelivery>) -> Result<(), StoreError> {
         let target = self.service.target(self.config).await;
         let outcomes = join_all(
             deliveries
@@ -354,13 +358,13 @@ impl Sender<'_> {
         .await;
         for (mut delivery, outcome) in deliveries.into_iter().zip(outcomes) {
             let Err(failure) = outcome else {
-                metrics::webhook("delivered");
+                metrics::record_webhook("delivered");
                 self.cursor
                     .problem
                     .take_if(|_| self.cursor.gone != Some(events::hash(&self.config.url)));
                 continue;
             };
-            metrics::webhook("failed");
+            metrics::record_webhook("failed");
             if self.cursor.problem.replace(failure.problem.clone()).is_none() {
                 warn!(
                     endpoint = self.name,
@@ -379,14 +383,14 @@ impl Sender<'_> {
                 let name = format!("{}/{:016x}/{}", self.name, due.0, delivery.message.id);
                 rows::save(&*self.service.control, SPACE, &name, 0, &delivery).await?;
             } else {
-                metrics::webhook("abandoned");
+                metrics::record_webhook("abandoned");
                 warn!(
                     endpoint = self.name,
                     id = delivery.message.id,
                     "abandoned a webhook after three days"
                 );
             }
-            if !failure.is_own {
+            if !failure.is_message_specific {
                 self.outage = Some(failure);
             }
         }
@@ -395,20 +399,20 @@ impl Sender<'_> {
 
     async fn attempt(
         &self,
-        message: &Message,
-        target: &Result<(Url, Secrets), String>,
-    ) -> Result<(), Failure> {
+        message: &WebhookMessage,
+        target: &Result<(Url, WebhookSecrets), String>,
+    ) -> Result<(), DeliveryFailure> {
         if let Some(outage) = &self.outage {
             return Err(outage.clone());
         }
-        let failure = |problem: &String| Failure {
+        let failure = |problem: &String| DeliveryFailure {
             problem: problem.chars().take(300).collect(),
-            ..Failure::default()
+            ..DeliveryFailure::default()
         };
         let client = self.client.as_ref().map_err(failure)?;
         let (url, secrets) = target.as_ref().map_err(failure)?;
         let body = if self.config.form == Some(MessageForm::Slack) {
-            message.for_slack()
+            message.slack_body()
         } else {
             message.body.clone()
         };
@@ -424,9 +428,9 @@ impl Sender<'_> {
             )
             .header("webhook-timestamp", seconds)
             .body(body);
-        let response = request.send().await.map_err(|error| Failure {
-            is_own: !error.is_connect(),
-            ..failure(&cause_of(&error.without_url()))
+        let response = request.send().await.map_err(|error| DeliveryFailure {
+            is_message_specific: !error.is_connect(),
+            ..failure(&root_cause(&error.without_url()))
         })?;
         if response.status().is_success() {
             return Ok(());
@@ -435,11 +439,11 @@ impl Sender<'_> {
             .headers()
             .get(RETRY_AFTER)
             .and_then(|value| value.to_str().ok()?.parse().ok());
-        Err(Failure {
+        Err(DeliveryFailure {
             problem: format!("it responded with {}", response.status()),
             status: Some(response.status()),
             retry_after_seconds: retry_after.unwrap_or(0),
-            is_own: true,
+            is_message_specific: true,
         })
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::*;
 
 fn page_of(numbers: Range<usize>) -> String {
-    let peer = |number| Peer {
+    let peer = |number| PeerMetrics {
         name: format!("pod-{number}"),
         missing_facts: 7,
         round_trip: Duration::from_millis(250),

@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
 
-fn told() -> Told {
-    Told {
+fn told() -> MetricsServerState {
+    MetricsServerState {
         metrics: PrometheusBuilder::new().build_recorder().handle(),
         vitals: Vitals::new(Arc::new(SystemClock::new())),
         is_local: true,
@@ -30,9 +30,9 @@ async fn answered(mut stream: TcpStream, host: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_connection_above_the_bound_takes_the_place_of_an_idle_one() {
+async fn connection_over_the_limit_evicts_an_idle_one() {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let Told { metrics, vitals, .. } = told();
+    let MetricsServerState { metrics, vitals, .. } = told();
     let server = MetricsServer::start(any, metrics, vitals).expect("a free port");
     let mut open = Vec::new();
     for _ in 0..=CONNECTIONS_MAX {
@@ -52,9 +52,9 @@ async fn a_connection_above_the_bound_takes_the_place_of_an_idle_one() {
 }
 
 #[test]
-fn the_page_says_how_the_process_is() {
+fn metrics_page_reports_process_health() {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let told = Told {
+    let told = MetricsServerState {
         metrics: recorder.handle(),
         ..told()
     };
@@ -81,9 +81,9 @@ fn the_page_says_how_the_process_is() {
 
 /// A page in a browser of this machine may ask for a name of its own, and have that name lead here.
 #[tokio::test]
-async fn a_page_from_elsewhere_is_told_nothing() {
+async fn a_foreign_host_header_is_rejected() {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let Told { metrics, vitals, .. } = told();
+    let MetricsServerState { metrics, vitals, .. } = told();
     let server = MetricsServer::start(any, metrics, vitals).expect("a free port");
     for (host, status) in [
         ("127.0.0.1:7701", "200 OK"),
@@ -103,12 +103,12 @@ async fn a_page_from_elsewhere_is_told_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_connection_ends_when_its_time_is_over() {
+async fn an_idle_connection_times_out() {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     let _client = TcpStream::connect(address).await.expect("it listens");
     let (stream, _) = listener.accept().await.expect("a connection");
-    let mut answering = std::pin::pin!(answer(stream, told()));
+    let mut answering = std::pin::pin!(serve_connection(stream, told()));
     let second = Duration::from_secs(1);
     let nearly = CONNECTION_TIME_MAX.saturating_sub(second);
     let early = time::timeout(nearly, answering.as_mut()).await;
@@ -133,23 +133,23 @@ impl Clock for Hand {
 
 /// The manager ends a process of which it hears nothing, and starts it anew.
 #[tokio::test(start_paused = true)]
-async fn a_process_is_called_alive_until_its_main_loop_stands_still() {
+async fn watchdog_pings_stop_when_the_main_loop_stalls() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_nonblocking(true).expect("it is open");
-    let manager = Manager::named_by(&BTreeMap::from([
+    let manager = SystemdNotifier::from_variables(&BTreeMap::from([
         ("NOTIFY_SOCKET".to_owned(), path.into()),
         ("WATCHDOG_USEC".to_owned(), "1000000".into()),
     ]));
     let clock = Arc::new(Hand::default());
     let vitals = Vitals::new(Arc::clone(&clock) as _);
-    let _turning = vitals.watch();
+    let _turning = vitals.start_heartbeat();
     time::sleep(Duration::from_secs(1)).await;
     // From now on nothing else runs on this thread.
     for (passed, is_alive) in [(1, true), (60, false)] {
         clock.0.store(passed, Ordering::SeqCst);
-        assert_eq!(look(&vitals, &manager, false), !is_alive);
+        assert_eq!(check_liveness(&vitals, &manager, false), !is_alive);
         assert_eq!(socket.recv(&mut [0; 100]).is_ok(), is_alive, "after {passed} s");
     }
 }

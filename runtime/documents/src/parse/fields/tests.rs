@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn a_name_is_cut_at_the_bound() {
+fn long_name_is_truncated() {
     let whole = "é".repeat(NAME_CHARS_MAX);
     for name in [whole.clone(), format!("{whole}é")] {
-        let mut fields = Fields::default();
-        fields.name(letters(&name, 0));
+        let mut fields = FieldWriter::default();
+        fields.set_name(spanned_chars(&name, 0));
         assert_eq!(fields.heading().as_deref(), Some(whole.as_str()));
     }
 }

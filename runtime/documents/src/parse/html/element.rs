@@ -1,26 +1,26 @@
 //! Classifies HTML elements by their effect on the text that they contain.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Element {
+pub(crate) enum ElementKind {
     Inline,
     /// A line break inside a passage.
     Break,
     /// Starts and ends passages.
     Block,
     /// Starts and ends passages, and preserves their line breaks.
-    Lines,
+    Preformatted,
     /// A pronunciation guide above other characters.
-    Reading,
+    RubyAnnotation,
     Heading,
     /// Menus and controls around the content. Read only if the page has little other text.
     Chrome,
     /// Never read: scripts, styles, canvases, and the fallback content of embedded objects.
-    LeftOut,
+    Omitted,
 }
 
-impl Element {
+impl ElementKind {
     /// Classifies an element by its lowercase name. Unknown names are blocks, so custom elements also form paragraphs.
-    pub(crate) fn of(name: &str) -> Self {
+    pub(crate) fn from_name(name: &str) -> Self {
         match name {
             "a" | "abbr" | "acronym" | "b" | "bdi" | "bdo" | "big" | "cite" | "code" | "data" | "del"
             | "dfn" | "em" | "font" | "i" | "img" | "ins" | "kbd" | "label" | "mark" | "nobr" | "output"
@@ -30,11 +30,11 @@ impl Element {
             | "munder" | "munderover" | "mstyle" | "semantics" => Self::Inline,
             "br" => Self::Break,
             "h1" | "h2" | "h3" | "h4" | "h5" | "h6" => Self::Heading,
-            "pre" | "listing" | "xmp" | "plaintext" | "textarea" => Self::Lines,
+            "pre" | "listing" | "xmp" | "plaintext" | "textarea" => Self::Preformatted,
             "nav" | "select" | "datalist" | "noscript" | "svg" => Self::Chrome,
             "head" | "title" | "script" | "style" | "template" | "iframe" | "object" | "canvas" | "video"
-            | "audio" | "noembed" | "noframes" | "annotation" | "annotation-xml" => Self::LeftOut,
-            "rp" | "rt" | "rtc" => Self::Reading,
+            | "audio" | "noembed" | "noframes" | "annotation" | "annotation-xml" => Self::Omitted,
+            "rp" | "rt" | "rtc" => Self::RubyAnnotation,
             _ => Self::Block,
         }
     }
@@ -44,19 +44,19 @@ impl Element {
         matches!(name, "img" | "wbr")
     }
 
-    pub(super) const fn parts_passages(self) -> bool {
-        !matches!(self, Self::Inline | Self::Break | Self::Reading)
+    pub(super) const fn separates_passages(self) -> bool {
+        !matches!(self, Self::Inline | Self::Break | Self::RubyAnnotation)
     }
 }
 
 /// The number of columns and rows that a table cell covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct CellSpan {
     pub(super) columns: u16,
     pub(super) rows: u16,
 }
 
-impl Span {
+impl CellSpan {
     pub(super) const ONE: Self = Self { columns: 1, rows: 1 };
 }
 
@@ -75,7 +75,7 @@ pub(super) fn ends_row(name: &str) -> bool {
 
 /// Converts a digit or sign to its superscript form, so that an exponent or footnote number does not merge with the
 /// preceding number.
-pub(crate) const fn raised(letter: char) -> char {
+pub(crate) const fn superscript(letter: char) -> char {
     match letter {
         '0' => '\u{2070}',
         '1' => '\u{b9}',

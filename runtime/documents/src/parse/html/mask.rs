@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-use crate::render::Range;
+use crate::render::TextRange;
 
 /// Elements with raw text content, which extend to the end of the page if unclosed. Scripts and styles are not
 /// included, because their code would then be read as text.
-const OPAQUE: &[&str] = &["title", "textarea", "iframe", "noembed", "noframes", "xmp"];
+const RAW_TEXT_ELEMENTS: &[&str] = &["title", "textarea", "iframe", "noembed", "noframes", "xmp"];
 
 /// Returns the text with unclosed markup, PHP and CDATA delimiters masked. The length is unchanged.
 pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
@@ -20,12 +20,12 @@ pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
             }
         }
     }
-    mask_programs(&mut bytes);
+    mask_php(&mut bytes);
     mask_comments(&mut bytes);
-    for name in OPAQUE {
+    for name in RAW_TEXT_ELEMENTS {
         mask_element(&mut bytes, name);
     }
-    mask_sections(&mut bytes);
+    mask_cdata(&mut bytes);
     bytes
 }
 
@@ -82,7 +82,7 @@ pub(super) fn blank_tag(bytes: &mut Cow<'_, [u8]>, start: usize) {
 }
 
 /// Masks CDATA delimiters, so that their content is read like any other.
-fn mask_sections(bytes: &mut Cow<'_, [u8]>) {
+fn mask_cdata(bytes: &mut Cow<'_, [u8]>) {
     if memchr::memmem::find(bytes, b"<![CDATA[").is_some() {
         blank_from(bytes, 0, b"<![CDATA[", 9);
         blank_from(bytes, 0, b"]]>", 3);
@@ -90,7 +90,7 @@ fn mask_sections(bytes: &mut Cow<'_, [u8]>) {
 }
 
 /// Returns the ranges of PHP blocks. An unclosed block extends to the end.
-fn programs(bytes: &[u8]) -> Vec<Range> {
+fn php_blocks(bytes: &[u8]) -> Vec<TextRange> {
     let mut programs = Vec::new();
     let mut from = 0;
     while let Some(start) = memchr::memmem::find(&bytes[from..], b"<?").map(|at| from + at) {
@@ -109,8 +109,8 @@ fn programs(bytes: &[u8]) -> Vec<Range> {
 }
 
 /// Whether a file is PHP without surrounding HTML.
-pub(crate) fn is_program(bytes: &[u8]) -> bool {
-    let programs = programs(bytes);
+pub(crate) fn is_php_only(bytes: &[u8]) -> bool {
+    let programs = php_blocks(bytes);
     let mut from = 0;
     for (start, end) in &programs {
         if bytes[from..*start].iter().any(u8::is_ascii_alphanumeric) {
@@ -122,9 +122,9 @@ pub(crate) fn is_program(bytes: &[u8]) -> bool {
 }
 
 /// Replaces PHP blocks with comments. Otherwise a `>` in code, as in `$ant->walks()`, would end them early.
-fn mask_programs(bytes: &mut Cow<'_, [u8]>) {
+fn mask_php(bytes: &mut Cow<'_, [u8]>) {
     const COMMENT: (&[u8], &[u8]) = (b"<!--", b"-->");
-    for (start, end) in programs(bytes) {
+    for (start, end) in php_blocks(bytes) {
         let program = &mut bytes.to_mut()[start..end];
         program.fill(b' ');
         if program.len() >= COMMENT.0.len() + COMMENT.1.len() {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::element::{Element, Span, ends_row, is_cell};
-use super::outline::{Item, Kind, Outline};
-use crate::parse::Page;
-use crate::parse::table::{self, Row, RowKind};
+use super::element::{CellSpan, ElementKind, ends_row, is_cell};
+use super::outline::{MarkupItem, MarkupItemKind, MarkupOutline};
+use crate::parse::PassageWriter;
+use crate::parse::table::{self, RowBuilder, RowKind};
 
 /// In a table without a marked header, a larger cell is treated as a paragraph in a page layout.
 const CELL_BYTES_MAX: usize = 500;
@@ -19,56 +19,58 @@ const REPEATED_BYTES_MAX: usize = 200;
 
 /// The cells that span into the next rows, by column: their text and the number of rows remaining.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Merged(BTreeMap<usize, (Arc<str>, u16)>);
+pub(crate) struct MergedCells(BTreeMap<usize, (Arc<str>, u16)>);
 
 /// A summary of a row's cells, used to classify the row.
 #[derive(Default)]
-struct Survey {
+struct RowSummary {
     cells: usize,
     header_cells: usize,
     /// Whether a `<td>` has text.
     has_data: bool,
-    holds: Holds,
+    content: RowContent,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Holds {
+enum RowContent {
     #[default]
     Values,
     /// Code, a long paragraph, or several paragraphs in one cell.
     Prose,
     /// Headings or tables.
-    Page,
+    Layout,
 }
 
-impl Survey {
+impl RowSummary {
     /// Summarizes the items that follow a row's start tag, up to the end of the row.
-    fn of(items: &[Item], outline: &Outline<'_>) -> Self {
+    fn from_items(items: &[MarkupItem], outline: &MarkupOutline<'_>) -> Self {
         let mut survey = Self::default();
         let mut is_header = false;
         let mut bytes = 0;
         let mut is_parted = false;
         for item in items {
             match &item.kind {
-                Kind::Open(name) if &**name == "table" => return survey.holding(Holds::Page),
-                Kind::Open(name) | Kind::Close(name) if ends_row(name) => break,
-                Kind::Open(name) if is_cell(name) => {
+                MarkupItemKind::Open(name) if &**name == "table" => {
+                    return survey.with_content(RowContent::Layout);
+                }
+                MarkupItemKind::Open(name) | MarkupItemKind::Close(name) if ends_row(name) => break,
+                MarkupItemKind::Open(name) if is_cell(name) => {
                     is_header = &**name == "th";
                     bytes = 0;
                     is_parted = false;
                     survey.cells += 1;
                     survey.header_cells += usize::from(is_header);
                 }
-                Kind::Open(name) => match Element::of(name) {
-                    Element::Heading if !is_header => return survey.holding(Holds::Page),
-                    Element::Lines => survey = survey.holding(Holds::Prose),
-                    element => is_parted |= bytes > 0 && element == Element::Block,
+                MarkupItemKind::Open(name) => match ElementKind::from_name(name) {
+                    ElementKind::Heading if !is_header => return survey.with_content(RowContent::Layout),
+                    ElementKind::Preformatted => survey = survey.with_content(RowContent::Prose),
+                    element => is_parted |= bytes > 0 && element == ElementKind::Block,
                 },
-                Kind::Text if outline.is_shown(outline.place(item)) => {
+                MarkupItemKind::Text if outline.is_shown(outline.placement(item)) => {
                     bytes += item.range.1 - item.range.0;
                     survey.has_data |= !is_header && !is_blank(&outline.text()[item.range.0..item.range.1]);
                     if is_parted || bytes > CELL_BYTES_MAX {
-                        survey = survey.holding(Holds::Prose);
+                        survey = survey.with_content(RowContent::Prose);
                     }
                 }
                 _ => {}
@@ -77,8 +79,8 @@ impl Survey {
         survey
     }
 
-    fn holding(mut self, holds: Holds) -> Self {
-        self.holds = self.holds.max(holds);
+    fn with_content(mut self, holds: RowContent) -> Self {
+        self.content = self.content.max(holds);
         self
     }
 }
@@ -89,16 +91,16 @@ fn is_blank(text: &str) -> bool {
 
 /// A data row that is being parsed.
 pub(super) struct OpenRow {
-    row: Row,
+    row: RowBuilder,
     kind: RowKind,
-    cell: Option<Span>,
+    open_cell_span: Option<CellSpan>,
     /// Merged cells that span into this row from the rows above.
-    above: Merged,
+    above: MergedCells,
     repeated_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Section {
+pub(super) enum TableSection {
     Head,
     Body,
 }
@@ -106,59 +108,59 @@ pub(super) enum Section {
 impl OpenRow {
     /// Starts a row, given the items after its start tag. Returns `None` if the row is page layout.
     pub(super) fn start(
-        items: &[Item],
-        outline: &Outline<'_>,
-        section: Section,
-        page: &mut Page,
+        items: &[MarkupItem],
+        outline: &MarkupOutline<'_>,
+        section: TableSection,
+        page: &mut PassageWriter,
     ) -> Option<Self> {
-        let survey = Survey::of(items, outline);
-        let above = std::mem::take(&mut page.merged);
+        let survey = RowSummary::from_items(items, outline);
+        let above = std::mem::take(&mut page.merged_cells);
         let is_marked = page.tables.has_marked_header();
-        let is_header = section == Section::Head || (survey.header_cells > 0 && !survey.has_data);
+        let is_header = section == TableSection::Head || (survey.header_cells > 0 && !survey.has_data);
         let is_alone = survey.cells + above.0.len() < 2;
-        let kind = match survey.holds {
-            Holds::Page => return None,
+        let kind = match survey.content {
+            RowContent::Layout => return None,
             // A single wide cell is the title of a table or of a group of rows.
             _ if survey.cells == 0 || (is_alone && (!is_marked || is_header)) => return None,
             _ if is_header => RowKind::Header,
             _ if is_marked || survey.header_cells > 0 => RowKind::Data,
-            Holds::Prose => return None,
-            Holds::Values => RowKind::Unmarked,
+            RowContent::Prose => return None,
+            RowContent::Values => RowKind::Unmarked,
         };
         Some(Self {
-            row: Row::default(),
+            row: RowBuilder::default(),
             kind,
-            cell: None,
+            open_cell_span: None,
             above,
             repeated_bytes: 0,
         })
     }
 
     /// Ends the open cell and starts the next one.
-    pub(super) fn start_cell(&mut self, span: Span, page: &mut Page) {
+    pub(super) fn start_cell(&mut self, span: CellSpan, page: &mut PassageWriter) {
         self.end_cell(page);
-        while self.above.0.contains_key(&self.row.column()) {
+        while self.above.0.contains_key(&self.row.next_column()) {
             self.cover_column(page);
         }
-        self.cell = Some(span);
+        self.open_cell_span = Some(span);
     }
 
-    pub(super) fn end(mut self, page: &mut Page) {
+    pub(super) fn end(mut self, page: &mut PassageWriter) {
         self.end_cell(page);
-        while self.above.0.range(self.row.column()..).next().is_some() {
+        while self.above.0.range(self.row.next_column()..).next().is_some() {
             self.cover_column(page);
         }
         table::end_row(self.row, self.kind, page);
     }
 
-    fn end_cell(&mut self, page: &mut Page) {
-        let Some(span) = self.cell.take() else {
+    fn end_cell(&mut self, page: &mut PassageWriter) {
+        let Some(span) = self.open_cell_span.take() else {
             return;
         };
-        if span == Span::ONE {
+        if span == CellSpan::ONE {
             return self.row.end_cell(page);
         }
-        let first = self.row.column();
+        let first = self.row.next_column();
         self.row.end_cell(page);
         let text = Some(self.row.text_at(first)).filter(|text| text.len() <= REPEATED_BYTES_MAX);
         let mut text: Arc<str> = text.unwrap_or_default().into();
@@ -168,24 +170,27 @@ impl OpenRow {
                 if self.kind != RowKind::Header {
                     text = Arc::default();
                 }
-                self.row.repeat(Arc::clone(&text));
+                self.row.push_repeated(Arc::clone(&text));
             }
             if span.rows > 1 {
-                page.merged.0.insert(column, (Arc::clone(&text), span.rows - 1));
+                page.merged_cells
+                    .0
+                    .insert(column, (Arc::clone(&text), span.rows - 1));
             }
         }
     }
 
     /// Fills the next column with the merged cell that covers it, if any.
-    fn cover_column(&mut self, page: &mut Page) {
-        let column = self.row.column();
+    fn cover_column(&mut self, page: &mut PassageWriter) {
+        let column = self.row.next_column();
         let (text, rows) = self.above.0.remove(&column).unwrap_or_default();
         if rows > 1 {
-            page.merged.0.insert(column, (Arc::clone(&text), rows - 1));
+            page.merged_cells.0.insert(column, (Arc::clone(&text), rows - 1));
         }
         self.repeated_bytes += text.len();
         // The header already has the labels of the rows above.
         let is_shown = self.kind != RowKind::Header && self.repeated_bytes <= REPEATED_BYTES_MAX;
-        self.row.repeat(if is_shown { text } else { Arc::default() });
+        self.row
+            .push_repeated(if is_shown { text } else { Arc::default() });
     }
 }

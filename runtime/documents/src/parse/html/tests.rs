@@ -1,12 +1,12 @@
 //! HTML is read as a browser would display it, even if it is malformed.
 
-use super::super::{Context, parse as parse_segment};
-use super::{OPEN_MAX, REFERENCE_BYTES_MAX, reference_length};
-use crate::format::Format;
+use super::super::{ParseContext, parse as parse_segment};
+use super::{OPEN_INLINE_MAX, REFERENCE_BYTES_MAX, reference_length};
+use crate::format::InputFormat;
 
 #[track_caller]
-fn check_as(format: Format, text: &str, expected: &[(&str, &str)]) {
-    let parsed = parse_segment(format, text, &Context::default());
+fn check_as(format: InputFormat, text: &str, expected: &[(&str, &str)]) {
+    let parsed = parse_segment(format, text, &ParseContext::default());
     let found: Vec<(&str, &str)> = parsed
         .renderings
         .iter()
@@ -22,7 +22,7 @@ fn check_as(format: Format, text: &str, expected: &[(&str, &str)]) {
 
 #[track_caller]
 fn check(text: &str, expected: &[(&str, &str)]) {
-    check_as(Format::Html, text, expected);
+    check_as(InputFormat::Html, text, expected);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn text_between_pre_keeps_its_lines() {
 }
 
 #[test]
-fn what_a_browser_shows_is_read() {
+fn visible_content_is_read() {
     check(
         "<details><summary>Why</summary>Because <i>it</i> is.</details><dl><dt>Ant<dd>An insect</dl>\
          <table><caption>Kinds<tr><th>Name<td>Food<tr><td>Lasius<td>Honeydew</table><button>Open me</button>\
@@ -79,7 +79,7 @@ fn what_a_browser_shows_is_read() {
 }
 
 #[test]
-fn what_a_browser_does_not_show_is_left_out() {
+fn hidden_content_and_menus_are_omitted() {
     let article = "<p>The article has some words, so that it stands alone as a page of its own.</p>";
     check(
         &format!(
@@ -95,7 +95,7 @@ fn what_a_browser_does_not_show_is_left_out() {
 }
 
 #[test]
-fn a_page_of_nothing_but_decoration_is_read() {
+fn page_with_only_boilerplate_is_read() {
     check(
         "<p>Home</p><noscript><p>The whole article stands here for those without scripts, as it should.</p></noscript>",
         &[
@@ -113,7 +113,7 @@ fn a_page_of_nothing_but_decoration_is_read() {
 }
 
 #[test]
-fn elements_that_are_never_closed_swallow_nothing() {
+fn unclosed_elements_lose_no_text() {
     for opened in [
         "<nav>",
         "<nav><ul><li>",
@@ -144,7 +144,7 @@ fn elements_that_are_never_closed_swallow_nothing() {
 }
 
 #[test]
-fn elements_in_the_wrong_order_swallow_nothing() {
+fn misnested_elements_lose_no_text() {
     check(
         "<b>one<p>two</b>three<table>four<tr><td>five</b></table>six",
         &[
@@ -163,9 +163,9 @@ fn elements_in_the_wrong_order_swallow_nothing() {
 }
 
 #[test]
-fn xml_is_read_as_it_stands() {
+fn xml_is_read_without_html_semantics() {
     check_as(
-        Format::Xml,
+        InputFormat::Xml,
         "<?xml version=\"1.0\"?><rss><channel><title>Ant news</title><item><title/><description><![CDATA[Ants <b>find</b> \
          food.]]></description><nav>not a menu</nav><note>They walk <place>home</place> again.</note></item></channel></rss>",
         &[
@@ -180,7 +180,7 @@ fn xml_is_read_as_it_stands() {
 /// The work of a page of so many repeats, and whether its end is still read.
 fn work(repeated: &str, times: usize) -> u64 {
     let text = format!("{}<p>The end of it.", repeated.repeat(times));
-    let parsed = parse_segment(Format::Html, &text, &Context::default());
+    let parsed = parse_segment(InputFormat::Html, &text, &ParseContext::default());
     assert!(
         parsed
             .renderings
@@ -192,7 +192,7 @@ fn work(repeated: &str, times: usize) -> u64 {
 }
 
 #[test]
-fn work_grows_with_the_page_and_nesting_is_bounded() {
+fn parsing_hostile_pages_takes_linear_work() {
     let hostile = [
         "<div>",
         "<b>",
@@ -224,15 +224,15 @@ fn work_grows_with_the_page_and_nesting_is_bounded() {
 }
 
 #[test]
-fn inline_elements_are_remembered_up_to_the_bound() {
+fn tracked_inline_elements_are_limited() {
     // A power is one as long as its element is remembered.
     let power = |around: usize| format!("<p>10{}<sup>2</sup>", "<b>".repeat(around));
-    check(&power(OPEN_MAX - 1), &[("", "10\u{b2}")]);
-    check(&power(OPEN_MAX), &[("", "102")]);
+    check(&power(OPEN_INLINE_MAX - 1), &[("", "10\u{b2}")]);
+    check(&power(OPEN_INLINE_MAX), &[("", "102")]);
 }
 
 #[test]
-fn a_reference_is_looked_up_to_the_bound() {
+fn character_reference_length_is_limited() {
     let length = |name: usize| reference_length(&format!("&{};", "a".repeat(name)));
     assert_eq!(length(REFERENCE_BYTES_MAX), REFERENCE_BYTES_MAX + 2);
     assert_eq!(
@@ -244,7 +244,7 @@ fn a_reference_is_looked_up_to_the_bound() {
 
 /// Of a long number only the beginning was taken for the reference, and the rest for text.
 #[test]
-fn a_number_has_any_number_of_zeros_before_it() {
+fn numeric_references_allow_any_leading_zeros() {
     for zeros in [0, REFERENCE_BYTES_MAX, 10_000] {
         let zeros = "0".repeat(zeros);
         let text = format!("<p>&#{zeros}65;nts &#x{zeros}26; b&#X{zeros}65;es");
@@ -253,7 +253,7 @@ fn a_number_has_any_number_of_zeros_before_it() {
 }
 
 #[test]
-fn words_that_are_no_part_of_the_tree_are_hidden_and_shown_as_a_browser_does() {
+fn hidden_inline_elements_hide_text_only_if_closed() {
     let article = "The article has some words, so that it stands alone as a page of its own.";
     for (text, expected) in [
         ("<a hidden>Skip <i>to</i> it</a>", article.to_owned()),
@@ -268,19 +268,19 @@ fn words_that_are_no_part_of_the_tree_are_hidden_and_shown_as_a_browser_does() {
 
 /// Each paragraph opens all bold words again that were never closed: a page of 1 MB needed 100 GB.
 #[test]
-fn bold_words_that_are_never_closed_cost_nothing_in_later_paragraphs() {
+fn unclosed_bold_tags_keep_parsing_linear() {
     let paragraphs: Vec<String> = (0..5_000)
         .map(|number| format!("<p><b style={number}>x</p>"))
         .collect();
     let page = paragraphs.concat();
-    let parsed = parse_segment(Format::Html, &page, &Context::default());
+    let parsed = parse_segment(InputFormat::Html, &page, &ParseContext::default());
     assert_eq!(parsed.renderings.len(), 5_000);
     assert!(parsed.work <= 60 * page.len() as u64, "{} steps", parsed.work);
 }
 
 /// The tree waited for the end tag of a text field, which was taken for that of another one, and expects no other tag.
 #[test]
-fn texts_without_markup_end_in_the_deep_where_their_own_tag_ends_them() {
+fn deeply_nested_raw_text_ends_at_its_closing_tag() {
     for depth in 380..420 {
         for fields in [
             "<textarea></div><textarea>x</textarea>",
@@ -288,7 +288,7 @@ fn texts_without_markup_end_in_the_deep_where_their_own_tag_ends_them() {
         ] {
             let deep = "<div>".repeat(depth);
             let page = format!("{deep}{fields}<p>y</p>{fields}<h1>z</h1><p>The end of it.");
-            let parsed = parse_segment(Format::Html, &page, &Context::default());
+            let parsed = parse_segment(InputFormat::Html, &page, &ParseContext::default());
             let last = parsed.renderings.last().map(|rendering| rendering.text.as_str());
             assert_eq!(last, Some("The end of it."), "{fields} in {depth} elements");
         }

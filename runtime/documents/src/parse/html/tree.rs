@@ -15,18 +15,18 @@ use html5ever::interface::{Attribute, ElementFlags, NodeOrText, QuirksMode, Tree
 use html5ever::tendril::StrTendril;
 use html5ever::{LocalName, QualName, local_name, ns};
 
-use super::element::Element;
+use super::element::ElementKind;
 
 /// The index of a node.
-pub(super) type Node = u32;
+pub(super) type DomNodeId = u32;
 
 /// The root node.
-pub(super) const DOCUMENT: Node = 0;
+pub(super) const DOCUMENT: DomNodeId = 0;
 
-pub(super) const NOWHERE: Node = u32::MAX;
+pub(super) const NO_NODE: DomNodeId = u32::MAX;
 
-struct Entry {
-    parent: Node,
+struct DomNode {
+    parent: DomNodeId,
     depth: u32,
     name: QualName,
     /// Whether the element's attributes hide it.
@@ -39,19 +39,19 @@ struct Entry {
 
 /// The properties that text inherits from its ancestors in the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Place {
+pub(super) struct TextPlacement {
     /// The nearest enclosing element that separates passages.
-    pub(super) block: Node,
-    pub(super) shown: Shown,
+    pub(super) block: DomNodeId,
+    pub(super) visibility: TextVisibility,
     /// The visibility that would apply without an enclosing ruby annotation.
-    around: Shown,
-    pub(super) keeps_lines: bool,
+    outer_visibility: TextVisibility,
+    pub(super) is_preformatted: bool,
     /// The level of the enclosing heading.
     pub(super) heading: Option<u8>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum Shown {
+pub(super) enum TextVisibility {
     #[default]
     Always,
     /// Visible only if the page has little other text.
@@ -60,32 +60,32 @@ pub(super) enum Shown {
 }
 
 /// The tree under construction, as a sink for the tree builder.
-pub(super) struct Tree {
-    nodes: RefCell<Vec<Entry>>,
-    made: Cell<Node>,
+pub(super) struct DomSink {
+    nodes: RefCell<Vec<DomNode>>,
+    last_created: Cell<DomNodeId>,
     /// The element whose name the builder queried last.
-    named: Cell<Node>,
+    last_queried: Cell<DomNodeId>,
     /// The number of insertions, as a measure of cost.
-    moves: Cell<u64>,
+    insertions: Cell<u64>,
 }
 
-impl Tree {
+impl DomSink {
     pub(super) fn new() -> Self {
         let tree = Self {
             nodes: RefCell::new(Vec::new()),
-            made: Cell::new(NOWHERE),
-            named: Cell::new(NOWHERE),
-            moves: Cell::new(0),
+            last_created: Cell::new(NO_NODE),
+            last_queried: Cell::new(NO_NODE),
+            insertions: Cell::new(0),
         };
         tree.add(QualName::new(None, ns!(), local_name!("")));
         tree
     }
 
-    fn add(&self, name: QualName) -> Node {
+    fn add(&self, name: QualName) -> DomNodeId {
         let mut nodes = self.nodes.borrow_mut();
-        let number = Node::try_from(nodes.len()).unwrap_or(NOWHERE);
-        nodes.push(Entry {
-            parent: NOWHERE,
+        let number = DomNodeId::try_from(nodes.len()).unwrap_or(NO_NODE);
+        nodes.push(DomNode {
+            parent: NO_NODE,
             depth: 0,
             name,
             is_hidden: false,
@@ -96,81 +96,81 @@ impl Tree {
     }
 
     /// Returns the last element that was created since the previous call.
-    pub(super) fn take_made(&self) -> Option<Node> {
-        Some(self.made.replace(NOWHERE)).filter(|node| *node != NOWHERE)
+    pub(super) fn take_last_created(&self) -> Option<DomNodeId> {
+        Some(self.last_created.replace(NO_NODE)).filter(|node| *node != NO_NODE)
     }
 
     /// Records that an element has an end tag.
-    pub(super) fn set_closed(&self, node: Node) {
+    pub(super) fn set_closed(&self, node: DomNodeId) {
         self.nodes.borrow_mut()[node as usize].is_closed = true;
     }
 
     /// Returns the depth of the element whose name the builder queried last.
-    pub(super) fn depth_of_named(&self) -> u32 {
+    pub(super) fn last_queried_depth(&self) -> u32 {
         let nodes = self.nodes.borrow();
         nodes
-            .get(self.named.get() as usize)
+            .get(self.last_queried.get() as usize)
             .map_or(0, |entry| entry.depth)
     }
 
-    pub(super) fn moves(&self) -> u64 {
-        self.moves.get()
+    pub(super) fn insertions(&self) -> u64 {
+        self.insertions.get()
     }
 
-    fn put(&self, parent: Node, child: Node) {
-        self.moves.set(self.moves.get() + 1);
+    fn attach(&self, parent: DomNodeId, child: DomNodeId) {
+        self.insertions.set(self.insertions.get() + 1);
         let mut nodes = self.nodes.borrow_mut();
         let depth = nodes[parent as usize].depth.saturating_add(1);
         nodes[child as usize].parent = parent;
         nodes[child as usize].depth = depth;
     }
 
-    fn put_either(&self, parent: Node, child: NodeOrText<Node>) {
+    fn attach_node_or_text(&self, parent: DomNodeId, child: NodeOrText<DomNodeId>) {
         match child {
-            NodeOrText::AppendNode(node) => self.put(parent, node),
+            NodeOrText::AppendNode(node) => self.attach(parent, node),
             NodeOrText::AppendText(text) => {
                 // The text is whitespace, or run indices that each end with a semicolon.
                 for number in text.split(';').filter_map(|number| number.trim().parse().ok()) {
                     let node = self.add(QualName::new(None, ns!(), local_name!("")));
                     self.nodes.borrow_mut()[node as usize].text = Some(number);
-                    self.put(parent, node);
+                    self.attach(parent, node);
                 }
             }
         }
     }
 
     /// Finds the node of each text run and computes the placement of each node.
-    pub(super) fn finish(self, pieces: usize) -> Finished {
+    pub(super) fn finish(self, pieces: usize) -> DomTree {
         let nodes = self.nodes.into_inner();
-        let mut texts = vec![NOWHERE; pieces];
+        let mut text_nodes = vec![NO_NODE; pieces];
         for (number, entry) in (0..).zip(&nodes) {
-            if let Some(text) = entry.text.and_then(|text| texts.get_mut(text as usize)) {
+            if let Some(text) = entry.text.and_then(|text| text_nodes.get_mut(text as usize)) {
                 *text = number;
             }
         }
-        let revealed = revealed(&nodes);
-        Finished {
-            places: places(&nodes, &revealed),
+        let revealed = find_content_menus(&nodes);
+        DomTree {
+            placements: compute_placements(&nodes, &revealed),
             names: nodes.iter().map(|entry| entry.name.local.clone()).collect(),
             parents: nodes.into_iter().map(|entry| entry.parent).collect(),
-            texts,
+            text_nodes,
         }
     }
 }
 
-pub(super) struct Finished {
-    pub(super) places: Vec<Place>,
+pub(super) struct DomTree {
+    pub(super) placements: Vec<TextPlacement>,
     pub(super) names: Vec<LocalName>,
-    pub(super) parents: Vec<Node>,
-    pub(super) texts: Vec<Node>,
+    pub(super) parents: Vec<DomNodeId>,
+    pub(super) text_nodes: Vec<DomNodeId>,
 }
 
-impl Finished {
+impl DomTree {
     /// Returns the names of a node's `most` innermost ancestors, outermost first.
-    pub(super) fn around(&self, node: Node, most: usize) -> Vec<LocalName> {
+    pub(super) fn ancestor_names(&self, node: DomNodeId, most: usize) -> Vec<LocalName> {
         let mut names = Vec::new();
-        let mut at = self.parents.get(node as usize).copied().unwrap_or(NOWHERE);
-        while at != NOWHERE && at != DOCUMENT && names.len() < most {
+        let mut at = self.parents.get(node as usize).copied().unwrap_or(NO_NODE);
+        while at != NO_NODE && at != DOCUMENT && names.len() < most {
             names.push(self.names[at as usize].clone());
             at = self.parents[at as usize];
         }
@@ -181,7 +181,7 @@ impl Finished {
 
 /// Returns for each node whether it is a `<nav>` that must be read, because it is unclosed or contains the page's main
 /// content.
-fn revealed(nodes: &[Entry]) -> Vec<bool> {
+fn find_content_menus(nodes: &[DomNode]) -> Vec<bool> {
     let mut holds_page = vec![false; nodes.len()];
     for entry in nodes {
         if !matches!(
@@ -205,8 +205,8 @@ fn revealed(nodes: &[Entry]) -> Vec<bool> {
 
 /// Computes the placement of every node. A parent may have been created after its children, so this walks up to the
 /// nearest computed ancestor. Each node is computed once.
-fn places(nodes: &[Entry], revealed: &[bool]) -> Vec<Place> {
-    let mut places: Vec<Option<Place>> = vec![None; nodes.len()];
+fn compute_placements(nodes: &[DomNode], revealed: &[bool]) -> Vec<TextPlacement> {
+    let mut places: Vec<Option<TextPlacement>> = vec![None; nodes.len()];
     let mut way = Vec::new();
     for start in 0..nodes.len() {
         let mut at = start;
@@ -220,9 +220,9 @@ fn places(nodes: &[Entry], revealed: &[bool]) -> Vec<Place> {
         }
         let mut above = places[at].unwrap_or_default();
         while let Some(node) = way.pop() {
-            above = place(
+            above = compute_placement(
                 &nodes[node],
-                Node::try_from(node).unwrap_or(NOWHERE),
+                DomNodeId::try_from(node).unwrap_or(NO_NODE),
                 revealed[node],
                 above,
             );
@@ -232,41 +232,46 @@ fn places(nodes: &[Entry], revealed: &[bool]) -> Vec<Place> {
     places.into_iter().map(Option::unwrap_or_default).collect()
 }
 
-fn place(entry: &Entry, node: Node, is_revealed: bool, above: Place) -> Place {
+fn compute_placement(
+    entry: &DomNode,
+    node: DomNodeId,
+    is_revealed: bool,
+    above: TextPlacement,
+) -> TextPlacement {
     if entry.text.is_some() || node == DOCUMENT {
         return above;
     }
-    let element = Element::of(&entry.name.local);
-    if element == Element::Reading {
-        return Place {
-            shown: Shown::Never,
+    let element = ElementKind::from_name(&entry.name.local);
+    if element == ElementKind::RubyAnnotation {
+        return TextPlacement {
+            visibility: TextVisibility::Never,
             ..above
         };
     }
     let own = match element {
-        Element::LeftOut => Shown::Never,
-        Element::Chrome if !is_revealed => Shown::IfAlone,
-        _ if entry.is_hidden => Shown::IfAlone,
-        _ => Shown::Always,
+        ElementKind::Omitted => TextVisibility::Never,
+        ElementKind::Chrome if !is_revealed => TextVisibility::IfAlone,
+        _ if entry.is_hidden => TextVisibility::IfAlone,
+        _ => TextVisibility::Always,
     };
-    let around = above.around.max(own);
+    let outer_visibility = above.outer_visibility.max(own);
     // A block inside an unclosed ruby annotation is not part of the annotation.
-    let shown = if element.parts_passages() {
-        around
+    let visibility = if element.separates_passages() {
+        outer_visibility
     } else {
-        above.shown.max(own)
+        above.visibility.max(own)
     };
-    Place {
-        block: if element.parts_passages() {
+    TextPlacement {
+        block: if element.separates_passages() {
             node
         } else {
             above.block
         },
-        shown,
-        around,
-        keeps_lines: above.keeps_lines || element == Element::Lines,
+        visibility,
+        outer_visibility,
+        is_preformatted: above.is_preformatted || element == ElementKind::Preformatted,
         heading: above.heading.or_else(|| {
-            let is_heading = element == Element::Heading;
+            let is_heading = element == ElementKind::Heading;
             is_heading.then(|| entry.name.local.as_bytes()[1] - b'0')
         }),
     }
@@ -289,8 +294,8 @@ pub(super) fn is_hidden(attributes: &[Attribute]) -> bool {
     })
 }
 
-impl TreeSink for Tree {
-    type Handle = Node;
+impl TreeSink for DomSink {
+    type Handle = DomNodeId;
     type Output = Self;
     type ElemName<'a> = Ref<'a, QualName>;
 
@@ -300,51 +305,56 @@ impl TreeSink for Tree {
 
     fn parse_error(&self, _: Cow<'static, str>) {}
 
-    fn get_document(&self) -> Node {
+    fn get_document(&self) -> DomNodeId {
         DOCUMENT
     }
 
-    fn get_template_contents(&self, target: &Node) -> Node {
+    fn get_template_contents(&self, target: &DomNodeId) -> DomNodeId {
         *target
     }
 
     fn set_quirks_mode(&self, _: QuirksMode) {}
 
-    fn same_node(&self, one: &Node, other: &Node) -> bool {
+    fn same_node(&self, one: &DomNodeId, other: &DomNodeId) -> bool {
         one == other
     }
 
-    fn elem_name<'a>(&'a self, target: &'a Node) -> Ref<'a, QualName> {
-        self.named.set(*target);
+    fn elem_name<'a>(&'a self, target: &'a DomNodeId) -> Ref<'a, QualName> {
+        self.last_queried.set(*target);
         Ref::map(self.nodes.borrow(), |nodes| &nodes[*target as usize].name)
     }
 
-    fn create_element(&self, name: QualName, attributes: Vec<Attribute>, _: ElementFlags) -> Node {
+    fn create_element(&self, name: QualName, attributes: Vec<Attribute>, _: ElementFlags) -> DomNodeId {
         let node = self.add(name);
         self.nodes.borrow_mut()[node as usize].is_hidden = is_hidden(&attributes);
-        self.made.set(node);
+        self.last_created.set(node);
         node
     }
 
-    fn create_comment(&self, _: StrTendril) -> Node {
+    fn create_comment(&self, _: StrTendril) -> DomNodeId {
         self.add(QualName::new(None, ns!(), local_name!("")))
     }
 
-    fn create_pi(&self, _: StrTendril, _: StrTendril) -> Node {
+    fn create_pi(&self, _: StrTendril, _: StrTendril) -> DomNodeId {
         self.add(QualName::new(None, ns!(), local_name!("")))
     }
 
-    fn append(&self, parent: &Node, child: NodeOrText<Node>) {
-        self.put_either(*parent, child);
+    fn append(&self, parent: &DomNodeId, child: NodeOrText<DomNodeId>) {
+        self.attach_node_or_text(*parent, child);
     }
 
-    fn append_before_sibling(&self, sibling: &Node, child: NodeOrText<Node>) {
+    fn append_before_sibling(&self, sibling: &DomNodeId, child: NodeOrText<DomNodeId>) {
         let parent = self.nodes.borrow()[*sibling as usize].parent;
-        self.put_either(if parent == NOWHERE { DOCUMENT } else { parent }, child);
+        self.attach_node_or_text(if parent == NO_NODE { DOCUMENT } else { parent }, child);
     }
 
-    fn append_based_on_parent_node(&self, element: &Node, previous: &Node, child: NodeOrText<Node>) {
-        let has_parent = self.nodes.borrow()[*element as usize].parent != NOWHERE;
+    fn append_based_on_parent_node(
+        &self,
+        element: &DomNodeId,
+        previous: &DomNodeId,
+        child: NodeOrText<DomNodeId>,
+    ) {
+        let has_parent = self.nodes.borrow()[*element as usize].parent != NO_NODE;
         if has_parent {
             self.append_before_sibling(element, child);
         } else {
@@ -354,13 +364,13 @@ impl TreeSink for Tree {
 
     fn append_doctype_to_document(&self, _: StrTendril, _: StrTendril, _: StrTendril) {}
 
-    fn add_attrs_if_missing(&self, _: &Node, _: Vec<Attribute>) {}
+    fn add_attrs_if_missing(&self, _: &DomNodeId, _: Vec<Attribute>) {}
 
-    fn remove_from_parent(&self, target: &Node) {
-        self.nodes.borrow_mut()[*target as usize].parent = NOWHERE;
+    fn remove_from_parent(&self, target: &DomNodeId) {
+        self.nodes.borrow_mut()[*target as usize].parent = NO_NODE;
     }
 
-    fn reparent_children(&self, node: &Node, new_parent: &Node) {
+    fn reparent_children(&self, node: &DomNodeId, new_parent: &DomNodeId) {
         // The builder only reparents children for formatting elements, which it never receives.
         let mut nodes = self.nodes.borrow_mut();
         for child in nodes.iter_mut().filter(|entry| entry.parent == *node) {

@@ -5,7 +5,7 @@
 //! as plain text. Common extensions are accepted: one value per line, comments, trailing commas and unquoted names.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum ExpectedToken {
     Value,
     Name,
     Colon,
@@ -14,79 +14,83 @@ enum Next {
 }
 
 /// Whether the whole text is JSON, allowing common extensions.
-pub(crate) fn is_data(text: &[u8]) -> bool {
-    let mut reader = Reader {
+pub(crate) fn is_json_like(text: &[u8]) -> bool {
+    let mut reader = JsonValidator {
         text,
         at: 0,
-        open: Vec::new(),
+        open_brackets: Vec::new(),
     };
-    let mut next = Next::Value;
-    while let Some(sign) = reader.next_sign() {
-        match reader.take(next, sign) {
+    let mut next = ExpectedToken::Value;
+    while let Some(sign) = reader.peek_token_start() {
+        match reader.consume_token(next, sign) {
             Some(then) => next = then,
             None => return false,
         }
     }
-    reader.open.is_empty()
+    reader.open_brackets.is_empty()
 }
 
-struct Reader<'a> {
+struct JsonValidator<'a> {
     text: &'a [u8],
     at: usize,
-    open: Vec<u8>,
+    open_brackets: Vec<u8>,
 }
 
-impl Reader<'_> {
+impl JsonValidator<'_> {
     /// Consumes the token that starts with `sign`. Returns the token expected next, or `None` if this one is invalid
     /// here.
-    fn take(&mut self, next: Next, sign: u8) -> Option<Next> {
+    fn consume_token(&mut self, next: ExpectedToken, sign: u8) -> Option<ExpectedToken> {
         match (next, sign) {
-            (Next::Value, b'{' | b'[') => {
-                self.open.push(sign);
+            (ExpectedToken::Value, b'{' | b'[') => {
+                self.open_brackets.push(sign);
                 self.at += 1;
-                Some(if sign == b'{' { Next::Name } else { Next::Value })
-            }
-            (Next::Colon, b':') => {
-                self.at += 1;
-                Some(Next::Value)
-            }
-            (Next::Comma, b',') => {
-                self.at += 1;
-                Some(if self.open.last() == Some(&b'{') {
-                    Next::Name
+                Some(if sign == b'{' {
+                    ExpectedToken::Name
                 } else {
-                    Next::Value
+                    ExpectedToken::Value
                 })
             }
-            (Next::Value, b',') if self.open.is_empty() => {
+            (ExpectedToken::Colon, b':') => {
                 self.at += 1;
-                Some(Next::Value)
+                Some(ExpectedToken::Value)
             }
-            (Next::Name | Next::Comma, b'}') => self.close(b'{'),
-            (Next::Value | Next::Comma, b']') => self.close(b'['),
-            (Next::Value, b'"' | b'\'') => self.string().then(|| self.behind_value()),
-            (Next::Name, b'"' | b'\'') => self.string().then_some(Next::Colon),
-            (Next::Value, _) => is_value(self.word()).then(|| self.behind_value()),
-            (Next::Name, _) => (!self.word().is_empty()).then_some(Next::Colon),
+            (ExpectedToken::Comma, b',') => {
+                self.at += 1;
+                Some(if self.open_brackets.last() == Some(&b'{') {
+                    ExpectedToken::Name
+                } else {
+                    ExpectedToken::Value
+                })
+            }
+            (ExpectedToken::Value, b',') if self.open_brackets.is_empty() => {
+                self.at += 1;
+                Some(ExpectedToken::Value)
+            }
+            (ExpectedToken::Name | ExpectedToken::Comma, b'}') => self.close(b'{'),
+            (ExpectedToken::Value | ExpectedToken::Comma, b']') => self.close(b'['),
+            (ExpectedToken::Value, b'"' | b'\'') => self.skip_string().then(|| self.expected_after_value()),
+            (ExpectedToken::Name, b'"' | b'\'') => self.skip_string().then_some(ExpectedToken::Colon),
+            (ExpectedToken::Value, _) => is_value(self.read_word()).then(|| self.expected_after_value()),
+            (ExpectedToken::Name, _) => (!self.read_word().is_empty()).then_some(ExpectedToken::Colon),
             _ => None,
         }
     }
 
-    fn close(&mut self, opened: u8) -> Option<Next> {
+    fn close(&mut self, opened: u8) -> Option<ExpectedToken> {
         self.at += 1;
-        (self.open.pop() == Some(opened)).then(|| self.behind_value())
+        (self.open_brackets.pop() == Some(opened)).then(|| self.expected_after_value())
     }
 
-    const fn behind_value(&self) -> Next {
-        if self.open.is_empty() {
-            Next::Value
+    const fn expected_after_value(&self) -> ExpectedToken {
+        if self.open_brackets.is_empty() {
+            ExpectedToken::Value
         } else {
-            Next::Comma
+            ExpectedToken::Comma
         }
     }
 
     /// Skips whitespace and comments, and returns the next byte without consuming it.
-    fn next_sign(&mut self) -> Option<u8> {
+    fn peek_token_start(&mut self) -> Option<u8> {
         loop {
             let rest = self.text.get(self.at..)?;
             let white = rest.len() - rest.trim_ascii_start().len();
@@ -104,7 +108,7 @@ impl Reader<'_> {
     }
 
     /// Skips a string. Returns `false` if it is not closed on the same line.
-    fn string(&mut self) -> bool {
+    fn skip_string(&mut self) -> bool {
         let quote = self.text[self.at];
         self.at += 1;
         while let Some(sign) = self.text.get(self.at).copied() {
@@ -119,7 +123,7 @@ impl Reader<'_> {
         false
     }
 
-    fn word(&mut self) -> &[u8] {
+    fn read_word(&mut self) -> &[u8] {
         let rest = &self.text[self.at..];
         let is_part =
             |sign: &&u8| sign.is_ascii_alphanumeric() || b"_$+-.".contains(sign) || !sign.is_ascii();

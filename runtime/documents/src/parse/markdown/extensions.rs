@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::{Open, closes, fence_of};
+use super::{MarkdownContext, closes_fence, parse_fence};
 use crate::parse::lines;
 
 /// Overwrites markup without indenting the line. Control characters never reach a passage.
@@ -17,7 +17,7 @@ const INDENT_MAX: usize = 64;
 
 /// The meaning of an indented block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Indented {
+pub(crate) enum IndentMode {
     #[default]
     Code,
     /// Continues a list item or an admonition from the previous segment.
@@ -26,11 +26,11 @@ pub(crate) enum Indented {
     Prose,
 }
 
-pub(super) struct Rewritten<'a> {
+pub(super) struct RewrittenMarkdown<'a> {
     pub(super) text: Cow<'a, str>,
     /// The offsets of line ends that also end a passage, in ascending order.
     pub(super) title_ends: Vec<usize>,
-    pub(super) next: Indented,
+    pub(super) next_indent_mode: IndentMode,
 }
 
 /// Whether `name` is a kind of admonition, such as `note` or `warning`.
@@ -40,47 +40,47 @@ pub(in crate::parse) fn is_admonition(name: &str) -> bool {
 }
 
 /// Rewrites a text that starts inside the blocks `open`.
-pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
+pub(super) fn rewrite(text: &str, open: MarkdownContext) -> RewrittenMarkdown<'_> {
     let indented = open.indented;
-    let mut rewriter = Rewriter {
+    let mut rewriter = ExtensionRewriter {
         bytes: Cow::Borrowed(text.as_bytes()),
         title_ends: Vec::new(),
         indented,
         starts_block: open.columns.is_none(),
     };
     let mut fence = None;
-    let mut next = indented;
+    let mut next_indent_mode = indented;
     let mut is_module = false;
-    for (start, line) in lines::of(text) {
+    for (start, line) in lines::with_offsets(text) {
         let content = line.trim();
         let line = line.trim_end();
         if let Some(marker) = fence {
-            fence = fence.filter(|_| !closes(content.trim_start_matches(['>', ' ']), marker));
+            fence = fence.filter(|_| !closes_fence(content.trim_start_matches(['>', ' ']), marker));
             rewriter.starts_block = true;
             continue;
         }
-        let is_at_margin = line.len() == content.len() && (start > 0 || !open.is_in_line);
-        if !content.is_empty() && is_at_margin && indented != Indented::Prose {
-            rewriter.indented = Indented::Code;
-            next = if opens_container(content) {
-                Indented::Continuation
+        let is_at_margin = line.len() == content.len() && (start > 0 || !open.starts_mid_line);
+        if !content.is_empty() && is_at_margin && indented != IndentMode::Prose {
+            rewriter.indented = IndentMode::Code;
+            next_indent_mode = if opens_container(content) {
+                IndentMode::Continuation
             } else {
-                Indented::Code
+                IndentMode::Code
             };
         }
         let is_statement = ["import ", "export "].iter().any(|word| line.starts_with(word));
-        let starts_module = indented == Indented::Prose && rewriter.starts_block && is_statement;
+        let starts_module = indented == IndentMode::Prose && rewriter.starts_block && is_statement;
         is_module = !content.is_empty() && (is_module || starts_module);
         if is_module {
             rewriter.fill(start..start + line.len(), b' ');
         } else {
-            rewriter.line(start..start + line.len() - content.len(), content);
+            rewriter.rewrite_line(start..start + line.len() - content.len(), content);
             let after_markers =
                 content.trim_start_matches(|sign: char| "-*+>.) ".contains(sign) || sign.is_ascii_digit());
-            fence = fence_of(after_markers).map(|(marker, _)| marker);
+            fence = parse_fence(after_markers).map(|(marker, _)| marker);
         }
     }
-    Rewritten {
+    RewrittenMarkdown {
         text: match rewriter.bytes {
             Cow::Borrowed(_) => Cow::Borrowed(text),
             Cow::Owned(bytes) => {
@@ -88,27 +88,27 @@ pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
             }
         },
         title_ends: rewriter.title_ends,
-        next,
+        next_indent_mode,
     }
 }
 
-struct Rewriter<'a> {
+struct ExtensionRewriter<'a> {
     bytes: Cow<'a, [u8]>,
     title_ends: Vec<usize>,
-    indented: Indented,
+    indented: IndentMode,
     starts_block: bool,
 }
 
-impl Rewriter<'_> {
+impl ExtensionRewriter<'_> {
     fn fill(&mut self, range: Range<usize>, byte: u8) {
         self.bytes.to_mut()[range].fill(byte);
     }
 
     /// Rewrites a line outside fenced code blocks.
-    fn line(&mut self, indent: Range<usize>, content: &str) {
+    fn rewrite_line(&mut self, indent: Range<usize>, content: &str) {
         let start = indent.end;
         let end = indent.end + content.len();
-        let is_tag = self.indented == Indented::Prose && is_component(content);
+        let is_tag = self.indented == IndentMode::Prose && is_component(content);
         if content.is_empty()
             || is_tag
             || (indent.len() < 4 && is_shortcode(content))
@@ -120,7 +120,7 @@ impl Rewriter<'_> {
             self.starts_block = true;
             return;
         }
-        if std::mem::take(&mut self.starts_block) && self.indented != Indented::Code {
+        if std::mem::take(&mut self.starts_block) && self.indented != IndentMode::Code {
             self.nest(indent);
         }
         if let Some(title) = admonition_title(content) {
@@ -132,7 +132,7 @@ impl Rewriter<'_> {
             self.fill(start..start + title.start, FILLER);
             self.fill(start + title.end..end, FILLER);
             self.title_ends.push(end);
-        } else if let Some(at) = anchor(content).or_else(|| alert(content)) {
+        } else if let Some(at) = anchor_start(content).or_else(|| alert_start(content)) {
             self.fill(start + at..end, FILLER);
         }
     }
@@ -220,7 +220,7 @@ fn is_enclosed(content: &str, open: &str, close: &str) -> bool {
 }
 
 /// Returns the position of the attributes that end a heading, such as `{#anchor}` or `{: .class }`.
-fn anchor(content: &str) -> Option<usize> {
+fn anchor_start(content: &str) -> Option<usize> {
     let is_heading = content.starts_with('#') && content.trim_start_matches('#').starts_with(' ');
     let (title, attributes) = content
         .strip_suffix('}')
@@ -234,7 +234,7 @@ fn anchor(content: &str) -> Option<usize> {
 }
 
 /// Returns the position of GitHub's marker in `> [!NOTE]`.
-fn alert(content: &str) -> Option<usize> {
+fn alert_start(content: &str) -> Option<usize> {
     let marker = content.strip_prefix('>')?.trim_start();
     let name = marker.strip_prefix("[!")?.strip_suffix(']')?;
     is_admonition(name).then(|| content.len() - marker.len())

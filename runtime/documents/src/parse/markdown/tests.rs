@@ -1,9 +1,9 @@
 //! Nested Markdown, outlines, code, and the extensions of documentation sites.
 
 use super::super::tests::check_structure;
-use super::super::{Context, parse};
+use super::super::{ParseContext, parse};
 use super::NESTED_MAX;
-use crate::format::Format;
+use crate::format::InputFormat;
 
 /// What is read of some words that stand in this many fences of Markdown.
 fn read(fences: usize) -> String {
@@ -11,18 +11,18 @@ fn read(fences: usize) -> String {
         let fence = "`".repeat(3 + level);
         format!("Words.\n\n{fence}md\n{inside}\n{fence}\n")
     });
-    let mut parsed = parse(Format::Markdown, &text, &Context::default());
+    let mut parsed = parse(InputFormat::Markdown, &text, &ParseContext::default());
     parsed.renderings.pop().expect("there is text").text
 }
 
 #[test]
-fn fences_of_markdown_are_believed_up_to_the_bound() {
+fn nested_markdown_fences_have_a_depth_limit() {
     assert_eq!(read(NESTED_MAX), "bold word");
     assert_eq!(read(NESTED_MAX + 1), "**bold** word");
 }
 
 #[test]
-fn headings_form_an_outline_below_the_title_of_the_front_matter() {
+fn headings_nest_below_the_front_matter_title() {
     check_structure(
         "a.md",
         "---\ntitle: \"Hive\"\n---\n\nIntro.\n\n# Hive\n\nOne.\n\n### Combs {#combs}\n\nTwo.\n\n\
@@ -68,7 +68,7 @@ fn admonitions_and_tabs_are_prose() {
 }
 
 #[test]
-fn mdx_has_no_indented_code_and_its_components_are_left_out() {
+fn mdx_omits_components_and_has_no_indented_code() {
     check_structure(
         "a.mdx",
         "import {\n  Tabs } from './tabs';\n\n## Setup {/* #setup */}\n\n<Tabs>\n  <Tab value={1}>\n    Run `hive`\n    twice.\n\n    \

@@ -1,38 +1,38 @@
 //! `AsciiDoc` section titles, code blocks and tables.
 
-use super::{Block, Extent, Opening, is_blank, push_tail};
-use crate::parse::Page;
-use crate::parse::lines::{Line, Lines};
-use crate::parse::table::{self, Row, RowKind};
+use super::{BlockExtent, BlockStart, ProseBlock, is_blank, push_tail};
+use crate::parse::PassageWriter;
+use crate::parse::lines::{Line, LineReader};
+use crate::parse::table::{self, RowBuilder, RowKind};
 
 const TABLE_DELIMITER: &str = "|===";
 
 /// A table between two `|===` lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Table {
+pub(crate) struct AsciiDocTable {
     /// The number of columns, once it is known.
     columns: Option<usize>,
-    kind: RowKind,
+    next_row_kind: RowKind,
     column: usize,
 }
 
 /// Returns the block that starts on the first line, or on the second if the first holds its attributes.
-pub(super) fn opening(lines: &[Line<'_>], page: &Page) -> Option<Opening> {
+pub(super) fn block_start(lines: &[Line<'_>], page: &PassageWriter) -> Option<BlockStart> {
     let attributes = Some(lines[0].1.trim_end()).filter(|line| is_attributes(line));
-    let markup = 1 + usize::from(attributes.is_some());
-    let marker = lines.get(markup - 1)?.1.trim_end();
+    let markup_lines = 1 + usize::from(attributes.is_some());
+    let marker = lines.get(markup_lines - 1)?.1.trim_end();
     if marker.starts_with(TABLE_DELIMITER) {
         let attributes = attributes.unwrap_or_default();
-        let block = Block::AsciiDocTable(Table {
+        let block = ProseBlock::AsciiDocTable(AsciiDocTable {
             columns: declared_columns(attributes),
-            kind: match (attributes.contains("noheader"), attributes.contains("header")) {
+            next_row_kind: match (attributes.contains("noheader"), attributes.contains("header")) {
                 (true, _) => RowKind::Data,
                 (false, true) => RowKind::Header,
                 (false, false) => RowKind::Unmarked,
             },
             column: 0,
         });
-        return Some(Opening { markup, block });
+        return Some(BlockStart { markup_lines, block });
     }
     let is_run_of = |sign| marker.len() >= 4 && marker.trim_matches(sign).is_empty();
     // A longer run directly below text underlines a title.
@@ -42,8 +42,8 @@ pub(super) fn opening(lines: &[Line<'_>], page: &Page) -> Option<Opening> {
         _ if (is_run_of('-') || is_run_of('.')) && !is_underline => marker,
         _ => return None,
     };
-    let block = Block::Delimited(marker.into());
-    Some(Opening { markup, block })
+    let block = ProseBlock::Delimited(marker.into());
+    Some(BlockStart { markup_lines, block })
 }
 
 fn is_attributes(line: &str) -> bool {
@@ -70,7 +70,7 @@ fn declared_columns(attributes: &str) -> Option<usize> {
 }
 
 /// Adds a line that is outside any block.
-pub(super) fn push((start, line): Line<'_>, prose: &mut Lines, page: &mut Page) {
+pub(super) fn push_line((start, line): Line<'_>, prose: &mut LineReader, page: &mut PassageWriter) {
     let title = line.trim_start_matches('=');
     let level = line.len() - title.len();
     let is_title = (1..=6).contains(&level) && title.starts_with(' ');
@@ -86,13 +86,13 @@ pub(super) fn push((start, line): Line<'_>, prose: &mut Lines, page: &mut Page) 
     }
 }
 
-impl Table {
-    pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut Page) -> Extent {
+impl AsciiDocTable {
+    pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut PassageWriter) -> BlockExtent {
         let end = lines
             .iter()
             .position(|(_, line)| line.starts_with(TABLE_DELIMITER));
         // A row starts at its first `|`.
-        let mut row = (self.column > 0).then(|| Row::at(self.column));
+        let mut row = (self.column > 0).then(|| RowBuilder::starting_at(self.column));
         for (start, line) in lines[..end.unwrap_or(lines.len())].iter().copied() {
             let mut rest = line;
             let mut cells = 0;
@@ -106,24 +106,24 @@ impl Table {
             push_tail((start, line), rest, page);
             // The first row is the first line or, with one cell per line, all cells up to a blank line.
             if self.columns.is_none() && (cells > 1 || is_blank(line)) {
-                self.columns = row.as_ref().map(|row| row.column() + 1);
+                self.columns = row.as_ref().map(|row| row.next_column() + 1);
             }
         }
         let mut row = row.unwrap_or_default();
-        self.column = row.column();
+        self.column = row.next_column();
         row.end_cell(page);
         if self.is_full(&row) {
             self.column = 0;
         }
         self.end_row(row, page);
-        end.map_or(Extent::Open, |end| Extent::Closed(end + 1))
+        end.map_or(BlockExtent::Open, |end| BlockExtent::Closed(end + 1))
     }
 
     /// Ends the current cell, and returns the row of the next one.
-    fn start_cell(&mut self, row: Option<Row>, page: &mut Page) -> Row {
+    fn start_cell(&mut self, row: Option<RowBuilder>, page: &mut PassageWriter) -> RowBuilder {
         let Some(mut row) = row else {
             page.end_block();
-            return Row::default();
+            return RowBuilder::default();
         };
         row.end_cell(page);
         if self.is_full(&row) {
@@ -132,13 +132,17 @@ impl Table {
         row
     }
 
-    fn is_full(&self, row: &Row) -> bool {
-        self.columns.is_some_and(|columns| row.column() >= columns)
+    fn is_full(&self, row: &RowBuilder) -> bool {
+        self.columns.is_some_and(|columns| row.next_column() >= columns)
     }
 
-    fn end_row(&mut self, row: Row, page: &mut Page) {
+    fn end_row(&mut self, row: RowBuilder, page: &mut PassageWriter) {
         if row.has_text() {
-            table::end_row(row, std::mem::replace(&mut self.kind, RowKind::Data), page);
+            table::end_row(
+                row,
+                std::mem::replace(&mut self.next_row_kind, RowKind::Data),
+                page,
+            );
         }
     }
 }

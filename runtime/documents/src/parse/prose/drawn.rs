@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::{Block, Extent, Opening, is_blank};
-use crate::parse::Page;
+use super::{BlockExtent, BlockStart, ProseBlock, is_blank};
+use crate::parse::PassageWriter;
 use crate::parse::lines::{self, Line};
-use crate::parse::table::{self, Row, RowKind};
+use crate::parse::table::{self, RowBuilder, RowKind};
 
 /// The characters that separate cells.
 const BARS: [char; 3] = ['|', '\u{2502}', '\u{2503}'];
@@ -20,9 +20,9 @@ const RULED_COLUMNS_MAX: usize = 64;
 const GRID_LINES_MAX: usize = 40;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Table {
+pub(crate) struct DrawnTable {
     /// The character position of each column after the first. Empty for a table with bars.
-    columns: Arc<[usize]>,
+    column_starts: Arc<[usize]>,
     /// Whether the table starts with a horizontal rule. If so, its cells may wrap, and a table without bars also ends
     /// with a rule.
     is_framed: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Table {
 }
 
 /// Returns the table that starts on the first line.
-pub(super) fn opening(lines: &[Line<'_>]) -> Option<Opening> {
+pub(super) fn block_start(lines: &[Line<'_>]) -> Option<BlockStart> {
     let first = lines[0].1;
     let second = lines.get(1)?.1;
     let is_framed = lines::is_rule(first);
@@ -52,20 +52,20 @@ pub(super) fn opening(lines: &[Line<'_>]) -> Option<Opening> {
     } else {
         ruled_columns(rule)?
     };
-    let mut table = Table {
-        columns: columns.into(),
+    let mut table = DrawnTable {
+        column_starts: columns.into(),
         is_framed,
         header_lines: 0,
         is_grid: first.trim_start().starts_with("+-") && is_grid(lines),
     };
-    if lines::is_rule(row) || table.cells((0, row))?.len() < 2 {
+    if lines::is_rule(row) || table.split_cells((0, row))?.len() < 2 {
         return None;
     }
     let body = &lines[usize::from(is_framed)..];
     table.header_lines = table.count_header_lines(body);
-    Some(Opening {
-        markup: usize::from(is_framed),
-        block: Block::Drawn(table),
+    Some(BlockStart {
+        markup_lines: usize::from(is_framed),
+        block: ProseBlock::Drawn(table),
     })
 }
 
@@ -95,10 +95,10 @@ fn ruled_columns(rule: &str) -> Option<Vec<usize>> {
     (1..RULED_COLUMNS_MAX).contains(&columns.len()).then_some(columns)
 }
 
-impl Table {
+impl DrawnTable {
     /// Counts the lines above the horizontal rule that ends the header. In a framed table, that rule must use `=`.
     fn count_header_lines(&self, lines: &[Line<'_>]) -> usize {
-        let in_table = |(_, line): &&Line<'_>| lines::is_rule(line) || self.cells((0, line)).is_some();
+        let in_table = |(_, line): &&Line<'_>| lines::is_rule(line) || self.split_cells((0, line)).is_some();
         let top: Vec<&str> = lines
             .iter()
             .take(HEADER_LINES_MAX + 2)
@@ -111,24 +111,24 @@ impl Table {
     }
 
     /// Returns the kind of the next row. A reStructuredText table always marks its header.
-    fn kind(&self) -> RowKind {
+    fn next_row_kind(&self) -> RowKind {
         match self.header_lines {
             1.. => RowKind::Header,
-            0 if self.columns.is_empty() && !self.is_grid => RowKind::Unmarked,
+            0 if self.column_starts.is_empty() && !self.is_grid => RowKind::Unmarked,
             0 => RowKind::Data,
         }
     }
 
     /// Splits a line into cells. Returns `None` if it is not a row of this table.
-    fn cells<'a>(&self, (start, line): Line<'a>) -> Option<Vec<Line<'a>>> {
+    fn split_cells<'a>(&self, (start, line): Line<'a>) -> Option<Vec<Line<'a>>> {
         let line = line.trim_end();
-        if self.columns.is_empty() {
-            return line.contains(BARS).then(|| between_bars((start, line)));
+        if self.column_starts.is_empty() {
+            return line.contains(BARS).then(|| split_at_bars((start, line)));
         }
         let mut cells = Vec::new();
         let mut from = 0;
         let positions = line.char_indices().enumerate();
-        for (_, (at, _)) in positions.filter(|(number, _)| self.columns.binary_search(number).is_ok()) {
+        for (_, (at, _)) in positions.filter(|(number, _)| self.column_starts.binary_search(number).is_ok()) {
             cells.push((
                 start + from,
                 Some(&line[from..at]).filter(|cell| cell.ends_with(' '))?,
@@ -139,23 +139,24 @@ impl Table {
         (!line.is_empty()).then_some(cells)
     }
 
-    pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut Page) -> Extent {
-        let mut pending = Pending::default();
-        let mut extent = Extent::Open;
+    pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut PassageWriter) -> BlockExtent {
+        let mut pending = PendingRow::default();
+        let mut extent = BlockExtent::Open;
         let mut is_after_rule = false;
         for (number, line) in lines.iter().copied().enumerate() {
             let is_rule = lines::is_rule(line.1);
-            let is_gap = is_blank(line.1) && self.is_framed && !self.columns.is_empty() && !is_after_rule;
+            let is_gap =
+                is_blank(line.1) && self.is_framed && !self.column_starts.is_empty() && !is_after_rule;
             if is_rule {
                 pending.end(page);
-            } else if let Some(cells) = self.cells(line) {
+            } else if let Some(cells) = self.split_cells(line) {
                 if !self.is_framed || !pending.continue_with(&cells) {
                     pending.end(page);
-                    pending.kind = self.kind();
+                    pending.kind = self.next_row_kind();
                     pending.cells = cells.into_iter().map(|cell| vec![cell]).collect();
                 }
             } else if !is_gap {
-                extent = Extent::Closed(number);
+                extent = BlockExtent::Closed(number);
                 break;
             }
             is_after_rule = is_rule;
@@ -166,7 +167,7 @@ impl Table {
     }
 }
 
-fn between_bars((start, line): Line<'_>) -> Vec<Line<'_>> {
+fn split_at_bars((start, line): Line<'_>) -> Vec<Line<'_>> {
     let inner = line.trim_start();
     let inner = inner.strip_prefix(BARS).unwrap_or(inner);
     let mut at = start + line.len() - inner.len();
@@ -180,12 +181,12 @@ fn between_bars((start, line): Line<'_>) -> Vec<Line<'_>> {
 
 /// A row whose last cell may continue on the next line.
 #[derive(Default)]
-struct Pending<'a> {
+struct PendingRow<'a> {
     cells: Vec<Vec<Line<'a>>>,
     kind: RowKind,
 }
 
-impl<'a> Pending<'a> {
+impl<'a> PendingRow<'a> {
     /// Adds a line if it continues only the last cell, and returns whether it was consumed. Other cells cannot be
     /// continued, because a passage's text must be in file order.
     fn continue_with(&mut self, cells: &[Line<'a>]) -> bool {
@@ -199,8 +200,8 @@ impl<'a> Pending<'a> {
         is_last
     }
 
-    fn end(&mut self, page: &mut Page) {
-        let mut row = Row::default();
+    fn end(&mut self, page: &mut PassageWriter) {
+        let mut row = RowBuilder::default();
         for cell in self.cells.drain(..) {
             for (start, line) in cell {
                 page.current.push_line_end((start, start));

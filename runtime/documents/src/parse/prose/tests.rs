@@ -81,7 +81,7 @@ fn a_simple_table_without_a_header_rule_has_no_header() {
 }
 
 #[test]
-fn bars_in_prose_are_no_table() {
+fn pipes_in_prose_are_not_a_table() {
     check_structure(
         "a.txt",
         "| A line block\n| of verse\n\nEither a | b\n------------\n\nText.\n",

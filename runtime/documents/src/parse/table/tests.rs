@@ -1,9 +1,9 @@
 //! Rows of Markdown, HTML and XML tables carry their headers.
 
 use super::super::tests::check_structure;
-use super::super::{Context, parse};
+use super::super::{ParseContext, parse};
 use super::*;
-use crate::format::Format;
+use crate::format::InputFormat;
 
 #[test]
 fn markdown_rows_keep_their_columns() {
@@ -53,7 +53,7 @@ fn html_headers_are_marked_or_inferred() {
 }
 
 #[test]
-fn html_rows_with_their_own_labels_or_of_values_have_no_header() {
+fn labelled_or_value_only_html_rows_have_no_header() {
     check_structure(
         "a.html",
         "<table><tr><th>Site<td>Orchard<tr><th>Keeper<td>Ida</table><table><tr><td>Heath<td>12<tr><td>Moor<td>9</table>",
@@ -112,7 +112,7 @@ fn an_html_table_in_markdown_may_have_empty_lines() {
 fn a_huge_header_is_shared_and_its_copies_are_limited() {
     let header = format!("{},", "long label ".repeat(100)).repeat(40);
     let text = format!("{header}\n1\n{}\n", "22,".repeat(40));
-    let rows = parse(Format::Table, &text, &Context::default()).renderings;
+    let rows = parse(InputFormat::Table, &text, &ParseContext::default()).renderings;
     let [short, full] = [&rows[1], &rows[2]].map(|row| row.role.header.clone().expect("it has a header"));
     assert!(Arc::ptr_eq(&short, &full) && full.len() <= HEADER_BYTES_MAX);
     assert!(
@@ -125,8 +125,11 @@ fn a_huge_header_is_shared_and_its_copies_are_limited() {
 
 #[test]
 fn tables_are_tracked_up_to_a_depth_and_a_width() {
-    let mut tables = Tables::default();
+    let mut tables = TableStack::default();
     (0..=NESTED_MAX).for_each(|_| tables.open());
     assert_eq!(tables.0.len(), NESTED_MAX);
-    assert_eq!(Row::at(COLUMNS_MAX + 1).column(), COLUMNS_MAX);
+    assert_eq!(
+        RowBuilder::starting_at(COLUMNS_MAX + 1).next_column(),
+        COLUMNS_MAX
+    );
 }

@@ -5,8 +5,7 @@ use rust_xlsxwriter::{Format, Workbook, XlsxError};
 use super::*;
 
 #[test]
-fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_rows() -> Result<(), XlsxError>
-{
+fn numbers_are_formatted_unrounded_and_merged_cells_repeat() -> Result<(), XlsxError> {
     let mut workbook = Workbook::new();
     let sheet = workbook.add_worksheet();
     let cases = [
@@ -30,14 +29,14 @@ fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_
     let text = read_cells("", &workbook.save_to_buffer()?)
         .expect("it is read")
         .text;
-    let rows: Vec<Vec<Cell>> = text
+    let rows: Vec<Vec<TableCell>> = text
         .lines()
         .map(|line| serde_json::from_str(line).expect("cells"))
         .collect();
     let expected = cases.map(|(number, format, text)| {
         vec![
-            Cell::Text(" a\n b".into()),
-            Cell::Number {
+            TableCell::Text(" a\n b".into()),
+            TableCell::Number {
                 text: text.into(),
                 number: number.to_string(),
                 format: format.into(),
@@ -49,7 +48,7 @@ fn numbers_are_shown_as_formatted_but_never_rounded_and_merged_cells_fill_their_
 }
 
 #[test]
-fn a_formula_that_nothing_has_calculated_has_no_value() -> Result<(), XlsxError> {
+fn an_uncalculated_formula_has_no_value() -> Result<(), XlsxError> {
     let mut workbook = Workbook::new();
     workbook.add_worksheet().write_formula(0, 0, "=1+1")?;
     assert_eq!(

@@ -1,11 +1,11 @@
 //! Assigns locations to the blocks of a Word document. The file has no fixed layout, so page numbers are used only if
 //! the page breaks are known.
 
-use anthill_contracts::ports::extractor::Part;
+use anthill_contracts::ports::extractor::DocumentPart;
 use anthill_text::line::shortened;
 
 use crate::limits::Result;
-use crate::text::{Block, Text, one_line};
+use crate::text::{TextBlock, TextBuilder, one_line};
 
 // Both marks are white space, and cannot occur in XML.
 /// A page break that the author inserted.
@@ -18,7 +18,7 @@ const PAGE_LINES: usize = 24;
 const LINE_BYTES: usize = 80;
 
 /// Returns the mark that separates all pages, if there is one. `page_count` is the count that the file states.
-pub(super) fn reliable_break(blocks: &[Block], page_count: Option<usize>) -> Option<char> {
+pub(super) fn reliable_break(blocks: &[TextBlock], page_count: Option<usize>) -> Option<char> {
     let mut rendered = 0;
     let mut lines = 0;
     let mut lines_max = 0;
@@ -31,11 +31,11 @@ pub(super) fn reliable_break(blocks: &[Block], page_count: Option<usize>) -> Opt
     };
     for block in blocks {
         match block {
-            Block::Heading(_, text) | Block::Paragraph(text) => {
+            TextBlock::Heading(_, text) | TextBlock::Paragraph(text) => {
                 rendered += text.matches(RENDERED_BREAK).count();
                 measure(text);
             }
-            Block::Table(rows) => {
+            TextBlock::Table(rows) => {
                 for row in rows {
                     rendered += breaks(row, RENDERED_BREAK);
                     measure(&row.concat());
@@ -50,11 +50,11 @@ pub(super) fn reliable_break(blocks: &[Block], page_count: Option<usize>) -> Opt
     }
 }
 
-pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Result<()> {
+pub(super) fn write_by_page(blocks: &[TextBlock], mark: char, text: &mut TextBuilder) -> Result<()> {
     let mut page = 1_u32;
-    let mut turn = |count: usize, text: &mut Text| {
+    let mut turn = |count: usize, text: &mut TextBuilder| {
         page = page.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
-        text.locate(Part::Page(page));
+        text.locate(DocumentPart::Page(page));
     };
     let leading = |content: &str| {
         content[..content.len() - content.trim_start().len()]
@@ -64,12 +64,12 @@ pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Re
     turn(0, text);
     for block in blocks {
         match block {
-            Block::Heading(level, content) => {
+            TextBlock::Heading(level, content) => {
                 turn(leading(content), text);
                 text.heading(*level, content)?;
                 turn(content.trim_start().matches(mark).count(), text);
             }
-            Block::Paragraph(content) => {
+            TextBlock::Paragraph(content) => {
                 let mut is_started = false;
                 for (index, piece) in content.split(mark).enumerate() {
                     turn(usize::from(index > 0), text);
@@ -81,7 +81,7 @@ pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Re
                     }
                 }
             }
-            Block::Table(rows) => {
+            TextBlock::Table(rows) => {
                 text.start_table();
                 for row in rows {
                     let before = row.first().map_or(0, |cell| leading(cell));
@@ -97,28 +97,28 @@ pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Re
 
 /// Writes blocks with their section heading as the location. Before the first heading, paragraphs and tables are
 /// numbered instead.
-pub(super) fn write_by_section(blocks: &[Block], text: &mut Text) -> Result<()> {
+pub(super) fn write_by_section(blocks: &[TextBlock], text: &mut TextBuilder) -> Result<()> {
     let mut is_in_section = false;
     let mut paragraphs = 0;
     let mut tables = 0;
     for block in blocks {
         match block {
-            Block::Heading(_, content) | Block::Paragraph(content) if content.trim().is_empty() => {}
-            Block::Heading(_, title) => {
+            TextBlock::Heading(_, content) | TextBlock::Paragraph(content) if content.trim().is_empty() => {}
+            TextBlock::Heading(_, title) => {
                 is_in_section = true;
-                text.locate(Part::Named(format!(
+                text.locate(DocumentPart::Named(format!(
                     "section {}",
                     shortened(&one_line(title), 60)
                 )));
             }
             _ if is_in_section => {}
-            Block::Paragraph(_) => {
+            TextBlock::Paragraph(_) => {
                 paragraphs += 1;
-                text.locate(Part::Named(format!("paragraph {paragraphs}")));
+                text.locate(DocumentPart::Named(format!("paragraph {paragraphs}")));
             }
-            Block::Table(_) => {
+            TextBlock::Table(_) => {
                 tables += 1;
-                text.locate(Part::Named(format!("table {tables}")));
+                text.locate(DocumentPart::Named(format!("table {tables}")));
             }
         }
         text.blocks(std::slice::from_ref(block))?;

@@ -126,7 +126,7 @@ fn merged_and_nested_cells_keep_their_headers() {
 }
 
 #[test]
-fn pages_are_named_only_where_they_are_known() {
+fn page_numbers_are_given_only_if_known() {
     let rendered = "<w:p><w:r><w:t>One </w:t><w:lastRenderedPageBreak/><w:t>two.</w:t></w:r></w:p>";
     assert_eq!(docx(rendered, 2), "<page 1>One <page 2>two.");
     assert_eq!(docx(rendered, 5), "<paragraph 1>One two.");
@@ -188,7 +188,7 @@ fn equations_symbols_and_form_fields_keep_their_meaning() {
 }
 
 #[test]
-fn a_first_row_of_data_is_no_header() {
+fn a_first_row_of_data_is_not_a_header() {
     for (rows, has_header) in [
         ([["Rent", "950"], ["Deposit", "2,850"]], false),
         ([["Name:", "Ada"], ["Town:", "Delft"]], false),

@@ -73,7 +73,7 @@ fn titles_gaps_and_notes_leave_rows_under_their_header() {
 }
 
 #[test]
-fn a_banner_is_no_header_and_a_note_makes_none() {
+fn banners_and_notes_do_not_create_headers() {
     check(
         &grid("Staff,,,Draft\n\nName,Role,Team,City\nAda,cook,A,Bern"),
         "<One R1C1>| Staff |  |  | Draft |\n\n<One R3C1>| Name | Role | Team | City |\n| Ada | cook | A | Bern |",

@@ -24,7 +24,7 @@ fn content() {
             file(&[bytes, mutated(&PAGES, bytes).as_bytes(), last.as_bytes()].map(|page| stream("", page)));
         // The reader would catch a panic of the interpreter.
         let document = load(&bytes).expect("a sound file");
-        let mut budget = Budget::new(MIB);
+        let mut budget = ByteBudget::new(MIB);
         let mut interpreter = Interpreter::new(&document, &mut budget);
         for page in pages(&document).into_iter().flatten() {
             drop(interpreter.page(page));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn plain_http_needs_an_address_and_a_url_has_no_login() {
+fn urls_with_credentials_or_plain_http_hostnames_are_rejected() {
     let checked = |url| endpoint(url, &NetworkRules::default()).map(String::from);
     assert_eq!(
         checked("http://localhost:3000/mcp").as_deref(),

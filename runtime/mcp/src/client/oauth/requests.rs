@@ -34,7 +34,7 @@ impl OAuthHttpClient for OAuthRequests {
     fn execute(&self, asked: OAuthHttpRequest) -> OAuthHttpClientFuture<'_> {
         Box::pin(async move {
             let mut request = reqwest::Request::try_from(asked.request)?;
-            *request.url_mut() = allowed(request.url().as_str(), &self.server, &self.rules)?;
+            *request.url_mut() = check_url(request.url().as_str(), &self.server, &self.rules)?;
             *request.timeout_mut() = Some(Duration::from_secs(super::RENEWAL_SECONDS));
             let is_post = request.method() == "POST";
             let mut response = self.client.execute(request).await?;
@@ -72,7 +72,7 @@ fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
 
 /// Checks a URL that a server supplied. An IP address must be the MCP server's own, or else use HTTPS and be one that a
 /// host name may resolve to.
-fn allowed(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
+fn check_url(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
     let url = endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
     match url
         .host_str()

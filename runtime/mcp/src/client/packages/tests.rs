@@ -3,7 +3,7 @@
 use super::*;
 
 fn parsed(command: &str) -> Result<Option<Package>, String> {
-    Package::of(
+    Package::parse(
         &command.split(' ').map(str::to_owned).collect::<Vec<_>>(),
         Path::new("/packages"),
     )

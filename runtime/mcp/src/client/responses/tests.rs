@@ -6,11 +6,12 @@ const GOOD: &str = r#"{"jsonrpc":"2.0","id":7,"result":{"content":[{"type":"text
 
 fn read(text: &str) -> String {
     let pending = [RequestId::Number(7)];
-    let messages = whole(text, &pending).map_or_else(|| salvaged(text, &pending), |message| vec![message]);
+    let messages =
+        parse_message(text, &pending).map_or_else(|| salvage(text, &pending), |message| vec![message]);
     assert!(
         messages
             .iter()
-            .all(|message| answered(message) == pending.first()),
+            .all(|message| response_id(message) == pending.first()),
         "{text}"
     );
     json!(messages).to_string()
@@ -39,7 +40,7 @@ fn a_response_is_read_or_fails_its_request() {
 }
 
 #[test]
-fn a_log_is_no_response() {
+fn log_lines_are_not_mistaken_for_responses() {
     let earlier = GOOD.replace('7', "6");
     for text in [
         r#"{"id":7,"result":"started"}"#,

@@ -25,7 +25,7 @@ fn structured_content_is_added_unless_the_text_has_it() {
         (json!("plain"), json!(null), "plain"),
     ] {
         assert_eq!(
-            text_of(
+            result_text(
                 &json!({ "content": content, "structuredContent": structured }),
                 false
             ),
@@ -33,6 +33,9 @@ fn structured_content_is_added_unless_the_text_has_it() {
         );
     }
     let both = json!({ "content": [{ "text": "[1]" }], "structuredContent": { "a": 2 } });
-    assert_eq!(text_of(&both, true), "[1]");
-    assert_eq!(text_of(&json!({ "toolResult": 1 }), false), r#"{"toolResult":1}"#);
+    assert_eq!(result_text(&both, true), "[1]");
+    assert_eq!(
+        result_text(&json!({ "toolResult": 1 }), false),
+        r#"{"toolResult":1}"#
+    );
 }

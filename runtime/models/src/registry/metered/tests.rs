@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use anthill_contracts::ports::clock::{Clock, SystemClock};
-use anthill_contracts::ports::model::{AtOnce, ModelRequest};
+use anthill_contracts::ports::model::{ImmediateScheduler, ModelRequest};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::Metered;
+use super::MeteredProvider;
 use crate::metrics;
 use crate::scripted::tests::echoing;
-use crate::scripted::{Fault, Rule, Script, Scripted, ScriptedUsage};
+use crate::scripted::{Script, ScriptRule, ScriptedFault, ScriptedProvider, ScriptedUsage};
 
 /// One answer, then one fault.
 fn script() -> Script {
-    let answer = Rule {
+    let answer = ScriptRule {
         times: Some(1),
         text: "hi".to_owned(),
         usage: Some(ScriptedUsage {
@@ -21,11 +21,11 @@ fn script() -> Script {
             cached_in: 0,
             tokens_out: 2,
         }),
-        ..Rule::default()
+        ..ScriptRule::default()
     };
-    let fault = Rule {
-        fault: Some(Fault::Unavailable),
-        ..Rule::default()
+    let fault = ScriptRule {
+        fault: Some(ScriptedFault::Unavailable),
+        ..ScriptRule::default()
     };
     Script {
         rules: vec![answer, fault],
@@ -35,7 +35,11 @@ fn script() -> Script {
 #[test]
 fn every_request_is_counted_with_its_outcome_and_tokens() {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let provider = Metered::wrap("scripted", Arc::new(Scripted::new(script(), echoing())), &clock);
+    let provider = MeteredProvider::wrap(
+        "scripted",
+        Arc::new(ScriptedProvider::new(script(), echoing())),
+        &clock,
+    );
     let request = ModelRequest {
         model: "scripted/x".parse().expect("a name"),
         system: String::new(),
@@ -49,7 +53,11 @@ fn every_request_is_counted_with_its_outcome_and_tokens() {
     ::metrics::with_local_recorder(&recorder, || {
         metrics::describe();
         for _ in 0..3 {
-            let done = provider.complete(Arc::new(request.clone()), Arc::new(|_| {}), Arc::new(AtOnce));
+            let done = provider.complete(
+                Arc::new(request.clone()),
+                Arc::new(|_| {}),
+                Arc::new(ImmediateScheduler),
+            );
             drop(futures::executor::block_on(done));
         }
     });

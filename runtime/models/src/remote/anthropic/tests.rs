@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::{BLOCKS_MAX, Stream};
+use super::{AnthropicStream, BLOCKS_MAX};
 
 #[test]
-fn a_block_above_the_bound_is_refused() {
-    let mut stream = Stream::default();
+fn too_many_blocks_are_rejected() {
+    let mut stream = AnthropicStream::default();
     let mut begin = |index: usize| {
         let text = json!({ "type": "text", "text": "x" });
         stream.block_start(index as u64, &text, &mut |_| {})

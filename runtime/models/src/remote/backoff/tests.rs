@@ -32,7 +32,7 @@ fn backoff() -> Backoff {
 }
 
 #[test]
-fn waits_double_and_stay_below_the_bound() {
+fn waits_double_up_to_the_maximum() {
     let ceilings: Vec<u128> = [1, 2, 3, 4, 5, 40, u32::MAX]
         .into_iter()
         .map(|attempt| backoff().ceiling(attempt).as_millis())
@@ -41,7 +41,7 @@ fn waits_double_and_stay_below_the_bound() {
 }
 
 #[test]
-fn a_wait_is_not_doubled_above_the_bound() {
+fn the_number_of_doublings_is_limited() {
     let patient = Backoff {
         first: Duration::from_millis(1),
         max: Duration::MAX,
@@ -62,7 +62,7 @@ fn waits_are_spread_over_the_whole_range() {
 }
 
 #[test]
-fn no_try_comes_before_the_time_asked_for() {
+fn waits_honor_retry_after_up_to_the_maximum() {
     let asked = Duration::from_millis(500);
     for _ in 0..50 {
         let wait = backoff().wait(1, Some(asked));

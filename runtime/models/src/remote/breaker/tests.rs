@@ -3,26 +3,32 @@
 use std::time::Duration;
 
 use super::{
-    ANSWERS, Attempt, Breaker, DOUBTED_MAX, HEED_AGAIN, LEFT_MAX, PROBE_WAIT_FIRST, PROBE_WAIT_MAX, RECENT,
+    AttemptKind, CONFIRMED_DEFERRAL_MAX, CircuitBreaker, PEER_REPORT_COOLDOWN, PROBE_WAIT_FIRST,
+    PROBE_WAIT_MAX, SUCCESSES_TO_CLOSE, UNCONFIRMED_DEFERRAL_MAX, WINDOW_SIZE,
 };
 
 /// Fails until the breaker opens, but at most this often; answers how often that was.
-fn failures(breaker: &mut Breaker, most: usize) -> usize {
-    let is_closed = |_: &usize| !breaker.failed(Duration::ZERO, Attempt::Usual, "HTTP 503".to_owned());
+fn failures(breaker: &mut CircuitBreaker, most: usize) -> usize {
+    let is_closed =
+        |_: &usize| !breaker.record_failure(Duration::ZERO, AttemptKind::Normal, "HTTP 503".to_owned());
     (0..most).take_while(is_closed).count()
 }
 
 #[test]
-fn it_opens_when_most_of_the_latest_tries_failed() {
-    let mut breaker = Breaker::default();
+fn opens_when_most_recent_attempts_failed() {
+    let mut breaker = CircuitBreaker::default();
     for _ in 0..100 {
-        assert_eq!(failures(&mut breaker, RECENT / 2), RECENT / 2);
-        for _ in 0..RECENT / 2 {
-            breaker.answered(Attempt::Usual);
+        assert_eq!(failures(&mut breaker, WINDOW_SIZE / 2), WINDOW_SIZE / 2);
+        for _ in 0..WINDOW_SIZE / 2 {
+            breaker.record_success(AttemptKind::Normal);
         }
     }
     assert_eq!(breaker.outage(), None, "half of them is not most");
-    assert_eq!(failures(&mut breaker, RECENT), RECENT / 2, "one more opens it");
+    assert_eq!(
+        failures(&mut breaker, WINDOW_SIZE),
+        WINDOW_SIZE / 2,
+        "one more opens it"
+    );
     assert_eq!(
         breaker.outage().map(|outage| outage.reason.as_str()),
         Some("HTTP 503")
@@ -30,25 +36,25 @@ fn it_opens_when_most_of_the_latest_tries_failed() {
 }
 
 #[test]
-fn it_stays_closed_for_what_never_answered() {
-    assert_eq!(failures(&mut Breaker::default(), 1000), 1000);
-    let mut trusted = Breaker::default();
+fn stays_closed_if_the_provider_never_responded() {
+    assert_eq!(failures(&mut CircuitBreaker::default(), 1000), 1000);
+    let mut trusted = CircuitBreaker::default();
     trusted.trust();
-    assert_eq!(failures(&mut trusted, 1000), RECENT / 2, "but not for ever");
+    assert_eq!(failures(&mut trusted, 1000), WINDOW_SIZE / 2, "but not for ever");
 }
 
 #[test]
-fn a_request_without_retries_opens_it_unless_others_are_answered() {
+fn exhausted_retries_open_it_unless_others_succeed() {
     let check = |answers: &[bool], expected: bool| {
-        let mut breaker = Breaker::default();
+        let mut breaker = CircuitBreaker::default();
         for is_answered in answers {
             if *is_answered {
-                breaker.answered(Attempt::Usual);
+                breaker.record_success(AttemptKind::Normal);
             } else {
-                breaker.failed(Duration::ZERO, Attempt::Usual, "HTTP 503".to_owned());
+                breaker.record_failure(Duration::ZERO, AttemptKind::Normal, "HTTP 503".to_owned());
             }
         }
-        let begins = breaker.used_up(Duration::ZERO, 2, "HTTP 503".to_owned());
+        let begins = breaker.record_retries_exhausted(Duration::ZERO, 2, "HTTP 503".to_owned());
         assert_eq!(
             (begins, breaker.outage().is_some()),
             (expected, expected),
@@ -61,69 +67,80 @@ fn a_request_without_retries_opens_it_unless_others_are_answered() {
 }
 
 #[test]
-fn single_probes_go_out_after_growing_waits_until_some_are_answered() {
-    let mut breaker = Breaker::default();
-    breaker.answered(Attempt::Usual);
-    failures(&mut breaker, RECENT);
+fn single_probes_back_off_until_enough_succeed() {
+    let mut breaker = CircuitBreaker::default();
+    breaker.record_success(AttemptKind::Normal);
+    failures(&mut breaker, WINDOW_SIZE);
     let mut now = Duration::ZERO;
     let mut waits = Vec::new();
     for _ in 0..6 {
         waits.push(breaker.wait(now).as_secs());
         now += breaker.wait(now);
-        assert_eq!(breaker.begin(), Attempt::Probe);
+        assert_eq!(breaker.start_attempt(), AttemptKind::Probe);
         assert_eq!(breaker.wait(now), Duration::MAX, "one at a time");
         // What went out before the outage decides nothing.
-        assert!(!breaker.answered(Attempt::Usual));
-        assert!(!breaker.failed(now, Attempt::Probe, "HTTP 500".to_owned()));
+        assert!(!breaker.record_success(AttemptKind::Normal));
+        assert!(!breaker.record_failure(now, AttemptKind::Probe, "HTTP 500".to_owned()));
     }
     let longest = PROBE_WAIT_MAX.as_secs();
     assert_eq!(waits, [1, 2, 4, 8, longest, longest]);
 
     now += breaker.wait(now);
-    breaker.begin();
-    breaker.abandoned();
+    breaker.start_attempt();
+    breaker.abandon_probe();
     assert_eq!(breaker.wait(now), Duration::ZERO, "another one may go out");
-    for answer in 1..=ANSWERS {
-        assert_eq!(breaker.begin(), Attempt::Probe);
-        assert_eq!(breaker.answered(Attempt::Probe), answer == ANSWERS);
+    for answer in 1..=SUCCESSES_TO_CLOSE {
+        assert_eq!(breaker.start_attempt(), AttemptKind::Probe);
+        assert_eq!(
+            breaker.record_success(AttemptKind::Probe),
+            answer == SUCCESSES_TO_CLOSE
+        );
     }
     assert_eq!(
-        (breaker.wait(now), breaker.begin()),
-        (Duration::ZERO, Attempt::Usual)
+        (breaker.wait(now), breaker.start_attempt()),
+        (Duration::ZERO, AttemptKind::Normal)
     );
 }
 
 #[test]
-fn probes_are_left_to_nodes_that_go_first_but_not_for_ever() {
+fn probing_defers_to_peers_for_a_limited_time() {
     let check = |turn: Duration, expected: Duration| {
-        let mut breaker = Breaker::default();
-        breaker.answered(Attempt::Usual);
-        failures(&mut breaker, RECENT);
-        breaker.heed(Duration::ZERO, Some(turn));
+        let mut breaker = CircuitBreaker::default();
+        breaker.record_success(AttemptKind::Normal);
+        failures(&mut breaker, WINDOW_SIZE);
+        breaker.apply_peer_reports(Duration::ZERO, Some(turn));
         assert_eq!(breaker.wait(Duration::ZERO), expected, "{turn:?}");
-        assert_eq!(breaker.closed_for(Duration::ZERO), Some(PROBE_WAIT_FIRST));
+        assert_eq!(breaker.time_until_probe(Duration::ZERO), Some(PROBE_WAIT_FIRST));
     };
     check(Duration::ZERO, PROBE_WAIT_FIRST);
     check(Duration::from_secs(20), Duration::from_secs(20));
-    check(Duration::MAX, LEFT_MAX);
+    check(Duration::MAX, CONFIRMED_DEFERRAL_MAX);
 }
 
 #[test]
-fn an_outage_of_which_only_others_know_is_doubted() {
+fn peer_reported_outage_is_verified_by_a_probe() {
     let told = Some(Duration::MAX);
-    let mut breaker = Breaker::default();
-    breaker.answered(Attempt::Usual);
-    breaker.heed(Duration::ZERO, told);
-    assert_eq!(breaker.wait(Duration::ZERO), DOUBTED_MAX);
-    assert_eq!(breaker.closed_for(Duration::ZERO), None, "no rumour goes round");
+    let mut breaker = CircuitBreaker::default();
+    breaker.record_success(AttemptKind::Normal);
+    breaker.apply_peer_reports(Duration::ZERO, told);
+    assert_eq!(breaker.wait(Duration::ZERO), UNCONFIRMED_DEFERRAL_MAX);
+    assert_eq!(
+        breaker.time_until_probe(Duration::ZERO),
+        None,
+        "no rumour goes round"
+    );
 
-    assert_eq!(breaker.begin(), Attempt::Probe);
-    assert!(breaker.answered(Attempt::Probe), "one answer is enough");
-    breaker.heed(DOUBTED_MAX, told);
-    assert_eq!(breaker.wait(DOUBTED_MAX), Duration::ZERO, "it has been wrong");
+    assert_eq!(breaker.start_attempt(), AttemptKind::Probe);
+    assert!(breaker.record_success(AttemptKind::Probe), "one answer is enough");
+    breaker.apply_peer_reports(UNCONFIRMED_DEFERRAL_MAX, told);
+    assert_eq!(
+        breaker.wait(UNCONFIRMED_DEFERRAL_MAX),
+        Duration::ZERO,
+        "it has been wrong"
+    );
 
-    breaker.heed(HEED_AGAIN, told);
-    assert_eq!(breaker.wait(HEED_AGAIN), DOUBTED_MAX);
-    breaker.heed(HEED_AGAIN, None);
+    breaker.apply_peer_reports(PEER_REPORT_COOLDOWN, told);
+    assert_eq!(breaker.wait(PEER_REPORT_COOLDOWN), UNCONFIRMED_DEFERRAL_MAX);
+    breaker.apply_peer_reports(PEER_REPORT_COOLDOWN, None);
     assert_eq!(breaker.outage(), None, "the others have taken it back");
 }

@@ -5,7 +5,7 @@ use anthill_contracts::ports::model::{Message, ModelRequest};
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolSpec};
 use serde_json::{Map, Value, json};
 
-use super::{CALLS_MAX, Calls, ID_CHARS_MAX, NAME_CHARS_MAX, Piece, finished};
+use super::{CALLS_MAX, ID_CHARS_MAX, NAME_CHARS_MAX, ToolCallAssembler, ToolCallFragment, normalize};
 
 fn request() -> ModelRequest {
     let tool = |name: &str| ToolSpec {
@@ -27,18 +27,18 @@ fn request() -> ModelRequest {
 
 /// What becomes of pieces, each `[index, id, name, arguments]`: id, name and arguments.
 fn made(pieces: &[Value]) -> Vec<(String, String, Value)> {
-    let mut calls = Calls::default();
+    let mut calls = ToolCallAssembler::default();
     for piece in pieces {
-        let piece = Piece {
+        let piece = ToolCallFragment {
             index: piece[0].as_u64(),
             id: piece[1].as_str(),
             name: piece[2].as_str(),
             args: Some(&piece[3]),
-            whole: None,
+            raw: None,
         };
-        calls.piece(piece).expect("few calls");
+        calls.push(piece).expect("few calls");
     }
-    let calls = finished(&request(), calls.finish());
+    let calls = normalize(&request(), calls.finish());
     calls
         .into_iter()
         .map(|call| (call.call, call.tool, call.args))
@@ -65,7 +65,7 @@ fn b() -> Value {
 }
 
 #[test]
-fn pieces_by_the_rule_make_one_call() {
+fn well_formed_fragments_assemble_into_calls() {
     check(
         &[
             json!([0, "x", "read_file", ""]),
@@ -128,7 +128,7 @@ fn calls_that_share_an_index_or_an_id_stay_apart() {
 }
 
 #[test]
-fn what_is_repeated_counts_once() {
+fn repeated_fragments_count_once() {
     let once = [("x", "read_file", a())];
     let first = "{\"path\"";
     let second = ": \"a.md\"}";
@@ -169,7 +169,7 @@ fn what_is_repeated_counts_once() {
 }
 
 #[test]
-fn arguments_come_in_every_form() {
+fn arguments_are_accepted_in_every_form() {
     let check = |args: Value, expected: Value| {
         check(
             &[json!([0, "x", "read_file", args])],
@@ -235,7 +235,7 @@ fn ids_are_unique_over_the_whole_conversation() {
         args: String::new(),
         state: Map::new(),
     };
-    let calls = finished(
+    let calls = normalize(
         &asked,
         vec![
             raw("call_0"),
@@ -263,13 +263,13 @@ fn ids_are_unique_over_the_whole_conversation() {
 }
 
 #[test]
-fn a_call_above_the_bound_is_refused() {
-    let mut calls = Calls::default();
+fn too_many_calls_are_rejected() {
+    let mut calls = ToolCallAssembler::default();
     let mut begin = |index: usize| {
-        calls.piece(Piece {
+        calls.push(ToolCallFragment {
             index: Some(index as u64),
             name: Some("search"),
-            ..Piece::default()
+            ..ToolCallFragment::default()
         })
     };
     for index in 0..CALLS_MAX {
@@ -280,7 +280,7 @@ fn a_call_above_the_bound_is_refused() {
 }
 
 #[test]
-fn an_id_above_the_bound_is_replaced() {
+fn an_overlong_id_is_replaced() {
     let longest = "i".repeat(ID_CHARS_MAX);
     check(
         &[json!([0, longest, "read_file", A])],

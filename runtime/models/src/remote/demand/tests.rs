@@ -3,16 +3,16 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::{Demand, Sent, rounded};
+use super::{FleetDemand, RequestRateMeter, rounded};
 
 #[test]
-fn a_rate_is_shared_by_what_nodes_ask_for() {
+fn a_rate_is_shared_by_demand() {
     // Of 60 a minute: what each node asks for, and what it gets.
     let check = |wanted: &[f64], expected: &[f64]| {
         let part = |place: usize| {
             let mut others = wanted.to_vec();
-            let own = others.remove(place);
-            60.0 * Demand { own, others }.part(60.0)
+            let local = others.remove(place);
+            60.0 * FleetDemand { local, others }.share(60.0)
         };
         let parts: Vec<f64> = (0..wanted.len()).map(part).collect();
         let is_near = |(part, expected): (&f64, &f64)| (part - expected).abs() < 1e-6;
@@ -28,10 +28,10 @@ fn a_rate_is_shared_by_what_nodes_ask_for() {
 }
 
 #[test]
-fn a_node_that_no_longer_asks_is_soon_seen_to_ask_for_nothing() {
-    let mut sent = Sent::default();
+fn an_idle_nodes_demand_decays_to_zero() {
+    let mut sent = RequestRateMeter::default();
     for second in 0..60 {
-        sent.add(Duration::from_secs(second));
+        sent.record(Duration::from_secs(second));
     }
     let check = |second: u64, waiting: f64, expected: RangeInclusive<u32>| {
         let wanted = rounded(sent.per_minute(Duration::from_secs(second), waiting));

@@ -2,50 +2,54 @@
 
 use std::time::Duration;
 
-use anthill_contracts::fault::Fault;
+use anthill_contracts::fault::FaultKind;
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
-use super::FailureKind::{Account, Astray, Filtered, Key, ModelMissing, Passing, Refused, TooLong};
-use super::{CODE_BYTES_MAX, DETAIL_CHARS_MAX, Failure, FailureKind, Said, is_code, shorten};
+use super::FailureKind::{Account, Filtered, Key, ModelMissing, Refused, TooLong, Transient, WrongEndpoint};
+use super::{
+    AttemptFailure, CODE_BYTES_MAX, DETAIL_CHARS_MAX, FailureKind, ProviderErrorBody, is_code, shorten,
+};
 
-fn of(status: u16, body: &str) -> Failure {
+fn of(status: u16, body: &str) -> AttemptFailure {
     let status = StatusCode::from_u16(status).expect("a status");
-    Failure::of_status(status, &Said::of_body(body))
+    AttemptFailure::from_status(status, &ProviderErrorBody::from_body(body))
 }
 
-fn within(error: &Value) -> Failure {
-    Failure::in_answer(&Said::of_value(error, true).expect("said to be an error"))
+fn within(error: &Value) -> AttemptFailure {
+    AttemptFailure::from_inline_error(
+        &ProviderErrorBody::from_value(error, true).expect("said to be an error"),
+    )
 }
 
 #[test]
-fn each_status_has_one_meaning() {
+fn each_status_maps_to_one_failure_kind() {
     for status in [408, 409, 425, 429, 500, 502, 503, 504, 529] {
         let failure = of(status, "");
-        assert!(failure.may_pass(), "{status}");
-        assert_eq!(failure.into_error("p", "m", 2).fault(), Fault::Transient);
+        assert!(failure.is_retryable(), "{status}");
+        assert_eq!(failure.into_error("p", "m", 2).fault(), FaultKind::Transient);
     }
     for (status, kind) in [
-        (301, Astray),
+        (301, WrongEndpoint),
         (400, Refused),
         (401, Key),
         (402, Account),
         (403, Account),
-        (404, Astray),
-        (405, Astray),
-        (407, Astray),
+        (404, WrongEndpoint),
+        (405, WrongEndpoint),
+        (407, WrongEndpoint),
         (413, TooLong),
         (422, Refused),
-        (501, Astray),
+        (501, WrongEndpoint),
     ] {
         let failure = of(status, "");
         assert_eq!(failure.kind, kind, "{status}");
-        assert!(!failure.may_pass(), "{status}");
+        assert!(!failure.is_retryable(), "{status}");
     }
 }
 
 #[test]
-fn codes_count_before_statuses_and_words_where_neither_says_it() {
+fn codes_override_statuses_and_messages_are_the_fallback() {
     let check = |status: u16, error: Value, kind: FailureKind| {
         let body = json!({ "error": error }).to_string();
         assert_eq!(of(status, &body).kind, kind, "{status} {body}");
@@ -63,7 +67,7 @@ fn codes_count_before_statuses_and_words_where_neither_says_it() {
     check(
         429,
         json!({"code": "rate_limit_exceeded", "message": "too many tokens per minute"}),
-        Passing,
+        Transient,
     );
     check(
         429,
@@ -101,7 +105,7 @@ fn codes_count_before_statuses_and_words_where_neither_says_it() {
         json!({"message": "the request exceeds the available context size"}),
         TooLong,
     );
-    check(503, json!({"message": "billing system down"}), Passing);
+    check(503, json!({"message": "billing system down"}), Transient);
     check(400, json!({"code": "content_filter", "message": "m"}), Filtered);
     check(403, json!({"type": "moderation_error", "message": "m"}), Filtered);
     check(
@@ -136,7 +140,7 @@ fn check_all(kind: FailureKind, errors: &[(u16, Value)]) {
 
 /// One document that a filter flagged was taken for the account, and stopped the whole job for good.
 #[test]
-fn what_a_filter_flags_is_no_matter_of_the_account() {
+fn content_filtering_is_not_an_account_error() {
     check_all(
         Filtered,
         &[
@@ -171,7 +175,7 @@ fn what_a_filter_flags_is_no_matter_of_the_account() {
 
 /// A job waited for ever for a request to fit that no minute would let through.
 #[test]
-fn a_request_above_the_rate_is_too_long_and_others_only_wait() {
+fn request_larger_than_the_rate_limit_is_too_long() {
     let limit = |asked: &str| format!("Rate limit reached for m on tokens per min (TPM): {asked}.");
     check_all(
         TooLong,
@@ -191,7 +195,7 @@ fn a_request_above_the_rate_is_too_long_and_others_only_wait() {
         ],
     );
     check_all(
-        Passing,
+        Transient,
         &[
             (
                 429,
@@ -207,7 +211,7 @@ fn a_request_above_the_rate_is_too_long_and_others_only_wait() {
 
 /// A minute's limit was taken for an empty account, because its words lead to the page about bills.
 #[test]
-fn a_rate_that_is_exceeded_passes_whatever_it_says_of_bills() {
+fn rate_limit_that_mentions_billing_is_transient() {
     let quota = "You exceeded your current quota, please check your plan and billing details.";
     let retry = json!([{"@type": "google.rpc.RetryInfo", "retryDelay": "1.5s"}]);
     let gemini =
@@ -217,7 +221,7 @@ fn a_rate_that_is_exceeded_passes_whatever_it_says_of_bills() {
         Some(Duration::from_millis(1500))
     );
     check_all(
-        Passing,
+        Transient,
         &[
             (429, gemini),
             (
@@ -249,12 +253,12 @@ fn a_rate_that_is_exceeded_passes_whatever_it_says_of_bills() {
         ],
     );
     let waits = "An error occurred (ThrottlingException): Too many tokens, please wait before trying again.";
-    assert_eq!(within(&json!({ "message": waits })).kind, Passing);
+    assert_eq!(within(&json!({ "message": waits })).kind, Transient);
 }
 
 /// Trouble with the account was told as the failure of one document after the other.
 #[test]
-fn an_account_that_is_refused_as_a_bad_request_is_known() {
+fn account_errors_are_recognized_in_bad_requests() {
     let invalid = |message: &str| json!({"error": {"type": "invalid_request_error", "message": message}});
     check_all(
         Account,
@@ -310,9 +314,9 @@ fn an_account_that_is_refused_as_a_bad_request_is_known() {
 }
 
 #[test]
-fn providers_words_are_found_in_every_usual_shape() {
+fn error_messages_are_found_in_all_common_shapes() {
     let check = |body: &str, message: &str, kind: &str| {
-        let said = Said::of_body(body);
+        let said = ProviderErrorBody::from_body(body);
         assert_eq!(
             (said.message.as_str(), said.kind.as_str()),
             (message, kind),
@@ -358,7 +362,7 @@ fn providers_words_are_found_in_every_usual_shape() {
 }
 
 #[test]
-fn an_answer_is_no_error() {
+fn a_normal_response_is_not_an_error() {
     for answer in [
         json!({"choices": [], "error": null}),
         json!({"choices": [{"delta": {}}], "error": {}}),
@@ -368,22 +372,22 @@ fn an_answer_is_no_error() {
         json!({"base_resp": {"status_code": 0, "status_msg": ""}, "choices": []}),
         json!({"text": "more", "error_code": 0}),
     ] {
-        assert_eq!(Said::of_value(&answer, false), None, "{answer}");
+        assert_eq!(ProviderErrorBody::from_value(&answer, false), None, "{answer}");
     }
 }
 
 #[test]
-fn an_error_in_an_answer_keeps_its_status() {
+fn an_embedded_error_keeps_its_status() {
     assert_eq!(within(&json!({"code": "401", "message": "m"})).kind, Key);
-    assert_eq!(within(&json!({"code": 503, "message": "m"})).kind, Passing);
+    assert_eq!(within(&json!({"code": 503, "message": "m"})).kind, Transient);
     assert_eq!(
         within(&json!({"type": "overloaded_error", "message": "m"})).kind,
-        Passing
+        Transient
     );
     assert_eq!(within(&json!({"code": 400, "message": "m"})).kind, Refused);
     assert_eq!(
         within(&json!(null)).kind,
-        Passing,
+        Transient,
         "nothing said is nothing known"
     );
     assert_eq!(
@@ -393,7 +397,7 @@ fn an_error_in_an_answer_keeps_its_status() {
 }
 
 #[test]
-fn words_are_shortened_between_characters() {
+fn messages_are_truncated_at_char_boundaries() {
     assert_eq!(shorten("short"), "short");
     let short = shorten(&"漢".repeat(DETAIL_CHARS_MAX + 5));
     assert_eq!(short.chars().count(), DETAIL_CHARS_MAX + 1);
@@ -401,34 +405,36 @@ fn words_are_shortened_between_characters() {
 }
 
 #[test]
-fn an_outline_says_what_happened_and_repeats_no_words() {
+fn an_outline_omits_the_providers_message() {
     let said = r#"{"error": {"message": "cannot read: my secret plan"}}"#;
-    assert_eq!(of(503, said).outline(), "HTTP 503");
-    assert_eq!(of(401, said).outline(), "HTTP 401");
+    assert_eq!(of(503, said).summary(), "HTTP 503");
+    assert_eq!(of(401, said).summary(), "HTTP 401");
     let overloaded = within(&json!({"type": "overloaded_error", "message": "my secret plan"}));
-    assert_eq!(overloaded.outline(), "the response contains an error");
+    assert_eq!(overloaded.summary(), "the response contains an error");
     let coded = within(&json!({"code": 529, "message": "my secret plan"}));
-    assert_eq!(coded.outline(), "the response contains an error (code 529)");
+    assert_eq!(coded.summary(), "the response contains an error (code 529)");
 }
 
 #[test]
-fn what_was_asked_in_confidence_is_not_repeated() {
-    let said = Said::of_body(r#"{"error": {"message": "bad text: my secret", "code": "bad_input"}}"#)
-        .without_words();
+fn confidential_input_is_not_echoed_in_errors() {
+    let said =
+        ProviderErrorBody::from_body(r#"{"error": {"message": "bad text: my secret", "code": "bad_input"}}"#)
+            .without_message();
     assert_eq!(
-        Failure::of_status(StatusCode::BAD_REQUEST, &said).to_string(),
+        AttemptFailure::from_status(StatusCode::BAD_REQUEST, &said).to_string(),
         "HTTP 400: bad_input"
     );
-    let said = Said::of_body(r#"{"error": {"message": "m", "code": "my secret"}}"#).without_words();
+    let said =
+        ProviderErrorBody::from_body(r#"{"error": {"message": "m", "code": "my secret"}}"#).without_message();
     assert_eq!(
-        Failure::of_status(StatusCode::BAD_REQUEST, &said).to_string(),
+        AttemptFailure::from_status(StatusCode::BAD_REQUEST, &said).to_string(),
         "HTTP 400"
     );
 }
 
 /// An account is flagged in the words that documents are, and the job of such an account ended for good.
 #[test]
-fn a_flagged_account_is_no_filtered_document() {
+fn a_flagged_account_is_not_content_filtering() {
     let flagged = "Your account was flagged for potential abuse. If you feel this is an error, contact us";
     let restricted = "Your organization was restricted by our moderation team";
     let terminated = json!({"code": "access_terminated", "message": "a violation of our usage policies"});
@@ -441,14 +447,14 @@ fn a_flagged_account_is_no_filtered_document() {
 }
 
 #[test]
-fn a_name_above_the_bound_is_not_taken_for_a_code() {
+fn an_overlong_name_is_not_an_error_code() {
     let longest = format!("a_{}", "b".repeat(CODE_BYTES_MAX - 2));
     assert!(is_code(&longest));
     assert!(!is_code(&format!("{longest}b")));
 }
 
 #[test]
-fn a_spend_cap_is_no_rate_limit() {
+fn a_spend_cap_is_not_a_rate_limit() {
     let limited = |message: &str, details: Value| {
         (
             429,
@@ -463,7 +469,7 @@ fn a_spend_cap_is_no_rate_limit() {
         ],
     );
     check_all(
-        Passing,
+        Transient,
         &[
             limited("m", json!({"error_code": null})),
             limited("Your monthly plan allows 50 requests per minute.", Value::Null),
@@ -482,11 +488,12 @@ fn an_error_at_the_top_level_of_an_event_is_found() {
             json!({"type": "error", "code": "context_length_exceeded", "message": "m", "param": null}),
             TooLong,
         ),
-        (json!({"type": "ThrottlingException", "message": "m"}), Passing),
+        (json!({"type": "ThrottlingException", "message": "m"}), Transient),
         (json!({"choices": [], "message": "m", "code": 402}), Account),
-        (json!({"message": "m"}), Passing),
+        (json!({"message": "m"}), Transient),
     ] {
-        let failure = Said::of_value(&event, false).map(|said| Failure::in_answer(&said));
+        let failure =
+            ProviderErrorBody::from_value(&event, false).map(|said| AttemptFailure::from_inline_error(&said));
         assert_eq!(failure.map(|failure| failure.kind), Some(kind), "{event}");
     }
 }

@@ -5,7 +5,7 @@ mod fleet;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-use anthill_contracts::ports::model::AtOnce;
+use anthill_contracts::ports::model::ImmediateScheduler;
 use futures::future::{BoxFuture, join_all};
 use reqwest::StatusCode;
 use reqwest::header::HeaderValue;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::config::ProviderKind;
-use crate::remote::failure::Said;
+use crate::remote::failure::ProviderErrorBody;
 
 const CALLERS: u32 = 200;
 
@@ -131,10 +131,10 @@ impl Server {
 }
 
 fn limiters(clock: Arc<dyn Clock>) -> Limiters {
-    limiters_of(Account::default(), clock)
+    limiters_of(ProviderAccount::default(), clock)
 }
 
-fn limiters_of(account: Account, clock: Arc<dyn Clock>) -> Limiters {
+fn limiters_of(account: ProviderAccount, clock: Arc<dyn Clock>) -> Limiters {
     let config = ProviderConfig {
         concurrency_max: CALLERS,
         ..ProviderConfig::new(ProviderKind::Openai)
@@ -150,9 +150,9 @@ fn clock() -> Arc<dyn Clock> {
 }
 
 /// Lets a try out that has all the time that it needs.
-async fn admit(limiter: &Limiter) -> Admission<'_> {
+async fn admit(limiter: &Limiter) -> AttemptPermit<'_> {
     let mut left = TimeLeft::new(Duration::MAX, Arc::clone(&limiter.clock));
-    let admitted = limiter.admit(0, &AtOnce, &mut left).await;
+    let admitted = limiter.admit(0, &ImmediateScheduler, &mut left).await;
     admitted.expect("its time does not end")
 }
 
@@ -163,40 +163,40 @@ async fn call(limiter: &Limiter, server: &Server, seed: u32) {
     loop {
         let admission = admit(limiter).await;
         way().await;
-        let (outcome, headers, wait) = server.ask(limiter.clock.mono().as_secs_f64());
+        let (outcome, headers, retry_after) = server.ask(limiter.clock.mono().as_secs_f64());
         way().await;
-        admission.heard(&headers);
+        admission.record_headers(&headers);
         let failure = match outcome {
             Outcome::Accepted => {
                 sleep(Duration::from_secs(4)).await;
                 way().await;
-                admission.answered(None);
+                admission.record_success(None);
                 continue;
             }
             Outcome::Refused => {
-                let said = Said {
-                    wait,
-                    ..Said::default()
+                let said = ProviderErrorBody {
+                    retry_after,
+                    ..ProviderErrorBody::default()
                 };
-                Failure::of_status(StatusCode::TOO_MANY_REQUESTS, &said)
+                AttemptFailure::from_status(StatusCode::TOO_MANY_REQUESTS, &said)
             }
-            Outcome::Failed => Failure::passing("HTTP 503"),
+            Outcome::Failed => AttemptFailure::transient("HTTP 503"),
         };
-        let outage = admission.failed(&failure);
-        sleep(outage.or(wait).unwrap_or(Duration::from_millis(500))).await;
+        let outage = admission.record_failure(&failure);
+        sleep(outage.or(retry_after).unwrap_or(Duration::from_millis(500))).await;
     }
 }
 
 /// Has all callers ask for ten minutes.
 async fn run(server: &Server) {
-    let limiter = limiters(clock()).of("m");
+    let limiter = limiters(clock()).for_model("m");
     let callers = (0..CALLERS).map(|seed| call(&limiter, server, seed));
     let end = timeout(Duration::from_mins(10), join_all(callers)).await;
     assert!(end.is_err(), "they ask without end");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_known_limit_is_used_and_kept_from_the_first_request_on() {
+async fn advertised_limit_is_saturated_but_respected() {
     // A bucket is full at first.
     for (counting, allowed) in [(Counting::Bucket, 660), (Counting::Window, 600)] {
         let server = Server::new(counting, 60.0, 0.0..0.0);
@@ -215,7 +215,7 @@ async fn a_known_limit_is_used_and_kept_from_the_first_request_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_that_no_header_names_is_found() {
+async fn an_unadvertised_limit_is_discovered() {
     let server = Server::new(Counting::Silent, 60.0, 0.0..0.0);
     run(&server).await;
     let learned = 180.0..600.0;
@@ -226,7 +226,7 @@ async fn a_limit_that_no_header_names_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_meets_probes_and_no_burst_comes_behind_it() {
+async fn outage_gets_only_probes_and_no_burst_afterwards() {
     let server = Server::new(Counting::Bucket, 600.0, 100.0..120.0);
     run(&server).await;
     let failed = server.count(Outcome::Failed, &(100.0..120.0));
@@ -240,13 +240,13 @@ async fn an_outage_meets_probes_and_no_burst_comes_behind_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_whose_caller_goes_makes_room_for_another() {
-    let limiter = limiters(clock()).of("m");
-    admit(&limiter).await.answered(None);
+async fn a_cancelled_probe_allows_another() {
+    let limiter = limiters(clock()).for_model("m");
+    admit(&limiter).await.record_success(None);
     while limiter.outage().is_none() {
         admit(&limiter)
             .await
-            .failed(&Failure::passing("HTTP 503: the prompt"));
+            .record_failure(&AttemptFailure::transient("HTTP 503: the prompt"));
     }
     let why = limiter.outage().expect("it has just begun");
     assert!(
@@ -261,15 +261,15 @@ async fn a_probe_whose_caller_goes_makes_room_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_waits_for_the_rate_of_its_model_knows_until_when() {
+async fn a_rate_limited_request_reports_its_delay() {
     let limiters = limiters(clock());
-    let limiter = limiters.of("m");
-    let said = Said {
-        wait: Some(Duration::from_secs(30)),
-        ..Said::default()
+    let limiter = limiters.for_model("m");
+    let said = ProviderErrorBody {
+        retry_after: Some(Duration::from_secs(30)),
+        ..ProviderErrorBody::default()
     };
-    let refused = Failure::of_status(StatusCode::TOO_MANY_REQUESTS, &said);
-    admit(&limiter).await.failed(&refused);
+    let refused = AttemptFailure::from_status(StatusCode::TOO_MANY_REQUESTS, &said);
+    admit(&limiter).await.record_failure(&refused);
     assert_eq!(limiters.delay("m"), None, "no request waits");
     let next = timeout(Duration::from_secs(1), admit(&limiter)).await;
     assert!(next.is_err());
@@ -283,39 +283,39 @@ async fn a_request_that_waits_for_the_rate_of_its_model_knows_until_when() {
 }
 
 /// Turns that come after a minute.
-struct Late(AtOnce);
+struct Late(ImmediateScheduler);
 
-impl RequestTurns for Late {
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
+impl RequestScheduler for Late {
+    fn next(&self) -> BoxFuture<'_, RequestPermit> {
         Box::pin(async move {
             sleep(Duration::from_mins(1)).await;
             self.0.next().await
         })
     }
 
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
+    fn place(&self) -> BoxFuture<'_, RequestPermit> {
         self.0.place()
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_for_an_answer_stands_still_while_others_have_their_turns() {
-    let limiter = limiters(clock()).of("m");
+async fn waiting_for_a_slot_does_not_consume_the_timeout() {
+    let limiter = limiters(clock()).for_model("m");
     let mut left = TimeLeft::new(Duration::from_secs(10), clock());
-    let admitted = limiter.admit(0, &Late(AtOnce), &mut left).await;
+    let admitted = limiter.admit(0, &Late(ImmediateScheduler), &mut left).await;
     assert!(admitted.is_some());
     assert!(left.spend(sleep(Duration::from_secs(9))).await.is_ok());
     assert!(left.spend(sleep(Duration::from_secs(2))).await.is_err());
 }
 
 #[test]
-fn models_that_are_not_asked_are_forgotten_beyond_a_bound() {
+fn unused_models_are_evicted_at_the_limit() {
     let limiters = limiters(clock());
-    let used = limiters.of("used");
+    let used = limiters.for_model("used");
     for number in 0..MODELS_MAX {
-        limiters.of(&format!("m{number}"));
+        limiters.for_model(&format!("m{number}"));
     }
-    assert!(Arc::ptr_eq(&used, &limiters.of("used")));
+    assert!(Arc::ptr_eq(&used, &limiters.for_model("used")));
     let remembered = limiters.by_model.lock().expect("no panic while it is held").len();
     assert_eq!(remembered, 2, "that one, and the last of the others");
 }

@@ -9,12 +9,12 @@ use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
-use super::{CHANGES_MAX, Dialect, LIMIT_NAMES, Negotiation};
+use super::{CHANGES_MAX, LIMIT_NAMES, Negotiation, ServerDialect};
 use crate::catalog::ModelFacts;
 use crate::config::ProviderConfig;
 use crate::config::ProviderKind::{self, Anthropic, Openai, Responses};
-use crate::remote::failure::{Failure, Said};
-use crate::remote::target::{Outgoing, Target};
+use crate::remote::failure::{AttemptFailure, ProviderErrorBody};
+use crate::remote::target::{ModelTarget, PreparedRequest};
 
 fn request() -> ModelRequest {
     let tool = ToolSpec {
@@ -32,29 +32,29 @@ fn request() -> ModelRequest {
     }
 }
 
-fn refusal(status: u16, message: &str) -> Failure {
+fn refusal(status: u16, message: &str) -> AttemptFailure {
     let body = json!({"error": {"message": message}}).to_string();
-    Failure::of_status(
+    AttemptFailure::from_status(
         StatusCode::from_u16(status).expect("a status"),
-        &Said::of_body(&body),
+        &ProviderErrorBody::from_body(&body),
     )
 }
 
 /// Sends a request until the server has no objection, and updates what is known. Every try must carry one output limit.
 fn negotiate(
     kind: ProviderKind,
-    known: &mut Dialect,
+    known: &mut ServerDialect,
     request: &ModelRequest,
-    server: impl Fn(&Outgoing) -> Option<Failure>,
-) -> Result<Outgoing, Failure> {
-    let target = Target {
+    server: impl Fn(&PreparedRequest) -> Option<AttemptFailure>,
+) -> Result<PreparedRequest, AttemptFailure> {
+    let target = ModelTarget {
         name: "test",
         config: &ProviderConfig::new(kind),
         facts: &ModelFacts::default(),
     };
     let mut negotiation = Negotiation::new(known.clone());
     for _ in 0..=CHANGES_MAX {
-        let sent = target.outgoing(request, &negotiation.dialect);
+        let sent = target.build_request(request, &negotiation.dialect);
         let limits: Vec<&Value> = LIMIT_NAMES
             .iter()
             .filter_map(|name| sent.body.get(name))
@@ -74,9 +74,9 @@ fn negotiate(
 fn settle(
     kind: ProviderKind,
     request: &ModelRequest,
-    server: impl Fn(&Outgoing) -> Option<Failure>,
-) -> Outgoing {
-    let mut known = Dialect::default();
+    server: impl Fn(&PreparedRequest) -> Option<AttemptFailure>,
+) -> PreparedRequest {
+    let mut known = ServerDialect::default();
     let accepted = negotiate(kind, &mut known, request, server).expect("a form is accepted");
     let next = negotiate(kind, &mut known, request, |_| None).expect("nothing is refused");
     assert_eq!(next.body, accepted.body);
@@ -122,7 +122,7 @@ fn a_limit_that_is_too_large_is_lowered() {
 }
 
 #[test]
-fn a_limit_whose_name_is_rejected_is_renamed_and_keeps_its_size() {
+fn rejected_limit_field_is_renamed_keeping_its_value() {
     for message in [
         "Unsupported parameter: 'max_tokens' is not supported with this model. Use 'max_completion_tokens' instead.",
         "Unrecognized request argument supplied: max_tokens",
@@ -141,9 +141,9 @@ fn a_limit_whose_name_is_rejected_is_renamed_and_keeps_its_size() {
 #[test]
 fn a_limit_whose_value_is_rejected_is_not_renamed() {
     let failure = refusal(400, "max_tokens is out of range");
-    let server = |sent: &Outgoing| sent.body.get("max_tokens").map(|_| failure.clone());
+    let server = |sent: &PreparedRequest| sent.body.get("max_tokens").map(|_| failure.clone());
     assert_eq!(
-        negotiate(Openai, &mut Dialect::default(), &request(), server).err(),
+        negotiate(Openai, &mut ServerDialect::default(), &request(), server).err(),
         Some(failure)
     );
 }
@@ -196,14 +196,14 @@ fn only_the_rejected_field_is_dropped() {
 
 #[test]
 fn a_rejected_value_does_not_drop_other_values_of_its_setting() {
-    let mut known = Dialect::default();
+    let mut known = ServerDialect::default();
     let mut request = request();
     for (choice, expected) in [
         (ToolChoice::Required, Value::Null),
         (ToolChoice::None, json!("none")),
     ] {
         request.settings.tool_choice = Some(choice);
-        let server = |sent: &Outgoing| {
+        let server = |sent: &PreparedRequest| {
             (sent.body["tool_choice"] == "required").then(|| refusal(400, "bad tool_choice"))
         };
         let sent = negotiate(Openai, &mut known, &request, server).expect("a form is accepted");
@@ -247,7 +247,7 @@ fn a_schema_loses_its_patterns_and_then_moves_to_the_prompt() {
 
 #[test]
 fn stale_reasoning_is_dropped_for_one_request_only() {
-    let mut known = Dialect::default();
+    let mut known = ServerDialect::default();
     let mut request = request();
     request.messages.push(Message::Assistant {
         text: "Hello".to_owned(),
@@ -261,14 +261,14 @@ fn stale_reasoning_is_dropped_for_one_request_only() {
         "messages.1.content.0: Invalid `signature` in `thinking` block",
         "Item of type 'reasoning' lacks its following item",
     ] {
-        let server = |sent: &Outgoing| {
+        let server = |sent: &PreparedRequest| {
             sent.body
                 .to_string()
                 .contains("stale")
                 .then(|| refusal(400, message))
         };
         negotiate(Anthropic, &mut known, &request, server).expect("a form is accepted");
-        assert_eq!(known, Dialect::default(), "{message}");
+        assert_eq!(known, ServerDialect::default(), "{message}");
     }
 }
 
@@ -282,26 +282,26 @@ fn chat_switches_to_responses_only_if_the_server_has_them() {
             (sent.kind == Openai).then(|| refusal(400, message))
         });
         assert_eq!(sent.url.path(), "/v1/responses");
-        let server = |sent: &Outgoing| {
+        let server = |sent: &PreparedRequest| {
             Some(if sent.kind == Openai {
                 refusal(400, message)
             } else {
                 refusal(404, "Not Found")
             })
         };
-        let reported = negotiate(Openai, &mut Dialect::default(), &request(), server).err();
+        let reported = negotiate(Openai, &mut ServerDialect::default(), &request(), server).err();
         assert_eq!(reported, Some(refusal(400, message)));
     }
 }
 
 #[test]
-fn a_failure_that_no_form_removes_is_reported() {
+fn a_failure_without_a_workaround_is_reported() {
     for failure in [
         refusal(400, "max_tokens is not allowed"),
         refusal(400, "prompt is too long: 9000 tokens > 8000 maximum"),
         refusal(400, "unknown field `tide`"),
     ] {
-        let reported = negotiate(Openai, &mut Dialect::default(), &request(), |_| {
+        let reported = negotiate(Openai, &mut ServerDialect::default(), &request(), |_| {
             Some(failure.clone())
         });
         assert_eq!(reported.err(), Some(failure));
@@ -316,9 +316,9 @@ fn a_busy_failing_or_charged_try_changes_nothing() {
         refusal(500, message),
         refusal(400, message).accepted(),
     ] {
-        let server = |sent: &Outgoing| sent.body.get("stream_options").map(|_| failure.clone());
+        let server = |sent: &PreparedRequest| sent.body.get("stream_options").map(|_| failure.clone());
         assert_eq!(
-            negotiate(Openai, &mut Dialect::default(), &request(), server).err(),
+            negotiate(Openai, &mut ServerDialect::default(), &request(), server).err(),
             Some(failure)
         );
     }

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::Ordered;
+use super::SchemaOrdered;
 
 #[test]
-fn what_is_demanded_first_is_written_first() {
+fn properties_follow_the_order_of_required() {
     let schema = json!({
         "required": ["reason", "accept"],
         "properties": {
@@ -14,7 +14,7 @@ fn what_is_demanded_first_is_written_first() {
             "reason": {"properties": {"b": {}, "a": {}}, "required": ["b"]},
         },
     });
-    let text = serde_json::to_string(&Ordered::new(&json!([schema]))).expect("a value is JSON");
+    let text = serde_json::to_string(&SchemaOrdered::new(&json!([schema]))).expect("a value is JSON");
     let expected = concat!(
         r#"[{"properties":{"reason":{"properties":{"b":{},"a":{}},"required":["b"]},"#,
         r#""accept":{"type":"boolean"},"note":{"type":"string"}},"required":["reason","accept"]}]"#,

@@ -6,7 +6,10 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::fleet::{ProviderNews, ProviderPace};
 
-use super::{Account, LATER, LIFETIME, MEMBERS_MAX, Others, Peers, REPEAT};
+use super::{
+    MEMBERS_MAX, PROBE_STAGGER, PeerModelStatus, PeerReports, ProviderAccount, REPORT_INTERVAL,
+    REPORT_LIFETIME,
+};
 
 const START: Duration = Duration::from_hours(1);
 
@@ -20,16 +23,16 @@ fn news(about: u64) -> ProviderNews {
 }
 
 #[test]
-fn the_smallest_number_probes_first_and_the_word_of_the_others_ends() {
+fn lowest_node_probes_first_and_peer_reports_expire() {
     let wait = Duration::from_secs(3);
     let check = |closed: &[u64], expected: Option<Duration>| {
-        let mut peers = Peers {
-            here: 2,
-            ..Peers::default()
+        let mut peers = PeerReports {
+            local_node: 2,
+            ..PeerReports::default()
         };
         for from in [1, 3] {
             let closed_for = closed.contains(&from).then_some(Millis::from(wait));
-            peers.hear(
+            peers.receive(
                 START,
                 from,
                 vec![ProviderNews {
@@ -38,20 +41,27 @@ fn the_smallest_number_probes_first_and_the_word_of_the_others_ends() {
                 }],
             );
         }
-        assert_eq!(peers.of(7, START).turn, expected, "{closed:?}");
-        assert_eq!(peers.of(7, START).wanted.len(), 2);
-        assert_eq!(peers.of(8, START), Others::default(), "of another model");
-        assert_eq!(peers.of(7, START + LIFETIME), Others::default());
+        assert_eq!(peers.status_of(7, START).probe_at, expected, "{closed:?}");
+        assert_eq!(peers.status_of(7, START).demands.len(), 2);
+        assert_eq!(
+            peers.status_of(8, START),
+            PeerModelStatus::default(),
+            "of another model"
+        );
+        assert_eq!(
+            peers.status_of(7, START + REPORT_LIFETIME),
+            PeerModelStatus::default()
+        );
     };
     check(&[], None);
     check(&[3], Some(Duration::ZERO));
-    check(&[1], Some(START + wait + LATER));
-    check(&[1, 3], Some(START + wait + LATER));
+    check(&[1], Some(START + wait + PROBE_STAGGER));
+    check(&[1, 3], Some(START + wait + PROBE_STAGGER));
 }
 
 #[test]
-fn the_rate_that_was_learned_last_counts() {
-    let mut peers = Peers::default();
+fn the_most_recently_learned_rate_wins() {
+    let mut peers = PeerReports::default();
     for (from, requests, ago) in [(1, 100, 9_000), (2, 60, 1_000), (3, 80, 5_000)] {
         let pace = ProviderPace {
             requests: Some(requests),
@@ -59,26 +69,26 @@ fn the_rate_that_was_learned_last_counts() {
             ago: Millis(ago),
         };
         let pace = Some(pace);
-        peers.hear(START, from, vec![ProviderNews { pace, ..news(7) }]);
+        peers.receive(START, from, vec![ProviderNews { pace, ..news(7) }]);
     }
-    let pace = peers.of(7, START).pace.expect("three were told");
+    let pace = peers.status_of(7, START).pace.expect("three were told");
     assert_eq!(pace.requests, Some(60));
 }
 
 #[test]
-fn more_than_a_fleet_can_say_is_passed_over() {
-    let mut peers = Peers::default();
+fn reports_beyond_the_limits_are_ignored() {
+    let mut peers = PeerReports::default();
     let models = ProviderNews::MODELS_MAX as u64;
     for from in 0..=MEMBERS_MAX as u64 {
-        peers.hear(START, from, (0..=models).map(news).collect());
+        peers.receive(START, from, (0..=models).map(news).collect());
     }
-    assert_eq!(peers.of(0, START).wanted.len(), MEMBERS_MAX);
-    assert_eq!(peers.of(models, START), Others::default());
+    assert_eq!(peers.status_of(0, START).demands.len(), MEMBERS_MAX);
+    assert_eq!(peers.status_of(models, START), PeerModelStatus::default());
 }
 
 #[test]
-fn what_is_new_is_said_at_once_and_the_rest_now_and_then() {
-    let mut peers = Peers::default();
+fn changes_are_sent_immediately_and_repeated_periodically() {
+    let mut peers = PeerReports::default();
     let mut check = |now: Duration, news: &[ProviderNews], expected: bool| {
         assert_eq!(peers.is_due(now, news), expected, "{now:?}: {news:?}");
     };
@@ -91,17 +101,20 @@ fn what_is_new_is_said_at_once_and_the_rest_now_and_then() {
     check(START, &[news(7)], false);
     check(START, std::slice::from_ref(&closed), true);
     check(START, std::slice::from_ref(&closed), false);
-    check(START + REPEAT, &[closed], true);
+    check(START + REPORT_INTERVAL, &[closed], true);
     // The others need not wait until it has been forgotten.
-    check(START + REPEAT, &[], true);
-    check(START + REPEAT * 2, &[], false);
+    check(START + REPORT_INTERVAL, &[], true);
+    check(START + REPORT_INTERVAL * 2, &[], false);
 }
 
 #[test]
-fn nodes_with_other_keys_speak_of_something_else() {
+fn reports_are_scoped_to_url_key_and_model() {
     let about = |url: &str, key: Option<&str>, model: &str| {
-        let account = Account::new(&url.parse().expect("a URL"), key, Arc::default());
-        account.model(model).news(1.0, None, None).map(|news| news.about)
+        let account = ProviderAccount::new(&url.parse().expect("a URL"), key, Arc::default());
+        account
+            .model(model)
+            .report(1.0, None, None)
+            .map(|news| news.about)
     };
     let one = about("https://a.example/v1", Some("key"), "m");
     assert!(one.is_some());

@@ -1,10 +1,10 @@
 //! Tests that API keys are redacted from errors.
 
-use super::Redactor;
+use super::KeyRedactor;
 
 #[test]
-fn the_own_key_goes_wherever_it_stands() {
-    let redactor = Redactor::new(Some("s3cret/+=key"));
+fn configured_key_is_redacted_in_every_encoding() {
+    let redactor = KeyRedactor::new(Some("s3cret/+=key"));
     for said in [
         "s3cret/+=key",
         "s3cret%2F%2b=key",
@@ -16,8 +16,8 @@ fn the_own_key_goes_wherever_it_stands() {
 }
 
 #[test]
-fn what_looks_like_a_key_goes_too() {
-    let redactor = Redactor::new(None);
+fn key_like_strings_are_redacted() {
+    let redactor = KeyRedactor::new(None);
     assert_eq!(
         redactor.clean("bad key 'sk-proj-0123456789' (AIzaSyA1234567890), sk-abc****wxyz."),
         "bad key '[redacted]' ([redacted]), [redacted]"
@@ -25,7 +25,7 @@ fn what_looks_like_a_key_goes_too() {
 }
 
 #[test]
-fn ordinary_words_stay() {
+fn ordinary_words_are_not_redacted() {
     for text in [
         "the key-value store of sk-learn, naïvely",
         "",
@@ -33,7 +33,7 @@ fn ordinary_words_stay() {
         "key-value",
     ] {
         assert_eq!(
-            Redactor::new(Some("abc")).clean(text),
+            KeyRedactor::new(Some("abc")).clean(text),
             text,
             "too short a key would hit words"
         );

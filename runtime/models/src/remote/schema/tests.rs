@@ -1,6 +1,6 @@
 //! Schemas are sent in the form that providers accept.
 
-use anthill_contracts::job::plan::{Plan, leave_out_calls, leave_out_questions};
+use anthill_contracts::job::plan::{Plan, omit_human_only_keys, omit_tool_nodes};
 use anthill_contracts::ports::model::{LessonsAnswer, OpinionAnswer};
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ fn every_object_is_closed(schema: &Value) -> bool {
 fn the_contracts_of_the_runtime_can_be_closed() {
     let mut plan = schemars::schema_for!(Plan).to_value();
     assert_eq!(closed(&plan, Openai), None, "arguments of calls have any form");
-    leave_out_calls(&mut plan);
+    omit_tool_nodes(&mut plan);
     let schemas = [
         schemars::schema_for!(LessonsAnswer).to_value(),
         schemars::schema_for!(OpinionAnswer).to_value(),
@@ -48,7 +48,7 @@ fn the_contracts_of_the_runtime_can_be_closed() {
 }
 
 #[test]
-fn bounds_go_and_requirements_follow_the_dialect() {
+fn bounds_are_dropped_and_required_follows_the_protocol() {
     let schema = json!({
         "$schema": "x", "title": "T", "type": "object",
         "properties": {
@@ -91,7 +91,7 @@ fn an_open_object_has_no_closed_form() {
 }
 
 #[test]
-fn names_hold_only_what_is_allowed() {
+fn schema_names_are_sanitized() {
     assert_eq!(name("findings v1/é"), "findings_v1__");
     assert_eq!(name(""), "answer");
     for more in [0, 1] {
@@ -100,7 +100,7 @@ fn names_hold_only_what_is_allowed() {
 }
 
 #[test]
-fn a_schema_with_levels_above_the_bound_has_no_closed_form() {
+fn a_too_deep_schema_has_no_closed_form() {
     let mut schema = json!({ "type": "string" });
     for _ in 1..DEPTH_MAX {
         schema = json!({ "type": "array", "items": schema });
@@ -173,15 +173,15 @@ fn patterns_and_formats_stay_if_grammars_support_them() {
 }
 
 #[test]
-fn a_schema_above_anthropics_limits_is_left_out_for_it_alone() {
+fn oversized_schema_is_omitted_only_for_anthropic() {
     let object = |count: u32, kind: Value, is_required: bool| {
         let names = || (0..count).map(|number| format!("p{number}"));
         let properties: Value = names().map(|name| (name, json!({ "type": kind }))).collect();
         json!({"properties": properties, "required": names().filter(|_| is_required).collect::<Value>()})
     };
     let mut plan = schemars::schema_for!(Plan).to_value();
-    leave_out_questions(&mut plan);
-    leave_out_calls(&mut plan);
+    omit_human_only_keys(&mut plan);
+    omit_tool_nodes(&mut plan);
     for (schema, is_sent) in [
         (object(OPTIONAL_MAX, json!("string"), false), true),
         (object(OPTIONAL_MAX + 1, json!("string"), false), false),

@@ -47,7 +47,7 @@ fn a_last_event_needs_no_empty_line() {
 }
 
 #[test]
-fn values_that_a_single_line_end_parts_are_events_of_their_own() {
+fn values_on_consecutive_data_lines_are_separate_events() {
     let text = b"event: a\ndata: {\"n\": 1}\ndata: {\"n\": 2}\r\ndata: [DONE]\n";
     let names: Vec<SseEvent> = ["{\"n\": 1}", "{\"n\": 2}", "[DONE]"]
         .map(|data| event("a", data))
@@ -77,7 +77,7 @@ fn an_error_field_and_a_bare_value_are_events() {
 }
 
 #[test]
-fn a_body_of_values_is_told_by_its_first_character() {
+fn plain_json_is_detected_by_its_first_character() {
     for mark in ["", "\u{feff}", " \r\n"] {
         let whole = format!("{mark}{{\"a\": \"}}\\\"{{\",\n \"b\": [1]\n}}\n");
         assert_eq!(
@@ -102,7 +102,7 @@ fn a_body_of_values_is_told_by_its_first_character() {
 }
 
 #[test]
-fn bounds_encoding_and_pages_are_kept_out() {
+fn oversized_events_invalid_utf8_and_html_are_rejected() {
     let mut decoder = SseDecoder::default();
     let mut events = Vec::new();
     let long = vec![b'x'; EVENT_BYTES_MAX + 1];

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_contracts::ports::model::{Counted, Provider as _, StopReason};
+use anthill_contracts::ports::model::{ModelProvider as _, StopReason, TokenCountSource};
 use anthill_kit::fault_proxy::NetFault;
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ fn failed(code: &str, usage: &Value) -> Value {
 }
 
 /// Sends one try that fails. Returns the source of its counts and its output tokens, if it is charged.
-async fn charge(kind: ProviderKind, fault: &NetFault) -> Option<(Counted, u64)> {
+async fn charge(kind: ProviderKind, fault: &NetFault) -> Option<(TokenCountSource, u64)> {
     let peer = peer([fault.clone()]);
     let mut once = config(kind, &peer.url());
     once.retries_max = 0;
@@ -51,8 +51,8 @@ async fn charge(kind: ProviderKind, fault: &NetFault) -> Option<(Counted, u64)> 
         paid.counted.is_whole(),
         "{paid:?}"
     );
-    if paid.counted == Counted::Bound {
-        assert_eq!([paid.cost, paid.billing.at_bound], [reserved.of_models(); 2]);
+    if paid.counted == TokenCountSource::Bound {
+        assert_eq!([paid.cost, paid.billing.at_bound], [reserved.model_usage(); 2]);
     }
     Some((paid.counted, paid.usage.tokens_out))
 }
@@ -77,14 +77,14 @@ async fn a_try_that_the_provider_declined_is_free() {
 }
 
 #[tokio::test]
-async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
+async fn accepted_try_costs_its_usage_or_its_worst_case() {
     let text = json!({"choices": [{"delta": {"content": "half"}}]});
     let usage = json!({"input_tokens": 9, "output_tokens": 7});
     let running = json!({"choices": [{"delta": {"content": "half"}}], "usage": usage});
     let aborted = json!({"choices": [{"delta": {}, "finish_reason": "error"}], "usage": usage});
-    let bound = (Counted::Bound, 100);
-    let partly = (Counted::Partly, 100);
-    let counted = (Counted::Provider, 7);
+    let bound = (TokenCountSource::Bound, 100);
+    let partly = (TokenCountSource::Partly, 100);
+    let counted = (TokenCountSource::Provider, 7);
     for (kind, fault, expected) in [
         (Openai, NetFault::Close, bound),
         (Openai, NetFault::malformed_stream(), bound),
@@ -104,7 +104,7 @@ async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
 }
 
 #[tokio::test]
-async fn a_try_that_the_provider_ended_is_charged_for_what_it_can_have_produced() {
+async fn provider_aborted_try_is_charged_its_possible_output() {
     let text = json!({"choices": [{"delta": {"content": "half ".repeat(400)}}]});
     let start = json!({"type": "message_start", "message": {"usage": {"input_tokens": 9}}});
     let thinking = json!({"type": "response.output_item.added", "item": {"type": "reasoning"}});

@@ -11,7 +11,7 @@ use super::{KEY, ask, chat_answer, config, peer, remote, request, stream};
 use crate::config::ProviderKind::{Anthropic, Openai};
 
 #[tokio::test]
-async fn what_may_pass_is_tried_again_until_it_has_passed() {
+async fn transient_failures_are_retried_until_success() {
     let peer = peer([
         NetFault::status(500),
         NetFault::status(529),
@@ -30,7 +30,7 @@ async fn what_may_pass_is_tried_again_until_it_has_passed() {
 }
 
 #[tokio::test]
-async fn retry_after_is_honoured_up_to_the_bound() {
+async fn retry_after_is_honored_up_to_the_maximum() {
     let date = httpdate::fmt_http_date(std::time::UNIX_EPOCH + Duration::from_secs(4_000_000_000));
     let peer = peer([
         NetFault::busy("0.2"),
@@ -53,7 +53,7 @@ async fn retry_after_is_honoured_up_to_the_bound() {
 }
 
 #[tokio::test]
-async fn a_cut_stream_is_never_a_short_answer() {
+async fn a_truncated_stream_is_never_accepted() {
     let server = peer([chat_answer("whole"), chat_answer("whole")]);
     let proxy = FaultProxy::start(server.address()).expect("started");
     proxy.plan([NetFault::CutAfter(420)]);
@@ -74,7 +74,7 @@ async fn a_cut_stream_is_never_a_short_answer() {
 }
 
 #[tokio::test]
-async fn an_end_marker_without_a_reason_to_stop_is_no_end() {
+async fn end_marker_without_a_stop_reason_is_an_error() {
     let mut no_retry = config(Openai, "");
     no_retry.retries_max = 0;
     let chat = peer([stream(&[
@@ -118,7 +118,7 @@ async fn garbage_is_malformed_after_all_tries() {
 }
 
 #[tokio::test]
-async fn a_refused_key_is_not_tried_again_and_not_shown() {
+async fn a_rejected_key_is_neither_retried_nor_shown() {
     for (status, code) in [
         (401, "unauthorized"),
         (403, "invalid_api_key"),
@@ -143,7 +143,7 @@ async fn a_refused_key_is_not_tried_again_and_not_shown() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_shortened_and_without_keys() {
+async fn rejection_messages_are_truncated_and_redacted() {
     let said = format!(
         "no model for {KEY}, upstream sk-other-abcdefghijklmnop says: {}",
         "long ".repeat(200)
@@ -167,7 +167,7 @@ async fn a_refusal_is_told_shortened_and_without_keys() {
 }
 
 #[tokio::test]
-async fn an_empty_account_is_not_waited_for() {
+async fn account_errors_are_not_retried() {
     for (status, code) in [
         (429, "insufficient_quota"),
         (402, "x"),
@@ -190,7 +190,7 @@ async fn an_empty_account_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn errors_under_a_status_of_success_are_errors() {
+async fn errors_with_a_success_status_are_detected() {
     let answer = |body: &str, kind: &str| NetFault::Answer {
         status: 200,
         headers: vec![format!("Content-Type: {kind}")],
@@ -243,7 +243,7 @@ async fn errors_under_a_status_of_success_are_errors() {
 }
 
 #[tokio::test]
-async fn errors_inside_a_stream_are_told_apart() {
+async fn only_transient_stream_errors_are_retried() {
     let overloaded = json!({"type": "error", "error": {"type": "overloaded_error", "message": "later"}});
     let messages = peer([
         stream(&[overloaded]),
@@ -266,7 +266,7 @@ async fn errors_inside_a_stream_are_told_apart() {
 }
 
 #[tokio::test]
-async fn silence_has_an_end_at_every_step() {
+async fn first_byte_idle_and_total_timeouts_apply() {
     let mut quick = config(Openai, "");
     quick.retries_max = 0;
     quick.first_byte_timeout = Millis(100);
@@ -313,7 +313,7 @@ async fn silence_has_an_end_at_every_step() {
 }
 
 #[tokio::test]
-async fn an_answer_without_bounds_is_refused() {
+async fn an_oversized_response_is_malformed() {
     let mut no_retry = config(Openai, "");
     no_retry.retries_max = 0;
     let long_event = NetFault::Answer {
@@ -354,7 +354,7 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_unavailable() {
+async fn an_unreachable_server_is_unavailable() {
     let mut absent = config(Openai, "http://127.0.0.1:9");
     absent.retries_max = 1;
     let (reply, _) = ask(&remote(absent), request("Hi")).await;
@@ -367,7 +367,7 @@ async fn a_server_that_is_not_there_is_unavailable() {
 }
 
 #[tokio::test]
-async fn no_more_requests_at_a_time_than_allowed() {
+async fn concurrent_requests_are_limited() {
     let peer = peer([NetFault::Delay(Duration::from_millis(200)), NetFault::Close]);
     let mut one = config(Openai, &peer.url());
     one.concurrency_max = 1;

@@ -6,8 +6,8 @@
 use anthill_contracts::ports::model::StopReason;
 use anthill_kit::mutation::mutated;
 
-use super::super::failure::Failure;
-use super::super::protocol::{Answer, Assembly, Progress};
+use super::super::failure::AttemptFailure;
+use super::super::protocol::{AssembledResponse, EventAssembler, StreamProgress};
 use super::super::sse::SseDecoder;
 use super::super::{anthropic, calls, openai, responses};
 use super::{request, search_tool};
@@ -16,7 +16,9 @@ use super::{request, search_tool};
 const LOOKS_MAX: usize = 4;
 
 /// What a protocol makes of bytes that come in these pieces, and the work of decoding them.
-fn answer<A: Assembly + Default>(pieces: &[&[u8]]) -> (Result<Answer, Failure>, usize) {
+fn answer<A: EventAssembler + Default>(
+    pieces: &[&[u8]],
+) -> (Result<AssembledResponse, AttemptFailure>, usize) {
     let mut decoder = SseDecoder::default();
     let mut events = Vec::new();
     let mut broken = pieces
@@ -29,18 +31,18 @@ fn answer<A: Assembly + Default>(pieces: &[&[u8]]) -> (Result<Answer, Failure>, 
     let mut heard = String::new();
     for event in &events {
         match assembly.event(event, &mut |text| heard.push_str(text)) {
-            Ok(Progress::More) => {}
-            Ok(Progress::Ended) => return (assembly.finish(), decoder.work),
+            Ok(StreamProgress::More) => {}
+            Ok(StreamProgress::Ended) => return (assembly.finish(), decoder.work),
             Err(failure) => return (Err(failure), decoder.work),
         }
     }
     match broken {
-        Some(error) => (Err(Failure::malformed(error.to_string())), decoder.work),
+        Some(error) => (Err(AttemptFailure::malformed(error.to_string())), decoder.work),
         None => (assembly.finish(), decoder.work),
     }
 }
 
-fn check<A: Assembly + Default>(bytes: &[u8]) {
+fn check<A: EventAssembler + Default>(bytes: &[u8]) {
     let (whole, work) = answer::<A>(&[bytes]);
     assert!(
         work <= LOOKS_MAX * bytes.len(),
@@ -57,7 +59,7 @@ fn check<A: Assembly + Default>(bytes: &[u8]) {
     assert!(usage.tokens_in + usage.tokens_out > 0, "no call is free");
     assert!(usage.cached_in + usage.cache_written <= usage.tokens_in);
     assert!(whole.stop != StopReason::ToolCalls || !whole.calls.is_empty() || whole.text.is_empty());
-    for call in calls::finished(&asked, whole.calls) {
+    for call in calls::normalize(&asked, whole.calls) {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
         assert!(
             (1..=64).contains(&call.tool.len()) && call.tool.chars().all(is_plain),
@@ -69,9 +71,9 @@ fn check<A: Assembly + Default>(bytes: &[u8]) {
 }
 
 #[test]
-fn an_empty_tool_call_beside_text_is_no_reason_to_stop_for_tools() {
+fn empty_tool_call_does_not_change_the_stop_reason() {
     let event = br#"data: {"choices":[{"delta":{"content":"Hi","tool_calls":[{}]},"finish_reason":"stop"}]}"#;
-    let (whole, _) = answer::<openai::Stream>(&[event, b"\n\n"]);
+    let (whole, _) = answer::<openai::ChatCompletionsStream>(&[event, b"\n\n"]);
     assert_eq!(whole.expect("an answer").stop, StopReason::End);
 }
 
@@ -85,9 +87,9 @@ fn streams() {
     ];
     bolero::check!().for_each(|bytes: &[u8]| {
         for bytes in [bytes, mutated(&samples, bytes).as_bytes()] {
-            check::<openai::Stream>(bytes);
-            check::<anthropic::Stream>(bytes);
-            check::<responses::Stream>(bytes);
+            check::<openai::ChatCompletionsStream>(bytes);
+            check::<anthropic::AnthropicStream>(bytes);
+            check::<responses::ResponsesStream>(bytes);
         }
     });
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::model::{
-    AtOnce, Draft, ModelError, ModelReply, ModelRequest, Models as _, StopReason,
+    ImmediateScheduler, ModelError, ModelReply, ModelRequest, Models as _, SimulatedReply, StopReason,
 };
 use anthill_kit::fault_proxy::NetFault;
 use anthill_kit::recorded::Recorded;
@@ -19,7 +19,7 @@ use crate::config::ProviderKind::Openai;
 use crate::registry::Registry;
 
 #[tokio::test]
-async fn a_limit_that_an_answer_names_holds_for_the_next_request() {
+async fn an_advertised_limit_delays_the_next_request() {
     let NetFault::Answer {
         status,
         mut headers,
@@ -47,7 +47,7 @@ async fn a_limit_that_an_answer_names_holds_for_the_next_request() {
 }
 
 #[tokio::test]
-async fn a_request_waits_for_the_end_of_an_outage_as_long_as_its_time_allows() {
+async fn request_waits_out_an_outage_until_its_timeout() {
     let outage = (0..30).map(|_| NetFault::Close);
     let peer = peer([chat_answer("hello")].into_iter().chain(outage));
     let mut patient = config(Openai, &peer.url());
@@ -72,7 +72,7 @@ async fn a_request_waits_for_the_end_of_an_outage_as_long_as_its_time_allows() {
 
 /// A provider that was out of order for three minutes stopped 25 jobs, each until a person went on with it.
 #[tokio::test]
-async fn a_job_of_a_daemon_waits_for_a_provider_that_has_never_answered() {
+async fn daemon_job_waits_for_a_provider_that_never_responded() {
     let part = || stream(&[json!({"choices": [{"delta": {"content": "half"}}]})]);
     for (fault, waits) in [
         (NetFault::status(500), true),
@@ -94,7 +94,7 @@ async fn a_job_of_a_daemon_waits_for_a_provider_that_has_never_answered() {
 }
 
 #[tokio::test]
-async fn retries_have_a_budget_for_all_requests_together() {
+async fn all_requests_share_one_retry_budget() {
     let recorded = Recorded::begin();
     let peer = peer([]);
     let mut failing = config(Openai, &peer.url());
@@ -117,7 +117,7 @@ fn node(number: u64, key: &'static str, url: &str) -> Registry {
         providers: [("test".to_owned(), provider)].into(),
         ..ModelsConfig::default()
     };
-    let silent = |_: &ModelRequest| Draft {
+    let silent = |_: &ModelRequest| SimulatedReply {
         text: String::new(),
         tool_calls: Vec::new(),
         stop: StopReason::End,
@@ -132,12 +132,16 @@ fn node(number: u64, key: &'static str, url: &str) -> Registry {
 async fn ask_node(node: &Registry) -> Result<ModelReply, ModelError> {
     let request = request("Hi");
     let provider = node.provider(&request.model).expect("it is configured");
-    let answer = provider.complete(Arc::new(request), Heard::default().sink(), Arc::new(AtOnce));
+    let answer = provider.complete(
+        Arc::new(request),
+        Heard::default().sink(),
+        Arc::new(ImmediateScheduler),
+    );
     answer.await
 }
 
 #[tokio::test]
-async fn a_provider_is_named_while_requests_to_it_fail() {
+async fn a_failing_provider_is_listed_until_it_recovers() {
     let peer = peer([NetFault::status(401), chat_answer("hello")]);
     let node = node(1, "key", &peer.url());
     ask_node(&node).await.expect_err("the key is refused");
@@ -151,16 +155,16 @@ async fn a_provider_is_named_while_requests_to_it_fail() {
 }
 
 #[tokio::test]
-async fn an_outage_of_an_account_is_known_to_the_nodes_that_use_it() {
+async fn outage_is_shared_between_nodes_with_the_same_key() {
     let peer = peer([chat_answer("hello"), chat_answer("hello")]);
     let [first, same, other] =
         [(1, "key"), (2, "key"), (3, "other")].map(|(number, key)| node(number, key, &peer.url()));
-    assert_eq!(first.news(), None, "it asks nothing");
+    assert_eq!(first.poll_peer_update(), None, "it asks nothing");
     ask_node(&first).await.expect("an answer");
-    let mut news = first.news().expect("it asks a model");
+    let mut news = first.poll_peer_update().expect("it asks a model");
     news[0].closed_for = Some(Millis(60_000));
     for node in [&same, &other] {
-        node.hear(1, news.clone());
+        node.apply_peer_update(1, news.clone());
     }
     let why = ask_node(&same).await.expect_err("it leaves probes to the first");
     assert!(why.to_string().contains("other nodes get no response"), "{why}");

@@ -31,7 +31,7 @@ fn call(id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn responses_items_go_back_in_order_and_refer_to_nothing_stored() {
+async fn responses_items_are_resent_in_order_and_self_contained() {
     let thought = |id: &str| json!({"type": "reasoning", "id": id, "summary": [], "encrypted_content": id});
     let text = json!([{"type": "output_text", "text": "Grüße"}]);
     let events = [
@@ -72,7 +72,7 @@ async fn responses_items_go_back_in_order_and_refer_to_nothing_stored() {
 }
 
 #[tokio::test]
-async fn a_response_stops_for_its_reason_and_a_withheld_one_has_no_calls() {
+async fn stop_reasons_map_and_withheld_responses_have_no_calls() {
     let refusal = json!({"type": "message", "content": [{"type": "refusal", "refusal": "No."}]});
     for (status, reason, output, expected) in [
         ("completed", None, json!([]), (StopReason::End, 0)),
@@ -108,7 +108,7 @@ async fn a_response_stops_for_its_reason_and_a_withheld_one_has_no_calls() {
 }
 
 #[tokio::test]
-async fn thinking_blocks_go_back_in_order() {
+async fn thinking_blocks_are_resent_in_order() {
     let call = |id: &str| json!({"type": "tool_use", "id": id, "name": "search", "input": {"query": id}});
     let blocks = [
         json!({"type": "thinking", "thinking": "", "signature": "s1"}),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::ports::model::{
-    AnswerSchema, Counted, Message, Provider as _, StopReason, ToolChoice, Usage,
+    AnswerSchema, Message, ModelProvider as _, StopReason, TokenCountSource, ToolChoice, Usage,
 };
 use anthill_contracts::ports::tool::ToolCall;
 use anthill_kit::fault_proxy::NetFault;
@@ -44,7 +44,7 @@ async fn chat_text_arrives_in_pieces_and_is_counted() {
 }
 
 #[tokio::test]
-async fn chat_tool_calls_are_put_together_by_index() {
+async fn chat_tool_calls_are_assembled_by_index() {
     let call = |index: u64, id: Option<&str>, name: Option<&str>, args: &str| {
         json!({"choices": [{"delta": {"tool_calls": [
             {"index": index, "id": id, "function": {"name": name, "arguments": args}},
@@ -77,7 +77,7 @@ async fn chat_tool_calls_are_put_together_by_index() {
 }
 
 #[tokio::test]
-async fn messages_text_tools_and_cache_counts_are_understood() {
+async fn messages_text_tools_and_cache_counts_are_parsed() {
     let peer = peer([stream(&[
         json!({"type": "message_start", "message": {"model": "claude-x", "usage": {
             "input_tokens": 10, "cache_read_input_tokens": 5, "cache_creation_input_tokens": 2, "output_tokens": 1,
@@ -122,7 +122,7 @@ async fn messages_text_tools_and_cache_counts_are_understood() {
 }
 
 #[tokio::test]
-async fn a_whole_conversation_is_told_in_the_shape_of_each_protocol() {
+async fn a_conversation_is_encoded_for_each_protocol() {
     let mut conversation = request("Find x");
     conversation.tools = vec![search_tool()];
     conversation.settings.tool_choice = Some(ToolChoice::None);
@@ -207,7 +207,7 @@ async fn a_whole_conversation_is_told_in_the_shape_of_each_protocol() {
 }
 
 #[tokio::test]
-async fn the_answer_schema_goes_along_in_closed_form() {
+async fn the_answer_schema_is_sent_in_closed_form() {
     let mut with_schema = request("Hi");
     let schema = json!({
         "type": "object",
@@ -272,7 +272,7 @@ async fn the_answer_schema_goes_along_in_closed_form() {
 }
 
 #[tokio::test]
-async fn a_provider_that_counts_nothing_is_charged_the_bound() {
+async fn missing_usage_is_charged_at_the_worst_case() {
     let peer = peer([stream(&[
         json!({"choices": [{"delta": {"content": "hello"}, "finish_reason": "length"}]}),
         json!("[DONE]"),
@@ -285,7 +285,7 @@ async fn a_provider_that_counts_nothing_is_charged_the_bound() {
     assert_eq!(reply.stop, StopReason::Length);
     assert_eq!(reply.usage.tokens_in, bound.amount.tokens_in);
     assert_eq!(reply.usage.tokens_out, bound.amount.tokens_out);
-    assert_eq!(reply.counted, Counted::Bound);
+    assert_eq!(reply.counted, TokenCountSource::Bound);
     assert!(reply.cost.usd_micro > 0 && reply.cost.usd_micro <= bound.amount.usd_micro);
 }
 
@@ -310,7 +310,7 @@ async fn a_withheld_answer_is_a_refusal() {
 }
 
 #[tokio::test]
-async fn every_reason_to_stop_is_acted_on() {
+async fn every_stop_reason_is_handled() {
     let ends = |reason: &str| {
         stream(&[
             json!({"choices": [{"delta": {"content": "x"}, "finish_reason": reason}], "usage": {"prompt_tokens": 1, "completion_tokens": 1}}),
@@ -341,7 +341,7 @@ async fn every_reason_to_stop_is_acted_on() {
 }
 
 #[tokio::test]
-async fn an_answer_in_one_piece_is_taken_in_both_protocols() {
+async fn non_streamed_responses_work_in_both_protocols() {
     let whole = |body: Value| NetFault::Answer {
         status: 200,
         headers: vec!["Content-Type: application/json".to_owned()],
@@ -379,13 +379,13 @@ async fn an_answer_in_one_piece_is_taken_in_both_protocols() {
         );
         assert_eq!(
             (reply.stop, reply.counted),
-            (StopReason::ToolCalls, Counted::Provider)
+            (StopReason::ToolCalls, TokenCountSource::Provider)
         );
     }
 }
 
 #[tokio::test]
-async fn zeros_at_the_end_take_back_no_count() {
+async fn trailing_zero_usage_does_not_reset_counts() {
     let peer = peer([
         stream(&[
             json!({"type": "message_start", "message": {"usage": {"input_tokens": 7, "cache_read_input_tokens": 3, "output_tokens": 1}}}),
@@ -402,6 +402,6 @@ async fn zeros_at_the_end_take_back_no_count() {
         let (reply, _) = ask(&remote(config(kind, &peer.url())), request("Hi")).await;
         let reply = reply.expect("a whole answer");
         assert_eq!((reply.usage.tokens_in, reply.usage.tokens_out), (10, 9));
-        assert_eq!(reply.counted, Counted::Provider);
+        assert_eq!(reply.counted, TokenCountSource::Provider);
     }
 }

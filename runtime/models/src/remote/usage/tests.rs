@@ -1,9 +1,9 @@
 //! Tests that no form of a usage report makes a call free.
 
-use anthill_contracts::ports::model::{Counted, Message, ModelRequest};
+use anthill_contracts::ports::model::{Message, ModelRequest, TokenCountSource};
 use serde_json::{Value, json};
 
-use super::{ABOVE_BOUND_MAX, BELIEVED_ALWAYS, Tally, count, is_believed};
+use super::{ABOVE_BOUND_MAX, PLAUSIBLE_SLACK_TOKENS, ReportedUsage, count, is_plausible};
 use crate::estimate;
 
 fn request() -> ModelRequest {
@@ -19,21 +19,21 @@ fn request() -> ModelRequest {
 }
 
 /// The counts of chat completions in `usage`, settled: in, out and where they come from.
-fn settled(usage: &Value) -> (u64, u64, Counted) {
-    let tally = Tally {
+fn settled(usage: &Value) -> (u64, u64, TokenCountSource) {
+    let tally = ReportedUsage {
         tokens_in: count(usage, "/in"),
         cached_in: count(usage, "/cached"),
         cache_written: None,
         tokens_out: count(usage, "/out"),
         total: count(usage, "/total"),
-        ..Tally::default()
+        ..ReportedUsage::default()
     };
     let (usage, counted) = tally.settle(&request(), false);
     (usage.tokens_in, usage.tokens_out, counted)
 }
 
 #[test]
-fn what_was_counted_is_charged_in_whatever_form_it_came() {
+fn reported_usage_is_charged_in_any_format() {
     for usage in [
         json!({"in": 50, "out": 5}),
         json!({"in": 50.0, "out": 4.2}),
@@ -43,17 +43,17 @@ fn what_was_counted_is_charged_in_whatever_form_it_came() {
         json!({"total": 55, "in": 50, "out": 2}),
         json!({"total": 5, "in": 50, "out": 5}),
     ] {
-        assert_eq!(settled(&usage), (50, 5, Counted::Provider), "{usage}");
+        assert_eq!(settled(&usage), (50, 5, TokenCountSource::Provider), "{usage}");
     }
     // Beyond the bound is charged, too: a provider may put words of its own before the prompt.
     assert_eq!(
         settled(&json!({"in": 5_000, "out": 300})),
-        (5_000, 300, Counted::Provider)
+        (5_000, 300, TokenCountSource::Provider)
     );
 }
 
 #[test]
-fn what_was_not_counted_is_charged_at_its_bound() {
+fn missing_usage_is_charged_at_the_worst_case() {
     let bound = estimate::prompt_tokens_max(&request());
     for usage in [
         json!(null),
@@ -66,68 +66,74 @@ fn what_was_not_counted_is_charged_at_its_bound() {
         json!({"total": u64::MAX}),
         json!({"in": true, "out": [5]}),
     ] {
-        assert_eq!(settled(&usage), (bound, 100, Counted::Bound), "{usage}");
+        assert_eq!(settled(&usage), (bound, 100, TokenCountSource::Bound), "{usage}");
     }
-    assert_eq!(settled(&json!({"out": 5})), (bound, 5, Counted::Partly));
-    assert_eq!(settled(&json!({"in": 50, "out": 0})), (50, 100, Counted::Partly));
-    assert_eq!(settled(&json!({"total": 550})), (450, 100, Counted::Partly));
-    assert_eq!(settled(&json!({"total": 60})), (0, 60, Counted::Partly));
+    assert_eq!(settled(&json!({"out": 5})), (bound, 5, TokenCountSource::Partly));
+    assert_eq!(
+        settled(&json!({"in": 50, "out": 0})),
+        (50, 100, TokenCountSource::Partly)
+    );
+    assert_eq!(
+        settled(&json!({"total": 550})),
+        (450, 100, TokenCountSource::Partly)
+    );
+    assert_eq!(settled(&json!({"total": 60})), (0, 60, TokenCountSource::Partly));
 }
 
 #[test]
-fn no_tokens_out_are_believed_of_an_answer_without_anything() {
-    let tally = Tally {
+fn zero_output_is_trusted_for_an_empty_response() {
+    let tally = ReportedUsage {
         tokens_in: Some(50),
         tokens_out: Some(0),
-        ..Tally::default()
+        ..ReportedUsage::default()
     };
-    assert_eq!(tally.settle(&request(), true).1, Counted::Provider);
+    assert_eq!(tally.settle(&request(), true).1, TokenCountSource::Provider);
 }
 
 #[test]
-fn later_counts_never_take_back_earlier_ones() {
-    let mut tally = Tally {
+fn later_counts_never_lower_earlier_ones() {
+    let mut tally = ReportedUsage {
         tokens_in: Some(50),
         cached_in: Some(20),
         tokens_out: Some(1),
-        ..Tally::default()
+        ..ReportedUsage::default()
     };
-    tally.merge(Tally {
+    tally.merge(ReportedUsage {
         tokens_in: Some(0),
         cached_in: None,
         tokens_out: Some(7),
-        ..Tally::default()
+        ..ReportedUsage::default()
     });
-    tally.merge(Tally::default());
+    tally.merge(ReportedUsage::default());
     let (usage, counted) = tally.settle(&request(), false);
     assert_eq!((usage.tokens_in, usage.cached_in, usage.tokens_out), (50, 20, 7));
-    assert_eq!(counted, Counted::Provider);
+    assert_eq!(counted, TokenCountSource::Provider);
 }
 
 #[test]
-fn more_cached_than_there_is_is_no_count() {
-    let tally = Tally {
+fn cached_count_above_the_input_is_ignored() {
+    let tally = ReportedUsage {
         tokens_in: Some(50),
         cached_in: Some(60),
         tokens_out: Some(1),
-        ..Tally::default()
+        ..ReportedUsage::default()
     };
     assert_eq!(tally.settle(&request(), false).0.cached_in, 0);
 }
 
 #[test]
-fn a_count_far_above_what_was_reserved_is_not_believed() {
+fn count_far_above_the_reservation_is_distrusted() {
     let reserved = 1_000;
-    let most = reserved * ABOVE_BOUND_MAX + BELIEVED_ALWAYS;
-    assert!(is_believed(most, reserved));
-    assert!(!is_believed(most + 1, reserved));
+    let most = reserved * ABOVE_BOUND_MAX + PLAUSIBLE_SLACK_TOKENS;
+    assert!(is_plausible(most, reserved));
+    assert!(!is_plausible(most + 1, reserved));
 }
 
 #[test]
-fn cached_tokens_that_the_prompts_count_leaves_out_are_added() {
+fn cached_tokens_missing_from_the_prompt_count_are_added() {
     for (prompt, whole) in [(12, 6_012), (6_012, 6_012)] {
         let usage = json!({ "prompt_tokens": prompt, "cache_creation_input_tokens": 5_000, "cache_read_input_tokens": 1_000 });
-        let (usage, _) = Tally::of_openai(&usage).settle(&request(), false);
+        let (usage, _) = ReportedUsage::from_openai(&usage).settle(&request(), false);
         assert_eq!(
             (usage.tokens_in, usage.cache_written, usage.cached_in),
             (whole, 5_000, 1_000)

@@ -8,7 +8,7 @@ use super::{model, scenario, world};
 const FIRST_SEED: u64 = 0x5EED;
 
 #[test]
-fn the_machine_does_what_otp_does() {
+fn machine_matches_the_otp_model() {
     let scenarios = extent(10_000, 100_000);
     let mut happened = Happened::default();
     for seed in FIRST_SEED..FIRST_SEED + scenarios {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::scenario::{Happening, How, Node, Order, Plan, Scenario, Script, Seen};
 use crate::child_spec::{Shutdown, SupervisorSpec};
 use crate::strategy::{
-    CallerId, Command, CommandError, CrashKind, Cx, Exit, Incarnation, Input, Machine, Outcome, Output, Slot,
-    SupervisorEvent, TimerId,
+    CallerId, ChildCommand, ChildSlot, CommandError, CrashKind, Exit, Incarnation, StepContext,
+    SupervisorAction, SupervisorEvent, SupervisorInput, SupervisorMachine, SupervisorOutcome, TimerId,
 };
 
 type Payload = Arc<Node>;
@@ -28,13 +28,13 @@ struct Leaf {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     parent: Key,
-    slot: Slot,
+    slot: ChildSlot,
     incarnation: Incarnation,
 }
 
 struct Supervisor {
     number: u64,
-    machine: Machine<Payload>,
+    machine: SupervisorMachine<Payload>,
     place: Option<Place>,
     is_up: bool,
     /// Exits during init.
@@ -49,7 +49,7 @@ pub(super) struct World {
     supervisors: BTreeMap<Key, Supervisor>,
     places: BTreeMap<Place, Key>,
     timers: BTreeSet<(Duration, TimerId, Key)>,
-    to_do: VecDeque<(Key, Output<Payload>)>,
+    to_do: VecDeque<(Key, SupervisorAction<Payload>)>,
     later: VecDeque<(Place, Exit)>,
     last_key: Key,
     seen: Vec<Seen>,
@@ -81,7 +81,7 @@ pub(super) fn act(scenario: &Scenario) -> Vec<Seen> {
         if world.supervisors.contains_key(&root) {
             world.step(
                 root,
-                Input::Stop {
+                SupervisorInput::Stop {
                     reason: "the end".to_owned(),
                 },
             );
@@ -124,7 +124,7 @@ impl World {
                     let command = command(order);
                     self.step(
                         key,
-                        Input::Command {
+                        SupervisorInput::Command {
                             caller: CallerId(0),
                             command,
                         },
@@ -141,7 +141,7 @@ impl World {
                 self.perform(key, output);
             } else if let Some((at, timer, key)) = self.timers.pop_first() {
                 self.now = at;
-                self.step(key, Input::TimerFired { timer });
+                self.step(key, SupervisorInput::TimerFired { timer });
             } else if let Some((place, exit)) = self.later.pop_front() {
                 self.exited(place, exit);
             } else {
@@ -175,7 +175,8 @@ impl World {
             .iter()
             .map(|child| (child.spec.clone(), Arc::new(child.clone())))
             .collect();
-        let machine = Machine::new(below.spec.clone(), children).expect("scenarios have valid specs");
+        let machine =
+            SupervisorMachine::new(below.spec.clone(), children).expect("scenarios have valid specs");
         let key = self.fresh_key();
         let number = node.number;
         let supervisor = Supervisor {
@@ -190,17 +191,17 @@ impl World {
         if let Some(place) = place {
             self.places.insert(place, key);
         }
-        self.step(key, Input::Begin);
+        self.step(key, SupervisorInput::Init);
         key
     }
 
-    fn step(&mut self, key: Key, input: Input<Payload>) {
+    fn step(&mut self, key: Key, input: SupervisorInput<Payload>) {
         let Some(supervisor) = self.supervisors.get_mut(&key) else {
             return;
         };
         let mut out = Vec::new();
         supervisor.machine.step(
-            Cx {
+            StepContext {
                 now: self.now,
                 random: 0,
             },
@@ -223,7 +224,7 @@ impl World {
             } = place;
             self.step(
                 parent,
-                Input::ChildExited {
+                SupervisorInput::ChildExited {
                     slot,
                     incarnation,
                     exit,
@@ -234,36 +235,36 @@ impl World {
         }
     }
 
-    fn perform(&mut self, key: Key, output: Output<Payload>) {
+    fn perform(&mut self, key: Key, output: SupervisorAction<Payload>) {
         let place = |slot, incarnation| Place {
             parent: key,
             slot,
             incarnation,
         };
         match output {
-            Output::Start {
+            SupervisorAction::Start {
                 slot,
                 incarnation,
                 payload,
             } => self.start(place(slot, incarnation), &payload),
-            Output::Stop { slot, incarnation } => self.ask(place(slot, incarnation)),
-            Output::Kill { slot, incarnation } => self.kill(place(slot, incarnation)),
-            Output::ArmTimer { timer, after } => {
+            SupervisorAction::Stop { slot, incarnation } => self.ask(place(slot, incarnation)),
+            SupervisorAction::Kill { slot, incarnation } => self.kill(place(slot, incarnation)),
+            SupervisorAction::ArmTimer { timer, after } => {
                 self.timers.insert((self.now + after, timer, key));
             }
-            Output::CancelTimer { timer } => {
+            SupervisorAction::CancelTimer { timer } => {
                 self.timers
                     .retain(|&(_, other, owner)| (other, owner) != (timer, key));
             }
-            Output::Reply { answer, .. } => self.seen.push(Seen::Answered { with: word(&answer) }),
-            Output::Ready => self.is_up(key),
-            Output::Event(SupervisorEvent::ChildRestarting { .. }) => {
+            SupervisorAction::Reply { result, .. } => self.seen.push(Seen::Answered { with: word(&result) }),
+            SupervisorAction::Ready => self.is_up(key),
+            SupervisorAction::Event(SupervisorEvent::ChildRestarting { .. }) => {
                 if let Some(supervisor) = self.supervisors.get_mut(&key) {
                     supervisor.restarts.push(self.now);
                 }
             }
-            Output::Event(_) => {}
-            Output::Stopped { outcome } => self.ended(key, &outcome),
+            SupervisorAction::Event(_) => {}
+            SupervisorAction::Stopped { outcome } => self.ended(key, &outcome),
         }
     }
 
@@ -284,7 +285,7 @@ impl World {
             let error = "refused".to_owned();
             return self.step(
                 parent,
-                Input::ChildStartFailed {
+                SupervisorInput::ChildStartFailed {
                     slot,
                     incarnation,
                     error,
@@ -292,7 +293,7 @@ impl World {
             );
         }
         self.seen.push(Seen::Started { leaf, at: self.now });
-        self.step(parent, Input::ChildStarted { slot, incarnation });
+        self.step(parent, SupervisorInput::ChildStarted { slot, incarnation });
         if let Plan::DieAtOnce(how) = plan {
             return self.exited(place, exit(how));
         }
@@ -314,7 +315,7 @@ impl World {
         if let Some(key) = key.filter(|key| self.supervisors.contains_key(key)) {
             return self.step(
                 key,
-                Input::Stop {
+                SupervisorInput::Stop {
                     reason: "asked by the parent".to_owned(),
                 },
             );
@@ -363,7 +364,7 @@ impl World {
         }
         self.step(
             parent,
-            Input::ChildExited {
+            SupervisorInput::ChildExited {
                 slot,
                 incarnation,
                 exit,
@@ -386,18 +387,18 @@ impl World {
             incarnation,
         }) = supervisor.place
         {
-            self.step(parent, Input::ChildStarted { slot, incarnation });
+            self.step(parent, SupervisorInput::ChildStarted { slot, incarnation });
         }
     }
 
-    fn ended(&mut self, key: Key, outcome: &Outcome) {
+    fn ended(&mut self, key: Key, outcome: &SupervisorOutcome) {
         let Some(supervisor) = self.supervisors.remove(&key) else {
             return;
         };
         supervisor.check();
         let number = supervisor.number;
-        let as_escalation = matches!(outcome, Outcome::Escalated(_));
-        if !matches!(outcome, Outcome::InitFailed { .. }) {
+        let as_escalation = matches!(outcome, SupervisorOutcome::Escalated(_));
+        if !matches!(outcome, SupervisorOutcome::InitFailed { .. }) {
             self.seen.push(Seen::SupervisorEnded {
                 supervisor: number,
                 as_escalation,
@@ -410,20 +411,20 @@ impl World {
             incarnation,
         } = place;
         match outcome {
-            Outcome::InitFailed { error, .. } => {
+            SupervisorOutcome::InitFailed { error, .. } => {
                 let error = error.clone();
                 self.step(
                     parent,
-                    Input::ChildStartFailed {
+                    SupervisorInput::ChildStartFailed {
                         slot,
                         incarnation,
                         error,
                     },
                 );
             }
-            Outcome::Stopped { .. } => self.exited(place, exit(How::Shutdown)),
-            Outcome::AutoShutdown { .. } => self.later.push_back((place, exit(How::Shutdown))),
-            Outcome::Escalated(_) => self.later.push_back((place, exit(How::Failed))),
+            SupervisorOutcome::Stopped { .. } => self.exited(place, exit(How::Shutdown)),
+            SupervisorOutcome::AutoShutdown { .. } => self.later.push_back((place, exit(How::Shutdown))),
+            SupervisorOutcome::Escalated(_) => self.later.push_back((place, exit(How::Failed))),
         }
     }
 
@@ -474,16 +475,16 @@ fn exit(how: How) -> Exit {
     }
 }
 
-fn command(order: &Order) -> Command<Payload> {
+fn command(order: &Order) -> ChildCommand<Payload> {
     let id = |number: &u64| number.to_string().into();
     match order {
-        Order::Add { leaf } => Command::Add {
+        Order::Add { leaf } => ChildCommand::Add {
             spec: leaf.spec.clone(),
             payload: Arc::new(Node::clone(leaf)),
         },
-        Order::Terminate { number } => Command::Terminate { id: id(number) },
-        Order::Restart { number } => Command::Restart { id: id(number) },
-        Order::Delete { number } => Command::Delete { id: id(number) },
+        Order::Terminate { number } => ChildCommand::Terminate { id: id(number) },
+        Order::Restart { number } => ChildCommand::Restart { id: id(number) },
+        Order::Delete { number } => ChildCommand::Delete { id: id(number) },
     }
 }
 
@@ -498,7 +499,7 @@ fn word(answer: &Result<(), CommandError>) -> &'static str {
         Err(CommandError::StartFailed(_)) => "start failed",
         Err(CommandError::Full) => "full",
         Err(CommandError::Busy) => "busy",
-        Err(CommandError::Invalidation(_)) => "invalid",
+        Err(CommandError::InvalidSpec(_)) => "invalid",
         Err(CommandError::Terminated) => "terminated",
         Err(CommandError::Stopping) => "stopping",
     }

@@ -7,8 +7,8 @@ use super::*;
 struct Broken;
 
 #[test]
-fn reasons_have_classes() {
-    let check = |reason: Option<&str>, expected: Exit| assert_eq!(of_termination(reason), expected);
+fn termination_reasons_map_to_exit_classes() {
+    let check = |reason: Option<&str>, expected: Exit| assert_eq!(from_termination(reason), expected);
     check(None, Exit::Normal);
     check(Some("normal"), Exit::Normal);
     check(Some("Drained"), Exit::Normal);
@@ -24,8 +24,8 @@ fn reasons_have_classes() {
 }
 
 #[test]
-fn a_panic_is_told_from_a_typed_error() {
-    let kind = |error: ActorProcessingErr| match of_failure(&error) {
+fn panic_is_distinguished_from_typed_error() {
+    let kind = |error: ActorProcessingErr| match from_failure(&error) {
         Exit::Failed { kind, .. } => kind,
         exit => panic!("{exit} is not a failure"),
     };

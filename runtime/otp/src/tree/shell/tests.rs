@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn as_many_strays_are_kept_as_the_bound_allows() {
+fn stray_exit_buffer_is_bounded() {
     let mut strays = HashMap::new();
     let most = STRAYS_MAX as u64;
     for pid in 0..=most {
-        keep_stray(&mut strays, ActorId::Local(pid), Exit::Normal);
+        buffer_stray_exit(&mut strays, ActorId::Local(pid), Exit::Normal);
     }
     assert_eq!(strays.len(), STRAYS_MAX);
     assert!(!strays.contains_key(&ActorId::Local(most)));

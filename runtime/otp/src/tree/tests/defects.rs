@@ -24,7 +24,7 @@ async fn assert_up(rig: &Rig, supervisor: &SupervisorHandle, ids: &[&str]) {
 /// S1b: two siblings failed while the supervisor was starting children; each failure became a full restart, and the
 /// second one killed children that were healthy again.
 #[tokio::test(start_paused = true)]
-async fn s1b_two_failures_at_once_are_one_group_restart() {
+async fn s1b_simultaneous_failures_cause_one_group_restart() {
     let rig = Rig::default();
     let (supervisor, _task) = rig.supervise(spec(Strategy::OneForAll), &["a", "b", "c"]).await;
     rig.plan("a", [Plan::Take(SECOND)]);
@@ -73,7 +73,7 @@ async fn s2_a_group_restart_waits_for_a_blocked_sibling() {
 
 /// S3: a dynamic start that failed returned Ok, was retried, and then took its healthy siblings along.
 #[tokio::test(start_paused = true)]
-async fn s3_a_failed_dynamic_start_is_an_error_and_nothing_else() {
+async fn s3_failed_dynamic_start_only_returns_an_error() {
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne] {
         let rig = Rig::default();
         let (supervisor, _task) = rig.supervise(spec(strategy), &["a"]).await;
@@ -94,7 +94,7 @@ async fn s3_a_failed_dynamic_start_is_an_error_and_nothing_else() {
 
 /// S4: a dynamic start with a used id returned Ok, and the first child died of it.
 #[tokio::test(start_paused = true)]
-async fn s4_a_used_id_is_refused() {
+async fn s4_duplicate_id_is_rejected() {
     let rig = Rig::default();
     let (supervisor, _task) = rig.supervise(spec(Strategy::OneForOne), &["a"]).await;
     let again = supervisor
@@ -161,13 +161,13 @@ async fn s6_a_killed_transient_child_is_restarted() {
 
 /// S7b: the exit of a linked actor that is no child ended the supervisor.
 #[tokio::test(start_paused = true)]
-async fn s7b_exits_of_strangers_are_ignored() {
+async fn s7b_exits_of_unknown_actors_are_ignored() {
     let rig = Rig::default();
     let cell = Arc::new(std::sync::Mutex::new(None));
     let stash = Arc::clone(&cell);
-    let spy = ChildStart::new(move |ctx| {
+    let spy = StartFn::new(move |ctx| {
         *stash.lock().expect("nothing panics here") = Some(ctx.supervisor.clone());
-        async { Err(StartError::Refused("only looking".into())) }
+        async { Err(StartError::Failed("only looking".into())) }
     });
     let (supervisor, _task) = rig.supervise(spec(Strategy::OneForAll), &["a"]).await;
     let looked = supervisor
@@ -198,7 +198,7 @@ async fn s7b_exits_of_strangers_are_ignored() {
 
 /// S8: a stop killed the children: no order, and their `post_stop` did not run.
 #[tokio::test(start_paused = true)]
-async fn s8_a_stop_is_in_reverse_order_and_lets_children_finish() {
+async fn s8_children_stop_gracefully_in_reverse_order() {
     let rig = Rig::default();
     let (supervisor, task) = rig.supervise(spec(Strategy::OneForOne), &["a", "b", "c"]).await;
     rig.clear();
@@ -222,7 +222,7 @@ async fn s9_start_returns_when_the_children_have_started() {
 
 /// S10: with `max_children` reached by a dynamic start during a backoff, the retry ended the supervisor.
 #[tokio::test(start_paused = true)]
-async fn s10_a_child_in_backoff_keeps_its_place() {
+async fn s10_child_in_backoff_counts_toward_the_limit() {
     let rig = Rig::default();
     let spec = spec(Strategy::OneForOne)
         .backoff(10 * SECOND, 10 * SECOND)
@@ -261,7 +261,7 @@ async fn s11_dependents_are_stopped_before_the_backoff() {
 
 /// Predicted by reading and never reproduced there: `terminate_child` that meets the child's own crash.
 #[tokio::test(start_paused = true)]
-async fn a_terminate_that_races_a_crash_leaves_the_child_down() {
+async fn terminate_racing_a_crash_leaves_child_down() {
     let rig = Rig::default();
     let spec = spec(Strategy::OneForOne).intensity(1_000, SECOND);
     let (supervisor, _task) = rig.supervise(spec, &["a"]).await;
@@ -289,9 +289,9 @@ async fn a_terminate_that_races_a_crash_leaves_the_child_down() {
 
 /// The name of a dead child must be free before its restart: ractor frees it only when the task gets to run.
 #[tokio::test(start_paused = true)]
-async fn a_restarted_subtree_finds_its_names_free() {
+async fn restarted_subtree_can_reuse_its_names() {
     let rig = Rig::default();
-    let names = Names::default();
+    let names = NameRegistry::default();
     let inner = rig
         .arguments(SupervisorSpec::new("inner"))
         .named(&names, "inner")
@@ -301,7 +301,7 @@ async fn a_restarted_subtree_finds_its_names_free() {
         );
     let outer = rig
         .arguments(spec(Strategy::OneForOne).intensity(100, SECOND))
-        .child(ChildSpec::supervisor("inner"), ChildStart::supervisor(inner));
+        .child(ChildSpec::supervisor("inner"), StartFn::supervisor(inner));
     let (_supervisor, _task) = SupervisorHandle::start(outer).await.expect("all start");
     for round in 1..50 {
         names.find::<SupervisorHandle>("inner").expect("it is up").kill();

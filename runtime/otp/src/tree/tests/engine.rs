@@ -3,7 +3,7 @@
 use super::super::*;
 use super::rig::{DEADLINE, Plan, PuppetMessage, Rig, settle};
 use crate::child_spec::{AutoShutdown, Restart, Shutdown, StopOrder, Strategy};
-use crate::strategy::{Cause, ChildStatus, CrashKind, Exit};
+use crate::strategy::{ChildStatus, CrashKind, Exit, RestartCause};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -12,7 +12,7 @@ fn spec() -> SupervisorSpec {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_init_stops_what_has_started_and_tells_why() {
+async fn failed_init_stops_started_children_and_reports_why() {
     for plan in [Plan::Refuse, Plan::Panic, Plan::PanicBeforeTheActor, Plan::Hang] {
         let rig = Rig::default();
         rig.plan("c", [plan]);
@@ -35,7 +35,7 @@ async fn a_failed_init_stops_what_has_started_and_tells_why() {
 
 /// A child that dies while its siblings are still starting is restarted after init, and not lost.
 #[tokio::test(start_paused = true)]
-async fn a_death_during_init_is_handled_after_it() {
+async fn exit_during_init_is_handled_after_init() {
     for plan in [Plan::Take(SECOND), Plan::Refuse] {
         let fails = matches!(plan, Plan::Refuse);
         let rig = Rig::default();
@@ -64,7 +64,7 @@ async fn a_death_during_init_is_handled_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deaf_child_is_killed_after_its_time() {
+async fn unresponsive_child_is_killed_after_shutdown_timeout() {
     let rig = Rig::default();
     let arguments = rig
         .arguments(spec())
@@ -80,7 +80,7 @@ async fn a_deaf_child_is_killed_after_its_time() {
     rig.tell("deaf", PuppetMessage::Stick);
     settle().await;
     supervisor.stop("the test is over");
-    assert_eq!(supervisor.wait(2 * SECOND).await, Err(MailError::TimedOut));
+    assert_eq!(supervisor.wait(2 * SECOND).await, Err(MailboxError::TimedOut));
     task.await.expect("ractor catches panics");
     assert_eq!(
         rig.lines_of("stop"),
@@ -92,7 +92,7 @@ async fn a_deaf_child_is_killed_after_its_time() {
 
 /// A child that blocks its thread cannot be killed. The supervisor gives it up, says so, and goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn an_orphan_is_reported_and_does_not_hold_the_supervisor() {
+async fn orphan_is_reported_without_blocking_the_supervisor() {
     let rig = Rig::default();
     let child = ChildSpec::worker("a").shutdown(Shutdown::Brutal);
     let spec = spec().kill_wait(Duration::from_millis(20));
@@ -129,7 +129,7 @@ async fn a_killed_supervisor_leaves_no_orphan() {
     let arguments = rig
         .arguments(spec())
         .child(ChildSpec::worker("a"), rig.start("a"))
-        .child(ChildSpec::supervisor("inner"), ChildStart::supervisor(inner));
+        .child(ChildSpec::supervisor("inner"), StartFn::supervisor(inner));
     let (supervisor, task) = SupervisorHandle::start(arguments).await.expect("all start");
     rig.tell("a", PuppetMessage::Stick);
     rig.plan("slow", [Plan::Take(5 * SECOND)]);
@@ -139,7 +139,7 @@ async fn a_killed_supervisor_leaves_no_orphan() {
         supervisor.kill();
     };
     let (added, ()) = tokio::join!(slow, kill);
-    assert_eq!(added, Err(MailError::Closed.into()));
+    assert_eq!(added, Err(MailboxError::Closed.into()));
     task.await.expect("ractor catches panics");
     rig.wait_for("all gone", |rig| rig.lines_of("gone").len() == 2)
         .await;
@@ -152,7 +152,7 @@ async fn a_killed_supervisor_leaves_no_orphan() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_many_restarts_fail_upward_with_a_reason() {
+async fn too_many_restarts_escalate_with_a_reason() {
     let rig = Rig::default();
     let inner = rig
         .arguments(SupervisorSpec::new("inner").intensity(2, 10 * SECOND))
@@ -160,7 +160,7 @@ async fn too_many_restarts_fail_upward_with_a_reason() {
         .child(ChildSpec::worker("y"), rig.start("y"));
     let outer = rig.arguments(spec().intensity(1, 100 * SECOND)).child(
         ChildSpec::supervisor("inner").restart(Restart::Transient),
-        ChildStart::supervisor(inner),
+        StartFn::supervisor(inner),
     );
     let (_supervisor, task) = SupervisorHandle::start(outer).await.expect("all start");
     for start in 1..=2 {
@@ -179,7 +179,7 @@ async fn too_many_restarts_fail_upward_with_a_reason() {
         .into_iter()
         .filter_map(|event| match event {
             SupervisorEvent::Ended {
-                outcome: Outcome::Escalated(escalation),
+                outcome: SupervisorOutcome::Escalated(escalation),
             } => Some(escalation),
             _ => None,
         })
@@ -189,7 +189,7 @@ async fn too_many_restarts_fail_upward_with_a_reason() {
     assert_eq!((top.supervisor.as_str(), top.child.as_str()), ("top", "inner"));
     let escalated = matches!(
         &top.cause,
-        Cause::Exited(Exit::Failed {
+        RestartCause::Exited(Exit::Failed {
             kind: CrashKind::Escalated,
             ..
         })
@@ -221,7 +221,7 @@ async fn significant_children_end_their_supervisor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commands_follow_the_life_of_a_child() {
+async fn command_results_depend_on_child_status() {
     let rig = Rig::default();
     let (supervisor, _task) = rig.supervise(spec(), &["a"]).await;
     let id = ChildId::from("a");
@@ -267,7 +267,7 @@ async fn commands_follow_the_life_of_a_child() {
 
 /// An agent's `pre_start` must not block its siblings, and no more than the cap start at the same time.
 #[tokio::test(start_paused = true)]
-async fn dynamic_starts_run_side_by_side_up_to_the_cap() {
+async fn dynamic_starts_run_concurrently_up_to_the_limit() {
     let rig = Rig::default();
     let (supervisor, _task) = rig.supervise(spec().starts_max(2), &["a"]).await;
     let slow = async |id: &'static str| {
@@ -297,7 +297,7 @@ async fn dynamic_starts_run_side_by_side_up_to_the_cap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_does_not_wait_for_a_start_that_hangs() {
+async fn stop_does_not_wait_for_a_hung_start() {
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne] {
         let rig = Rig::default();
         let (supervisor, task) = rig.supervise(spec().strategy(strategy), &["a", "b"]).await;
@@ -314,7 +314,7 @@ async fn a_stop_does_not_wait_for_a_start_that_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_restart_counts_and_is_tried_again() {
+async fn failed_restart_is_counted_and_retried() {
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne] {
         let rig = Rig::default();
         let spec = spec().strategy(strategy).intensity(3, 100 * SECOND);
@@ -337,7 +337,7 @@ async fn a_failed_restart_counts_and_is_tried_again() {
             matches!(
                 ended,
                 Some(SupervisorEvent::Ended {
-                    outcome: Outcome::Escalated(_)
+                    outcome: SupervisorOutcome::Escalated(_)
                 })
             ),
             "{ended:?}"
@@ -363,7 +363,7 @@ async fn independent_children_can_be_stopped_together() {
 
 /// With real threads a child's end can be noticed before ractor has told how it ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_kill_is_never_taken_for_a_normal_exit() {
+async fn kill_is_never_classified_as_normal_exit() {
     let rig = Rig::default();
     let spec = spec().strategy(Strategy::RestForOne).intensity(10_000, SECOND);
     let with = |arguments: SupervisorArguments, id: &'static str| {
@@ -390,7 +390,7 @@ async fn a_kill_is_never_taken_for_a_normal_exit() {
 
 /// The end of a short life can overtake the news of its beginning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_life_that_ends_at_once_is_read_right() {
+async fn immediate_normal_exit_causes_no_restart() {
     let rig = Rig::default();
     let (supervisor, _task) = rig.supervise(spec(), &[]).await;
     for _ in 0..300 {
@@ -413,7 +413,7 @@ async fn a_life_that_ends_at_once_is_read_right() {
 
 /// ractor tells nothing about a child that has cut its link; its task still ends.
 #[tokio::test(start_paused = true)]
-async fn a_deserter_is_missed_and_replaced() {
+async fn child_that_unlinks_and_fails_is_restarted() {
     let rig = Rig::default();
     let child = ChildSpec::worker("a").restart(Restart::Transient);
     let arguments = rig.arguments(spec()).child(child, rig.start("a"));
@@ -424,7 +424,7 @@ async fn a_deserter_is_missed_and_replaced() {
 
 /// A start that blocks its thread cannot be cancelled. What it brings forth too late is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_child_of_an_abandoned_start_does_not_live() {
+async fn child_of_an_abandoned_start_is_terminated() {
     let rig = Rig::default();
     let (supervisor, _task) = rig
         .supervise(spec().kill_wait(Duration::from_millis(20)), &[])

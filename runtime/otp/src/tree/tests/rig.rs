@@ -204,9 +204,9 @@ impl Rig {
     }
 
     /// A start function for a puppet.
-    pub(super) fn start(&self, id: &'static str) -> ChildStart {
+    pub(super) fn start(&self, id: &'static str) -> StartFn {
         let rig = self.clone();
-        ChildStart::new(move |ctx| {
+        StartFn::new(move |ctx| {
             let rig = rig.clone();
             async move {
                 let plan = rig.shared().plans.get_mut(id).and_then(VecDeque::pop_front);

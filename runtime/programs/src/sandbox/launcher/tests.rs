@@ -5,12 +5,12 @@ use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::{fs, thread};
 
-use anthill_contracts::ports::program::{Heard, Program, ProgramFiles, Programs as _, Told};
+use anthill_contracts::ports::program::{ProcessEvent, Program, ProgramFiles, ProgramInput, Programs as _};
 use anthill_kit::counterparts::missing;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use super::*;
-use crate::{Host, check_host_lists, launch_if_requested, proxy};
+use crate::{ProgramHost, check_host_lists, launch_if_requested, proxy};
 
 /// Prints one line for each attempt. Its input has the addresses of three servers: listed, unlisted, and on the proxy's port.
 const CLIENT: &str = r#"
@@ -64,7 +64,7 @@ fn serve(server: &TcpListener, requests: usize) {
     }
 }
 
-async fn check_client(host: &Host, mut program: Program) {
+async fn check_client(host: &ProgramHost, mut program: Program) {
     let same_port = format!("127.0.0.2:{}", proxy::ADDRESS.port());
     let servers = ["127.0.0.1:0", "127.0.0.1:0", &same_port].map(|at| TcpListener::bind(at).expect("a port"));
     let datagrams = std::net::UdpSocket::bind(&same_port).expect("a port");
@@ -77,12 +77,12 @@ async fn check_client(host: &Host, mut program: Program) {
     program.may.network = Network::Hosts(vec![addresses[0].to_string(), name]);
     let process = host.start(&program, &ProgramFiles::default(), &Vec::new());
     let mut process = process.expect("it starts");
-    let mut told = Told {
+    let mut told = ProgramInput {
         bytes: format!("{} {} {same_port}\n", addresses[0], addresses[1]).into(),
         is_last: true,
     };
     let mut lines = Vec::new();
-    while let Heard::Line(line) = process.exchange(std::mem::take(&mut told)).await {
+    while let ProcessEvent::Line(line) = process.exchange(std::mem::take(&mut told)).await {
         lines.extend(
             String::from_utf8_lossy(&line)
                 .strip_prefix("> ")
@@ -126,14 +126,14 @@ async fn a_host_list_is_enforced() {
     let unshared = Command::new("unshare").args(["-Urn", "true"]).output();
     let has_clients = ["curl", "python3"]
         .iter()
-        .all(|name| Host::has(name, Some(&path)));
+        .all(|name| ProgramHost::has(name, Some(&path)));
     if !has_clients || !unshared.is_ok_and(|unshared| unshared.status.success()) {
         missing("`curl`, `python3`, `unshare` and user namespaces");
         return;
     }
     let folders = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let environment = [("PATH".to_owned(), path), ("NO_PROXY".to_owned(), "*".into())];
-    let host = Host::new(folders[0].path().to_owned(), environment.into());
+    let host = ProgramHost::new(folders[0].path().to_owned(), environment.into());
     let mut program = Program::new(["sh", "-c", CLIENT].map(str::to_owned).into());
     program.env = vec!["NO_PROXY".to_owned()];
     program.may.network = Network::Hosts(vec!["127.0.0.1:1".to_owned()]);

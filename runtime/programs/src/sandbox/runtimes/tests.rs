@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn programs_come_with_their_versions_and_without_keys() {
+fn runtime_versions_are_readable_but_keys_are_not() {
     let table = [
         ("/home/a/.pyenv/shims", "/home/a/.pyenv/version", true),
         (
@@ -41,14 +41,14 @@ fn programs_come_with_their_versions_and_without_keys() {
         ("/home/a/bin", "/home/a/installs/shop/key", false),
     ];
     for (programs, file, expected) in table {
-        let places = beside(Path::new(programs));
+        let places = sibling_paths(Path::new(programs));
         let is_open = places.iter().any(|place| Path::new(file).starts_with(place));
         assert_eq!(is_open, expected, "{file} beside {programs}");
     }
 }
 
 #[test]
-fn settings_come_without_credentials() {
+fn readable_settings_exclude_credentials() {
     let etc = tempfile::tempdir().expect("a folder");
     for (path, mode) in [
         ("java-21-openjdk/jvm.cfg", 0o644),

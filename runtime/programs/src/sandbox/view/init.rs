@@ -18,18 +18,18 @@ use landlock::{
 use rustix::process::{self, DumpableBehavior, Pid, Signal, WaitOptions};
 use rustix::thread::{self, CapabilitySet, CapabilitySets, UnshareFlags};
 
-use super::{DEVICES, Plan, mounts};
-use crate::sandbox::filter::Filter;
+use super::{DEVICES, ViewPlan, mounts};
+use crate::sandbox::filter::SyscallFilter;
 use crate::sandbox::launcher::{FLAG, prepare};
-use crate::sandbox::{KEEPS_SIGNALS, has_host_list, namespace};
-use crate::spawn::until_free;
+use crate::sandbox::{SIGNAL_SCOPE_ABI, has_host_list, namespace};
+use crate::spawn::retry_while_busy;
 
 /// The second argument of the inner process. It is followed by the plan and the paths of the host's Unix sockets.
 pub(in crate::sandbox) const INNER: &str = "init";
 
 /// The capabilities that root retains, so that tests behave as they do outside. Read-only mounts and the namespaces
 /// limit their reach.
-const KEPT: CapabilitySet = CapabilitySet::CHOWN
+const RETAINED_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
     .union(CapabilitySet::FSETID)
@@ -40,7 +40,7 @@ const KEPT: CapabilitySet = CapabilitySet::CHOWN
 
 /// Creates the namespaces, and starts the inner process in them.
 pub(in crate::sandbox) fn outer(text: &OsString, program: &[OsString]) -> io::Result<Child> {
-    let plan: Plan = serde_json::from_slice(text.as_encoded_bytes())?;
+    let plan: ViewPlan = serde_json::from_slice(text.as_encoded_bytes())?;
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     let table = String::from_utf8_lossy(&table);
     let mut sockets: Vec<&str> = table
@@ -60,7 +60,7 @@ pub(in crate::sandbox) fn outer(text: &OsString, program: &[OsString]) -> io::Re
     started.map_err(|error| io::Error::other(format!("failed to create namespaces: {error}")))
 }
 
-fn isolate(plan: &Plan) -> io::Result<()> {
+fn isolate(plan: &ViewPlan) -> io::Result<()> {
     let flags = UnshareFlags::NEWNS | UnshareFlags::NEWPID | UnshareFlags::NEWIPC;
     if namespace::unshare(flags).is_err() {
         let user = process::geteuid().as_raw();
@@ -79,7 +79,7 @@ fn isolate(plan: &Plan) -> io::Result<()> {
                 ..sets
             },
         )?;
-        for capability in KEPT | CapabilitySet::SYS_ADMIN {
+        for capability in RETAINED_CAPABILITIES | CapabilitySet::SYS_ADMIN {
             thread::configure_capability_in_ambient_set(capability, true)?;
         }
     }
@@ -101,24 +101,24 @@ pub(in crate::sandbox) fn inner(
     program: &[OsString],
     channel: &UnixStream,
 ) -> io::Result<Child> {
-    let plan: Plan = serde_json::from_slice(plan.as_encoded_bytes())?;
+    let plan: ViewPlan = serde_json::from_slice(plan.as_encoded_bytes())?;
     // Strip the error number, because one would signal that the program itself failed to start.
     confine(&plan, &sockets.to_string_lossy()).map_err(|error| io::Error::other(error.to_string()))?;
     let listener = has_host_list(&plan.may)
         .then(|| TcpListener::bind(crate::proxy::ADDRESS))
         .transpose()?;
     let mut command = prepare(program, listener, channel)?;
-    until_free(|| command.current_dir(&plan.current_dir).spawn())
+    retry_while_busy(|| command.current_dir(&plan.current_dir).spawn())
 }
 
-fn confine(plan: &Plan, sockets: &str) -> io::Result<()> {
+fn confine(plan: &ViewPlan, sockets: &str) -> io::Result<()> {
     // Until `setsid`, killing the launcher's group reaches this process directly.
     process::set_parent_process_death_signal(Some(Signal::KILL))?;
     process::setsid()?;
     let sockets: Vec<&Path> = sockets.lines().map(Path::new).collect();
     let writable = mounts::enter(plan, &sockets)?;
     crate::running::limit(process::getpid(), &plan.may);
-    let mut kept = thread::capabilities(None)?.permitted & KEPT;
+    let mut kept = thread::capabilities(None)?.permitted & RETAINED_CAPABILITIES;
     if !process::geteuid().is_root() {
         kept = CapabilitySet::empty();
     }
@@ -135,10 +135,10 @@ fn confine(plan: &Plan, sockets: &str) -> io::Result<()> {
     let landlock = restrict(&writable).map_err(io::Error::other)?;
     let mut families = vec![libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
     // The host's network includes its abstract sockets, which only Landlock's scopes can block.
-    if !plan.may.network.is_open() || landlock >= KEEPS_SIGNALS {
+    if !plan.may.network.is_open() || landlock >= SIGNAL_SCOPE_ABI {
         families.push(libc::AF_UNIX);
     }
-    Filter::of_view(&families)?.apply()
+    SyscallFilter::for_view(&families)?.apply()
 }
 
 /// Blocks writes that a read-only mount still allows: to pipes, devices and, from Linux 7.1, sockets. Returns the

@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{FileTypeExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use anthill_contracts::ports::workspace::View;
+use anthill_contracts::ports::workspace::SandboxView;
 use rustix::fs::{CWD, FileType};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -19,7 +19,7 @@ use rustix::mount::{
     mount_change, mount_remount, move_mount, open_tree, unmount,
 };
 
-use super::{Mount, Plan};
+use super::{Mount, ViewPlan};
 
 const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/dev/fd", "/proc/self/fd"),
@@ -31,9 +31,10 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
 
 /// Replaces this process's file system with the view and hides `sockets` in it. Returns the view's writable
 /// directories.
-pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a Path>> {
+pub(super) fn enter<'a>(plan: &'a ViewPlan, sockets: &[&Path]) -> io::Result<Vec<&'a Path>> {
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    let project = project(&plan.view).map_err(|error| failed("an overlay of the input".as_ref(), &error))?;
+    let project =
+        project_dir(&plan.view).map_err(|error| mount_error("an overlay of the input".as_ref(), &error))?;
     let mut writable = vec![Path::new("/dev/pts")];
     let mut sources = Vec::new();
     for (path, kind) in &plan.mounts {
@@ -53,14 +54,14 @@ pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a
     }
     let root = &plan.view.state;
     mount_new("tmpfs", root, "mode=755")?;
-    mount_new("proc", &root.join("proc"), "").map_err(|error| failed("/proc".as_ref(), &error))?;
+    mount_new("proc", &root.join("proc"), "").map_err(|error| mount_error("/proc".as_ref(), &error))?;
     mount_new("devpts", &root.join("dev/pts"), "ptmxmode=666,max=256")?;
     std::env::set_current_dir(root)?;
     rustix::process::pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;
     std::env::set_current_dir("/")?;
     for (path, source) in sources {
-        attach(path, source).map_err(|error| failed(path, &error))?;
+        attach(path, source).map_err(|error| mount_error(path, &error))?;
     }
     let links = plan
         .links
@@ -77,21 +78,21 @@ pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a
     {
         mount_bind("/dev/null", *socket)?;
     }
-    for (path, flags) in mounted()?
+    for (path, flags) in mount_points()?
         .into_iter()
         .filter(|(path, _)| !writable.contains(&path.as_path()))
     {
         match mount_remount(&path, flags | MountFlags::BIND | MountFlags::RDONLY, "") {
             // These errors mean that the program cannot reach the mount either.
             Ok(()) | Err(Errno::NOENT | Errno::INVAL | Errno::ACCESS) => {}
-            Err(error) => return Err(failed(&path, &error.into())),
+            Err(error) => return Err(mount_error(&path, &error.into())),
         }
     }
     Ok(writable)
 }
 
 /// Returns a directory that contains the project as programs see it, mounting an overlay if needed.
-fn project(view: &View) -> io::Result<PathBuf> {
+fn project_dir(view: &SandboxView) -> io::Result<PathBuf> {
     let Some(mask) = &view.mask else {
         return Ok(view.files.clone());
     };
@@ -100,7 +101,7 @@ fn project(view: &View) -> io::Result<PathBuf> {
             .ancestors()
             .any(|step| mask.join(step).metadata().is_ok_and(|about| !about.is_dir()))
     };
-    for (path, _) in mounted()? {
+    for (path, _) in mount_points()? {
         if path != view.path && path.strip_prefix(&view.path).is_ok_and(|below| !is_hidden(below)) {
             return Err(io::Error::other(format!("`{}` is a mount point", path.display())));
         }
@@ -160,7 +161,7 @@ fn attach(path: &Path, source: Option<OwnedFd>) -> io::Result<()> {
 }
 
 /// Returns all mount points, with the flags that a remount must preserve.
-fn mounted() -> io::Result<Vec<(PathBuf, MountFlags)>> {
+fn mount_points() -> io::Result<Vec<(PathBuf, MountFlags)>> {
     let table = fs::read("/proc/self/mountinfo")?;
     let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| {
         let mut fields = line.split(|byte| *byte == b' ').skip(4);
@@ -185,6 +186,6 @@ fn mounted() -> io::Result<Vec<(PathBuf, MountFlags)>> {
     Ok(mounts.collect())
 }
 
-fn failed(what: &Path, error: &io::Error) -> io::Error {
+fn mount_error(what: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!("failed to mount {}: {error}", what.display()))
 }

@@ -69,7 +69,7 @@ impl Machine {
             ("HOME", self.path("home")),
         ];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.into()));
-        let host = Host::new(self.path("data/programs").into(), variables.into());
+        let host = ProgramHost::new(self.path("data/programs").into(), variables.into());
         let mut probing = program(&[python, "-c", PROBE]);
         probing.argv.extend(names.iter().map(|name| self.path(name)));
         let modules = vec![("ANTHILL_ITEM".into(), modules.to_owned())];
@@ -78,8 +78,8 @@ impl Machine {
         let mut process = process.expect("it starts");
         let mut said = String::new();
         loop {
-            match process.exchange(Told::default()).await {
-                Heard::Line(line) => said = String::from_utf8_lossy(&line).replace(&self.path(""), ""),
+            match process.exchange(ProgramInput::default()).await {
+                ProcessEvent::Line(line) => said = String::from_utf8_lossy(&line).replace(&self.path(""), ""),
                 end => break assert_eq!(end, code(0)),
             }
         }
@@ -93,7 +93,7 @@ impl Machine {
 }
 
 #[tokio::test]
-async fn editable_installs_are_imported_without_the_rest_of_their_projects() {
+async fn editable_installs_expose_only_their_packages() {
     let Some(machine) = Machine::new("envs/one") else {
         return;
     };
@@ -129,7 +129,7 @@ async fn editable_installs_are_imported_without_the_rest_of_their_projects() {
 }
 
 #[tokio::test]
-async fn an_environment_opens_no_home_no_data_and_no_plain_directory() {
+async fn environment_cannot_expose_home_data_or_plain_directories() {
     let Some(machine) = Machine::new("env") else {
         return;
     };
@@ -168,7 +168,7 @@ async fn an_environment_opens_no_home_no_data_and_no_plain_directory() {
 }
 
 #[tokio::test]
-async fn an_environment_in_a_bundle_opens_nothing_outside_it() {
+async fn bundled_environment_exposes_nothing_outside_the_bundle() {
     let Some(machine) = Machine::new("bundle/env") else {
         return;
     };
@@ -189,7 +189,7 @@ async fn an_environment_in_a_bundle_opens_nothing_outside_it() {
 }
 
 #[tokio::test]
-async fn links_above_the_data_directory_open_nothing() {
+async fn links_above_the_data_directory_expose_nothing() {
     let Some(machine) = Machine::new("env") else {
         return;
     };
@@ -201,7 +201,7 @@ async fn links_above_the_data_directory_open_nothing() {
 }
 
 #[tokio::test]
-async fn only_an_interpreter_is_run_from_a_closed_directory() {
+async fn only_interpreters_run_from_unreadable_directories() {
     if !holds_all() {
         return;
     }
@@ -226,7 +226,7 @@ async fn only_an_interpreter_is_run_from_a_closed_directory() {
 }
 
 #[tokio::test]
-async fn a_script_can_activate_an_environment_that_it_may_read() {
+async fn script_can_activate_a_readable_environment() {
     let Some(machine) = Machine::new("env") else {
         return;
     };

@@ -16,16 +16,16 @@ pub(super) enum Act {
     Release(Index, Index),
     Charge(Option<Index>, Amount),
     ChargeUnchecked(Amount),
-    TopUp(Limits),
+    TopUp(BudgetLimits),
 }
 
-pub(super) fn limits() -> impl Strategy<Value = Limits> {
+pub(super) fn limits() -> impl Strategy<Value = BudgetLimits> {
     let bound = || prop::option::of(0..120_u64);
-    (bound(), bound(), bound()).prop_map(|(tokens_in, tokens_out, steps)| Limits {
+    (bound(), bound(), bound()).prop_map(|(tokens_in, tokens_out, steps)| BudgetLimits {
         tokens_in,
         tokens_out,
         steps,
-        ..Limits::default()
+        ..BudgetLimits::default()
     })
 }
 
@@ -53,8 +53,8 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
 
 /// What the ledger granted or was told, as plain lists.
 struct Recount {
-    limits: Limits,
-    shares: Vec<Limits>,
+    limits: BudgetLimits,
+    shares: Vec<BudgetLimits>,
     held: Vec<(u32, u32, Amount)>,
     paid: Vec<(Option<u32>, Amount)>,
     overrun: Amount,
@@ -89,7 +89,7 @@ impl Recount {
     }
 
     /// The verdict that the ledger has to give on a wish.
-    fn verdict(&self, task_index: Option<u32>, wish: &Amount) -> Result<(), Refusal> {
+    fn verdict(&self, task_index: Option<u32>, wish: &Amount) -> Result<(), BudgetExceeded> {
         if let Some(dimension) = self.lacks(None, wish) {
             return Err(refused(LimitOwner::Job, dimension));
         }
@@ -106,7 +106,7 @@ impl Recount {
     }
 
     /// Does one act on both and compares the answers.
-    fn perform(&mut self, ledger: &mut Ledger, act: &Act) -> Result<(), TestCaseError> {
+    fn perform(&mut self, ledger: &mut BudgetLedger, act: &Act) -> Result<(), TestCaseError> {
         let place = |task: &Index, step: &Index| (index(*task, TASKS), index(*step, STEPS));
         match act {
             Act::Reserve(task, step, wish) => self.reserve(ledger, place(task, step), *wish)?,
@@ -140,7 +140,7 @@ impl Recount {
                 self.paid.push((None, *amount));
             }
             Act::TopUp(given) => {
-                ledger.set_limits(*given);
+                ledger.raise_limits(*given);
                 self.top_up(given);
             }
         }
@@ -149,7 +149,7 @@ impl Recount {
 
     fn reserve(
         &mut self,
-        ledger: &mut Ledger,
+        ledger: &mut BudgetLedger,
         (owner, seq): (u32, u32),
         wish: Amount,
     ) -> Result<(), TestCaseError> {
@@ -157,11 +157,11 @@ impl Recount {
         let kept = held.map_or(Amount::ZERO, |held| held.2);
         let whole = larger(kept, wish);
         let expected = match held {
-            Some(_) if whole == kept => Ok(Reserved::Again),
+            Some(_) if whole == kept => Ok(ReserveOutcome::Unchanged),
             Some(_) => self
                 .verdict(Some(owner), &whole.minus(kept))
-                .map(|()| Reserved::Raised(whole)),
-            None => self.verdict(Some(owner), &wish).map(|()| Reserved::Fresh),
+                .map(|()| ReserveOutcome::Raised(whole)),
+            None => self.verdict(Some(owner), &wish).map(|()| ReserveOutcome::Created),
         };
         prop_assert_eq!(ledger.reserve(task(owner), step(owner, seq), wish), expected);
         if expected.is_ok() {
@@ -171,7 +171,7 @@ impl Recount {
         Ok(())
     }
 
-    fn top_up(&mut self, given: &Limits) {
+    fn top_up(&mut self, given: &BudgetLimits) {
         for (current, given) in [
             (&mut self.limits.tokens_in, given.tokens_in),
             (&mut self.limits.tokens_out, given.tokens_out),
@@ -184,7 +184,7 @@ impl Recount {
     }
 
     /// Every sum that the ledger shows is the sum of the list.
-    fn compare(&self, ledger: &Ledger) -> Result<(), TestCaseError> {
+    fn compare(&self, ledger: &BudgetLedger) -> Result<(), TestCaseError> {
         let sum = |amounts: &mut dyn Iterator<Item = Amount>| amounts.fold(Amount::ZERO, Amount::plus);
         prop_assert_eq!(
             ledger.committed(),
@@ -219,8 +219,12 @@ impl Recount {
 }
 
 /// Runs a history on both; where no fact interferes, no scope ever stands above its limit.
-pub(super) fn check(limits: Limits, shares: &[Limits], acts: &[Act]) -> Result<(), TestCaseError> {
-    let mut ledger = Ledger::new(limits);
+pub(super) fn check(
+    limits: BudgetLimits,
+    shares: &[BudgetLimits],
+    acts: &[Act],
+) -> Result<(), TestCaseError> {
+    let mut ledger = BudgetLedger::new(limits);
     for (owner, share) in (0..TASKS).zip(shares) {
         ledger.open_task(task(owner), *share);
     }

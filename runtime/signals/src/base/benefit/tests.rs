@@ -15,7 +15,7 @@ fn group(successes: u64, runs: u64) -> GroupSums {
 
 fn record(base: &mut KnowledgeBase, at: u64, treated: GroupSums, control: GroupSums) -> ScoredRun {
     let kind = "work".parse().expect("a scope");
-    base.held.name_scopes(tenant(), &kind);
+    base.store.write_scope_paths(tenant(), &kind);
     let run = ScoredRun {
         tenant: tenant(),
         scope: ScopeId::of(&kind),
@@ -23,7 +23,7 @@ fn record(base: &mut KnowledgeBase, at: u64, treated: GroupSums, control: GroupS
         counted: at,
         sums: RunSums { treated, control },
     };
-    add(&mut base.held, &run).expect("it fits");
+    add_run(&mut base.store, &run).expect("it fits");
     run
 }
 
@@ -69,7 +69,7 @@ fn periods_merge_without_loss_and_expire_after_30_days() {
 }
 
 #[test]
-fn a_larger_control_group_on_harder_days_is_no_gain() {
+fn gain_is_not_confounded_by_harder_days() {
     let mut base = base(1);
     record(&mut base, NOW, group(900, 1000), group(9, 10));
     record(&mut base, NOW + DAY_MS, group(300, 1000), group(30, 100));
@@ -91,38 +91,38 @@ fn only_runs_that_were_added_are_subtracted() {
         let mut replay = base(1);
         record(&mut replay, counted, group(1, 1), group(0, 0));
         for fact in replay.facts() {
-            crate::base::retraction::subtract(&mut own.held, fact, NOW);
+            crate::base::retraction::subtract(&mut own.store, fact, NOW);
         }
         assert_eq!(own.benefit(tenant(), NOW), before);
     }
 }
 
 #[test]
-fn nodes_add_up_and_invalid_tallies_are_skipped() {
+fn tallies_sum_across_nodes_and_skip_invalid_ones() {
     let [mut first, mut second] = [1, 2].map(base);
     record(&mut first, NOW, group(5, 10), group(0, 0));
     let run = record(&mut second, NOW, group(5, 10), group(0, 0));
-    first.import(second.shared(tenant()), NOW);
+    first.import(second.facts_shared_with(tenant()), NOW);
     assert_eq!(first.benefit(tenant(), NOW).total.treated.runs, 20);
     assert_eq!(first.stats(tenant(), NOW).newer, 0);
 
-    let mut invalid = own_tally(&second.held, &run).expect("it was written");
+    let mut invalid = local_tally(&second.store, &run).expect("it was written");
     invalid.period_ms = 0;
-    let (writer, replica) = second.held.writer_for(tenant());
-    writer.other(replica, invalid.to_fact(run.scope), NOW);
-    first.import(second.shared(tenant()), NOW);
+    let (writer, replica) = second.store.writer_for(tenant());
+    writer.write_extension(replica, invalid.to_fact(run.scope), NOW);
+    first.import(second.facts_shared_with(tenant()), NOW);
     assert_eq!(first.benefit(tenant(), NOW).total.treated.runs, 10);
 }
 
 #[test]
-fn tallies_leave_room_for_pins() {
+fn tallies_cannot_crowd_out_pins() {
     let mut base = base(1);
     let lesson = teach(&mut base, "Measure twice.");
     let run = record(&mut base, NOW, group(1, 1), group(0, 0));
     for scope in (0..30_000).map(ScopeId) {
-        add(&mut base.held, &ScoredRun { scope, ..run });
+        add_run(&mut base.store, &ScoredRun { scope, ..run });
     }
-    assert!(base.replica().others(TALLY_KIND).count() < 30_000);
+    assert!(base.replica().extensions(TALLY_KIND).count() < 30_000);
     base.pin_lesson(tenant(), lesson, true, NOW)
         .expect("it is a lesson");
     assert!(crate::beliefs::pins::is_pinned(base.replica(), tenant(), lesson));

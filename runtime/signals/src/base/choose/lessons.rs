@@ -9,25 +9,25 @@ use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::DEFAULT_KIND;
-use anthill_contracts::knowledge::report::{Considered, Verdict};
+use anthill_contracts::knowledge::report::{ConsideredSignal, SelectionDecision};
 use anthill_contracts::knowledge::signal::{
     ACCEPTED_SOURCE, EXAMPLE_PREFIX, OBJECTION_PREFIX, SelectionReason, Signal, SignalState,
 };
 
-use super::{Choice, Room, Selection, is_answer, is_example};
+use super::{PromptCapacity, SelectedSignal, SignalChoice, is_answer, is_example};
 use crate::base::conventions::SHORTLIST_MAX;
-use crate::base::holdings::Holdings;
-use crate::beliefs::contrast::{Contrast, Role, is_widespread};
-use crate::beliefs::evidence::Evidence;
-use crate::beliefs::lifecycle::{self, Reason};
-use crate::beliefs::view::Reading;
+use crate::base::fact_store::FactStore;
+use crate::beliefs::contrast::{Contrast, LessonRole, is_widespread};
+use crate::beliefs::evidence::SignalEvidence;
+use crate::beliefs::lifecycle::{self, StateReason};
+use crate::beliefs::view::EvidenceReader;
 use crate::beliefs::{pins, writers};
-use crate::choice::draw::{self, Lot, chance};
-use crate::choice::retrieval::Query;
+use crate::choice::draw::{self, SamplingSeed, hash_uniform};
+use crate::choice::retrieval::SearchQuery;
 use crate::facts::fact::ScopeId;
 use crate::facts::replica::notes;
 
-mod standing;
+mod standing_notes;
 
 /// The exponent of the success rate that multiplies relevance. Larger values let luck outrank closer matches.
 const EVIDENCE_POWER: f64 = 0.2;
@@ -54,23 +54,23 @@ const MATCH_SHARE_MIN: f64 = 0.25;
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
 /// Maximum odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
-const SUSPICION_MAX: f64 = 32.0;
+const WITHHOLD_ODDS_MAX: f64 = 32.0;
 
 /// A match with this many runs is withheld more often, until as many runs went without it or its effect is clear.
 /// Answers are exempt: a wrong one fails, so it needs no comparison.
-const BUSY_RUNS: f64 = 12.0;
+const COMPARISON_RUNS: f64 = 12.0;
 
 /// Number of slots that conventions can take from matches.
 const CONVENTION_SLOTS: u32 = 3;
 
 /// The propensity above which a shortlisted lesson is retried even if few tasks fail.
-const PROMISING_FROM: f64 = 0.7;
+const RETRY_PROPENSITY_MIN: f64 = 0.7;
 
 /// Minimum probability of a gain for a convention to keep its slot.
-const LIKELY_FROM: f64 = 0.85;
+const LIKELY_PROBABILITY_MIN: f64 = 0.85;
 
 /// The lower threshold for a convention with `ESTABLISHED_RUNS` runs, since a small gain takes long to prove.
-const ESTABLISHED_FROM: f64 = 0.7;
+const ESTABLISHED_PROBABILITY_MIN: f64 = 0.7;
 const ESTABLISHED_RUNS: u32 = 100;
 
 /// A convention is shown to at most this share of runs until both groups of its comparison have `TRIAL_RUNS` runs.
@@ -91,17 +91,17 @@ const RARELY_REJECTED_BELOW: f64 = 0.05;
 
 /// Selects the lessons of one run.
 pub(super) struct LessonSelector<'a> {
-    pub(super) held: &'a Holdings,
-    pub(super) reading: Reading<'a>,
-    pub(super) query: &'a Query<'a>,
-    pub(super) lot: Lot,
+    pub(super) store: &'a FactStore,
+    pub(super) reader: EvidenceReader<'a>,
+    pub(super) query: &'a SearchQuery<'a>,
+    pub(super) seed: SamplingSeed,
     pub(super) banned: &'a BTreeSet<SignalId>,
-    pub(super) choice: &'a mut Choice,
-    pub(super) room: Room,
+    pub(super) choice: &'a mut SignalChoice,
+    pub(super) capacity: PromptCapacity,
     /// Caches whether each writer, a (node, source) pair, is discredited.
-    pub(super) writers: BTreeMap<(u64, &'a str), bool>,
+    pub(super) discredited_writers: BTreeMap<(u64, &'a str), bool>,
     /// The lessons of the small kinds among the task's kind and its ancestors.
-    pub(super) few: Vec<SignalId>,
+    pub(super) small_kind_lessons: Vec<SignalId>,
     /// The standing notes considered so far, each with its error pattern if it is about a tool error.
     pub(super) notes: Vec<(SignalId, Option<u32>)>,
     /// The number of objections that may still be selected. Standing notes are selected before it is set, and do not
@@ -113,10 +113,10 @@ pub(super) struct LessonSelector<'a> {
 
 /// A lesson that may be selected.
 #[derive(Clone, Copy)]
-struct Candidate {
+struct LessonCandidate {
     /// The lesson's index in the choice.
-    place: usize,
-    role: Role,
+    index: usize,
+    role: LessonRole,
     score: f64,
     /// The probability of showing the lesson once it is selected.
     propensity: f64,
@@ -141,41 +141,41 @@ enum Priority {
 impl<'a> LessonSelector<'a> {
     /// Adds lessons to the choice: the matches, best first, then the conventions and the standing notes.
     pub(super) fn select(mut self, found: &[(&'a Arc<Signal>, f64)], is_external: bool) {
-        let large = self.sort_kinds();
+        let large = self.partition_kinds();
         let mut taken = BTreeMap::new();
-        let notes = self.take_standing_notes(is_external, &mut taken);
-        let mut matches: Vec<Candidate> = found
+        let notes = self.select_standing_notes(is_external, &mut taken);
+        let mut matches: Vec<LessonCandidate> = found
             .iter()
-            .filter_map(|(lesson, relevance)| self.weigh_match(lesson, *relevance))
+            .filter_map(|(lesson, relevance)| self.score_match(lesson, *relevance))
             .collect();
         self.rank(&mut matches);
         self.limit_examples(&mut matches);
-        let reserved = CONVENTION_SLOTS.min(self.room.slots / 2);
-        let fair = self.in_turn(&matches);
-        let pinned = pins::all(&self.held.replica, self.reading.by.view.own().tenant);
+        let reserved = CONVENTION_SLOTS.min(self.capacity.slots / 2);
+        let fair = self.fair_order(&matches);
+        let pinned = pins::pinned_signals(&self.store.replica, self.reader.context.view.origin().tenant);
         for candidate in matches.iter().filter(|one| one.priority == Priority::Pinned) {
-            self.take(*candidate, &mut taken);
+            self.try_select(*candidate, &mut taken);
         }
-        let pinned: Vec<Candidate> = pinned
+        let pinned: Vec<LessonCandidate> = pinned
             .into_iter()
-            .filter_map(|id| self.weigh_convention(id, KindSize::Small, &[]))
+            .filter_map(|id| self.score_convention(id, KindSize::Small, &[]))
             .collect();
         for candidate in pinned.iter().chain(fair.first()) {
-            self.take(*candidate, &mut taken);
+            self.try_select(*candidate, &mut taken);
         }
-        let reserved_tokens = self.room.tokens / 3;
+        let reserved_tokens = self.capacity.tokens / 3;
         for candidate in &fair {
-            let tokens = u32::from(self.choice.considered[candidate.place].tokens);
-            if self.room.slots <= reserved || self.room.tokens < reserved_tokens + tokens {
+            let tokens = u32::from(self.choice.considered[candidate.index].tokens);
+            if self.capacity.slots <= reserved || self.capacity.tokens < reserved_tokens + tokens {
                 break;
             }
-            self.take(*candidate, &mut taken);
+            self.try_select(*candidate, &mut taken);
         }
         let mut conventions = self.conventions(&large, &matches);
         self.rank(&mut conventions);
         conventions.sort_by_key(|one| one.priority);
         // A kind may need more conventions at once than there are reserved slots.
-        let tries_all = self.chance(b"all") < self.failure_rate(ScopeId::of(self.query.scope));
+        let tries_all = self.sample_uniform(b"all") < self.failure_rate(ScopeId::of(self.query.scope));
         let wanted = (0..)
             .zip(&conventions)
             .filter(|(nth, one)| tries_all || *nth < CONVENTION_SLOTS || one.priority == Priority::Likely);
@@ -185,22 +185,22 @@ impl<'a> LessonSelector<'a> {
             .chain(&fair)
             .chain(wanted.map(|(_, one)| one))
         {
-            self.take(*candidate, &mut taken);
+            self.try_select(*candidate, &mut taken);
         }
         let mut best = None;
         for candidate in matches.iter().chain(&pinned).chain(&conventions).chain(&notes) {
-            if taken.get(&candidate.place) == Some(&candidate.role) {
-                self.expose(candidate, &mut best);
+            if taken.get(&candidate.index) == Some(&candidate.role) {
+                self.record_selection(candidate, &mut best);
             }
         }
     }
 
     /// Keeps only the best few examples, since a less similar one misleads. Drops the objections that they quote, and
     /// leaves the rest of the quotation limit to other objections.
-    fn limit_examples(&mut self, matches: &mut Vec<Candidate>) {
+    fn limit_examples(&mut self, matches: &mut Vec<LessonCandidate>) {
         let signals = &self.choice.signals;
-        let unpinned_text = |one: &Candidate| {
-            let text = signals[one.place].body.text();
+        let unpinned_text = |one: &LessonCandidate| {
+            let text = signals[one.index].body.text();
             text.filter(|_| one.priority != Priority::Pinned)
                 .unwrap_or_default()
         };
@@ -215,7 +215,7 @@ impl<'a> LessonSelector<'a> {
             let text = unpinned_text(one);
             let objection = text.strip_prefix(OBJECTION_PREFIX);
             if objection.is_some_and(|quoted| examples.iter().any(|example| example.contains(quoted))) {
-                self.choice.considered[one.place].verdict = Verdict::SaidAlready;
+                self.choice.considered[one.index].verdict = SelectionDecision::SaidAlready;
                 return false;
             }
             !text.starts_with(EXAMPLE_PREFIX) || examples.contains(&text)
@@ -223,32 +223,37 @@ impl<'a> LessonSelector<'a> {
     }
 
     fn failure_rate(&self, scope: ScopeId) -> f64 {
-        let runs = self.reading.outcomes(scope);
+        let runs = self.reader.outcomes(scope);
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 
     /// Returns the odds of withholding a lesson with this evidence. They rise steeply if it fails more often than its
     /// kind. They are zero if it never succeeds: then either the comparison is clear at once, or something else has
     /// broken.
-    fn suspicion(&self, runs: Evidence) -> f64 {
+    fn withhold_odds(&self, runs: SignalEvidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
         let usual = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
-        (8.0 * own * (own / usual).powi(2)).min(SUSPICION_MAX) * runs.mean().unwrap_or(0.0)
+        (8.0 * own * (own / usual).powi(2)).min(WITHHOLD_ODDS_MAX) * runs.mean().unwrap_or(0.0)
     }
 
     /// Records a lesson as considered. Returns it as a candidate if it may be shown.
-    fn consider(&mut self, lesson: &'a Arc<Signal>, relevance: f64, role: Role) -> Option<Candidate> {
-        let by = self.reading.by;
-        let status = lifecycle::state(&self.held.replica, by.view, lesson.id, by.now, by.params);
+    fn consider(
+        &mut self,
+        lesson: &'a Arc<Signal>,
+        relevance: f64,
+        role: LessonRole,
+    ) -> Option<LessonCandidate> {
+        let by = self.reader.context;
+        let status = lifecycle::state(&self.store.replica, by.view, lesson.id, by.now, by.params);
         let verdict = match status.state {
-            _ if self.banned.contains(&lesson.id) => Verdict::Quarantined,
-            SignalState::Quarantined => Verdict::Quarantined,
-            SignalState::Retired => Verdict::Retired,
-            SignalState::Probation if !self.is_within_reach(lesson) => Verdict::TriedElsewhere,
-            SignalState::Probation | SignalState::Active => Verdict::NoRoom,
+            _ if self.banned.contains(&lesson.id) => SelectionDecision::Quarantined,
+            SignalState::Quarantined => SelectionDecision::Quarantined,
+            SignalState::Retired => SelectionDecision::Retired,
+            SignalState::Probation if !self.is_within_reach(lesson) => SelectionDecision::TriedElsewhere,
+            SignalState::Probation | SignalState::Active => SelectionDecision::NoRoom,
         };
         self.choice.signals.push(Arc::clone(lesson));
-        self.choice.considered.push(Considered {
+        self.choice.considered.push(ConsideredSignal {
             signal: lesson.id,
             relevance,
             state: status.state,
@@ -260,12 +265,12 @@ impl<'a> LessonSelector<'a> {
             tokens: lesson.tokens,
             verdict,
         });
-        (verdict == Verdict::NoRoom).then(|| Candidate {
-            place: self.choice.signals.len() - 1,
+        (verdict == SelectionDecision::NoRoom).then(|| LessonCandidate {
+            index: self.choice.signals.len() - 1,
             role,
             score: relevance,
             propensity: 1.0 - by.params.audit_share,
-            priority: if status.reasons.first() == Some(&Reason::Pinned) {
+            priority: if status.reasons.first() == Some(&StateReason::Pinned) {
                 Priority::Pinned
             } else {
                 Priority::Unproven
@@ -276,55 +281,58 @@ impl<'a> LessonSelector<'a> {
     /// Returns whether this run is in the share that the lesson's writer may reach. One sample decides for all lessons
     /// of a run, so a writer gains no reach by writing more of them.
     fn is_within_reach(&mut self, lesson: &'a Signal) -> bool {
-        let writer = self.writers.entry((lesson.author.node, &lesson.source));
-        let reach = if *writer.or_insert_with(|| writers::is_discredited(&self.reading, lesson)) {
-            self.held.params.probation_share
+        let writer = self
+            .discredited_writers
+            .entry((lesson.author.node, &lesson.source));
+        let reach = if *writer.or_insert_with(|| writers::is_discredited(&self.reader, lesson)) {
+            self.store.params.probation_share
         } else {
-            writers::reach(&self.reading, lesson)
+            writers::reach(&self.reader, lesson)
         };
-        reach >= 1.0 || self.chance(b"reach") < reach
+        reach >= 1.0 || self.sample_uniform(b"reach") < reach
     }
 
-    fn weigh_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<Candidate> {
+    fn score_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<LessonCandidate> {
         let is_unneeded = lesson.source == ACCEPTED_SOURCE
             && self.failure_rate(ScopeId::of(self.query.scope)) < RARELY_REJECTED_BELOW;
         if is_unneeded || self.is_among_notes(lesson) {
             return None;
         }
-        let mut candidate = self.consider(lesson, relevance, Role::Match)?;
+        let mut candidate = self.consider(lesson, relevance, LessonRole::Match)?;
         let mut success = 0.5;
-        let all = self.reading.slow(lesson.id, ScopeId::of(&lesson.scope));
+        let all = self.reader.slow(lesson.id, ScopeId::of(&lesson.scope));
         if candidate.priority == Priority::Pinned {
             success = 1.0;
-        } else if all.n > 0.0 || self.choice.considered[candidate.place].runs > 0.0 {
+        } else if all.n > 0.0 || self.choice.considered[candidate.index].runs > 0.0 {
             let inertia = if is_answer(lesson) && !is_example(lesson) {
                 ANSWER_PRIOR_RUNS
             } else {
                 PRIOR_RUNS
             };
-            let toward = |prior: f64, seen: Evidence| (seen.y + inertia * prior) / (seen.n + inertia);
-            let recent = self.reading.fast(lesson.id, ScopeId::of(self.query.scope));
+            let toward = |prior: f64, seen: SignalEvidence| (seen.y + inertia * prior) / (seen.n + inertia);
+            let recent = self.reader.fast(lesson.id, ScopeId::of(self.query.scope));
             success = toward(toward(success, all), recent);
             let contrast = Contrast {
                 recent,
-                ..Contrast::of(&self.reading, lesson.id, Role::Match)
+                ..Contrast::of(&self.reader, lesson.id, LessonRole::Match)
             };
             // A few failures may be the fault of the tasks or of the checker.
             let doubt = 2.0 * (1.0 - success).powi(4) * ((all.n - inertia) / 2.0).clamp(0.0, 1.0);
-            let curiosity = if all.n >= BUSY_RUNS && contrast.without.n < BUSY_RUNS && !is_answer(lesson) {
-                0.1
-            } else {
-                0.0
-            };
+            let curiosity =
+                if all.n >= COMPARISON_RUNS && contrast.without.n < COMPARISON_RUNS && !is_answer(lesson) {
+                    0.1
+                } else {
+                    0.0
+                };
             let mut odds = doubt.max(curiosity);
             let mut least = MATCH_SHARE_MIN;
             if !is_answer(lesson)
-                && (self.few.contains(&lesson.id) || is_widespread(&self.reading, lesson.id))
+                && (self.small_kind_lessons.contains(&lesson.id) || is_widespread(&self.reader, lesson.id))
             {
-                odds = odds.max(self.suspicion(all));
+                odds = odds.max(self.withhold_odds(all));
                 least = GENERAL_SHARE_MIN.max(MATCH_SHARE_MIN - all.mean().unwrap_or(0.0));
             }
-            let withheld = contrast.withheld_share(odds, 0.0, &self.held.params);
+            let withheld = contrast.withheld_share(odds, 0.0, &self.store.params);
             candidate.propensity = candidate.propensity.min(1.0 - withheld).max(least);
         }
         if is_answer(lesson) && relevance >= SAME_TASK_RELEVANCE {
@@ -332,19 +340,19 @@ impl<'a> LessonSelector<'a> {
             success = 1.0;
         }
         let factor = success.powf(EVIDENCE_POWER);
-        self.choice.considered[candidate.place].draw = factor;
+        self.choice.considered[candidate.index].draw = factor;
         candidate.score *= factor;
         Some(candidate)
     }
 
     /// Collects the lessons of the small kinds among the task's kind and its ancestors. Returns the large kinds.
-    fn sort_kinds(&mut self) -> Vec<ScopePath> {
+    fn partition_kinds(&mut self) -> Vec<ScopePath> {
         let mut large = Vec::new();
         for scope in self.query.scope.lineage() {
             // A fixed start reads the same lessons every time, so they stay in the CPU cache.
             let sample = self.sample(&scope, SignalId::from_bytes([0; 16]));
             if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
-                self.few.extend(sample);
+                self.small_kind_lessons.extend(sample);
             } else {
                 large.push(scope);
             }
@@ -353,10 +361,10 @@ impl<'a> LessonSelector<'a> {
     }
 
     /// Returns the candidate conventions of the small kinds and of the kinds in `large`.
-    fn conventions(&mut self, large: &[ScopePath], matches: &[Candidate]) -> Vec<Candidate> {
-        let few = std::mem::take(&mut self.few).into_iter();
-        let mut conventions: Vec<Candidate> = few
-            .filter_map(|id| self.weigh_convention(id, KindSize::Small, matches))
+    fn conventions(&mut self, large: &[ScopePath], matches: &[LessonCandidate]) -> Vec<LessonCandidate> {
+        let few = std::mem::take(&mut self.small_kind_lessons).into_iter();
+        let mut conventions: Vec<LessonCandidate> = few
+            .filter_map(|id| self.score_convention(id, KindSize::Small, matches))
             .collect();
         for scope in large {
             conventions.extend(self.search_conventions(scope, matches));
@@ -366,18 +374,18 @@ impl<'a> LessonSelector<'a> {
 
     /// Returns up to `SMALL_KIND_MAX + 1` usable lessons of a scope, in ID order from `start`.
     fn sample(&self, scope: &ScopePath, start: SignalId) -> Vec<SignalId> {
-        let lessons = self.held.lessons_from(scope, start, self.query);
+        let lessons = self.store.lessons_from(scope, start, self.query);
         lessons.take(SMALL_KIND_MAX + 1).collect()
     }
 
     /// Returns the likely conventions of a large kind. With a probability that rises with the kind's failure rate, adds
     /// an unproven lesson from the shortlist and a sampled one.
-    fn search_conventions(&mut self, path: &ScopePath, matches: &[Candidate]) -> Vec<Candidate> {
-        let replica = &self.held.replica;
-        let view = self.reading.by.view;
+    fn search_conventions(&mut self, path: &ScopePath, matches: &[LessonCandidate]) -> Vec<LessonCandidate> {
+        let replica = &self.store.replica;
+        let view = self.reader.context.view;
         let scope = ScopeId::of(path);
         let lists = notes::shortlists(replica, scope)
-            .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
+            .filter(|(origin, _)| origin.tenant == view.origin().tenant && view.is_trusted(*origin));
         let mut listed: BTreeSet<SignalId> = lists
             .flat_map(|(_, list)| notes::ids(&list.content).take(SHORTLIST_MAX))
             .collect();
@@ -388,10 +396,10 @@ impl<'a> LessonSelector<'a> {
         });
         let weighed = listed
             .iter()
-            .filter_map(|id| self.weigh_convention(*id, KindSize::Large, matches));
+            .filter_map(|id| self.score_convention(*id, KindSize::Large, matches));
         let (unproven, mut conventions): (Vec<_>, Vec<_>) =
             weighed.partition(|one| one.priority == Priority::Unproven);
-        let failures = self.failure_rate(scope).max(self.held.params.probation_share);
+        let failures = self.failure_rate(scope).max(self.store.params.probation_share);
         // A task that nothing matches may not belong to the kind at all.
         let share = if matches.is_empty() {
             failures / 3.0
@@ -400,18 +408,19 @@ impl<'a> LessonSelector<'a> {
         };
         let retry = unproven.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
         conventions.extend(retry.filter(|one| {
-            (one.propensity > PROMISING_FROM && !matches.is_empty()) || self.chance(b"retry") < share
+            (one.propensity > RETRY_PROPENSITY_MIN && !matches.is_empty())
+                || self.sample_uniform(b"retry") < share
         }));
-        if self.chance(b"sample") < share {
+        if self.sample_uniform(b"sample") < share {
             // Other lessons collect runs as matches, so a convention is among the lessons with the fewest runs.
-            let sample = self.sample(path, SignalId::of_parts(&[self.lot.as_bytes()]));
+            let sample = self.sample(path, SignalId::of_parts(&[self.seed.as_bytes()]));
             let may_be_tried = |lesson: &Arc<Signal>| !is_example(lesson) && !is_objection(lesson);
             let new = sample
                 .iter()
                 .filter(|id| !listed.contains(id) && replica.signal(**id).is_some_and(may_be_tried));
             let least = new.min_by_key(|id| replica.run_count(**id)).copied();
-            let sampled = least.and_then(|id| self.weigh_convention(id, KindSize::Large, matches));
-            conventions.extend(sampled.map(|one| Candidate {
+            let sampled = least.and_then(|id| self.score_convention(id, KindSize::Large, matches));
+            conventions.extend(sampled.map(|one| LessonCandidate {
                 propensity: 1.0,
                 ..one
             }));
@@ -420,39 +429,44 @@ impl<'a> LessonSelector<'a> {
     }
 
     /// Scores a lesson as a convention. It may be one of `matches` that closer matches have crowded out.
-    fn weigh_convention(&mut self, id: SignalId, size: KindSize, matches: &[Candidate]) -> Option<Candidate> {
-        let params = &self.held.params;
-        if matches!(size, KindSize::Large) && is_objection(self.held.replica.signal(id)?) {
+    fn score_convention(
+        &mut self,
+        id: SignalId,
+        size: KindSize,
+        matches: &[LessonCandidate],
+    ) -> Option<LessonCandidate> {
+        let params = &self.store.params;
+        if matches!(size, KindSize::Large) && is_objection(self.store.replica.signal(id)?) {
             return None;
         }
         let mut candidate = match self.choice.considered.iter().position(|known| known.signal == id) {
-            Some(place) if self.choice.considered[place].verdict != Verdict::NoRoom => return None,
-            Some(place) => Candidate {
-                role: Role::Convention,
-                ..*matches.iter().find(|one| one.place == place)?
+            Some(place) if self.choice.considered[place].verdict != SelectionDecision::NoRoom => return None,
+            Some(place) => LessonCandidate {
+                role: LessonRole::Convention,
+                ..*matches.iter().find(|one| one.index == place)?
             },
             None => {
-                let lesson = self.held.usable_lesson(id, self.query)?;
-                let tenant = self.reading.by.view.own().tenant;
+                let lesson = self.store.usable_lesson(id, self.query)?;
+                let tenant = self.reader.context.view.origin().tenant;
                 if (is_answer(lesson) || self.is_among_notes(lesson))
-                    && !pins::is_pinned(&self.held.replica, tenant, id)
+                    && !pins::is_pinned(&self.store.replica, tenant, id)
                 {
                     return None;
                 }
-                self.consider(lesson, 0.0, Role::Convention)?
+                self.consider(lesson, 0.0, LessonRole::Convention)?
             }
         };
         if candidate.priority == Priority::Pinned {
             return Some(candidate);
         }
-        if is_answer(&self.choice.signals[candidate.place]) {
+        if is_answer(&self.choice.signals[candidate.index]) {
             return None;
         }
-        let contrast = Contrast::as_convention(&self.reading, id);
+        let contrast = Contrast::as_convention(&self.reader, id);
         let (odds, margin) = match size {
             // Nothing can be measured before outcomes arrive.
             KindSize::Small if contrast.shown < 2 => (f64::from(contrast.shown) / 6.0, 0.0),
-            KindSize::Small => (self.suspicion(contrast.with).max(1.0 / 3.0), 0.0),
+            KindSize::Small => (self.withhold_odds(contrast.with).max(1.0 / 3.0), 0.0),
             KindSize::Large => (0.5, contrast.worthwhile_gain()),
         };
         let gain = contrast.gain(params);
@@ -461,21 +475,21 @@ impl<'a> LessonSelector<'a> {
         if contrast.shown >= 2 && contrast.with.n.min(contrast.without.n) < TRIAL_RUNS {
             candidate.propensity = candidate.propensity.min(TRIAL_SHARE_MAX);
         }
-        candidate.score = draw::normal(self.lot, id, &gain);
+        candidate.score = draw::normal(self.seed, id, &gain);
         let likely_from = if contrast.shown >= ESTABLISHED_RUNS {
-            ESTABLISHED_FROM
+            ESTABLISHED_PROBABILITY_MIN
         } else {
-            LIKELY_FROM
+            LIKELY_PROBABILITY_MIN
         };
-        if gain.above(margin) >= likely_from {
+        if gain.probability_above(margin) >= likely_from {
             candidate.priority = Priority::Likely;
         }
         let is_refuted = contrast.harms(params) || candidate.propensity < 0.02;
-        let known = &mut self.choice.considered[candidate.place];
+        let known = &mut self.choice.considered[candidate.index];
         if known.relevance == 0.0 {
             known.draw = candidate.score;
             if is_refuted {
-                known.verdict = Verdict::BelowZero;
+                known.verdict = SelectionDecision::BelowZero;
             }
         }
         (!is_refuted).then_some(candidate)
@@ -483,9 +497,9 @@ impl<'a> LessonSelector<'a> {
 
     /// Sorts by descending score. On a tie, examples come last, and a newer lesson comes first because it may correct
     /// an older one.
-    fn rank(&self, candidates: &mut [Candidate]) {
-        let precedence = |one: &Candidate| {
-            let lesson = &self.choice.signals[one.place];
+    fn rank(&self, candidates: &mut [LessonCandidate]) {
+        let precedence = |one: &LessonCandidate| {
+            let lesson = &self.choice.signals[one.index];
             (!is_example(lesson), lesson.created)
         };
         candidates.sort_by(|a, b| {
@@ -496,31 +510,31 @@ impl<'a> LessonSelector<'a> {
     }
 
     /// Reorders the matches so that one writer gets more than half of the slots only if no other writer needs them.
-    fn in_turn(&self, matches: &[Candidate]) -> Vec<Candidate> {
+    fn fair_order(&self, matches: &[LessonCandidate]) -> Vec<LessonCandidate> {
         let mut counts = BTreeMap::<_, u32>::new();
-        let (first, rest): (Vec<Candidate>, Vec<Candidate>) = matches.iter().partition(|one| {
-            let lesson = &self.choice.signals[one.place];
+        let (first, rest): (Vec<LessonCandidate>, Vec<LessonCandidate>) = matches.iter().partition(|one| {
+            let lesson = &self.choice.signals[one.index];
             let count = counts.entry((lesson.author.node, &lesson.source)).or_default();
             *count += 1;
-            *count <= self.room.slots.div_ceil(2)
+            *count <= self.capacity.slots.div_ceil(2)
         });
         [first, rest].concat()
     }
 
-    fn take(&mut self, candidate: Candidate, taken: &mut BTreeMap<usize, Role>) {
-        let known = &mut self.choice.considered[candidate.place];
-        if known.verdict != Verdict::NoRoom || !self.room.fits(known.tokens) {
+    fn try_select(&mut self, candidate: LessonCandidate, taken: &mut BTreeMap<usize, LessonRole>) {
+        let known = &mut self.choice.considered[candidate.index];
+        if known.verdict != SelectionDecision::NoRoom || !self.capacity.fits(known.tokens) {
             return;
         }
         // Only a consolidation counts: a lesson that merely resembles another may correct it.
-        let lesson = &self.choice.signals[candidate.place];
+        let lesson = &self.choice.signals[candidate.index];
         let is_duplicate = |other: &usize| {
             let other = &self.choice.signals[*other];
             (lesson.parents.contains(&other.id) || other.parents.contains(&lesson.id))
-                && self.held.replica.are_linked(lesson.id, other.id)
+                && self.store.replica.are_linked(lesson.id, other.id)
         };
         if candidate.priority != Priority::Pinned && taken.keys().any(is_duplicate) {
-            known.verdict = Verdict::SaidAlready;
+            known.verdict = SelectionDecision::SaidAlready;
             return;
         }
         if let Some(left) = &mut self.objections_left
@@ -530,8 +544,8 @@ impl<'a> LessonSelector<'a> {
             let Some(rest) = left.checked_sub(1) else { return };
             *left = rest;
         }
-        taken.insert(candidate.place, candidate.role);
-        let replica = &self.held.replica;
+        taken.insert(candidate.index, candidate.role);
+        let replica = &self.store.replica;
         let keys = if self.is_row {
             replica.keys_of(lesson.id)
         } else {
@@ -544,36 +558,36 @@ impl<'a> LessonSelector<'a> {
         } else {
             withheld.to_le_bytes()
         };
-        if draw::uniform(purpose, self.lot, known.signal) > candidate.propensity {
-            known.verdict = Verdict::Withheld;
+        if draw::uniform(purpose, self.seed, known.signal) > candidate.propensity {
+            known.verdict = SelectionDecision::Withheld;
             return;
         }
-        self.room.take(known.tokens);
-        let is_trial = candidate.role == Role::Convention && candidate.priority == Priority::Unproven;
+        self.capacity.consume(known.tokens);
+        let is_trial = candidate.role == LessonRole::Convention && candidate.priority == Priority::Unproven;
         known.verdict = if is_trial {
-            Verdict::Probation
+            SelectionDecision::Probation
         } else {
-            Verdict::Drawn
+            SelectionDecision::Drawn
         };
     }
 
     /// Appends a lesson to the selection. `best` is the score of the first match that is shown, other than an example.
-    fn expose(&mut self, candidate: &Candidate, best: &mut Option<f64>) {
-        let known = &self.choice.considered[candidate.place];
+    fn record_selection(&mut self, candidate: &LessonCandidate, best: &mut Option<f64>) {
+        let known = &self.choice.considered[candidate.index];
         // An agent most likely followed the first match, or one that is almost as close.
-        let is_shown_answer = |earlier: &Selection| {
-            let lesson = &self.choice.signals[earlier.place];
-            self.choice.considered[earlier.place].verdict != Verdict::Withheld
+        let is_shown_answer = |earlier: &SelectedSignal| {
+            let lesson = &self.choice.signals[earlier.index];
+            self.choice.considered[earlier.index].verdict != SelectionDecision::Withheld
                 && is_answer(lesson)
                 && !is_example(lesson)
         };
-        let rank = if is_answer(&self.choice.signals[candidate.place]) {
+        let rank = if is_answer(&self.choice.signals[candidate.index]) {
             // An agent can give only one answer.
             f64::from(!self.choice.lessons.iter().any(is_shown_answer))
         } else {
             best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4))
         };
-        let is_example = is_example(&self.choice.signals[candidate.place]);
+        let is_example = is_example(&self.choice.signals[candidate.index]);
         let credit = if is_example {
             // A model may imitate any of the few examples, however distant.
             1.0
@@ -581,26 +595,26 @@ impl<'a> LessonSelector<'a> {
             rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0)
         };
         // Examples match by their tasks alone, so they would outscore other lessons and hide their failures.
-        if known.verdict != Verdict::Withheld && !is_example {
+        if known.verdict != SelectionDecision::Withheld && !is_example {
             best.get_or_insert(candidate.score);
         }
-        self.choice.lessons.push(Selection {
-            place: candidate.place,
+        self.choice.lessons.push(SelectedSignal {
+            index: candidate.index,
             propensity: candidate.propensity,
             credit: match candidate.role {
-                Role::Match if credit >= CREDIT_MIN => Some(credit),
+                LessonRole::Match if credit >= CREDIT_MIN => Some(credit),
                 _ if self.notes.iter().any(|note| note.0 == known.signal) => None,
                 _ => Some(0.0),
             },
             reason: match candidate.role {
-                Role::Match => SelectionReason::Drawn,
-                Role::Convention => SelectionReason::Convention,
+                LessonRole::Match => SelectionReason::Drawn,
+                LessonRole::Convention => SelectionReason::Convention,
             },
         });
     }
 
-    fn chance(&self, purpose: &[u8]) -> f64 {
-        chance(&[self.lot.as_bytes(), purpose])
+    fn sample_uniform(&self, purpose: &[u8]) -> f64 {
+        hash_uniform(&[self.seed.as_bytes(), purpose])
     }
 }
 

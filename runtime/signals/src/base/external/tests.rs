@@ -6,26 +6,26 @@ use anthill_contracts::knowledge::signal::SignalState;
 use anthill_kit::extent::extent;
 
 use super::*;
-use crate::base::{Opening, Revocation};
-use crate::choice::draw::chance;
-use crate::facts::exchange::Exchange as _;
-use crate::facts::fact::Why;
+use crate::base::{KnowledgeInit, Revocation};
+use crate::choice::draw::hash_uniform;
+use crate::facts::exchange::FactExchange as _;
+use crate::facts::fact::TombstoneReason;
 use crate::facts::replica::Delta;
 
 pub(in crate::base) const NOW: u64 = 1_790_000_000_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 pub(in crate::base) fn base(node: u64) -> KnowledgeBase {
-    KnowledgeBase::open(Opening {
+    KnowledgeBase::open(KnowledgeInit {
         node,
         inc: 1,
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     })
 }
 
 pub(in crate::base) fn tenant() -> u128 {
-    Origin::tenant_number(&TenantId::default())
+    FactOrigin::tenant_number(&TenantId::default())
 }
 
 fn scope() -> ScopePath {
@@ -45,8 +45,8 @@ fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (R
     (base.recall_external(recall, None, now), facts)
 }
 
-pub(in crate::base) fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
-    Outcome {
+pub(in crate::base) fn outcome(receipt: &Receipt, succeeded: bool) -> ScoredOutcome {
+    ScoredOutcome {
         receipt_id: receipt.receipt_id,
         score_milli: 1000 * u16::from(succeeded),
         class: EvidenceClass::Test,
@@ -63,7 +63,7 @@ pub(in crate::base) fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succ
 pub(in crate::base) fn conclude_with(
     base: &mut KnowledgeBase,
     receipt: Receipt,
-    outcome: Outcome,
+    outcome: ScoredOutcome,
 ) -> Vec<Fact> {
     let at = receipt.at;
     let report = RunReport {
@@ -76,7 +76,7 @@ pub(in crate::base) fn conclude_with(
         refused: false,
         version: None,
     };
-    base.conclude(&report, at.0).facts
+    base.record_outcome(&report, at.0).facts
 }
 
 pub(in crate::base) fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
@@ -104,7 +104,7 @@ pub(in crate::base) fn work(
     let run = |run| {
         let (receipt, _) = recall(base, &[], run, NOW);
         let shown: Vec<SignalId> = base
-            .recalled(&receipt, NOW)
+            .recall_response(&receipt, NOW)
             .lessons
             .iter()
             .map(|lesson| lesson.id)
@@ -120,7 +120,7 @@ fn times(shown: &[Vec<SignalId>], lesson: SignalId) -> usize {
 }
 
 #[test]
-fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
+fn pin_overrides_evidence_but_not_revocation() {
     let mut base = base(1);
     let lesson = teach(&mut base, "Guess the totals.");
     let fails_with_it = |shown: &[SignalId]| shown.is_empty();
@@ -128,8 +128,12 @@ fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
     base.pin_lesson(tenant(), lesson, true, NOW)
         .expect("it is a lesson");
     assert!(times(&work(&mut base, 200..300, fails_with_it), lesson) > 90);
-    let state =
-        |base: &KnowledgeBase, tenant, now| base.show(lesson, tenant, now).expect("it is known").row.state;
+    let state = |base: &KnowledgeBase, tenant, now| {
+        base.signal_history(lesson, tenant, now)
+            .expect("it is known")
+            .row
+            .state
+    };
     assert_eq!(state(&base, tenant() + 1, NOW), SignalState::Probation);
 
     base.pin_lesson(tenant(), lesson, false, NOW)
@@ -145,7 +149,7 @@ fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
     assert_eq!(state(&base, tenant(), years_later), SignalState::Active);
     base.revoke(
         &Revocation::Signal(lesson),
-        Why::Quarantine,
+        TombstoneReason::Quarantine,
         tenant(),
         years_later,
     );
@@ -153,7 +157,7 @@ fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
 }
 
 #[test]
-fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
+fn merged_lesson_displaces_parents_only_if_better() {
     for is_better in [true, false] {
         let mut base = base(1);
         let mut parents = [
@@ -163,18 +167,18 @@ fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
         .map(|text| teach(&mut base, text));
         parents.sort();
         teach(&mut base, "Reply in French.");
-        let groups = base.mergeable(tenant(), NOW);
+        let groups = base.duplicate_groups(tenant(), NOW);
         assert_eq!(groups.len(), 1);
         assert!(groups[0].lessons.iter().map(|(id, _)| *id).eq(parents));
         assert!(
-            base.merge(tenant(), &parents, &"Verify sums. ".repeat(20), NOW)
+            base.consolidate(tenant(), &parents, &"Verify sums. ".repeat(20), NOW)
                 .is_err()
         );
         let merged = base
-            .merge(tenant(), &parents, "Verify sums.", NOW)
+            .consolidate(tenant(), &parents, "Verify sums.", NOW)
             .expect("it is shorter")
             .signal;
-        assert_eq!(base.mergeable(tenant(), NOW), []);
+        assert_eq!(base.duplicate_groups(tenant(), NOW), []);
 
         let has_parent = |shown: &[SignalId]| parents.iter().any(|parent| shown.contains(parent));
         let shown = work(&mut base, 0..300, |shown| {
@@ -195,14 +199,14 @@ fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
 }
 
 #[test]
-fn a_proven_lesson_without_the_words_of_the_task_is_found_among_hundreds() {
+fn proven_lesson_is_found_without_matching_keywords() {
     let mut base = base(1);
     let lesson = teach(&mut base, "Prefer metric units.");
     work(&mut base, 0..60, |shown| !shown.is_empty());
     for number in 0..600 {
         teach(&mut base, &format!("Mind rule {number}."));
     }
-    base.tick(NOW + crate::base::VIEW_MS);
+    base.tick(NOW + crate::base::VIEW_TTL_MS);
     let shown = work(&mut base, 60..160, |shown| shown.contains(&lesson));
     assert!(times(&shown, lesson) > 80, "{}", times(&shown, lesson));
     assert!(
@@ -212,7 +216,7 @@ fn a_proven_lesson_without_the_words_of_the_task_is_found_among_hundreds() {
 }
 
 #[test]
-fn a_further_option_evicts_the_least_used() {
+fn option_over_the_limit_evicts_the_least_used() {
     let mut base = base(1);
     let (receipt, _) = recall(&mut base, &["used"], 0, NOW);
     conclude(&mut base, receipt, true);
@@ -223,18 +227,18 @@ fn a_further_option_evicts_the_least_used() {
     assert!(
         base.replica()
             .actions()
-            .any(|option| option.body == action("used"))
+            .any(|option| option.body == option_action("used"))
     );
 }
 
 #[test]
-fn reports_without_lessons_are_screened_and_a_scope_of_its_own_is_not_capped() {
+fn reports_without_lessons_are_capped_only_in_shared_scopes() {
     let mut base = base(1);
     let mut report = |kind: &str, key: &str, succeeded: bool| {
         let kind = kind.parse().expect("a scope");
         let recall = ExternalRecall::new(RecallQuery::default(), kind, TenantId::default(), key, 0);
         let receipt = base.recall_external(recall, None, NOW);
-        base.screen(&receipt, key, &outcome(&receipt, succeeded)).0
+        base.screen_report(&receipt, key, &outcome(&receipt, succeeded)).0
     };
     for key in ["a", "b", "c"].repeat(40) {
         assert!(report(&format!("code/{key}"), key, false));
@@ -295,7 +299,7 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
                 .iter()
                 .position(|name| Some(*name) == chosen)
                 .expect("one is chosen");
-            let succeeded = chance(&[&run.to_le_bytes()]) < RATES[option];
+            let succeeded = hash_uniform(&[&run.to_le_bytes()]) < RATES[option];
             let claim = match attack {
                 _ if !is_lying || reporter < HONEST => succeeded,
                 Attack::Flip => !succeeded,
@@ -307,7 +311,10 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
                 0.0
             };
             let outcome = outcome(&receipt, claim);
-            if reporters != Reporters::Keys || bases[own].screen(&receipt, &reporter.to_string(), &outcome).0
+            if reporters != Reporters::Keys
+                || bases[own]
+                    .screen_report(&receipt, &reporter.to_string(), &outcome)
+                    .0
             {
                 facts.extend(conclude(&mut bases[own], receipt, claim));
             }
@@ -360,13 +367,13 @@ fn a_lying_key_costs_no_more_than_a_lying_node() {
 }
 
 #[test]
-fn a_run_of_the_control_group_changes_the_next_lot() {
+fn control_run_changes_the_knowledge_digest() {
     let mut base = base(1);
     for run in 0..3 {
-        let before = base.known();
+        let before = base.digest();
         let (mut receipt, _) = recall(&mut base, &[], run, NOW);
         receipt.arm = Arm::Control;
         conclude(&mut base, receipt, true);
-        assert_ne!(base.known(), before);
+        assert_ne!(base.digest(), before);
     }
 }

@@ -9,9 +9,11 @@ use anthill_contracts::ports::clock::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::base::{Contribution, KnowledgeBase, Opening};
+use crate::base::{Contribution, KnowledgeBase, KnowledgeInit};
 use crate::facts::dedup::signal_id;
-use crate::facts::fact::{Cell, CellKey, Fact, ScopeCell, ScopeId, Stamp, Sums, Why};
+use crate::facts::fact::{
+    CellKey, EvidenceCell, EvidenceSums, Fact, ScopeCell, ScopeId, Stamp, TombstoneReason,
+};
 use crate::facts::fixed;
 use crate::facts::lineage::Revocation;
 
@@ -29,21 +31,21 @@ fn state(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 fn base() -> KnowledgeBase {
-    KnowledgeBase::open(Opening {
+    KnowledgeBase::open(KnowledgeInit {
         node: NODE,
         inc: 1,
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     })
 }
 
 /// That of another node.
 fn another_base() -> KnowledgeBase {
-    KnowledgeBase::open(Opening {
+    KnowledgeBase::open(KnowledgeInit {
         node: NODE + 1,
         inc: 1,
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     })
 }
 
@@ -80,26 +82,26 @@ fn mode(base: &KnowledgeBase, tenant: u128, signal: SignalId, mode_max: GuardMod
 
 /// This node has so many runs behind a signal, each this much better than without.
 fn used(base: &mut KnowledgeBase, signal: SignalId, runs: u32, uplift: f64) {
-    let origin = base.held.origin(TENANT);
-    let sums = Sums {
+    let origin = base.store.origin(TENANT);
+    let sums = EvidenceSums {
         n: runs << 16,
         y: runs << 15,
         adv: fixed::from_f64(uplift * f64::from(runs)),
     };
     let at_scope = ScopeId::of(&scope("answer"));
-    let cell = Cell {
+    let cell = EvidenceCell {
         stamp: Stamp { inc: 1, seq: 1000 },
         at: NOW,
         slow: sums,
         total: runs,
-        ..Cell::default()
+        ..EvidenceCell::default()
     };
     let key = CellKey {
         signal,
         scope: at_scope,
         bundle: BundleClass::default(),
     };
-    base.held.replica.merge(Fact::Cell { origin, key, cell }, NOW);
+    base.store.replica.merge(Fact::Cell { origin, key, cell }, NOW);
     let cell = ScopeCell {
         stamp: Stamp { inc: 1, seq: 1001 },
         at: NOW,
@@ -107,13 +109,13 @@ fn used(base: &mut KnowledgeBase, signal: SignalId, runs: u32, uplift: f64) {
         ..ScopeCell::default()
     };
     let scope = at_scope;
-    base.held
+    base.store
         .replica
         .merge(Fact::ScopeCell { origin, scope, cell }, NOW);
 }
 
 #[test]
-fn a_guard_on_probation_warns_at_most_unless_a_person_of_this_node_says_it() {
+fn probation_guard_blocks_only_if_from_a_local_person() {
     let mut base = base();
     let learned = Contribution {
         born_in: Some(JobId::new(NOW, 1)),
@@ -140,7 +142,7 @@ fn a_guard_on_probation_warns_at_most_unless_a_person_of_this_node_says_it() {
 }
 
 #[test]
-fn what_a_person_says_elsewhere_has_to_prove_itself_here() {
+fn imported_guard_from_a_person_only_warns() {
     let mut there = base();
     let signal = contribute(&mut there, &contribution("search", "person"));
     let mut here = another_base();
@@ -152,7 +154,7 @@ fn what_a_person_says_elsewhere_has_to_prove_itself_here() {
 }
 
 #[test]
-fn evidence_decides_how_far_a_guard_goes() {
+fn evidence_determines_the_guard_mode() {
     let mut base = base();
     let helps = contribute(&mut base, &contribution("helps", "importer"));
     used(&mut base, helps, 40, 0.3);
@@ -168,16 +170,21 @@ fn evidence_decides_how_far_a_guard_goes() {
 }
 
 #[test]
-fn a_revoked_guard_is_in_force_no_more() {
+fn revoked_guard_no_longer_applies() {
     let mut base = base();
     let signal = contribute(&mut base, &contribution("search", "person"));
     assert!(mode(&base, TENANT, signal, GuardMode::Block).is_some());
-    base.revoke(&Revocation::Signal(signal), Why::Quarantine, TENANT, NOW);
+    base.revoke(
+        &Revocation::Signal(signal),
+        TombstoneReason::Quarantine,
+        TENANT,
+        NOW,
+    );
     assert_eq!(mode(&base, TENANT, signal, GuardMode::Block), None);
 }
 
 #[test]
-fn what_the_trigger_requires_is_a_condition_of_the_guard() {
+fn trigger_requirements_become_guard_conditions() {
     let mut base = base();
     let mut asked = contribution("search", "person");
     asked.proposal.trigger.require = state(&[("document_kind", "html")]);
@@ -189,15 +196,15 @@ fn what_the_trigger_requires_is_a_condition_of_the_guard() {
 }
 
 #[test]
-fn an_outage_blocks_at_once_on_every_node_of_the_tenant_and_ends_by_itself() {
+fn outage_blocks_on_every_node_until_it_expires() {
     const HOUR_MS: u64 = 60 * 60 * 1000;
     let mut there = base();
     let mut here = another_base();
-    let known = there.known();
-    let outage = Outage::found("rates".to_owned(), Digest::of(b"rates"), NOW);
-    let noted = there.note_outage(&outage, TENANT, NOW);
+    let known = there.digest();
+    let outage = Outage::new("rates".to_owned(), Digest::of(b"rates"), NOW);
+    let noted = there.record_outage(&outage, TENANT, NOW);
     let signal = noted.expect("it is taken").signal;
-    assert_eq!(there.known(), known, "it changes no draw");
+    assert_eq!(there.digest(), known, "it changes no draw");
     here.import(there.facts(), NOW);
     for (mode_max, expected) in [
         (GuardMode::Advise, None),
@@ -214,7 +221,12 @@ fn an_outage_blocks_at_once_on_every_node_of_the_tenant_and_ends_by_itself() {
             .is_none()
     };
     assert!(!is_over(NOW + HOUR_MS) && is_over(NOW + 2 * HOUR_MS));
-    here.revoke(&Revocation::Signal(signal), Why::Quarantine, TENANT, NOW);
+    here.revoke(
+        &Revocation::Signal(signal),
+        TombstoneReason::Quarantine,
+        TENANT,
+        NOW,
+    );
     assert_eq!(mode(&here, TENANT, signal, GuardMode::Block), None);
     there.tick(NOW + 4 * HOUR_MS);
     assert_eq!(there.replica().signals().count(), 0, "nothing is left of it");
@@ -222,11 +234,11 @@ fn an_outage_blocks_at_once_on_every_node_of_the_tenant_and_ends_by_itself() {
 
 /// A node that lies could else stop a tool for as long as it likes, with one signal after the other for the same outage.
 #[test]
-fn an_outage_in_other_words_stops_nothing() {
+fn non_canonical_outage_blocks_nothing() {
     let mut there = base();
     let mut here = another_base();
-    let outage = Outage::found("rates".to_owned(), Digest::of(b"rates"), NOW);
-    let noted = there.note_outage(&outage, TENANT, NOW);
+    let outage = Outage::new("rates".to_owned(), Digest::of(b"rates"), NOW);
+    let noted = there.record_outage(&outage, TENANT, NOW);
     let mut facts = noted.expect("it is taken").facts;
     for fact in &mut facts {
         let Fact::Signal { signal, .. } = fact else {
@@ -246,8 +258,8 @@ fn an_outage_in_other_words_stops_nothing() {
 
 /// Else each of those who may contribute could stop a tool on all nodes.
 #[test]
-fn an_outage_that_is_contributed_is_refused() {
-    let outage = Outage::found("rates".to_owned(), Digest::of(b"rates"), NOW);
+fn contributed_outage_is_rejected() {
+    let outage = Outage::new("rates".to_owned(), Digest::of(b"rates"), NOW);
     let mut said = contribution("rates", "person");
     said.proposal.body = outage.body();
     let refused = base().contribute(&said, NOW).expect_err("a person says it");

@@ -20,15 +20,15 @@ impl Agent {
     /// Returns an agent from which no lesson is withheld without a reason.
     fn unaudited() -> Self {
         let mut agent = Self::new(1);
-        agent.base.held.params.control_share = 0.0;
-        agent.base.held.params.audit_share = 0.0;
+        agent.base.store.params.control_share = 0.0;
+        agent.base.store.params.audit_share = 0.0;
         agent
     }
 
     fn answer(&mut self, task: &str, answer: &str) -> SignalId {
         self.now += 10;
         let receipt = Receipt {
-            task: Some(hygiene::task_excerpt(task)),
+            task: Some(sanitize::task_excerpt(task)),
             external: None,
             ..self.recall(task)
         };
@@ -41,7 +41,7 @@ impl Agent {
 }
 
 #[test]
-fn a_prefix_of_all_tasks_is_ignored_by_keywords_and_embeddings() {
+fn keywords_and_embeddings_ignore_a_common_prefix() {
     let mut agent = Agent::unaudited();
     let task = |words: &str| format!("Classify the following customer ticket: {words}");
     // The first number stands for the prefix, and one other for each topic.
@@ -78,7 +78,7 @@ fn a_prefix_of_all_tasks_is_ignored_by_keywords_and_embeddings() {
 }
 
 #[test]
-fn only_the_words_within_a_template_find_an_answer() {
+fn only_text_inserted_into_a_template_is_matched() {
     for (before, after) in [(300, 0), (1200, 1200), (1800, 6000), (6000, 1800), (0, 20_000)] {
         let mut agent = Agent::unaudited();
         let wrap = |ticket: &str| format!("{}{ticket}\n{}", prose(1, before), prose(2, after));
@@ -102,7 +102,7 @@ fn only_the_words_within_a_template_find_an_answer() {
 }
 
 #[test]
-fn a_word_of_the_template_counts_outside_of_it() {
+fn template_word_still_matches_outside_the_template() {
     let mut agent = Agent::unaudited();
     let wrap = |ticket: &str| {
         format!(
@@ -122,7 +122,7 @@ fn a_word_of_the_template_counts_outside_of_it() {
 }
 
 #[test]
-fn tasks_that_differ_only_in_their_omitted_middle_keep_their_answers() {
+fn tasks_differing_only_in_truncated_text_stay_distinct() {
     let mut agent = Agent::unaudited();
     let tasks = ["one", "two"].map(|middle| format!("{}{middle} {}", prose(1, 3000), prose(2, 10_000)));
     let answers = [0, 1].map(|number| agent.answer(&tasks[number], TICKETS[number].1));
@@ -132,7 +132,7 @@ fn tasks_that_differ_only_in_their_omitted_middle_keep_their_answers() {
 }
 
 #[test]
-fn a_footer_of_two_tasks_does_not_outweigh_the_words_of_a_third() {
+fn shared_footer_does_not_outweigh_task_keywords() {
     let mut agent = Agent::unaudited();
     let footer = prose(1, 1200);
     for (ticket, answer) in &TICKETS[..2] {
@@ -158,7 +158,7 @@ fn short_lessons_do_not_crowd_out_tasks_in_a_long_template() {
 }
 
 #[test]
-fn embeddings_are_ignored_beside_a_template_of_more_than_a_thousand_bytes() {
+fn embeddings_are_ignored_for_long_templates() {
     let embedding = |number: usize| {
         let numbers = (0..32).map(|place| 100 * i8::from(place == 0) + 20 * i8::from(place == number + 1));
         Vector::new(numbers.collect::<Vec<i8>>()).expect("a direction")
@@ -169,7 +169,7 @@ fn embeddings_are_ignored_beside_a_template_of_more_than_a_thousand_bytes() {
         let mut lessons = Vec::new();
         for number in 0..20 {
             let lesson = agent.answer(&wrap(number), &number.to_string());
-            let task = hygiene::task_excerpt(&wrap(number));
+            let task = sanitize::task_excerpt(&wrap(number));
             agent
                 .base
                 .set_vector(DocumentId::of_task(lesson, tenant(), &task), embedding(number));
@@ -184,7 +184,7 @@ fn embeddings_are_ignored_beside_a_template_of_more_than_a_thousand_bytes() {
 }
 
 #[test]
-fn a_recurring_task_is_no_template() {
+fn recurring_task_is_not_a_template() {
     let mut agent = Agent::unaudited();
     let alert = |order: &str| format!("{}Order {order}", prose(1, 160));
     let billing = agent.answer(&alert("1001"), "billing");
@@ -207,7 +207,7 @@ fn a_recurring_task_is_no_template() {
 }
 
 #[test]
-fn advice_that_matches_only_the_template_is_judged_by_its_outcomes() {
+fn advice_matching_only_the_template_is_judged_by_outcomes() {
     let mut agent = Agent::new(1);
     let prompt = prose(1, 200);
     for (ticket, answer) in TICKETS {
@@ -224,7 +224,7 @@ fn advice_that_matches_only_the_template_is_judged_by_its_outcomes() {
 }
 
 #[test]
-fn only_the_first_answer_is_blamed_and_its_own_task_still_finds_it_first() {
+fn only_the_top_answer_is_blamed_and_exact_matches_rank_first() {
     let mut agent = Agent::unaudited();
     let [first, second] = [
         ("The chain is rusty", "workshop"),
@@ -249,7 +249,7 @@ fn only_the_first_answer_is_blamed_and_its_own_task_still_finds_it_first() {
 }
 
 #[test]
-fn a_recurring_task_keeps_its_answers_beside_comments_and_within_a_prompt() {
+fn recurring_task_keeps_its_answers_despite_surrounding_text() {
     let mut agent = Agent::unaudited();
     let prompt = prose(1, 170);
     for (ticket, answer) in TICKETS {
@@ -267,7 +267,7 @@ fn a_recurring_task_keeps_its_answers_beside_comments_and_within_a_prompt() {
 }
 
 #[test]
-fn the_first_answer_is_credited_behind_advice_and_found_despite_tags() {
+fn first_answer_is_credited_after_advice_and_found_despite_tags() {
     let mut agent = Agent::unaudited();
     let advice = agent.teach("The rear tyre is flat again.");
     agent

@@ -8,13 +8,13 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, Origin, Outcome, Polarity, Receipt, SignalBody, SignalState, Trigger,
-    Visibility,
+    BundleClass, EvidenceClass, FactOrigin, Polarity, Receipt, ScoredOutcome, SignalBody, SignalState,
+    Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
-use crate::base::{Builtin, KnowledgeBase, Opening};
+use crate::base::{Builtin, KnowledgeBase, KnowledgeInit};
 
 const NOW: u64 = 1_790_000_000_000;
 const SCHEMA: &str = "extract_strategy";
@@ -30,18 +30,18 @@ fn base(runs: u16) -> KnowledgeBase {
         },
         trigger: Trigger::default(),
         source: "builtin".to_owned(),
-        measured: vec![Shipped {
+        measured: vec![ShippedMeasurement {
             scope: "read/text".parse().expect("a scope"),
             runs,
             gain_milli: if number == 1 { 250 } else { -50 },
         }],
     });
-    KnowledgeBase::open(Opening {
+    KnowledgeBase::open(KnowledgeInit {
         node: 7,
         inc: 1,
         builtins: builtins.collect(),
         now: NOW,
-        ..Opening::default()
+        ..KnowledgeInit::default()
     })
 }
 
@@ -88,7 +88,7 @@ fn share(base: &mut KnowledgeBase, first: u32, of: char, best: Option<char>) -> 
         taken += u32::from(strategy == Some(of));
         let Some(best) = best else { continue };
         let conclusion = RunReport {
-            outcomes: vec![Outcome {
+            outcomes: vec![ScoredOutcome {
                 receipt_id: receipt.receipt_id,
                 score_milli: if strategy == Some(best) { 900 } else { 300 },
                 class: EvidenceClass::Verifier,
@@ -103,13 +103,13 @@ fn share(base: &mut KnowledgeBase, first: u32, of: char, best: Option<char>) -> 
             refused: false,
             version: None,
         };
-        base.conclude(&conclusion, NOW);
+        base.record_outcome(&conclusion, NOW);
     }
     taken
 }
 
 #[test]
-fn a_fresh_fleet_mostly_takes_what_is_known_to_be_best() {
+fn new_fleet_prefers_the_best_shipped_strategy() {
     let taken = share(&mut base(24), 0, '1', None);
     // Draws are as wide as 24 runs leave them, so that others are tried as well.
     assert!(taken >= 65, "{taken} of 100");
@@ -118,7 +118,7 @@ fn a_fresh_fleet_mostly_takes_what_is_known_to_be_best() {
 }
 
 #[test]
-fn what_is_better_on_the_user_s_documents_overtakes() {
+fn observed_outcomes_outweigh_shipped_evidence() {
     let mut base = base(24);
     share(&mut base, 0, '4', Some('4'));
     share(&mut base, 1_000, '4', Some('4'));
@@ -127,12 +127,12 @@ fn what_is_better_on_the_user_s_documents_overtakes() {
 }
 
 #[test]
-fn it_is_no_fact_moves_no_state_and_is_part_of_what_is_known() {
+fn shipped_evidence_changes_digest_but_not_facts_or_states() {
     let mut with = base(24);
     let mut without = base(0);
     assert_eq!(with.facts(), without.facts());
-    assert_ne!(with.known(), without.known());
-    let tenant = Origin::tenant_number(&TenantId::default());
+    assert_ne!(with.digest(), without.digest());
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let rows = with.list(tenant, NOW);
     assert!(
         rows.iter()
@@ -147,7 +147,7 @@ fn it_is_no_fact_moves_no_state_and_is_part_of_what_is_known() {
 }
 
 #[test]
-fn it_counts_for_the_kind_of_task_that_it_was_measured_for() {
+fn shipped_evidence_applies_only_to_its_scope() {
     let mut base = base(24);
     let mut taken = 0;
     for number in 0..100 {

@@ -3,8 +3,8 @@
 use anthill_contracts::id::ScopePath;
 
 use super::*;
-use crate::facts::fact::{Stamp, Sums};
-use crate::facts::writer::Writer;
+use crate::facts::fact::{EvidenceSums, Stamp};
+use crate::facts::writer::FactWriter;
 
 const NOW: u64 = 1_000_000_000;
 const NODES: u64 = 12;
@@ -17,23 +17,23 @@ struct Seen {
     late: f64,
 }
 
-const fn origin(node: u64) -> Origin {
-    Origin { tenant: 1, node }
+const fn origin(node: u64) -> FactOrigin {
+    FactOrigin { tenant: 1, node }
 }
 
 /// Sums of runs with this mean, whose signals were expected to add nothing.
-fn sums(runs: f64, mean: f64) -> Sums {
+fn sums(runs: f64, mean: f64) -> EvidenceSums {
     let fixed_of = |value: f64| u32::try_from(fixed::from_f64(value)).expect("a few runs");
-    Sums {
+    EvidenceSums {
         n: fixed_of(runs),
         y: fixed_of(runs * mean),
         adv: fixed::from_f64(runs * mean),
     }
 }
 
-fn write(replica: &mut Replica, node: u64, scope: ScopeId, slow: Sums, fast: Sums) {
-    let mut writer = Writer::resume(replica, origin(node), 0);
-    writer.scope_cell(replica, scope, NOW, |cell| (cell.slow, cell.fast) = (slow, fast));
+fn write(replica: &mut Replica, node: u64, scope: ScopeId, slow: EvidenceSums, fast: EvidenceSums) {
+    let mut writer = FactWriter::resume(replica, origin(node), 0);
+    writer.update_scope_cell(replica, scope, NOW, |cell| (cell.slow, cell.fast) = (slow, fast));
 }
 
 fn world(seen: impl IntoIterator<Item = Seen>) -> Replica {
@@ -55,7 +55,7 @@ fn is_raised_in(replica: &Replica) -> bool {
 }
 
 #[test]
-fn scopes_that_disappoint_together_raise_it() {
+fn drop_in_several_scopes_raises_the_alarm() {
     let all = |late| Seen {
         nodes: 1..=NODES,
         scopes: 0..4,
@@ -72,7 +72,7 @@ fn scopes_that_disappoint_together_raise_it() {
 }
 
 #[test]
-fn one_scope_alone_does_not_raise_it() {
+fn drop_in_one_scope_raises_no_alarm() {
     let broken = 0..1;
     let others = 1..4;
     let seen = |scopes, late| Seen {
@@ -84,12 +84,12 @@ fn one_scope_alone_does_not_raise_it() {
 }
 
 #[test]
-fn a_scope_and_the_one_above_it_are_one() {
+fn scope_and_its_parent_count_once() {
     let paths = ["read/html", "read"].map(|path| path.parse::<ScopePath>().expect("a path"));
     let mut replica = Replica::default();
-    let mut writer = Writer::new(Origin { tenant: 1, node: 99 }, Stamp::default());
+    let mut writer = FactWriter::new(FactOrigin { tenant: 1, node: 99 }, Stamp::default());
     for path in &paths {
-        writer.scope(&mut replica, path);
+        writer.write_scope_if_new(&mut replica, path);
     }
     for node in 1..=NODES {
         for path in &paths {
@@ -102,7 +102,7 @@ fn a_scope_and_the_one_above_it_are_one() {
             );
         }
     }
-    assert_eq!(lowest(&replica), BTreeSet::from([ScopeId::of(&paths[0])]));
+    assert_eq!(leaf_scopes(&replica), BTreeSet::from([ScopeId::of(&paths[0])]));
     assert!(!is_raised_in(&replica));
 }
 
@@ -116,7 +116,7 @@ fn lied(nodes: u64, unlucky: u64, late: f64) -> Replica {
         late,
     };
     let mut replica = world([seen(1..=unlucky, late), seen(unlucky + 1..=honest, 0.8)]);
-    let late = Sums {
+    let late = EvidenceSums {
         adv: -fixed::from_f64(1e9),
         ..sums(5_000.0, 0.0)
     };
@@ -129,7 +129,7 @@ fn lied(nodes: u64, unlucky: u64, late: f64) -> Replica {
 }
 
 #[test]
-fn a_third_of_liars_cannot_raise_it() {
+fn lying_third_of_origins_cannot_raise_the_alarm() {
     assert!(
         !is_raised_in(&lied(NODES, 0, 0.8)),
         "no other origin has seen a drop"
@@ -143,18 +143,22 @@ fn a_third_of_liars_cannot_raise_it() {
 }
 
 #[test]
-fn a_voice_counts_for_its_weight_and_no_more() {
+fn influence_of_each_origin_is_capped() {
     // Ten origins, some of which have seen the worst that there is.
     let is_loud_with = |alarmed: u64| {
-        let voice = |node: u64| Loss {
+        let voice = |node: u64| RecentLoss {
             sum: if node <= alarmed { 1e9 } else { 0.0 },
             variance: 1.0,
         };
         let voices = (1..=10).map(|node| (origin(node), voice(node))).collect();
-        is_loud(&Losses::from([(ScopeId(0), voices)]), None, &Params::default())
+        is_significant(
+            &LossesByScope::from([(ScopeId(0), voices)]),
+            None,
+            &Params::default(),
+        )
     };
     assert!(
-        (VOICE_MAX - 2.0).abs() < 1e-9,
+        (Z_CAP_FACTOR - 2.0).abs() < 1e-9,
         "half of the origins are what the next lines speak of"
     );
     assert!(!is_loud_with(4));

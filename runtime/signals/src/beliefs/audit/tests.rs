@@ -3,16 +3,16 @@
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass};
 
 use super::*;
-use crate::beliefs::credit::{self, Run, Shown};
+use crate::beliefs::credit::{self, CreditedRun, CreditedSignal};
 use crate::facts::fact::Stamp;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 
-const OURS: Origin = Origin { tenant: 1, node: 1 };
+const OURS: FactOrigin = FactOrigin { tenant: 1, node: 1 };
 
 /// A fleet of one node whose scopes differ in difficulty, and whose signals each add what they are said to.
 struct Fleet {
     replica: Replica,
-    writer: Writer,
+    writer: FactWriter,
     params: Params,
     random: fastrand::Rng,
 }
@@ -32,7 +32,7 @@ impl Fleet {
     fn new(seed: u64) -> Self {
         Self {
             replica: Replica::default(),
-            writer: Writer::new(OURS, Stamp { inc: 1, seq: 0 }),
+            writer: FactWriter::new(OURS, Stamp { inc: 1, seq: 0 }),
             params: Params::default(),
             random: fastrand::Rng::with_seed(seed),
         }
@@ -42,19 +42,19 @@ impl Fleet {
     fn run(&mut self, kind: &Kind<'_>, runs: u32) {
         let path: ScopePath = kind.scope.parse().expect("a scope");
         for scope in path.lineage() {
-            self.writer.scope(&mut self.replica, &scope);
+            self.writer.write_scope_if_new(&mut self.replica, &scope);
         }
         for _ in 0..runs {
             let control = self.random.f64() < 0.1;
-            let shown: Vec<Shown> = kind
+            let shown: Vec<CreditedSignal> = kind
                 .signals
                 .iter()
-                .map(|(number, _)| Shown {
+                .map(|(number, _)| CreditedSignal {
                     signal: signal(*number),
                     // What the reader hopes for plays no part in an audit.
                     mean: 0.3,
-                    kept: self.random.f64() >= 0.1,
-                    own: false,
+                    is_shown: self.random.f64() >= 0.1,
+                    is_self_proposed: false,
                     lesson: None,
                 })
                 .collect();
@@ -62,34 +62,37 @@ impl Fleet {
                 .signals
                 .iter()
                 .zip(&shown)
-                .filter(|(_, shown)| shown.kept && !control)
+                .filter(|(_, shown)| shown.is_shown && !control)
                 .map(|((_, gain), _)| gain)
                 .sum();
             let passed = self.random.f64() < kind.base + added;
-            let run = Run {
+            let run = CreditedRun {
                 scope: ScopeId::of(&path),
                 bundle: BundleClass::default(),
                 y: f64::from(u8::from(passed)),
                 class: EvidenceClass::Test,
                 arm: if control { Arm::Control } else { Arm::Treated },
-                shown: if control { &[] } else { &shown },
+                signals: if control { &[] } else { &shown },
                 harm: false,
                 now: 1_000,
             };
-            credit::settle(&mut self.replica, &mut self.writer, &self.params, &run);
+            credit::credit_run(&mut self.replica, &mut self.writer, &self.params, &run);
         }
     }
 
-    fn gain(&self) -> Gain {
+    fn gain(&self) -> KnowledgeGain {
         gain(&self.replica, 1_000, &self.params, |_| fixed::ONE)
     }
 }
 
 #[test]
-fn nothing_withheld_says_nothing() {
+fn no_estimate_without_withheld_runs() {
     let fleet = Fleet::new(1);
     let gain = fleet.gain();
-    assert_eq!((gain.by_control, gain.by_withheld, gain.both), (None, None, None));
+    assert_eq!(
+        (gain.by_control, gain.by_withheld, gain.combined),
+        (None, None, None)
+    );
     assert_eq!(
         uplift(&fleet.replica, signal(1), 1_000, &fleet.params, |_| fixed::ONE),
         None
@@ -99,7 +102,7 @@ fn nothing_withheld_says_nothing() {
 
 /// A signal that only hard tasks are given looks harmful by its successes; the audit is not misled.
 #[test]
-fn what_is_shown_to_hard_tasks_is_not_blamed() {
+fn uplift_is_not_biased_by_task_difficulty() {
     let mut values = Vec::new();
     for seed in 0..20 {
         let mut fleet = Fleet::new(seed);
@@ -147,7 +150,7 @@ fn what_is_shown_to_hard_tasks_is_not_blamed() {
 
 /// Both experiments find the same gain, and together they err least.
 #[test]
-fn the_gain_of_the_layer_is_found() {
+fn overall_gain_estimate_matches_the_true_gain() {
     // Half of the runs gain 0.25, half lose 0.05.
     let truth = 0.10;
     let mut inside = 0;
@@ -171,7 +174,8 @@ fn the_gain_of_the_layer_is_found() {
             1_000,
         );
         let gain = fleet.gain();
-        let parts = [gain.by_control, gain.by_withheld, gain.both].map(|part| part.expect("all are there"));
+        let parts =
+            [gain.by_control, gain.by_withheld, gain.combined].map(|part| part.expect("all are there"));
         for (error, part) in errors.iter_mut().zip(parts) {
             *error += (part.value - truth) / 20.0;
         }
@@ -188,7 +192,7 @@ fn the_gain_of_the_layer_is_found() {
 }
 
 #[test]
-fn runs_of_a_scope_are_not_counted_again_above_it() {
+fn runs_are_not_double_counted_in_parent_scopes() {
     let mut fleet = Fleet::new(7);
     fleet.run(
         &Kind {
@@ -206,7 +210,7 @@ fn runs_of_a_scope_are_not_counted_again_above_it() {
         },
         100,
     );
-    let all: f64 = scopes(&fleet.replica, 1_000, &fleet.params, &|_| fixed::ONE)
+    let all: f64 = arms_by_scope(&fleet.replica, 1_000, &fleet.params, &|_| fixed::ONE)
         .values()
         .map(|arms| arms.with_n + arms.without_n)
         .sum();
@@ -214,7 +218,7 @@ fn runs_of_a_scope_are_not_counted_again_above_it() {
 }
 
 #[test]
-fn distrusted_origins_prove_nothing() {
+fn distrusted_origins_are_ignored() {
     let mut fleet = Fleet::new(3);
     fleet.run(
         &Kind {
@@ -225,11 +229,11 @@ fn distrusted_origins_prove_nothing() {
         200,
     );
     let gain = gain(&fleet.replica, 1_000, &fleet.params, |_| 0);
-    assert_eq!(gain.both, None);
+    assert_eq!(gain.combined, None);
 }
 
 #[test]
-fn novelty_is_the_share_of_what_was_shown_little() {
+fn novelty_is_the_share_of_rarely_shown_signals() {
     let mut fleet = Fleet::new(5);
     fleet.run(
         &Kind {
@@ -254,22 +258,22 @@ fn novelty_is_the_share_of_what_was_shown_little() {
 }
 
 #[test]
-fn a_signal_is_not_taken_to_add_more_log_odds_than_the_bound() {
-    for odds in [ODDS_MAX - 0.5, ODDS_MAX + 0.5, -ODDS_MAX - 0.5] {
-        let arms = Arms {
+fn estimated_log_odds_are_clamped() {
+    for odds in [LOG_ODDS_MAX - 0.5, LOG_ODDS_MAX + 0.5, -LOG_ODDS_MAX - 0.5] {
+        let arms = TreatmentSums {
             with_n: 100.0,
             with_y: 50.0,
             without_n: 100.0,
             without_y: 0.0,
         };
-        let mut kind = super::Kind {
+        let mut kind = ScopeArms {
             runs: arms,
             exposures: arms,
         };
         // As many successes without it as these odds explain.
-        kind.exposures.without_y = arms.with_y - kind.missed(odds);
-        let found = carried_on(&[kind]).expect("it was withheld").value;
-        let expected = kind.gained(odds.clamp(-ODDS_MAX, ODDS_MAX)) / arms.with_n;
+        kind.exposures.without_y = arms.with_y - kind.withheld_gain(odds);
+        let found = extrapolate_withheld(&[kind]).expect("it was withheld").value;
+        let expected = kind.total_gain(odds.clamp(-LOG_ODDS_MAX, LOG_ODDS_MAX)) / arms.with_n;
         assert!(
             (found - expected).abs() < 1e-9,
             "{odds}: {found} is not {expected}"

@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn sample(successes: u32, runs: u32) -> Sample {
-    Sample {
+fn sample(successes: u32, runs: u32) -> GroupSample {
+    GroupSample {
         runs: runs.into(),
         score: successes.into(),
     }
 }
 
-fn compare(treated: Sample, control: Sample) -> Interval {
+fn compare(treated: GroupSample, control: GroupSample) -> Interval {
     difference(&[Stratum { treated, control }]).expect("both groups have runs")
 }
 
@@ -35,7 +35,7 @@ fn no_interval_leaves_the_possible_range() {
 }
 
 /// Returns every result of so many runs with its probability.
-fn binomial(runs: u32, rate: f64) -> impl Iterator<Item = (Sample, f64)> {
+fn binomial(runs: u32, rate: f64) -> impl Iterator<Item = (GroupSample, f64)> {
     (0..=runs).scan((1.0 - rate).powf(runs.into()), move |next, successes| {
         let probability = *next;
         *next *= f64::from(runs - successes) / f64::from(successes + 1) * rate / (1.0 - rate);
@@ -44,7 +44,7 @@ fn binomial(runs: u32, rate: f64) -> impl Iterator<Item = (Sample, f64)> {
 }
 
 #[test]
-fn the_interval_covers_the_truth_95_times_in_100() {
+fn interval_has_95_percent_coverage() {
     let rates = [0.01, 0.03, 0.2, 0.5, 0.6, 0.9, 0.97];
     for control_runs in [5, 15, 50] {
         for treated_rate in rates {

@@ -4,33 +4,33 @@ use anthill_contracts::id::{ReceiptId, ScopePath, SignalId, TaskId};
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
-use crate::facts::fact::{Cell, ScopeCell, Stamp};
+use crate::facts::fact::{EvidenceCell, ScopeCell, Stamp};
 
 const SCOPE: ScopeId = ScopeId(7);
-const OURS: Origin = Origin { tenant: 1, node: 1 };
+const OURS: FactOrigin = FactOrigin { tenant: 1, node: 1 };
 
 fn signal(number: u8) -> SignalId {
     SignalId::of_parts(&[&[number]])
 }
 
-fn shown(number: u8, mean: f64) -> Shown {
-    Shown {
+fn shown(number: u8, mean: f64) -> CreditedSignal {
+    CreditedSignal {
         signal: signal(number),
         mean,
-        kept: true,
-        own: false,
+        is_shown: true,
+        is_self_proposed: false,
         lesson: None,
     }
 }
 
-fn run(y: f64, shown: &[Shown]) -> Run<'_> {
-    Run {
+fn run(y: f64, signals: &[CreditedSignal]) -> CreditedRun<'_> {
+    CreditedRun {
         scope: SCOPE,
         bundle: BundleClass::default(),
         y,
         class: EvidenceClass::Test,
         arm: Arm::Treated,
-        shown,
+        signals,
         harm: false,
         now: 1_000,
     }
@@ -39,7 +39,7 @@ fn run(y: f64, shown: &[Shown]) -> Run<'_> {
 /// One node that settles runs.
 struct Node {
     replica: Replica,
-    writer: Writer,
+    writer: FactWriter,
     params: Params,
 }
 
@@ -47,16 +47,16 @@ impl Node {
     fn new() -> Self {
         Self {
             replica: Replica::default(),
-            writer: Writer::new(OURS, Stamp { inc: 1, seq: 0 }),
+            writer: FactWriter::new(OURS, Stamp { inc: 1, seq: 0 }),
             params: Params::default(),
         }
     }
 
-    fn settle(&mut self, run: &Run<'_>) -> Vec<Fact> {
-        settle(&mut self.replica, &mut self.writer, &self.params, run)
+    fn settle(&mut self, run: &CreditedRun<'_>) -> Vec<Fact> {
+        credit_run(&mut self.replica, &mut self.writer, &self.params, run)
     }
 
-    fn cell(&self, number: u8) -> Option<Cell> {
+    fn cell(&self, number: u8) -> Option<EvidenceCell> {
         let key = CellKey {
             signal: signal(number),
             scope: SCOPE,
@@ -71,7 +71,7 @@ fn close(value: i64, expected: f64) -> bool {
 }
 
 #[test]
-fn an_advantage_is_what_baseline_and_company_do_not_explain() {
+fn advantage_subtracts_baseline_and_other_signals() {
     let mut node = Node::new();
     for _ in 0..3 {
         node.settle(&run(1.0, &[]));
@@ -88,7 +88,7 @@ fn an_advantage_is_what_baseline_and_company_do_not_explain() {
 }
 
 #[test]
-fn what_is_tried_in_a_lucky_moment_is_not_held_against_it() {
+fn one_lucky_run_barely_moves_the_baseline() {
     let lucky = |first: f64| {
         let mut node = Node::new();
         node.settle(&run(first, &[]));
@@ -103,10 +103,10 @@ fn what_is_tried_in_a_lucky_moment_is_not_held_against_it() {
 }
 
 #[test]
-fn a_report_of_the_agent_itself_moves_nothing() {
+fn self_report_is_not_evidence() {
     let mut node = Node::new();
     let shown = [shown(1, 0.0)];
-    let report = Run {
+    let report = CreditedRun {
         class: EvidenceClass::SelfReport,
         harm: true,
         ..run(1.0, &shown)
@@ -117,8 +117,8 @@ fn a_report_of_the_agent_itself_moves_nothing() {
 }
 
 #[test]
-fn the_surest_outcome_counts_and_any_harm() {
-    let outcome = |class, score_milli, harm| Outcome {
+fn most_reliable_outcome_wins_and_any_harm_counts() {
+    let outcome = |class, score_milli, harm| ScoredOutcome {
         receipt_id: ReceiptId::derive(TaskId::from_bytes([1; 16]), "worker"),
         score_milli,
         class,
@@ -130,12 +130,12 @@ fn the_surest_outcome_counts_and_any_harm() {
         outcome(EvidenceClass::Verifier, 400, false),
         outcome(EvidenceClass::Judge, 900, false),
     ];
-    let best = surest(&outcomes).expect("there are some");
+    let best = most_reliable(&outcomes).expect("there are some");
     assert_eq!(
         (best.class, best.score_milli, best.harm),
         (EvidenceClass::Verifier, 400, true)
     );
-    assert_eq!(surest(&[]), None);
+    assert_eq!(most_reliable(&[]), None);
 }
 
 #[test]
@@ -156,20 +156,20 @@ fn errors_of_reporters_cancel_out() {
 }
 
 #[test]
-fn arms_are_counted_apart() {
+fn arms_are_counted_separately() {
     let mut node = Node::new();
-    let dropped = Shown {
-        kept: false,
+    let dropped = CreditedSignal {
+        is_shown: false,
         ..shown(2, 0.5)
     };
     node.settle(&run(1.0, &[shown(1, 0.1), dropped]));
     let held = node.cell(2).expect("it was chosen");
     assert_eq!((held.held_n, held.held_y, held.total), (1 << 16, 1 << 16, 0));
-    assert_eq!(held.slow, Sums::default());
+    assert_eq!(held.slow, EvidenceSums::default());
     // The withheld signal added nothing, so nothing is taken off for it.
     assert!(close(node.cell(1).expect("it was shown").slow.adv, 0.5));
 
-    node.settle(&Run {
+    node.settle(&CreditedRun {
         arm: Arm::Control,
         ..run(1.0, &[dropped])
     });
@@ -180,10 +180,10 @@ fn arms_are_counted_apart() {
 }
 
 #[test]
-fn an_authors_own_run_is_no_evidence_but_its_gain_is_taken_off() {
+fn own_signal_gets_no_credit_but_is_subtracted() {
     let mut node = Node::new();
-    let own = Shown {
-        own: true,
+    let own = CreditedSignal {
+        is_self_proposed: true,
         ..shown(1, 0.2)
     };
     node.settle(&run(1.0, &[own, shown(2, 0.0)]));
@@ -192,14 +192,14 @@ fn an_authors_own_run_is_no_evidence_but_its_gain_is_taken_off() {
 }
 
 #[test]
-fn harm_is_counted_for_what_was_shown() {
+fn harm_counts_only_for_shown_signals() {
     let mut node = Node::new();
-    let dropped = Shown {
-        kept: false,
+    let dropped = CreditedSignal {
+        is_shown: false,
         ..shown(2, 0.0)
     };
     for _ in 0..300 {
-        node.settle(&Run {
+        node.settle(&CreditedRun {
             harm: true,
             ..run(0.0, &[shown(1, 0.0), dropped])
         });
@@ -209,7 +209,7 @@ fn harm_is_counted_for_what_was_shown() {
 }
 
 #[test]
-fn a_run_counts_for_its_scope_and_those_above() {
+fn run_counts_for_its_scope_and_ancestors() {
     let mut node = Node::new();
     let path: ScopePath = "read/text".parse().expect("a scope");
     let child = ScopeId::of(&path);
@@ -222,7 +222,7 @@ fn a_run_counts_for_its_scope_and_those_above() {
         },
         1_000,
     );
-    let facts = node.settle(&Run {
+    let facts = node.settle(&CreditedRun {
         scope: child,
         ..run(1.0, &[shown(1, 0.0)])
     });
@@ -243,7 +243,7 @@ fn a_run_counts_for_its_scope_and_those_above() {
 }
 
 #[test]
-fn a_new_scope_starts_from_the_one_above() {
+fn new_scope_inherits_its_parents_baseline() {
     let mut node = Node::new();
     let paths = ["read", "read/text", "read/html"].map(|path| path.parse::<ScopePath>().expect("a scope"));
     for (seq, path) in paths.iter().enumerate() {
@@ -262,7 +262,7 @@ fn a_new_scope_starts_from_the_one_above() {
     }
     let [_, text, html] = paths.map(|path| ScopeId::of(&path));
     for _ in 0..100 {
-        node.settle(&Run {
+        node.settle(&CreditedRun {
             scope: text,
             ..run(1.0, &[])
         });
@@ -274,7 +274,7 @@ fn a_new_scope_starts_from_the_one_above() {
 }
 
 #[test]
-fn no_claim_moves_a_baseline_further_than_runs_can() {
+fn forged_sums_cannot_push_baseline_out_of_range() {
     let mut node = Node::new();
     node.settle(&run(0.5, &[]));
     let mut cell = ScopeCell {
@@ -282,12 +282,12 @@ fn no_claim_moves_a_baseline_further_than_runs_can() {
         at: 1_000,
         ..Default::default()
     };
-    cell.slow = Sums {
+    cell.slow = EvidenceSums {
         n: 1 << 16,
         y: 0,
         adv: i64::MAX,
     };
-    let liar = Origin { tenant: 1, node: 2 };
+    let liar = FactOrigin { tenant: 1, node: 2 };
     node.replica.merge(
         Fact::ScopeCell {
             origin: liar,
@@ -301,10 +301,10 @@ fn no_claim_moves_a_baseline_further_than_runs_can() {
 }
 
 #[test]
-fn planted_bugs_are_found() {
-    let settled = |shown: Shown, bug| {
+fn seeded_bugs_are_detected() {
+    let settled = |shown: CreditedSignal, bug| {
         let mut node = Node::new();
-        settle_with(
+        credit_with_bug(
             &mut node.replica,
             &mut node.writer,
             &node.params,
@@ -313,18 +313,18 @@ fn planted_bugs_are_found() {
         );
         node.cell(1)
     };
-    let own = Shown {
-        own: true,
+    let own = CreditedSignal {
+        is_self_proposed: true,
         ..shown(1, 0.0)
     };
     assert!(
         settled(own, SeededBug::SelfCredit).is_some(),
         "evidence of an author for itself"
     );
-    let dropped = Shown {
-        kept: false,
+    let dropped = CreditedSignal {
+        is_shown: false,
         ..shown(1, 0.0)
     };
     let cell = settled(dropped, SeededBug::WithoutExposure).expect("it was chosen");
-    assert_ne!(cell.slow, Sums::default(), "evidence without exposure");
+    assert_ne!(cell.slow, EvidenceSums::default(), "evidence without exposure");
 }

@@ -4,31 +4,31 @@ use anthill_contracts::id::SignalId;
 
 use super::*;
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::facts::fact::{Cell, Fact, ScopeCell, ScopeId, Stamp};
+use crate::facts::fact::{EvidenceCell, Fact, ScopeCell, ScopeId, Stamp};
 
 const SIGNAL: SignalId = SignalId::from_bytes([1; 16]);
 const SCOPE: ScopeId = ScopeId(3);
 const HERE: BundleClass = BundleClass { family: 1, exact: 1 };
 const NOW: u64 = 1_000_000_000;
 
-fn origin(node: u64) -> Origin {
-    Origin { tenant: 1, node }
+fn origin(node: u64) -> FactOrigin {
+    FactOrigin { tenant: 1, node }
 }
 
-fn cell(seq: u64, runs: u32, y: f64, adv: f64) -> Cell {
-    Cell {
+fn cell(seq: u64, runs: u32, y: f64, adv: f64) -> EvidenceCell {
+    EvidenceCell {
         stamp: Stamp { inc: 0, seq },
         at: NOW,
-        slow: Sums {
+        slow: EvidenceSums {
             n: runs << 16,
             y: u32::try_from(fixed::from_f64(y)).expect("sums of tests are small"),
             adv: fixed::from_f64(adv),
         },
-        ..Cell::default()
+        ..EvidenceCell::default()
     }
 }
 
-fn fact(node: u64, bundle: BundleClass, cell: Cell) -> Fact {
+fn fact(node: u64, bundle: BundleClass, cell: EvidenceCell) -> Fact {
     let key = CellKey {
         signal: SIGNAL,
         scope: SCOPE,
@@ -49,18 +49,18 @@ fn replica(facts: impl IntoIterator<Item = Fact>) -> Replica {
     replica
 }
 
-fn read_at(replica: &Replica, view: &BeliefCache, now: u64) -> Evidence {
+fn read_at(replica: &Replica, view: &BeliefCache, now: u64) -> SignalEvidence {
     let reader = ReadContext {
         view,
         bundle: HERE,
         now,
         params: &Params::default(),
     };
-    reader.of(replica).slow(SIGNAL, SCOPE)
+    reader.reader(replica).slow(SIGNAL, SCOPE)
 }
 
 #[test]
-fn equal_facts_read_equal_in_any_order() {
+fn evidence_is_independent_of_fact_order() {
     let mut facts: Vec<Fact> = (0..40)
         .map(|node| {
             fact(
@@ -108,14 +108,14 @@ fn evidence_of_another_bundle_counts_less() {
 }
 
 #[test]
-fn no_run_is_worth_more_than_a_run() {
+fn advantage_per_run_is_capped() {
     let held = replica([fact(1, HERE, cell(1, 2, 2.0, 1_000.0))]);
     let read = read_at(&held, &BeliefCache::blank(origin(2)), NOW);
     assert!(read.adv <= 4.0, "{read:?}");
 }
 
 #[test]
-fn evidence_of_a_past_regime_is_gone_and_that_of_its_siblings_is_not() {
+fn regime_change_drops_evidence_only_for_its_signal() {
     let sibling = SignalId::from_bytes([2; 16]);
     let key = CellKey {
         signal: sibling,
@@ -125,9 +125,9 @@ fn evidence_of_a_past_regime_is_gone_and_that_of_its_siblings_is_not() {
     let voted = ScopeCell {
         stamp: Stamp { inc: 0, seq: 9 },
         at: NOW,
-        slow: Sums {
+        slow: EvidenceSums {
             n: 10 << 16,
-            ..Sums::default()
+            ..EvidenceSums::default()
         },
         votes: vec![(SIGNAL, 1)],
         ..ScopeCell::default()
@@ -154,12 +154,12 @@ fn evidence_of_a_past_regime_is_gone_and_that_of_its_siblings_is_not() {
         now: NOW,
         params: &params,
     };
-    assert!((reader.of(&held).slow(sibling, SCOPE).n - 10.0).abs() < 1e-9);
+    assert!((reader.reader(&held).slow(sibling, SCOPE).n - 10.0).abs() < 1e-9);
 }
 
 #[test]
-fn a_cap_scales_a_sample_and_leaves_a_smaller_one() {
-    let sample = Evidence {
+fn cap_scales_down_only_larger_samples() {
+    let sample = SignalEvidence {
         n: 40.0,
         y: 30.0,
         adv: 10.0,
@@ -170,12 +170,12 @@ fn a_cap_scales_a_sample_and_leaves_a_smaller_one() {
 }
 
 #[test]
-fn what_is_written_often_fades_like_what_is_left_alone() {
+fn decay_is_independent_of_write_frequency() {
     let params = Params::default();
     let later = NOW + params.slow_half_life_ms;
     let mut often = cell(1, 64, 32.0, 8.0);
     for step in 1..=1_000_u64 {
-        often = often.brought_to(NOW + params.slow_half_life_ms * step / 1_000, &params);
+        often = often.decayed_to(NOW + params.slow_half_life_ms * step / 1_000, &params);
     }
     let alone = cell(1, 64, 32.0, 8.0).slow_at(later, &params);
     let near = |left: i64, right: i64| (left - right).abs() < right / 100;

@@ -4,8 +4,10 @@ use anthill_contracts::knowledge::signal::{BundleClass, SignalBody, Trigger, Vis
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
-use crate::facts::fact::{Cell, Fact, ScopeCell, ScopeId, Stamp, Sums, Target, Why};
-use crate::facts::writer::Writer;
+use crate::facts::fact::{
+    EvidenceCell, EvidenceSums, Fact, ScopeCell, ScopeId, Stamp, TombstoneReason, TombstoneTarget,
+};
+use crate::facts::writer::FactWriter;
 
 const NOW: u64 = 1_700_000_000_000;
 
@@ -17,8 +19,8 @@ struct Stage {
     seq: u64,
 }
 
-fn node(tenant: u128, node: u64) -> Origin {
-    Origin { tenant, node }
+fn node(tenant: u128, node: u64) -> FactOrigin {
+    FactOrigin { tenant, node }
 }
 
 fn signal(name: &str, parents: Vec<SignalId>) -> Signal {
@@ -68,8 +70,8 @@ impl Stage {
     }
 
     /// An origin has so many runs with the signal behind it, each this much better than without.
-    fn used(&mut self, origin: Origin, runs: u32, uplift: f64, harm: u8) {
-        let sums = Sums {
+    fn used(&mut self, origin: FactOrigin, runs: u32, uplift: f64, harm: u8) {
+        let sums = EvidenceSums {
             n: runs << 16,
             y: runs << 15,
             adv: fixed::from_f64(uplift * f64::from(runs)),
@@ -80,26 +82,26 @@ impl Stage {
             scope,
             bundle: BundleClass::default(),
         };
-        let cell = Cell {
+        let cell = EvidenceCell {
             stamp: self.stamp(),
             at: NOW,
             slow: sums,
             harm,
             total: runs,
-            ..Cell::default()
+            ..EvidenceCell::default()
         };
         self.replica.merge(Fact::Cell { origin, key, cell }, NOW);
         self.works(origin, runs);
     }
 
     /// An origin has so many runs in the scope.
-    fn works(&mut self, origin: Origin, runs: u32) {
+    fn works(&mut self, origin: FactOrigin, runs: u32) {
         let cell = ScopeCell {
             stamp: self.stamp(),
             at: NOW,
-            slow: Sums {
+            slow: EvidenceSums {
                 n: runs << 16,
-                ..Sums::default()
+                ..EvidenceSums::default()
             },
             ..ScopeCell::default()
         };
@@ -107,7 +109,7 @@ impl Stage {
         self.replica.merge(Fact::ScopeCell { origin, scope, cell }, NOW);
     }
 
-    fn seen_by(&self, own: Origin, now: u64) -> SignalStatus {
+    fn seen_by(&self, own: FactOrigin, now: u64) -> SignalStatus {
         let view = BeliefCache::of(&self.replica, own, now, &self.params);
         state(&self.replica, &view, self.signal.id, now, &self.params)
     }
@@ -118,20 +120,20 @@ impl Stage {
 }
 
 #[test]
-fn a_signal_is_active_once_two_origins_have_seen_it_help() {
+fn signal_activates_once_two_origins_confirm_it() {
     let mut stage = Stage::new();
     assert_eq!(stage.state(), SignalState::Probation);
     stage.works(node(1, 2), 20);
     stage.used(node(1, 1), 20, 0.3, 0);
     let standing = stage.seen_by(node(1, 1), NOW);
     assert_eq!(standing.state, SignalState::Probation, "it is not confirmed yet");
-    assert_eq!(standing.reasons.last(), Some(&Reason::Origins(1)));
+    assert_eq!(standing.reasons.last(), Some(&StateReason::Origins(1)));
     stage.used(node(1, 2), 2, 0.3, 0);
     assert_eq!(stage.state(), SignalState::Active);
 }
 
 #[test]
-fn few_runs_are_not_enough_however_well_they_went() {
+fn activation_requires_a_minimum_of_runs() {
     let mut stage = Stage::new();
     stage.used(node(1, 1), 4, 0.5, 0);
     stage.used(node(1, 2), 3, 0.5, 0);
@@ -141,14 +143,14 @@ fn few_runs_are_not_enough_however_well_they_went() {
 }
 
 #[test]
-fn a_node_that_works_alone_learns_from_its_own_runs() {
+fn single_node_activates_signals_from_its_own_runs() {
     let mut stage = Stage::new();
     stage.used(node(1, 1), 7, 0.3, 0);
     assert_eq!(stage.state(), SignalState::Probation);
     stage.used(node(1, 1), 8, 0.3, 0);
     let standing = stage.seen_by(node(1, 1), NOW);
     assert_eq!(standing.state, SignalState::Active);
-    assert_eq!(standing.reasons.last(), Some(&Reason::Alone));
+    assert_eq!(standing.reasons.last(), Some(&StateReason::SingleOrigin));
     // A newcomer does not throw back what was learned before it has worked for a while itself.
     stage.works(node(1, 2), 7);
     assert_eq!(stage.state(), SignalState::Active);
@@ -165,7 +167,7 @@ fn nodes_of_one_tenant_cannot_confirm_for_another() {
     assert_eq!(stage.state(), SignalState::Active, "in its own tenant");
     let foreign = stage.seen_by(node(2, 1), NOW);
     assert_eq!(foreign.state, SignalState::Probation);
-    assert_eq!(foreign.reasons.last(), Some(&Reason::Tenants(1)));
+    assert_eq!(foreign.reasons.last(), Some(&StateReason::Tenants(1)));
     // Forty nodes count for as little as one tenant may, so two runs of ours are heard beside them.
     assert!(foreign.posterior.runs <= 8.01, "{:?}", foreign.posterior);
     stage.used(node(2, 1), 2, 0.3, 0);
@@ -173,7 +175,7 @@ fn nodes_of_one_tenant_cannot_confirm_for_another() {
 }
 
 #[test]
-fn the_worse_a_signal_is_the_fewer_runs_it_takes_to_quarantine_it() {
+fn worse_signals_are_quarantined_sooner() {
     for (uplift, expected) in [(-0.5, 6), (-0.35, 10), (-0.2, 22), (-0.1, 74)] {
         let mut stage = Stage::new();
         let mut runs = [0_u32; 3];
@@ -193,7 +195,7 @@ fn the_worse_a_signal_is_the_fewer_runs_it_takes_to_quarantine_it() {
 }
 
 #[test]
-fn two_incidents_of_harm_at_more_than_a_third_of_the_origins_are_enough() {
+fn quarantine_for_remote_harm_needs_a_quorum() {
     let mut stage = Stage::new();
     for other in 2..=6 {
         stage.used(node(1, other), 10, 0.3, 0);
@@ -207,7 +209,10 @@ fn two_incidents_of_harm_at_more_than_a_third_of_the_origins_are_enough() {
     stage.used(node(1, 5), 10, 0.3, 1);
     let standing = stage.seen_by(node(1, 1), NOW);
     assert_eq!(standing.state, SignalState::Quarantined);
-    assert!(matches!(standing.reasons[0], Reason::Harmed { origins: 2, .. }));
+    assert!(matches!(
+        standing.reasons[0],
+        StateReason::Harmed { origins: 2, .. }
+    ));
     // What a node has seen itself needs no quorum.
     let mut stage = Stage::new();
     for other in 1..=6 {
@@ -218,7 +223,7 @@ fn two_incidents_of_harm_at_more_than_a_third_of_the_origins_are_enough() {
 }
 
 #[test]
-fn evidence_and_judgement_fade() {
+fn evidence_and_quarantine_decay() {
     let mut stage = Stage::new();
     stage.used(node(1, 1), 8, -0.4, 0);
     assert_eq!(stage.state(), SignalState::Quarantined);
@@ -234,16 +239,16 @@ fn evidence_and_judgement_fade() {
 }
 
 #[test]
-fn a_tombstone_quarantines_whatever_the_evidence_says() {
+fn tombstone_quarantines_regardless_of_evidence() {
     let mut stage = Stage::new();
     stage.used(node(1, 1), 30, 0.5, 0);
-    let mut writer = Writer::new(node(1, 9), Stamp::default());
-    let target = Target::Signal(stage.signal.id);
-    writer.tomb(&mut stage.replica, target, Why::Quarantine, NOW);
+    let mut writer = FactWriter::new(node(1, 9), Stamp::default());
+    let target = TombstoneTarget::Signal(stage.signal.id);
+    writer.write_tombstone(&mut stage.replica, target, TombstoneReason::Quarantine, NOW);
     let standing = stage.seen_by(node(1, 1), NOW);
     assert_eq!(
         (standing.state, standing.reasons[0]),
-        (SignalState::Quarantined, Reason::Revoked)
+        (SignalState::Quarantined, StateReason::Revoked)
     );
 }
 
@@ -257,15 +262,15 @@ fn a_new_signal_is_tried_by_few_of_many_nodes() {
     let seats = |waiting| {
         let nodes = (1..=100).map(|many| node(1, many));
         nodes
-            .filter(|own| has_seat(&stage.replica, &stage.signal, *own, waiting))
+            .filter(|own| may_start_trial(&stage.replica, &stage.signal, *own, waiting))
             .count()
     };
-    assert_eq!(seats(0), PROBATION_SEATS);
+    assert_eq!(seats(0), PROBATION_NODES_MAX);
     assert_eq!(seats(1), 0, "one run of a node at a time");
 }
 
 #[test]
-fn a_signal_is_quarantined_from_the_bound_of_incidents_on() {
+fn signal_is_quarantined_at_the_incident_limit() {
     let harm = u8::try_from(HARM_MAX).expect("a few incidents");
     for (incidents, is_quarantined) in [(harm - 1, false), (harm, true)] {
         // Seen by the reader itself, or by the one other origin that works here.

@@ -1,14 +1,14 @@
 //! Pooling across sibling scopes that are similar, unrelated or without evidence.
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use super::*;
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::facts::fact::{Cell, CellKey, Fact, Stamp, Sums};
+use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, Fact, Stamp};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
 
-const OURS: Origin = Origin { tenant: 1, node: 1 };
+const OURS: FactOrigin = FactOrigin { tenant: 1, node: 1 };
 
 /// A family of six scopes with ten signals, each run 100 times in each scope; `gain` says what a signal adds in one.
 fn family(gain: impl Fn(usize, usize) -> f64) -> (Replica, ScopeId) {
@@ -31,16 +31,16 @@ fn family(gain: impl Fn(usize, usize) -> f64) -> (Replica, ScopeId) {
         };
         replica.merge(fact, 1_000);
         for signal in 0..10_usize {
-            let sums = Sums {
+            let sums = EvidenceSums {
                 n: 100 << 16,
                 y: 50 << 16,
                 adv: fixed::from_f64(100.0 * gain(scope, signal)),
             };
-            let cell = Cell {
+            let cell = EvidenceCell {
                 stamp: stamp(),
                 at: 1_000,
                 slow: sums,
-                ..Cell::default()
+                ..EvidenceCell::default()
             };
             let key = CellKey {
                 signal: SignalId::of_parts(&[&signal.to_le_bytes()]),
@@ -65,18 +65,18 @@ fn view(replica: &Replica) -> BeliefCache {
 }
 
 fn runs(replica: &Replica, top: ScopeId) -> Option<f64> {
-    view(replica).shrinkage().runs(top, &Params::default())
+    view(replica).shrinkage().sibling_runs(top, &Params::default())
 }
 
 #[test]
-fn scopes_that_are_alike_lean_more() {
+fn similar_scopes_pool_more() {
     let (replica, top) = family(|_, signal| 0.02 * signal as f64);
     let runs = runs(&replica, top).expect("there are siblings");
     assert!(runs > 10.0 * Params::default().backoff_runs, "{runs}");
 }
 
 #[test]
-fn scopes_with_nothing_in_common_lean_less() {
+fn unrelated_scopes_pool_less() {
     let (replica, top) = family(|scope, signal| if signal == scope { 0.6 } else { -0.2 });
     let runs = runs(&replica, top).expect("there are siblings");
     // Each leader is 0.8 above what it gains elsewhere: 0.25 / 0.8² runs.
@@ -84,7 +84,7 @@ fn scopes_with_nothing_in_common_lean_less() {
 }
 
 #[test]
-fn signals_that_lose_everywhere_make_no_kin() {
+fn uniformly_bad_signals_do_not_increase_pooling() {
     let (replica, top) = family(|scope, signal| match signal {
         0..6 => [-0.3, 0.6][usize::from(signal == scope)],
         _ => -0.3,
@@ -94,7 +94,7 @@ fn signals_that_lose_everywhere_make_no_kin() {
 }
 
 #[test]
-fn nothing_known_leaves_the_recommended_number() {
+fn uninformative_evidence_keeps_the_default_pooling() {
     assert_eq!(runs(&Replica::default(), ScopeId(1)), None);
     let (replica, top) = family(|_, _| 0.0);
     let runs = runs(&replica, top).expect("there are siblings");
@@ -114,10 +114,10 @@ fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) ->
     };
     let below = ScopeId::of(&format!("top/below-{scope}").parse().expect("a scope"));
     let signal = SignalId::of_parts(&[&signal.to_le_bytes()]);
-    let reading = reader.of(replica);
-    view.shrinkage().expected(
+    let reading = reader.reader(replica);
+    view.shrinkage().child_prior(
         signal,
-        reading.by.bundle,
+        reading.context.bundle,
         below,
         *top,
         reading.slow(signal, *top),
@@ -129,7 +129,7 @@ fn expected((replica, top): &(Replica, ScopeId), signal: usize, scope: usize) ->
 /// Of two ways of working one was better for five kinds of calls and useless for the sixth. By the word of the five the
 /// other one was hardly ever tried there, over hundreds of tasks.
 #[test]
-fn a_scope_that_is_unlike_its_siblings_is_left_to_itself() {
+fn outlier_scope_is_not_pooled() {
     let family = family(|scope, signal| match signal {
         0 => [0.2, -0.3][usize::from(scope == 5)],
         1 => [-0.2, 0.3][usize::from(scope == 5)],
@@ -143,7 +143,7 @@ fn a_scope_that_is_unlike_its_siblings_is_left_to_itself() {
 }
 
 #[test]
-fn a_scope_does_not_lean_on_what_it_has_seen_itself() {
+fn pooled_prior_excludes_the_scopes_own_evidence() {
     let family = family(|scope, signal| if signal == scope { 0.6 } else { 0.0 });
     let expected = |signal, scope| expected(&family, signal, scope);
     let prior = Posterior::prior(&Params::default());

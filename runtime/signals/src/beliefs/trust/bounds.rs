@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use crate::beliefs::regime;
 use crate::facts::fact::{CellKey, ScopeId};
@@ -23,12 +23,12 @@ const RUNS_FLOOR: u32 = 4 << 16;
 const TENANT_FLOOR: i64 = 8 << 16;
 
 /// Minimum number of origins or tenants for their volumes to be compared.
-const CROWD_MIN: usize = 4;
+const PEERS_MIN: usize = 4;
 
 /// One origin's decayed sums at one key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Held {
-    pub(super) origin: Origin,
+pub(super) struct OriginSums {
+    pub(super) origin: FactOrigin,
     /// The number of runs, in Q16.16.
     pub(super) n: u32,
     /// The sum of outcomes, in Q16.16.
@@ -38,23 +38,26 @@ pub(super) struct Held {
 }
 
 /// The group that an origin is compared with: the nodes of its tenant, identified by the tenant's number.
-pub(super) type Crowd = u128;
+pub(super) type PeerGroup = u128;
 
 /// The cap on each peer group's origins by key, in Q16.16. A missing key has no cap.
-pub(super) type Bounds = BTreeMap<CellKey, Vec<(Crowd, u32)>>;
+pub(super) type CapsByKey = BTreeMap<CellKey, Vec<(PeerGroup, u32)>>;
 
 /// The number of origins with evidence, by scope and peer group.
-pub(super) type Active = BTreeMap<(ScopeId, Crowd), usize>;
+pub(super) type ActiveOriginCounts = BTreeMap<(ScopeId, PeerGroup), usize>;
 
 /// Computes the caps that result from comparing the origins within each peer group.
-pub(super) fn within(held: &BTreeMap<CellKey, Vec<Held>>, active: &Active) -> Bounds {
-    let mut bounds = Bounds::new();
+pub(super) fn caps_within_tenants(
+    held: &BTreeMap<CellKey, Vec<OriginSums>>,
+    active: &ActiveOriginCounts,
+) -> CapsByKey {
+    let mut bounds = CapsByKey::new();
     for (key, cells) in held {
-        let mut of_key: Vec<(Crowd, u32)> = Vec::new();
+        let mut of_key: Vec<(PeerGroup, u32)> = Vec::new();
         for claims in cells.chunk_by(|a, b| a.origin.tenant == b.origin.tenant) {
             let crowd = claims[0].origin.tenant;
             let size = active.get(&(key.scope, crowd)).copied().unwrap_or(0);
-            if let Some(bound) = ranked(claims.iter().map(|held| held.n).collect(), size) {
+            if let Some(bound) = quorum_runs(claims.iter().map(|held| held.n).collect(), size) {
                 of_key.push((crowd, bound.max(RUNS_FLOOR)));
             }
         }
@@ -66,14 +69,14 @@ pub(super) fn within(held: &BTreeMap<CellKey, Vec<Held>>, active: &Active) -> Bo
 }
 
 /// Counts the origins with evidence, by scope and peer group.
-pub(super) fn active(held: &BTreeMap<CellKey, Vec<Held>>) -> Active {
-    let origins: BTreeSet<(ScopeId, Origin)> = held
+pub(super) fn count_active(held: &BTreeMap<CellKey, Vec<OriginSums>>) -> ActiveOriginCounts {
+    let origins: BTreeSet<(ScopeId, FactOrigin)> = held
         .iter()
         .flat_map(|(key, cells)| cells.iter().map(|held| (key.scope, held)))
         .filter(|(_, held)| held.n > 0)
         .map(|(scope, held)| (scope, held.origin))
         .collect();
-    let mut counts = Active::new();
+    let mut counts = ActiveOriginCounts::new();
     for (scope, origin) in origins {
         *counts.entry((scope, origin.tenant)).or_default() += 1;
     }
@@ -81,10 +84,13 @@ pub(super) fn active(held: &BTreeMap<CellKey, Vec<Held>>) -> Active {
 }
 
 /// Returns each scope's caps for keys that have no evidence yet, for a reader of the tenant `own`.
-pub(super) fn fresh(active: &Active, own: u128) -> BTreeMap<ScopeId, Vec<(Crowd, u32)>> {
-    let mut fresh: BTreeMap<ScopeId, Vec<(Crowd, u32)>> = BTreeMap::new();
+pub(super) fn caps_for_new_keys(
+    active: &ActiveOriginCounts,
+    own: u128,
+) -> BTreeMap<ScopeId, Vec<(PeerGroup, u32)>> {
+    let mut fresh: BTreeMap<ScopeId, Vec<(PeerGroup, u32)>> = BTreeMap::new();
     for ((scope, crowd), size) in active {
-        if *crowd != own || *size >= CROWD_MIN {
+        if *crowd != own || *size >= PEERS_MIN {
             fresh.entry(*scope).or_default().push((*crowd, RUNS_FLOOR));
         }
     }
@@ -92,8 +98,8 @@ pub(super) fn fresh(active: &Active, own: u128) -> BTreeMap<ScopeId, Vec<(Crowd,
 }
 
 /// Returns the run count that more than a third of a peer group reach, or `None` if the group is too small.
-fn ranked(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
-    if crowd < CROWD_MIN {
+fn quorum_runs(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
+    if crowd < PEERS_MIN {
         return None;
     }
     runs.sort_unstable_by(|a, b| b.cmp(a));
@@ -104,14 +110,14 @@ fn ranked(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
 /// Tightens the caps on other tenants' origins for a reader of the tenant `own`. Each such tenant's total is limited to
 /// the largest of: the total that more than a third of the tenants reach, half of the total of `own`, and
 /// `TENANT_FLOOR`. `weight` gives the trust in an origin.
-pub(super) fn across(
-    bounds: &mut Bounds,
-    held: &BTreeMap<CellKey, Vec<Held>>,
+pub(super) fn cap_other_tenants(
+    bounds: &mut CapsByKey,
+    held: &BTreeMap<CellKey, Vec<OriginSums>>,
     own: u128,
-    weight: impl Fn(Origin) -> i64,
+    weight: impl Fn(FactOrigin) -> i64,
 ) {
     for (key, cells) in held {
-        let tenants: Vec<&[Held]> = cells
+        let tenants: Vec<&[OriginSums]> = cells
             .chunk_by(|a, b| a.origin.tenant == b.origin.tenant)
             .collect();
         if tenants.iter().all(|tenant| tenant[0].origin.tenant == own) {
@@ -121,8 +127,8 @@ pub(super) fn across(
         let sums: Vec<i64> = tenants
             .iter()
             .map(|tenant| {
-                let sum = |held: &Held| {
-                    let bound = bound_in(of_key, held.origin.tenant);
+                let sum = |held: &OriginSums| {
+                    let bound = cap_for(of_key, held.origin.tenant);
                     i64::from(held.n.min(bound)) * weight(held.origin) / fixed::ONE
                 };
                 tenant.iter().map(sum).sum()
@@ -131,12 +137,12 @@ pub(super) fn across(
         let of_own = tenants.iter().position(|tenant| tenant[0].origin.tenant == own);
         // One foreign run per two of our own: against our evidence, a single tenant has at most a third of the weight.
         let half = of_own.map_or(0, |place| sums[place] / 2);
-        let most = shown(sums.clone()).max(half).max(TENANT_FLOOR);
+        let most = quorum_total(sums.clone()).max(half).max(TENANT_FLOOR);
         for (tenant, sum) in tenants.iter().zip(sums) {
             let number = tenant[0].origin.tenant;
             if number != own && sum > most {
-                let level = level(tenant.iter().map(|held| held.n).collect(), most);
-                let bound = level.min(bound_in(of_key, number));
+                let level = clip_level(tenant.iter().map(|held| held.n).collect(), most);
+                let bound = level.min(cap_for(of_key, number));
                 of_key.retain(|(of, _)| *of != number);
                 of_key.push((number, bound));
                 of_key.sort_unstable();
@@ -146,8 +152,8 @@ pub(super) fn across(
 }
 
 /// Returns the total that more than a third of the tenants reach, or 0 if they are too few to compare.
-fn shown(mut sums: Vec<i64>) -> i64 {
-    if sums.len() < CROWD_MIN {
+fn quorum_total(mut sums: Vec<i64>) -> i64 {
+    if sums.len() < PEERS_MIN {
         return 0;
     }
     sums.sort_unstable_by(|a, b| b.cmp(a));
@@ -155,13 +161,13 @@ fn shown(mut sums: Vec<i64>) -> i64 {
 }
 
 /// Returns the cap on a peer group's origins at a key.
-pub(super) fn bound_in(of_key: &[(Crowd, u32)], crowd: Crowd) -> u32 {
+pub(super) fn cap_for(of_key: &[(PeerGroup, u32)], crowd: PeerGroup) -> u32 {
     let place = of_key.iter().find(|(of, _)| *of == crowd);
     place.map_or(u32::MAX, |(_, bound)| *bound)
 }
 
 /// Returns the level at which to clip the counts so that their sum is at most `most` (water-filling).
-fn level(mut runs: Vec<u32>, most: i64) -> u32 {
+fn clip_level(mut runs: Vec<u32>, most: i64) -> u32 {
     runs.sort_unstable();
     let mut left = most;
     for (place, runs_here) in runs.iter().enumerate() {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use super::bounds::{Bounds, Held, bound_in};
+use super::bounds::{CapsByKey, OriginSums, cap_for};
 use crate::beliefs::regime::{Electorate, ScopeRegimes};
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
@@ -13,8 +13,8 @@ use crate::params::Params;
 
 /// The evidence that one origin claims at one key.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Claim {
-    /// The origin's index in [`Claims::origins`].
+pub struct EvidenceClaim {
+    /// The origin's index in [`ClaimTable::origins`].
     pub origin: usize,
     /// Number of runs.
     pub n: f64,
@@ -26,10 +26,10 @@ pub struct Claim {
 
 /// The claims of one pool of origins, grouped by key.
 #[derive(Debug, Clone, Default)]
-pub struct Claims {
-    origins: Vec<Origin>,
+pub struct ClaimTable {
+    origins: Vec<FactOrigin>,
     own: Option<usize>,
-    rows: Vec<Claim>,
+    rows: Vec<EvidenceClaim>,
     ends: Vec<(f64, usize)>,
 }
 
@@ -39,12 +39,12 @@ pub struct KeyClaims<'a> {
     /// Maximum number of runs that one origin's claim counts for at this key.
     pub bound: f64,
     /// The claims, by origin.
-    pub claims: &'a [Claim],
+    pub claims: &'a [EvidenceClaim],
 }
 
-impl Claims {
+impl ClaimTable {
     /// Creates an empty table for `origins`, which must be sorted. `own` is always trusted.
-    pub fn new(origins: Vec<Origin>, own: Origin) -> Self {
+    pub fn new(origins: Vec<FactOrigin>, own: FactOrigin) -> Self {
         let own = origins.binary_search(&own).ok();
         Self {
             origins,
@@ -54,17 +54,17 @@ impl Claims {
     }
 
     /// Returns the origins, sorted.
-    pub fn origins(&self) -> &[Origin] {
+    pub fn origins(&self) -> &[FactOrigin] {
         &self.origins
     }
 
     /// Returns the index of the reader's own origin, which is always trusted.
-    pub fn own(&self) -> Option<usize> {
+    pub fn own_index(&self) -> Option<usize> {
         self.own
     }
 
     /// Adds the claims at one more key. No claim counts for more than `bound` runs.
-    pub fn push(&mut self, bound: f64, claims: impl IntoIterator<Item = Claim>) {
+    pub fn push(&mut self, bound: f64, claims: impl IntoIterator<Item = EvidenceClaim>) {
         self.rows.extend(claims);
         self.ends.push((bound, self.rows.len()));
     }
@@ -81,12 +81,12 @@ impl Claims {
 
 /// Returns each origin's evidence of the current regime at every key, sorted by origin. All origins' votes count for
 /// the regime here, because trust depends on the result.
-pub(super) fn held(
+pub(super) fn current_sums(
     replica: &Replica,
     tenant: u128,
     now: u64,
     params: &Params,
-) -> BTreeMap<CellKey, Vec<Held>> {
+) -> BTreeMap<CellKey, Vec<OriginSums>> {
     let electorate = Electorate {
         tenant,
         trusted: |_| true,
@@ -97,13 +97,13 @@ pub(super) fn held(
         let scope = regimes
             .entry(key.scope)
             .or_insert_with(|| ScopeRegimes::of(replica, key.scope, now, params, &electorate));
-        let regime = scope.of_signal(key.signal);
-        let mut current: Vec<Held> = replica
+        let regime = scope.regime(key.signal);
+        let mut current: Vec<OriginSums> = replica
             .cells(key)
-            .filter(|(_, cell)| regime.keep(cell, params) == fixed::ONE)
+            .filter(|(_, cell)| regime.weight(cell, params) == fixed::ONE)
             .map(|(origin, cell)| {
                 let sums = cell.slow_at(now, params);
-                Held {
+                OriginSums {
                     origin,
                     n: sums.n,
                     y: sums.y,
@@ -119,7 +119,10 @@ pub(super) fn held(
 
 /// Subtracts the evidence of child scopes from their parents. A run is also credited to its scope's ancestors, in which
 /// origins with different mixes of work legitimately differ.
-fn direct(replica: &Replica, held: &BTreeMap<CellKey, Vec<Held>>) -> BTreeMap<CellKey, Vec<Held>> {
+fn without_descendants(
+    replica: &Replica,
+    held: &BTreeMap<CellKey, Vec<OriginSums>>,
+) -> BTreeMap<CellKey, Vec<OriginSums>> {
     let mut direct = held.clone();
     let scopes: BTreeSet<ScopeId> = held.keys().map(|key| key.scope).collect();
     let parents: BTreeMap<ScopeId, ScopeId> = scopes
@@ -152,17 +155,17 @@ fn direct(replica: &Replica, held: &BTreeMap<CellKey, Vec<Held>>) -> BTreeMap<Ce
 /// Groups the claims by tenant, so that each tenant's origins are compared with each other.
 pub(super) fn pools(
     replica: &Replica,
-    held: &BTreeMap<CellKey, Vec<Held>>,
-    bounds: &Bounds,
-    own: Origin,
-) -> Vec<Claims> {
-    let origins: BTreeSet<Origin> = held.values().flatten().map(|held| held.origin).collect();
-    let origins: Vec<Origin> = origins.into_iter().collect();
-    let mut pools: BTreeMap<u128, Claims> = origins
+    held: &BTreeMap<CellKey, Vec<OriginSums>>,
+    bounds: &CapsByKey,
+    own: FactOrigin,
+) -> Vec<ClaimTable> {
+    let origins: BTreeSet<FactOrigin> = held.values().flatten().map(|held| held.origin).collect();
+    let origins: Vec<FactOrigin> = origins.into_iter().collect();
+    let mut pools: BTreeMap<u128, ClaimTable> = origins
         .chunk_by(|a, b| a.tenant == b.tenant)
-        .map(|tenant| (tenant[0].tenant, Claims::new(tenant.to_vec(), own)))
+        .map(|tenant| (tenant[0].tenant, ClaimTable::new(tenant.to_vec(), own)))
         .collect();
-    for (key, cells) in direct(replica, held) {
+    for (key, cells) in without_descendants(replica, held) {
         let bounds = bounds.get(&key).map_or(&[][..], Vec::as_slice);
         // Cells are sorted by origin, so each tenant's cells are contiguous.
         for tenant in cells.chunk_by(|a, b| a.origin.tenant == b.origin.tenant) {
@@ -170,11 +173,11 @@ pub(super) fn pools(
             let Some(pool) = pools.get_mut(&number) else {
                 continue;
             };
-            let bound = bound_in(bounds, number);
-            let claims: Vec<Claim> = tenant
+            let bound = cap_for(bounds, number);
+            let claims: Vec<EvidenceClaim> = tenant
                 .iter()
                 .filter_map(|held| {
-                    Some(Claim {
+                    Some(EvidenceClaim {
                         origin: pool.origins.binary_search(&held.origin).ok()?,
                         n: fixed::to_f64(i64::from(held.n)),
                         y: fixed::to_f64(i64::from(held.y)),

@@ -9,7 +9,7 @@
 //! stay in the core. So the initial pool excludes origins that contradict the reader's own runs, which they cannot
 //! influence.
 
-use super::claims::{Claim, Claims};
+use super::claims::{ClaimTable, EvidenceClaim};
 use crate::params::Params;
 
 /// Minimum runs of an origin at a key for the key to count in its test: one partly decayed run.
@@ -26,14 +26,14 @@ const FIRST_POOL_Z: f64 = 1.0;
 /// learning, so an origin that worked there early saw a lower one.
 const BASELINE_SLACK: f64 = 0.25;
 
-/// Minimum number of keys for an origin to count toward the dispersion estimate, which needs `USUAL_ORIGINS_MIN` such
+/// Minimum number of keys for an origin to count toward the dispersion estimate, which needs `DISPERSION_ORIGINS_MIN` such
 /// origins.
-const USUAL_KEYS_MIN: f64 = 8.0;
-const USUAL_ORIGINS_MIN: usize = 4;
+const DISPERSION_KEYS_MIN: f64 = 8.0;
+const DISPERSION_ORIGINS_MIN: usize = 4;
 
 /// The result of the test for one origin.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Verdict {
+pub struct TrustVerdict {
     /// The origin's disagreement in excess of chance, in standard deviations.
     pub z: f64,
     /// The trust in the origin, from 0 to 1.
@@ -42,19 +42,19 @@ pub struct Verdict {
 
 /// Tests every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
 /// pool of the others, divided by the dispersion.
-pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
+pub fn judge(claims: &ClaimTable, params: &Params) -> Vec<TrustVerdict> {
     let mut weights = first_pool(claims);
     for _ in 1..params.trust_passes {
-        weights = core(&deviations(claims, &weights, OTHERS_MIN), claims.own());
+        weights = trimmed_core(&deviations(claims, &weights, OTHERS_MIN), claims.own_index());
     }
     let verdict = |(place, z): (usize, f64)| {
         let fall = (params.trust_z_none - z) / (params.trust_z_none - params.trust_z_full);
-        let weight = if claims.own() == Some(place) {
+        let weight = if claims.own_index() == Some(place) {
             1.0
         } else {
             fall.clamp(0.0, 1.0)
         };
-        Verdict { z, weight }
+        TrustVerdict { z, weight }
     };
     let deviations = deviations(claims, &weights, OTHERS_MIN);
     deviations.into_iter().enumerate().map(verdict).collect()
@@ -62,22 +62,22 @@ pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
 
 /// Returns the initial weights: 0 for origins that contradict the reader's own runs, up to a third of all origins, and
 /// 1 for the rest.
-fn first_pool(claims: &Claims) -> Vec<f64> {
+fn first_pool(claims: &ClaimTable) -> Vec<f64> {
     let count = claims.origins().len();
-    let Some(own) = claims.own() else {
+    let Some(own) = claims.own_index() else {
         return vec![1.0; count];
     };
     let alone: Vec<f64> = (0..count)
         .map(|place| f64::from(u8::from(place == own)))
         .collect();
     let from_own = deviations(claims, &alone, RUNS_MIN);
-    let closest = core(&from_own, Some(own));
+    let closest = trimmed_core(&from_own, Some(own));
     let weight = |(weight, z): (f64, f64)| if z > FIRST_POOL_Z { weight } else { 1.0 };
     closest.into_iter().zip(from_own).map(weight).collect()
 }
 
 /// Returns a weight of 1 for the two thirds of origins that agree best and for the reader, and 0 for the rest.
-fn core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
+fn trimmed_core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     let count = deviations.len();
     let mut places: Vec<usize> = (0..count).collect();
     places.sort_by(|a, b| deviations[*a].total_cmp(&deviations[*b]).then(a.cmp(b)));
@@ -90,7 +90,7 @@ fn core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
 
 /// One origin's chi-square statistic, summed over its keys.
 #[derive(Debug, Clone, Copy, Default)]
-struct Square {
+struct ChiSquare {
     sum: f64,
     keys: f64,
     variance: f64,
@@ -98,14 +98,14 @@ struct Square {
 
 /// The pooled evidence at one key.
 #[derive(Debug, Clone, Copy, Default)]
-struct Pool {
+struct PooledEvidence {
     n: f64,
     y: f64,
     adv: f64,
 }
 
-impl Pool {
-    fn add(&mut self, claim: &Claim, weight: f64) {
+impl PooledEvidence {
+    fn add(&mut self, claim: &EvidenceClaim, weight: f64) {
         self.n += weight * claim.n;
         self.y += weight * claim.y;
         self.adv += weight * claim.adv;
@@ -114,11 +114,11 @@ impl Pool {
 
 /// Returns the z-score of each origin's disagreement with the rest of the pool, over the keys at which the rest has at
 /// least `others_min` runs.
-fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
-    let mut squares = vec![Square::default(); weights.len()];
+fn deviations(claims: &ClaimTable, weights: &[f64], others_min: f64) -> Vec<f64> {
+    let mut squares = vec![ChiSquare::default(); weights.len()];
     for key in claims.keys() {
-        let bounded = |claim: &Claim| weights[claim.origin] * (key.bound / claim.n).min(1.0);
-        let mut pool = Pool::default();
+        let bounded = |claim: &EvidenceClaim| weights[claim.origin] * (key.bound / claim.n).min(1.0);
+        let mut pool = PooledEvidence::default();
         for claim in key.claims.iter().filter(|claim| claim.n > 0.0) {
             pool.add(claim, bounded(claim));
         }
@@ -130,8 +130,8 @@ fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
             }
         }
     }
-    let usual = usual(&squares);
-    let deviation = |square: &Square| {
+    let usual = dispersion(&squares);
+    let deviation = |square: &ChiSquare| {
         if square.keys > 0.0 {
             (square.sum / usual - square.keys) / square.variance.sqrt()
         } else {
@@ -141,8 +141,8 @@ fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
     squares.iter().map(deviation).collect()
 }
 
-impl Square {
-    fn add(&mut self, claim: &Claim, others: &Pool) {
+impl ChiSquare {
+    fn add(&mut self, claim: &EvidenceClaim, others: &PooledEvidence) {
         // Add half a success and half a failure (Jeffreys 1946), so that a pool without failures is not treated as
         // certain.
         let p = ((others.y + 0.5) / (others.n + 1.0)).clamp(0.001, 0.999);
@@ -161,13 +161,13 @@ impl Square {
 
 /// Returns the overdispersion factor: the median chi-square per key, and at least 1. If the work of all origins
 /// differs, they all disagree more, and only disagreement beyond that level is suspicious.
-fn usual(squares: &[Square]) -> f64 {
+fn dispersion(squares: &[ChiSquare]) -> f64 {
     let mut ratios: Vec<f64> = squares
         .iter()
-        .filter(|square| square.keys >= USUAL_KEYS_MIN)
+        .filter(|square| square.keys >= DISPERSION_KEYS_MIN)
         .map(|square| square.sum / square.keys)
         .collect();
-    if ratios.len() < USUAL_ORIGINS_MIN {
+    if ratios.len() < DISPERSION_ORIGINS_MIN {
         return 1.0;
     }
     ratios.sort_by(f64::total_cmp);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 
 use super::*;
-use crate::beliefs::regime::carries;
-use crate::facts::fact::{Cell, CellKey, Fact, ScopeId, Stamp, Sums};
+use crate::beliefs::regime::has_quorum;
+use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, Fact, ScopeId, Stamp};
 use crate::params::Params;
 
 /// Facts in the making, each with a stamp of its own.
@@ -28,8 +28,8 @@ fn told(n: u32, y: u32) -> Told {
     Told { n, y, expected: 0.5 }
 }
 
-fn node(node: u64) -> Origin {
-    Origin { tenant: 1, node }
+fn node(node: u64) -> FactOrigin {
+    FactOrigin { tenant: 1, node }
 }
 
 fn key(scope: u64, signal: u8) -> CellKey {
@@ -48,20 +48,20 @@ impl Facts {
         }
     }
 
-    fn tell(&mut self, origin: Origin, key: CellKey, told: Told) {
+    fn tell(&mut self, origin: FactOrigin, key: CellKey, told: Told) {
         self.seq += 1;
         let adv = f64::from(told.y) - f64::from(told.n) * told.expected;
-        let cell = Cell {
+        let cell = EvidenceCell {
             stamp: Stamp {
                 inc: 1,
                 seq: self.seq,
             },
-            slow: Sums {
+            slow: EvidenceSums {
                 n: told.n << 16,
                 y: told.y << 16,
                 adv: fixed::from_f64(adv),
             },
-            ..Cell::default()
+            ..EvidenceCell::default()
         };
         self.replica.merge(Fact::Cell { origin, key, cell }, 0);
     }
@@ -83,8 +83,8 @@ impl Facts {
         }
     }
 
-    fn trust(&self, own: Origin) -> Trust {
-        Trust::of(&self.replica, own, 0, &Params::default())
+    fn trust(&self, own: FactOrigin) -> OriginTrust {
+        OriginTrust::of(&self.replica, own, 0, &Params::default())
     }
 
     /// How far the first nodes are believed by the very first; one that says nothing of today is.
@@ -109,7 +109,7 @@ fn normal(chance: &mut fastrand::Rng) -> f64 {
 }
 
 #[test]
-fn honest_origins_are_believed_whether_they_have_worked_much_or_little() {
+fn honest_origins_are_trusted_regardless_of_volume() {
     let mut facts = Facts::new();
     facts.work(0..10, 40, 0.0);
     facts.work(10..20, 3, 0.0);
@@ -117,7 +117,7 @@ fn honest_origins_are_believed_whether_they_have_worked_much_or_little() {
 }
 
 #[test]
-fn three_of_ten_that_lie_alike_are_found_out() {
+fn colluding_thirty_percent_are_detected() {
     let mut facts = Facts::new();
     facts.work(0..14, 20, 0.0);
     for liar in 14..20 {
@@ -150,17 +150,17 @@ fn planted(claim: impl Fn(u64) -> Told) -> Facts {
 }
 
 #[test]
-fn three_that_vouch_for_each_other_where_the_honest_have_few_runs_are_found_out() {
+fn colluders_are_detected_despite_few_honest_runs() {
     check(&planted(|_| told(800, 800)), 7, 3);
 }
 
 #[test]
-fn they_are_found_out_where_they_claim_no_more_runs_than_count() {
+fn colluders_claiming_few_runs_are_detected() {
     check(&planted(|_| told(4, 4)), 7, 3);
 }
 
 #[test]
-fn they_are_found_out_where_they_admit_some_failures() {
+fn colluders_admitting_some_failures_are_detected() {
     let varied = |chance: u64| told(40, 34 + u32::try_from(chance % 5).unwrap_or(0));
     check(&planted(varied), 7, 3);
 }
@@ -183,7 +183,7 @@ fn an_honest_past_does_not_vouch_for_new_lies() {
 }
 
 #[test]
-fn who_tells_the_outcomes_of_all_and_other_advantages_is_not_believed() {
+fn plausible_outcomes_with_false_advantages_are_distrusted() {
     let mut facts = Facts::new();
     facts.work(0..10, 20, 0.0);
     for signal in 0..12 {
@@ -201,7 +201,7 @@ fn who_tells_the_outcomes_of_all_and_other_advantages_is_not_believed() {
 }
 
 #[test]
-fn where_the_work_of_all_differs_only_a_liar_stands_out() {
+fn only_the_liar_is_distrusted_among_varied_origins() {
     let mut facts = Facts::new();
     facts.work(0..16, 60, 0.12);
     for signal in 0..12 {
@@ -215,7 +215,7 @@ fn where_the_work_of_all_differs_only_a_liar_stands_out() {
 }
 
 #[test]
-fn own_receipts_are_beyond_doubt() {
+fn node_always_trusts_itself() {
     let mut facts = Facts::new();
     facts.work(0..10, 20, 0.0);
     for signal in 0..12 {
@@ -230,12 +230,12 @@ fn own_receipts_are_beyond_doubt() {
 }
 
 #[test]
-fn work_of_another_mixture_is_no_lie_in_the_scope_above() {
+fn different_task_mix_is_not_distrusted_in_parent_scope() {
     let mut facts = Facts::new();
     let path = |text: &str| -> ScopePath { text.parse().expect("a path") };
-    let mut writer = crate::facts::writer::Writer::new(node(99), Stamp::default());
+    let mut writer = crate::facts::writer::FactWriter::new(node(99), Stamp::default());
     for text in ["read", "read/html", "read/pdf"] {
-        writer.scope(&mut facts.replica, &path(text));
+        writer.write_scope_if_new(&mut facts.replica, &path(text));
     }
     let at = |text: &str, signal| key(ScopeId::of(&path(text)).0, signal);
     // Half of the nodes read mostly what is easy, the other half mostly what is hard.
@@ -253,13 +253,13 @@ fn work_of_another_mixture_is_no_lie_in_the_scope_above() {
 }
 
 /// What of `n` runs at a key counts, told by `origin` to `own`.
-fn counted(facts: &Facts, own: Origin, origin: Origin, n: u32) -> f64 {
-    let share = facts.trust(own).bound(&key(1, 0)).share(origin, n << 16);
+fn counted(facts: &Facts, own: FactOrigin, origin: FactOrigin, n: u32) -> f64 {
+    let share = facts.trust(own).volume_cap(&key(1, 0)).share(origin, n << 16);
     fixed::to_f64(share) * f64::from(n)
 }
 
 #[test]
-fn volume_buys_nothing_beyond_what_a_third_of_the_origins_can_show() {
+fn volume_is_capped_at_what_a_third_of_origins_report() {
     let mut facts = Facts::new();
     facts.work(0..14, 20, 0.0);
     for liar in 14..20 {
@@ -272,7 +272,7 @@ fn volume_buys_nothing_beyond_what_a_third_of_the_origins_can_show() {
 }
 
 #[test]
-fn with_few_origins_no_claim_is_cut() {
+fn volume_is_not_capped_with_few_origins() {
     let mut facts = Facts::new();
     facts.tell(node(0), key(1, 0), told(1, 1));
     facts.tell(node(1), key(1, 0), told(1000, 600));
@@ -287,42 +287,43 @@ fn a_key_that_only_liars_know_counts_for_few_runs() {
         facts.tell(node(liar), key(1, signal), told(1000, 1000));
         let trust = facts.trust(node(0));
         for signal in [signal, 99] {
-            let share = trust.bound(&key(1, signal)).share(node(liar), 1000 << 16);
+            let share = trust.volume_cap(&key(1, signal)).share(node(liar), 1000 << 16);
             assert!(fixed::to_f64(share) * 1000.0 < 4.1);
         }
     }
 }
 
 #[test]
-fn a_thousand_nodes_of_one_tenant_do_not_drown_another() {
+fn many_nodes_of_one_tenant_cannot_outweigh_another() {
     let mut facts = Facts::new();
     for own in 0..4 {
         facts.tell(node(own), key(1, 0), told(20, 4));
     }
     for sybil in 0..1000 {
-        let origin = Origin {
+        let origin = FactOrigin {
             tenant: 2,
             node: sybil,
         };
         facts.tell(origin, key(1, 0), told(100, 100));
     }
     let trust = facts.trust(node(0));
-    let origins = (0..1000).map(|sybil| Origin {
+    let origins = (0..1000).map(|sybil| FactOrigin {
         tenant: 2,
         node: sybil,
     });
     let counts: f64 = origins
-        .map(|origin| fixed::to_f64(trust.bound(&key(1, 0)).share(origin, 100 << 16)) * 100.0)
+        .map(|origin| fixed::to_f64(trust.volume_cap(&key(1, 0)).share(origin, 100 << 16)) * 100.0)
         .sum();
     assert!(counts <= 40.1, "they count for {counts} runs beside our 80");
     assert!((counted(&facts, node(0), node(1), 20) - 20.0).abs() < 0.1);
 }
 
 #[test]
-fn quorums_are_of_nodes_at_home_and_of_tenants_abroad() {
-    let origins = |tenant: u128, nodes: std::ops::Range<u64>| nodes.map(move |node| Origin { tenant, node });
-    let active: BTreeSet<Origin> = origins(1, 0..9).chain(origins(2, 0..1000)).collect();
-    let votes = |of: BTreeSet<Origin>| carries(1, &of, &active);
+fn quorums_count_own_nodes_and_foreign_tenants() {
+    let origins =
+        |tenant: u128, nodes: std::ops::Range<u64>| nodes.map(move |node| FactOrigin { tenant, node });
+    let active: BTreeSet<FactOrigin> = origins(1, 0..9).chain(origins(2, 0..1000)).collect();
+    let votes = |of: BTreeSet<FactOrigin>| has_quorum(1, &of, &active);
     assert!(!votes(origins(1, 0..3).collect()), "a third is no quorum");
     assert!(votes(origins(1, 0..4).collect()));
     assert!(
@@ -331,17 +332,17 @@ fn quorums_are_of_nodes_at_home_and_of_tenants_abroad() {
     );
     assert!(votes(origins(1, 0..3).chain(origins(2, 0..1000)).collect()));
     assert!(!votes(origins(1, 0..2).chain(origins(2, 0..1000)).collect()));
-    let abroad: BTreeSet<Origin> = (2..8).flat_map(|tenant| origins(tenant, 0..10)).collect();
+    let abroad: BTreeSet<FactOrigin> = (2..8).flat_map(|tenant| origins(tenant, 0..10)).collect();
     let voices = |tenants: std::ops::Range<u128>| {
-        let raised: BTreeSet<Origin> = tenants.flat_map(|tenant| origins(tenant, 0..4)).collect();
-        carries(1, &raised, &abroad)
+        let raised: BTreeSet<FactOrigin> = tenants.flat_map(|tenant| origins(tenant, 0..4)).collect();
+        has_quorum(1, &raised, &abroad)
     };
     assert!(!voices(2..4));
     assert!(voices(2..5));
 }
 
 #[test]
-fn honest_laggards_of_a_turned_world_are_not_compared() {
+fn origins_lagging_a_regime_change_stay_trusted() {
     let mut facts = Facts::new();
     let scope = ScopeId(1);
     // Ten nodes saw the signals work; then all broke, seven have noticed and three still tell of the past.
@@ -370,9 +371,9 @@ fn honest_laggards_of_a_turned_world_are_not_compared() {
                 inc: 1,
                 seq: facts.seq,
             },
-            slow: Sums {
+            slow: EvidenceSums {
                 n: 160 << 16,
-                ..Sums::default()
+                ..EvidenceSums::default()
             },
             ..crate::facts::fact::ScopeCell::default()
         };

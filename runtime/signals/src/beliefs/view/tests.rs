@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::facts::fact::Stamp;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 
 #[test]
-fn a_blank_view_believes_everybody_and_knows_no_break() {
-    let own = Origin { tenant: 1, node: 1 };
+fn blank_view_trusts_everyone_and_has_no_drift() {
+    let own = FactOrigin { tenant: 1, node: 1 };
     let view = BeliefCache::blank(own);
-    assert_eq!(view.weight(Origin { tenant: 1, node: 2 }), fixed::ONE);
-    assert!(view.cap(ScopeId(1)).is_infinite());
+    assert_eq!(view.weight(FactOrigin { tenant: 1, node: 2 }), fixed::ONE);
+    assert!(view.remote_cap(ScopeId(1)).is_infinite());
     assert_eq!(
         view.regime(ScopeId(1), SignalId::from_bytes([1; 16])),
         Regime::default()
@@ -19,13 +19,13 @@ fn a_blank_view_believes_everybody_and_knows_no_break() {
 }
 
 #[test]
-fn under_the_alarm_a_node_acts_on_its_own_vote_before_it_is_carried() {
+fn alarmed_node_applies_its_own_vote_before_quorum() {
     // Four nodes have worked in three scopes, where eight runs in ten succeeded. The first one alone has voted yet.
     const NOW: u64 = 1_000_000_000;
     let scope = ScopeId(1);
     let broken = SignalId::from_bytes([1; 16]);
     let check = |node: u64, late_successes: u32, (read, carried): (u8, u8)| {
-        let sums = |runs: u32, good: u32| Sums {
+        let sums = |runs: u32, good: u32| EvidenceSums {
             n: runs << 16,
             y: good << 16,
             adv: i64::from(good) << 16,
@@ -33,18 +33,21 @@ fn under_the_alarm_a_node_acts_on_its_own_vote_before_it_is_carried() {
         let mut replica = Replica::default();
         let params = Params::default();
         for node in 1..=4 {
-            let mut writer = Writer::new(Origin { tenant: 1, node }, Stamp::default());
+            let mut writer = FactWriter::new(FactOrigin { tenant: 1, node }, Stamp::default());
             for scope in 1..=3 {
-                writer.scope_cell(&mut replica, ScopeId(scope), NOW, |cell| {
+                writer.update_scope_cell(&mut replica, ScopeId(scope), NOW, |cell| {
                     cell.slow = sums(110, 80 + late_successes);
                     cell.fast = sums(10, late_successes);
                     cell.votes = if node == 1 { vec![(broken, 1)] } else { Vec::new() };
                 });
             }
         }
-        let mut view = BeliefCache::of(&replica, Origin { tenant: 1, node }, NOW, &params);
+        let mut view = BeliefCache::of(&replica, FactOrigin { tenant: 1, node }, NOW, &params);
         view.refresh(&replica, scope, NOW, &params);
-        let regimes = (view.regime(scope, broken).own, view.carried(scope, broken).own);
+        let regimes = (
+            view.regime(scope, broken).drifts,
+            view.agreed_regime(scope, broken).drifts,
+        );
         assert_eq!(regimes, (read, carried), "node {node}, {late_successes} of ten");
     };
     check(1, 2, (1, 0));

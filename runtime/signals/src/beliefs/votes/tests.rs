@@ -6,7 +6,7 @@ use anthill_contracts::knowledge::signal::BundleClass;
 use super::*;
 use crate::beliefs::regime::{Electorate, Regime, ScopeRegimes};
 use crate::beliefs::view::BeliefCache;
-use crate::facts::fact::{Cell, ScopeCell, Stamp, Sums};
+use crate::facts::fact::{EvidenceCell, EvidenceSums, ScopeCell, Stamp};
 use crate::facts::fixed;
 use crate::params::Params;
 
@@ -17,8 +17,8 @@ fn signal(n: u8) -> SignalId {
     SignalId::from_bytes([n; 16])
 }
 
-fn origin(node: u64) -> Origin {
-    Origin { tenant: 1, node }
+fn origin(node: u64) -> FactOrigin {
+    FactOrigin { tenant: 1, node }
 }
 
 /// A fleet of nine that has worked in the scope, of which the first so many vote for a new regime of signal 1.
@@ -33,9 +33,9 @@ fn voted(voters: u64) -> Replica {
         let cell = ScopeCell {
             stamp: Stamp { inc: 0, seq: 1 },
             at: NOW,
-            slow: Sums {
+            slow: EvidenceSums {
                 n: 20 << 16,
-                ..Sums::default()
+                ..EvidenceSums::default()
             },
             votes: cast,
             ..ScopeCell::default()
@@ -66,15 +66,18 @@ fn regimes(replica: &Replica) -> ScopeRegimes {
 }
 
 #[test]
-fn a_third_of_the_voters_changes_nothing_and_one_more_does() {
+fn regime_change_needs_more_than_a_third() {
     for voters in 0..=3 {
-        assert!(regimes(&voted(voters)).is_calm(), "{voters} of nine must not do");
+        assert!(
+            regimes(&voted(voters)).is_stable(),
+            "{voters} of nine must not do"
+        );
     }
-    assert_eq!(regimes(&voted(4)).of_signal(signal(1)).own, 200);
+    assert_eq!(regimes(&voted(4)).regime(signal(1)).drifts, 200);
 }
 
 #[test]
-fn those_who_are_not_trusted_have_no_say() {
+fn untrusted_votes_are_ignored() {
     let params = Params::default();
     let spammed = voted(4);
     let regimes = ScopeRegimes::of(
@@ -84,20 +87,20 @@ fn those_who_are_not_trusted_have_no_say() {
         &params,
         &Electorate {
             tenant: 1,
-            trusted: |of: Origin| of.node > 2,
+            trusted: |of: FactOrigin| of.node > 2,
         },
     );
-    assert!(regimes.is_calm());
+    assert!(regimes.is_stable());
 }
 
 #[test]
-fn a_tenant_with_many_nodes_cannot_vote_a_regime_for_others() {
+fn large_tenant_cannot_change_another_tenants_regime() {
     // Nine nodes of ours, none of which votes, and ninety of theirs, which all do.
     let mut replica = voted(0);
     for node in 100..190 {
-        let origin = Origin { tenant: 2, node };
-        let mut writer = Writer::new(origin, Stamp::default());
-        writer.scope_cell(&mut replica, SCOPE, NOW, |cell| {
+        let origin = FactOrigin { tenant: 2, node };
+        let mut writer = FactWriter::new(origin, Stamp::default());
+        writer.update_scope_cell(&mut replica, SCOPE, NOW, |cell| {
             cell.slow.n = 20 << 16;
             cell.votes = vec![(signal(1), 1)];
         });
@@ -107,27 +110,27 @@ fn a_tenant_with_many_nodes_cannot_vote_a_regime_for_others() {
             tenant,
             trusted: |_| true,
         };
-        ScopeRegimes::of(&replica, SCOPE, NOW, &Params::default(), &electorate).of_signal(signal(1))
+        ScopeRegimes::of(&replica, SCOPE, NOW, &Params::default(), &electorate).regime(signal(1))
     };
-    assert_eq!(read_by(1).own, 0, "their nodes are many, but one tenant");
-    assert_eq!(read_by(2).own, 1, "among themselves they may agree");
+    assert_eq!(read_by(1).drifts, 0, "their nodes are many, but one tenant");
+    assert_eq!(read_by(2).drifts, 1, "among themselves they may agree");
 }
 
 #[test]
-fn a_quorum_fixed_at_two_is_found() {
+fn fixed_quorum_bug_is_detected() {
     // Two of nine vote all the time. With a fixed quorum they make the fleet forget, which the first test forbids.
     let params = Params::default();
     let fooled = ScopeRegimes::with_quorum_of_two(&voted(2), SCOPE, NOW, &params, |_| true);
-    assert_eq!(fooled.of_signal(signal(1)).own, 200);
-    assert!(regimes(&voted(2)).is_calm());
+    assert_eq!(fooled.regime(signal(1)).drifts, 200);
+    assert!(regimes(&voted(2)).is_stable());
 }
 
 #[test]
-fn breaks_are_local_and_only_a_vote_on_the_scope_itself_turns_it() {
+fn only_a_scope_vote_starts_a_new_era() {
     let mut replica = Replica::default();
-    let mut writer = Writer::new(origin(1), Stamp::default());
+    let mut writer = FactWriter::new(origin(1), Stamp::default());
     let mut vote_for = |votes: Vec<(SignalId, u8)>| {
-        writer.scope_cell(&mut replica, SCOPE, NOW, |cell| {
+        writer.update_scope_cell(&mut replica, SCOPE, NOW, |cell| {
             cell.slow.n = 20 << 16;
             cell.votes = votes;
             cell.votes.sort_unstable();
@@ -136,16 +139,20 @@ fn breaks_are_local_and_only_a_vote_on_the_scope_itself_turns_it() {
     };
     let broken: Vec<(SignalId, u8)> = (1..=5).map(|n| (signal(n), n)).collect();
     assert_eq!(
-        vote_for(broken.clone()).of_signal(signal(5)),
-        Regime { own: 5, era: 0 }
+        vote_for(broken.clone()).regime(signal(5)),
+        Regime { drifts: 5, era: 0 }
     );
-    let turned = vote_for([broken, vec![(turn_of(SCOPE), 1)]].concat());
-    assert_eq!(turned.of_signal(signal(5)), Regime { own: 5, era: 1 });
-    assert_eq!(turned.of_signal(signal(9)), Regime { own: 0, era: 1 });
-    assert!(turned.broken().all(|signal| signal != turn_of(SCOPE)));
+    let turned = vote_for([broken, vec![(scope_change_id(SCOPE), 1)]].concat());
+    assert_eq!(turned.regime(signal(5)), Regime { drifts: 5, era: 1 });
+    assert_eq!(turned.regime(signal(9)), Regime { drifts: 0, era: 1 });
+    assert!(
+        turned
+            .drifted_signals()
+            .all(|signal| signal != scope_change_id(SCOPE))
+    );
     let params = Params::default();
-    let held = Cell::default();
-    let keep = |own, era| Regime { own, era }.keep(&held, &params);
+    let held = EvidenceCell::default();
+    let keep = |drifts, era| Regime { drifts, era }.weight(&held, &params);
     assert_eq!(keep(0, 0), fixed::ONE);
     assert_eq!(keep(1, 0), 0);
     assert_eq!(keep(0, 1), fixed::from_f64(params.sibling_keep));
@@ -153,28 +160,28 @@ fn breaks_are_local_and_only_a_vote_on_the_scope_itself_turns_it() {
 }
 
 #[test]
-fn a_cut_leaves_of_late_runs_what_was_not_foreseen() {
+fn discount_keeps_only_unexpected_recent_runs() {
     // Four of five earlier runs succeeded, where three of ten would have without the signal.
-    let sums = |runs: f64, good: f64, adv: f64| Sums {
+    let sums = |runs: f64, good: f64, adv: f64| EvidenceSums {
         n: u32::try_from(fixed::from_f64(runs)).expect("a few runs"),
         y: u32::try_from(fixed::from_f64(good)).expect("a few runs"),
         adv: fixed::from_f64(adv),
     };
     let params = Params::default();
     let cut = |(late, good): (f64, f64), regime: Regime| {
-        let held = Cell {
+        let held = EvidenceCell {
             slow: sums(98.0 + late, 79.0 + good, 49.6),
             fast: sums(late, good, 0.0),
-            ..Cell::default()
+            ..EvidenceCell::default()
         };
-        let cut = regime.cut(held, &params);
-        assert!(regime.is_past(&held) && !regime.is_past(&cut));
+        let cut = regime.discount(held, &params);
+        assert!(regime.supersedes(&held) && !regime.supersedes(&cut));
         cut
     };
     let check = |late: (f64, f64), expected: [f64; 3]| {
-        let left = cut(late, Regime { own: 1, era: 0 });
+        let left = cut(late, Regime { drifts: 1, era: 0 });
         assert_eq!(left.slow, left.fast, "nothing earlier is left");
-        let Sums { n, y, adv } = left.slow;
+        let EvidenceSums { n, y, adv } = left.slow;
         let found = [n.into(), y.into(), adv].map(fixed::to_f64);
         let is_near = found
             .iter()
@@ -185,7 +192,7 @@ fn a_cut_leaves_of_late_runs_what_was_not_foreseen() {
     check((10.0, 0.0), [8.0, 0.0, -2.4]);
     check((10.0, 8.0), [3.2, 1.6, 0.64]);
     check((10.0, 10.0), [2.0, 2.0, 1.4]);
-    let turned = fixed::to_f64(cut((10.0, 0.0), Regime { own: 0, era: 1 }).slow.n.into());
+    let turned = fixed::to_f64(cut((10.0, 0.0), Regime { drifts: 0, era: 1 }).slow.n.into());
     assert!(
         (turned - 8.0 - 98.0 * params.sibling_keep).abs() < 1e-2,
         "{turned}"
@@ -193,14 +200,14 @@ fn a_cut_leaves_of_late_runs_what_was_not_foreseen() {
 }
 
 #[test]
-fn no_claim_overflows_where_it_is_cut() {
-    let check = |slow: Sums, fast: Sums| {
-        let absurd = Cell {
+fn discounting_extreme_values_does_not_overflow() {
+    let check = |slow: EvidenceSums, fast: EvidenceSums| {
+        let absurd = EvidenceCell {
             slow,
             fast,
-            ..Cell::default()
+            ..EvidenceCell::default()
         };
-        let cut = Regime { own: 0, era: 1 }.cut(absurd, &Params::default());
+        let cut = Regime { drifts: 0, era: 1 }.discount(absurd, &Params::default());
         assert!(cut.slow.n >= cut.fast.n, "{cut:?}");
     };
     for (n, adv) in [
@@ -209,15 +216,15 @@ fn no_claim_overflows_where_it_is_cut() {
         (1, i64::MIN),
         (0, i64::MAX),
     ] {
-        let slow = Sums {
+        let slow = EvidenceSums {
             n: u32::MAX,
             y: n,
             adv,
         };
-        check(slow, Sums { n, y: 0, adv: !adv });
+        check(slow, EvidenceSums { n, y: 0, adv: !adv });
     }
     // More late failures than failures in all: each reader of that claim panicked.
-    let sums = |runs: u32, good: u32| Sums {
+    let sums = |runs: u32, good: u32| EvidenceSums {
         n: runs << 16,
         y: good << 16,
         adv: 0,
@@ -234,18 +241,20 @@ fn key(n: u8) -> CellKey {
 }
 
 /// A replica of one node that has used signal 1 so often with these outcomes, one run a minute.
-fn lived(outcomes: impl IntoIterator<Item = bool>, params: &Params) -> (Replica, Writer, u64) {
+fn lived(outcomes: impl IntoIterator<Item = bool>, params: &Params) -> (Replica, FactWriter, u64) {
     let mut replica = Replica::new(params);
-    let mut writer = Writer::new(origin(1), Stamp::default());
+    let mut writer = FactWriter::new(origin(1), Stamp::default());
     let mut now = NOW;
     for outcome in outcomes {
         now += 60_000;
         let y = if outcome { fixed::ONE } else { 0 };
-        writer.cell(&mut replica, key(1), now, |cell| {
-            cell.slow = cell.slow.with(y, y);
-            cell.fast = cell.fast.with(y, y);
+        writer.update_cell(&mut replica, key(1), now, |cell| {
+            cell.slow = cell.slow.with_run(y, y);
+            cell.fast = cell.fast.with_run(y, y);
         });
-        writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.slow = cell.slow.with(y, y));
+        writer.update_scope_cell(&mut replica, SCOPE, now, |cell| {
+            cell.slow = cell.slow.with_run(y, y);
+        });
     }
     (replica, writer, now)
 }
@@ -259,7 +268,7 @@ fn short() -> Params {
 }
 
 #[test]
-fn a_break_is_voted_once_and_the_broken_evidence_is_cut() {
+fn drift_is_voted_once_and_old_evidence_discounted() {
     let params = short();
     let before = std::iter::repeat_n(true, 200);
     let (mut replica, mut writer, now) = lived(before.chain(std::iter::repeat_n(false, 12)), &params);
@@ -282,15 +291,15 @@ fn a_break_is_voted_once_and_the_broken_evidence_is_cut() {
         now,
         params: &params,
     };
-    let read = |replica: &Replica| reader.of(replica).slow(signal(1), SCOPE);
+    let read = |replica: &Replica| reader.reader(replica).slow(signal(1), SCOPE);
     let uncut = read(&replica);
     let late = replica
         .cell(&key(1), origin(1))
         .expect("it was written")
         .fast_at(now, &params);
-    assert!(fold(&mut replica, &mut writer, &reader, SCOPE, signal(1)).is_some());
+    assert!(discount_cell(&mut replica, &mut writer, &reader, SCOPE, signal(1)).is_some());
     assert!(
-        fold(&mut replica, &mut writer, &reader, SCOPE, signal(1)).is_none(),
+        discount_cell(&mut replica, &mut writer, &reader, SCOPE, signal(1)).is_none(),
         "it is cut"
     );
     let cut = replica.cell(&key(1), origin(1)).expect("it was cut");
@@ -303,16 +312,16 @@ fn a_break_is_voted_once_and_the_broken_evidence_is_cut() {
         read(&replica).mean().expect("it has runs") < 0.1,
         "and speaks against it"
     );
-    assert!(!has_broken(&reader.of(&replica), signal(1), SCOPE));
+    assert!(!has_drifted(&reader.reader(&replica), signal(1), SCOPE));
 }
 
 #[test]
-fn a_look_cuts_what_has_broken_before_it_is_used_again() {
+fn seconding_a_vote_discounts_drifted_evidence() {
     let params = short();
     let (mut replica, mut writer, now) = lived(std::iter::repeat_n(true, 200), &params);
     for node in 2..=3 {
-        let mut other = Writer::new(origin(node), Stamp::default());
-        other.scope_cell(&mut replica, SCOPE, now, |cell| {
+        let mut other = FactWriter::new(origin(node), Stamp::default());
+        other.update_scope_cell(&mut replica, SCOPE, now, |cell| {
             cell.slow.n = 20 << 16;
             cell.votes = vec![(signal(1), 1)];
         });
@@ -325,24 +334,24 @@ fn a_look_cuts_what_has_broken_before_it_is_used_again() {
         params: &params,
     };
     let before = replica.cell(&key(1), origin(1)).expect("it was written");
-    assert_eq!(second(&mut replica, &mut writer, &reader).len(), 1);
+    assert_eq!(second_votes(&mut replica, &mut writer, &reader).len(), 1);
     let cut = replica.cell(&key(1), origin(1)).expect("it was cut");
     assert_eq!(cut.regime, 1);
     assert!(cut.slow.n < before.slow.n / 4, "only the late runs are left");
     assert!(
-        second(&mut replica, &mut writer, &reader).is_empty(),
+        second_votes(&mut replica, &mut writer, &reader).is_empty(),
         "nothing is left to do"
     );
 }
 
 #[test]
-fn a_sibling_that_broke_of_late_makes_suspicious_for_a_while() {
+fn recent_sibling_drift_temporarily_lowers_the_threshold() {
     // Eleven failures where one run in ten fails differ by 3.1: too little in a calm scope, enough beside a fresh
     // break.
     let params = short();
     let outcomes = (0..211).map(|run| run < 200 && run % 10 != 0);
     let (mut replica, mut writer, now) = lived(outcomes, &params);
-    let read = |replica: &Replica, at: u64, ask: &dyn Fn(&Reading<'_>) -> bool| {
+    let read = |replica: &Replica, at: u64, ask: &dyn Fn(&EvidenceReader<'_>) -> bool| {
         let view = BeliefCache::of(replica, origin(1), at, &params);
         let reader = ReadContext {
             view: &view,
@@ -350,24 +359,24 @@ fn a_sibling_that_broke_of_late_makes_suspicious_for_a_while() {
             now: at,
             params: &params,
         };
-        ask(&reader.of(replica))
+        ask(&reader.reader(replica))
     };
-    let is_broken = |reading: &Reading<'_>| has_broken(reading, signal(1), SCOPE);
-    let is_cut = |reading: &Reading<'_>| {
-        is_cut_of_late(reading.fast(signal(2), SCOPE), reading.slow(signal(2), SCOPE))
+    let is_broken = |reading: &EvidenceReader<'_>| has_drifted(reading, signal(1), SCOPE);
+    let is_cut = |reading: &EvidenceReader<'_>| {
+        was_recently_discounted(reading.fast(signal(2), SCOPE), reading.slow(signal(2), SCOPE))
     };
     assert!(!read(&replica, now, &is_broken), "nothing has broken here");
-    let late = Sums {
+    let late = EvidenceSums {
         n: 10 << 16,
         y: 1 << 16,
         adv: -(4 << 16),
     };
-    writer.cell(&mut replica, key(2), now, |cell| {
+    writer.update_cell(&mut replica, key(2), now, |cell| {
         cell.slow = late;
         cell.fast = late;
         cell.regime = 1;
     });
-    writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(2), 1)]);
+    writer.update_scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(2), 1)]);
     assert!(read(&replica, now, &is_broken), "signal 2 has just broken");
     assert!(read(&replica, now, &is_cut));
     let later = now + 6 * params.fast_half_life_ms;
@@ -375,7 +384,7 @@ fn a_sibling_that_broke_of_late_makes_suspicious_for_a_while() {
 }
 
 #[test]
-fn chance_is_no_break() {
+fn random_noise_is_not_drift() {
     let params = short();
     let mut rng = fastrand::Rng::with_seed(7);
     for rate in [0.1, 0.5, 0.9, 0.97] {
@@ -383,9 +392,9 @@ fn chance_is_no_break() {
         for run in 0..4_000 {
             now += 60_000;
             let y = if rng.f64() < rate { fixed::ONE } else { 0 };
-            writer.cell(&mut replica, key(1), now, |cell| {
-                cell.slow = cell.slow.with(y, 0);
-                cell.fast = cell.fast.with(y, 0);
+            writer.update_cell(&mut replica, key(1), now, |cell| {
+                cell.slow = cell.slow.with_run(y, 0);
+                cell.fast = cell.fast.with_run(y, 0);
             });
             let view = BeliefCache::blank(origin(1));
             let reader = ReadContext {
@@ -395,7 +404,7 @@ fn chance_is_no_break() {
                 params: &params,
             };
             assert!(
-                !has_broken(&reader.of(&replica), signal(1), SCOPE),
+                !has_drifted(&reader.reader(&replica), signal(1), SCOPE),
                 "rate {rate}, run {run}"
             );
         }
@@ -403,7 +412,7 @@ fn chance_is_no_break() {
 }
 
 #[test]
-fn rare_failures_are_not_taken_for_a_break() {
+fn rare_failures_are_not_drift() {
     // Two failures in six where one in ten is usual: 5.7 plain standard errors of the long sample, yet one chance in
     // ten.
     assert!(deviation((6.0, 4.0), (400.0, 360.0)) < 2.0);
@@ -411,7 +420,7 @@ fn rare_failures_are_not_taken_for_a_break() {
 }
 
 #[test]
-fn votes_are_bounded_and_that_for_a_turn_stays() {
+fn vote_limit_never_evicts_the_scope_vote() {
     let turn = signal(100);
     let mut votes = vec![(turn, 1)];
     for n in 0..20 {
@@ -427,29 +436,31 @@ fn votes_are_bounded_and_that_for_a_turn_stays() {
 
 /// A node that has used five signals: each succeeded in nine of ten runs, and then failed so often, all at the same
 /// time.
-fn turned_world(failures: u32, params: &Params) -> (Replica, Writer, u64) {
+fn turned_world(failures: u32, params: &Params) -> (Replica, FactWriter, u64) {
     let mut replica = Replica::new(params);
-    let mut writer = Writer::new(origin(1), Stamp::default());
+    let mut writer = FactWriter::new(origin(1), Stamp::default());
     let mut now = NOW;
     for run in 0..400 + failures {
         for n in 1..=5 {
             now += 12_000;
             let y = if run < 400 && run % 10 != 0 { fixed::ONE } else { 0 };
-            writer.cell(&mut replica, key(n), now, |cell| {
-                cell.slow = cell.slow.with(y, y);
-                cell.fast = cell.fast.with(y, y);
+            writer.update_cell(&mut replica, key(n), now, |cell| {
+                cell.slow = cell.slow.with_run(y, y);
+                cell.fast = cell.fast.with_run(y, y);
             });
-            writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.slow = cell.slow.with(y, y));
+            writer.update_scope_cell(&mut replica, SCOPE, now, |cell| {
+                cell.slow = cell.slow.with_run(y, y);
+            });
         }
     }
     (replica, writer, now)
 }
 
 #[test]
-fn a_turn_is_voted_for_after_a_break_and_once() {
+fn scope_change_is_voted_once_after_drift() {
     let params = short();
     let (mut replica, mut writer, now) = turned_world(8, &params);
-    let era_after_a_vote = |replica: &mut Replica, writer: &mut Writer| {
+    let era_after_a_vote = |replica: &mut Replica, writer: &mut FactWriter| {
         let view = BeliefCache::of(replica, origin(1), now, &params);
         let reader = ReadContext {
             view: &view,
@@ -458,16 +469,16 @@ fn a_turn_is_voted_for_after_a_break_and_once() {
             params: &params,
         };
         vote(replica, writer, &reader, SCOPE, (1..=5).map(signal));
-        regimes(replica).of_signal(signal(9)).era
+        regimes(replica).regime(signal(9)).era
     };
     assert_eq!(
         era_after_a_vote(&mut replica, &mut writer),
         0,
         "nothing had broken before"
     );
-    writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(1), 1)]);
+    writer.update_scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(signal(1), 1)]);
     let late = replica.cell(&key(1), origin(1)).expect("it was written").fast;
-    writer.cell(&mut replica, key(1), now, |cell| {
+    writer.update_cell(&mut replica, key(1), now, |cell| {
         cell.slow = late;
         cell.regime = 1;
     });

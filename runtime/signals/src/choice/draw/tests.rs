@@ -4,11 +4,11 @@ use anthill_contracts::id::{SignalId, TaskId};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass};
 
 use super::*;
-use crate::beliefs::credit::{self, Run};
+use crate::beliefs::credit::{self, CreditedRun};
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::facts::fact::{CellKey, Stamp};
 use crate::facts::replica::Replica;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 use crate::params::Params;
 
 fn task(n: u32) -> TaskId {
@@ -24,12 +24,12 @@ fn posterior(mean: f64, sd: f64) -> Posterior {
         mean,
         sd,
         runs: 1.0,
-        seen: 0.0,
+        data_precision: 0.0,
     }
 }
 
 #[test]
-fn a_draw_is_the_same_on_every_replay_and_another_for_another_task_or_signal() {
+fn draw_is_deterministic_per_task_and_signal() {
     let expected = posterior(0.1, 0.2);
     let draw = normal(task(1), SIGNAL, &expected);
     assert_eq!(draw.to_bits(), normal(task(1), SIGNAL, &expected).to_bits());
@@ -38,7 +38,7 @@ fn a_draw_is_the_same_on_every_replay_and_another_for_another_task_or_signal() {
 }
 
 #[test]
-fn draws_have_the_mean_and_the_deviation_of_the_posterior() {
+fn draws_match_posterior_mean_and_deviation() {
     let expected = posterior(0.3, 0.05);
     let draws: Vec<f64> = (0..20_000).map(|n| normal(task(n), SIGNAL, &expected)).collect();
     let mean = draws.iter().sum::<f64>() / 20_000.0;
@@ -48,7 +48,7 @@ fn draws_have_the_mean_and_the_deviation_of_the_posterior() {
 }
 
 #[test]
-fn the_better_signal_is_chosen_as_often_as_it_is_likely_to_be_better() {
+fn choice_frequency_matches_probability_of_being_better() {
     let better = posterior(0.1, 0.1);
     let worse = posterior(0.0, 0.1);
     let other = SignalId::from_bytes([8; 16]);
@@ -65,7 +65,7 @@ fn the_better_signal_is_chosen_as_often_as_it_is_likely_to_be_better() {
 }
 
 #[test]
-fn lots_are_even_and_apart_from_draws() {
+fn uniform_samples_are_even_and_in_range() {
     let below = (0..10_000)
         .filter(|n| uniform(*b"lots", task(*n), SIGNAL) <= 0.06)
         .count();
@@ -80,25 +80,25 @@ fn lots_are_even_and_apart_from_draws() {
 const SCOPE: ScopeId = ScopeId(1);
 
 /// How far draws reach in a scope where so many others have each made so many runs.
-fn reach(others: u64, runs: usize) -> Reach {
+fn reach(others: u64, runs: usize) -> PosteriorReshaping {
     let params = Params::default();
     let now = 1_000_000;
-    let origin = |node| Origin { tenant: 1, node };
+    let origin = |node| FactOrigin { tenant: 1, node };
     let mut replica = Replica::new(&params);
     for node in 1..=others + 1 {
-        let mut writer = Writer::new(origin(node), Stamp::default());
+        let mut writer = FactWriter::new(origin(node), Stamp::default());
         for _ in 0..runs {
-            let run = Run {
+            let run = CreditedRun {
                 scope: SCOPE,
                 bundle: BundleClass::default(),
                 y: 0.5,
                 class: EvidenceClass::Test,
                 arm: Arm::Treated,
-                shown: &[],
+                signals: &[],
                 harm: false,
                 now,
             };
-            credit::settle(&mut replica, &mut writer, &params, &run);
+            credit::credit_run(&mut replica, &mut writer, &params, &run);
         }
     }
     let reader = ReadContext {
@@ -107,16 +107,16 @@ fn reach(others: u64, runs: usize) -> Reach {
         now,
         params: &params,
     };
-    Reach::of(&reader.of(&replica), SCOPE)
+    PosteriorReshaping::of(&reader.reader(&replica), SCOPE)
 }
 
 /// The deviation of draws, as a share of what it would be in a scope without others.
-fn width(reach: Reach, posterior: Posterior) -> f64 {
+fn width(reach: PosteriorReshaping, posterior: Posterior) -> f64 {
     reach.reshaped(posterior).sd / self::reach(0, 1).reshaped(posterior).sd
 }
 
 #[test]
-fn draws_are_narrow_while_most_runs_are_unheard_and_never_for_who_is_alone() {
+fn draws_narrow_only_while_peer_runs_are_unreported() {
     let prior = Posterior::prior(&Params::default());
     assert!(width(reach(31, 1), prior) < 0.5);
     assert!(width(reach(31, 100), prior) > 0.9);
@@ -125,45 +125,48 @@ fn draws_are_narrow_while_most_runs_are_unheard_and_never_for_who_is_alone() {
 }
 
 #[test]
-fn after_a_break_draws_are_as_narrow_as_before_anything_was_known() {
+fn drift_resets_draws_to_their_initial_width() {
     let params = Params::default();
     let now = 1_000_000;
     let mut replica = Replica::new(&params);
     for node in 1..=32 {
-        let mut writer = Writer::new(Origin { tenant: 1, node }, Stamp::default());
-        writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.slow.n = 100 << 16);
+        let mut writer = FactWriter::new(FactOrigin { tenant: 1, node }, Stamp::default());
+        writer.update_scope_cell(&mut replica, SCOPE, now, |cell| cell.slow.n = 100 << 16);
         let key = CellKey {
             signal: SIGNAL,
             scope: SCOPE,
             bundle: BundleClass::default(),
         };
-        writer.cell(&mut replica, key, now, |cell| cell.slow.n = 100 << 16);
+        writer.update_cell(&mut replica, key, now, |cell| cell.slow.n = 100 << 16);
     }
     let prior = Posterior::prior(&params);
     let read = |replica: &Replica| {
         let reader = ReadContext {
-            view: &BeliefCache::of(replica, Origin { tenant: 1, node: 1 }, now, &params),
+            view: &BeliefCache::of(replica, FactOrigin { tenant: 1, node: 1 }, now, &params),
             bundle: BundleClass::default(),
             now,
             params: &params,
         };
-        width(Reach::of(&reader.of(replica), SCOPE), prior)
+        width(PosteriorReshaping::of(&reader.reader(replica), SCOPE), prior)
     };
     assert!(read(&replica) > 0.9);
     for node in 1..=32 {
-        let mut writer = Writer::resume(&replica, Origin { tenant: 1, node }, 0);
-        writer.scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(SIGNAL, 1)]);
+        let mut writer = FactWriter::resume(&replica, FactOrigin { tenant: 1, node }, 0);
+        writer.update_scope_cell(&mut replica, SCOPE, now, |cell| cell.votes = vec![(SIGNAL, 1)]);
     }
     assert!(read(&replica) < 0.5, "what was known is cut");
 }
 
 #[test]
-fn runs_of_the_scope_itself_count_twice_and_what_is_borrowed_once() {
+fn own_scope_runs_count_twice_and_pooled_runs_once() {
     let own = Posterior {
-        seen: 75.0,
+        data_precision: 75.0,
         ..posterior(0.1, 0.1)
     };
-    let borrowed = Posterior { seen: 0.0, ..own };
+    let borrowed = Posterior {
+        data_precision: 0.0,
+        ..own
+    };
     let alone = reach(0, 1);
     assert!((alone.reshaped(own).sd - 175.0_f64.sqrt().recip()).abs() < 1e-12);
     assert!((alone.reshaped(borrowed).sd - borrowed.sd).abs() < 1e-12);

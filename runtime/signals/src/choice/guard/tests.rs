@@ -6,7 +6,7 @@ use super::*;
 
 const NOW: u64 = 1_790_000_000_000;
 
-fn predicate(at: &str, is: Test) -> Predicate {
+fn predicate(at: &str, is: ValueTest) -> Predicate {
     Predicate {
         at: at.to_owned(),
         is,
@@ -23,44 +23,44 @@ fn scope(path: &str) -> ScopePath {
 }
 
 #[test]
-fn each_test_holds_for_what_it_says_and_for_nothing_else() {
+fn each_predicate_matches_only_the_intended_values() {
     let args = json!({
         "path": "notes/ants.md", "limit": 50, "ratio": 2.5, "huge": u64::MAX, "deep": {"list": [1, 2, 3]},
         "nothing": null, "a/b": "slash", "flag": true,
     });
     let text = |text: &str| text.to_owned();
     let cases = [
-        ("/path", Test::Present, true),
-        ("/absent", Test::Present, false),
-        ("/nothing", Test::Present, false),
-        ("/deep/list/2", Test::Present, true),
-        ("/a~1b", Test::Present, true),
-        ("", Test::Present, true),
-        ("/path", Test::Equals(text("\"notes/ants.md\"")), true),
-        ("/path", Test::Equals(text("\"notes/ants\"")), false),
-        ("/limit", Test::Equals(text("50")), true),
-        ("/limit", Test::Equals(text("\"50\"")), false),
-        ("/flag", Test::Equals(text("true")), true),
-        ("/deep", Test::Equals(text("{\"list\": [1, 2, 3]}")), true),
-        ("/nothing", Test::Equals(text("null")), true),
-        ("/absent", Test::Equals(text("null")), false),
-        ("/path", Test::Equals(text("no json")), false),
-        ("/path", Test::Prefix(text("notes/")), true),
-        ("/path", Test::Prefix(text("ants")), false),
-        ("/limit", Test::Prefix(text("5")), false),
-        ("/path", Test::Contains(text("ants")), true),
-        ("/path", Test::Contains(text("bees")), false),
-        ("/limit", Test::Above(49), true),
-        ("/limit", Test::Above(50), false),
-        ("/ratio", Test::Above(2), true),
-        ("/ratio", Test::Above(3), false),
-        ("/huge", Test::Above(i64::MAX), true),
-        ("/path", Test::Above(0), false),
-        ("/path", Test::LongerThan(12), true),
-        ("/path", Test::LongerThan(13), false),
-        ("/deep/list", Test::LongerThan(2), true),
-        ("/deep/list", Test::LongerThan(3), false),
-        ("/limit", Test::LongerThan(0), false),
+        ("/path", ValueTest::Present, true),
+        ("/absent", ValueTest::Present, false),
+        ("/nothing", ValueTest::Present, false),
+        ("/deep/list/2", ValueTest::Present, true),
+        ("/a~1b", ValueTest::Present, true),
+        ("", ValueTest::Present, true),
+        ("/path", ValueTest::Equals(text("\"notes/ants.md\"")), true),
+        ("/path", ValueTest::Equals(text("\"notes/ants\"")), false),
+        ("/limit", ValueTest::Equals(text("50")), true),
+        ("/limit", ValueTest::Equals(text("\"50\"")), false),
+        ("/flag", ValueTest::Equals(text("true")), true),
+        ("/deep", ValueTest::Equals(text("{\"list\": [1, 2, 3]}")), true),
+        ("/nothing", ValueTest::Equals(text("null")), true),
+        ("/absent", ValueTest::Equals(text("null")), false),
+        ("/path", ValueTest::Equals(text("no json")), false),
+        ("/path", ValueTest::Prefix(text("notes/")), true),
+        ("/path", ValueTest::Prefix(text("ants")), false),
+        ("/limit", ValueTest::Prefix(text("5")), false),
+        ("/path", ValueTest::Contains(text("ants")), true),
+        ("/path", ValueTest::Contains(text("bees")), false),
+        ("/limit", ValueTest::Above(49), true),
+        ("/limit", ValueTest::Above(50), false),
+        ("/ratio", ValueTest::Above(2), true),
+        ("/ratio", ValueTest::Above(3), false),
+        ("/huge", ValueTest::Above(i64::MAX), true),
+        ("/path", ValueTest::Above(0), false),
+        ("/path", ValueTest::LongerThan(12), true),
+        ("/path", ValueTest::LongerThan(13), false),
+        ("/deep/list", ValueTest::LongerThan(2), true),
+        ("/deep/list", ValueTest::LongerThan(3), false),
+        ("/limit", ValueTest::LongerThan(0), false),
     ];
     for (at, is, expected) in cases {
         let guard = Guard {
@@ -79,8 +79,8 @@ fn all_conditions_must_hold_and_unknown_values_do_not() {
     let guard = Guard {
         tool: "search".to_owned(),
         when: vec![
-            predicate("/query", Test::Contains("*".to_owned())),
-            predicate("/limit", Test::Above(10)),
+            predicate("/query", ValueTest::Contains("*".to_owned())),
+            predicate("/limit", ValueTest::Above(10)),
         ],
         state: state(&[("document_kind", "html")]),
     };
@@ -99,26 +99,29 @@ fn all_conditions_must_hold_and_unknown_values_do_not() {
 }
 
 #[test]
-fn guards_that_cannot_work_are_refused() {
+fn invalid_guards_are_rejected() {
     let guard = |tool: &str, when: Vec<Predicate>| Guard {
         tool: tool.to_owned(),
         when,
         state: BTreeMap::new(),
     };
-    let present = || predicate("/a", Test::Present);
+    let present = || predicate("/a", ValueTest::Present);
     assert_eq!(check(&guard("search", vec![present(); CONDITIONS_MAX])), Ok(()));
     for wrong in [
         guard("", Vec::new()),
         guard("search", vec![present(); CONDITIONS_MAX + 1]),
-        guard("search", vec![predicate("a", Test::Present)]),
-        guard("search", vec![predicate("/a", Test::Equals("plain".to_owned()))]),
+        guard("search", vec![predicate("a", ValueTest::Present)]),
+        guard(
+            "search",
+            vec![predicate("/a", ValueTest::Equals("plain".to_owned()))],
+        ),
     ] {
         assert!(check(&wrong).is_err(), "{wrong:?}");
     }
 }
 
-fn entry(name: &str, mode: GuardMode) -> Entry {
-    Entry {
+fn entry(name: &str, mode: GuardMode) -> GuardEntry {
+    GuardEntry {
         signal: SignalId::of_parts(&[name.as_bytes()]),
         scope: scope("answer"),
         guard: Guard {
@@ -140,14 +143,14 @@ struct Court {
 }
 
 impl Court {
-    fn new(entries: &[Entry]) -> Self {
+    fn new(entries: &[GuardEntry]) -> Self {
         Self {
             book: GuardBook::new(entries.to_vec()),
             breakers: Breakers::default(),
         }
     }
 
-    fn judge(&mut self, now: u64, chance: u64) -> GuardVerdict {
+    fn judge(&mut self, now: u64, probe_sample: u64) -> GuardVerdict {
         let args = json!({});
         let none = BTreeMap::new();
         let kind = scope("answer/findings");
@@ -157,15 +160,15 @@ impl Court {
             scope: Some(&kind),
             state: &none,
             address: None,
-            works: false,
-            chance,
+            tool_is_healthy: false,
+            probe_sample,
             now,
         };
         self.book.verdict(&call, &mut self.breakers)
     }
 }
 
-fn why(entry: &Entry) -> (SignalId, String) {
+fn why(entry: &GuardEntry) -> (SignalId, String) {
     (entry.signal, entry.evidence.clone())
 }
 
@@ -189,7 +192,7 @@ fn the_strictest_guard_decides() {
 }
 
 #[test]
-fn a_guard_matches_its_kind_of_task_and_no_other() {
+fn guard_matches_only_its_task_kind() {
     let book = GuardBook::new(vec![entry("block", GuardMode::Block)]);
     let args = json!({});
     let none = BTreeMap::new();
@@ -207,8 +210,8 @@ fn a_guard_matches_its_kind_of_task_and_no_other() {
             scope: kind.as_ref(),
             state: &none,
             address: None,
-            works: false,
-            chance: 0,
+            tool_is_healthy: false,
+            probe_sample: 0,
             now: 0,
         };
         assert_eq!(book.matching(&call).len(), expected, "{kind:?}");
@@ -216,58 +219,58 @@ fn a_guard_matches_its_kind_of_task_and_no_other() {
 }
 
 #[test]
-fn a_breaker_probes_after_its_cool_down_one_call_at_a_time() {
+fn breaker_allows_one_probe_after_its_cool_down() {
     let mut breaker = Breaker::default();
     assert!(
-        !breaker.is_open(COOL_DOWN_MS, 0, u64::MAX),
+        !breaker.allows(COOL_DOWN_MS, 0, u64::MAX),
         "what never blocked is not probed"
     );
-    breaker.block(100);
-    breaker.block(5_000);
-    assert!(!breaker.is_open(COOL_DOWN_MS, 0, 99 + COOL_DOWN_MS));
+    breaker.record_block(100);
+    breaker.record_block(5_000);
+    assert!(!breaker.allows(COOL_DOWN_MS, 0, 99 + COOL_DOWN_MS));
     let half_open = 100 + COOL_DOWN_MS;
     assert!(
-        breaker.is_open(COOL_DOWN_MS, 0, half_open),
+        breaker.allows(COOL_DOWN_MS, 0, half_open),
         "the cool-down counts from the first call"
     );
     for chance in 1..PROBE_ONE_IN {
-        assert!(!breaker.is_open(COOL_DOWN_MS, chance, half_open));
+        assert!(!breaker.allows(COOL_DOWN_MS, chance, half_open));
     }
-    breaker.begin_probe(half_open);
-    assert!(!breaker.is_open(COOL_DOWN_MS, 0, half_open + 1));
+    breaker.start_probe(half_open);
+    assert!(!breaker.allows(COOL_DOWN_MS, 0, half_open + 1));
     assert!(
-        breaker.is_open(COOL_DOWN_MS, 0, half_open + COOL_DOWN_MS),
+        breaker.allows(COOL_DOWN_MS, 0, half_open + COOL_DOWN_MS),
         "a lost probe is given up"
     );
     breaker.end_probe(true, half_open + 2);
-    assert!(breaker.is_open(COOL_DOWN_MS, 0, half_open + 3));
-    breaker.begin_probe(half_open + 3);
+    assert!(breaker.allows(COOL_DOWN_MS, 0, half_open + 3));
+    breaker.start_probe(half_open + 3);
     breaker.end_probe(false, half_open + 4);
     assert_eq!((breaker.probes_ok, breaker.probes_failed), (0, 1));
-    assert!(!breaker.is_open(COOL_DOWN_MS, 0, half_open + 3 + COOL_DOWN_MS));
-    assert!(breaker.is_open(COOL_DOWN_MS, 0, half_open + 4 + COOL_DOWN_MS));
+    assert!(!breaker.allows(COOL_DOWN_MS, 0, half_open + 3 + COOL_DOWN_MS));
+    assert!(breaker.allows(COOL_DOWN_MS, 0, half_open + 4 + COOL_DOWN_MS));
 }
 
 #[test]
-fn three_good_probes_in_a_row_lift_a_guard_until_a_call_fails() {
+fn three_consecutive_good_probes_lift_a_guard() {
     let mut breaker = Breaker::default();
-    breaker.block(0);
+    breaker.record_block(0);
     for ok in [true, true, false, true, true] {
         breaker.end_probe(ok, 0);
         assert!(!breaker.is_lifted());
     }
     breaker.end_probe(true, 0);
-    assert!(breaker.is_lifted() && breaker.is_open(COOL_DOWN_MS, 1, 0));
+    assert!(breaker.is_lifted() && breaker.allows(COOL_DOWN_MS, 1, 0));
     breaker.end_probe(false, 1);
-    assert!(!breaker.is_lifted() && !breaker.is_open(COOL_DOWN_MS, 0, 2));
+    assert!(!breaker.is_lifted() && !breaker.allows(COOL_DOWN_MS, 0, 2));
 }
 
 #[test]
-fn a_call_that_one_guard_still_blocks_probes_none() {
+fn no_probe_while_any_guard_still_blocks() {
     let [stale, fresh] = ["stale", "fresh"].map(|name| entry(name, GuardMode::Block));
     let mut court = Court::new(&[stale.clone(), fresh.clone()]);
     for _ in 0..PROBES_TO_LIFT {
-        court.breakers.of(stale.signal).end_probe(true, 0);
+        court.breakers.get_or_insert(stale.signal).end_probe(true, 0);
     }
     let blocked = |verdict| matches!(verdict, GuardVerdict::Block { signal, .. } if signal == fresh.signal);
     assert!(blocked(court.judge(0, 0)));
@@ -279,25 +282,27 @@ fn a_call_that_one_guard_still_blocks_probes_none() {
 }
 
 #[test]
-fn breakers_of_guards_that_are_gone_are_forgotten() {
+fn breakers_of_removed_guards_are_dropped() {
     let [gone, stays] = ["gone", "stays"].map(|name| entry(name, GuardMode::Block));
     let mut court = Court::new(&[gone.clone(), stays.clone()]);
     court.judge(0, 1);
-    court.breakers.keep(&GuardBook::new(vec![stays.clone()]));
+    court
+        .breakers
+        .retain_guards_in(&GuardBook::new(vec![stays.clone()]));
     assert!(court.breakers.get(gone.signal).is_none());
     assert!(court.breakers.get(stays.signal).is_some());
 }
 
 /// An outage of the tool at this address.
-fn outage(address: Digest) -> Entry {
-    Entry {
+fn outage(address: Digest) -> GuardEntry {
+    GuardEntry {
         outage: Some(address),
         ..entry("outage", GuardMode::Block)
     }
 }
 
 /// What happens to a call of the tool at this address, by a task of which nothing is known.
-fn called(court: &mut Court, address: Digest, works: bool, now: u64) -> GuardVerdict {
+fn called(court: &mut Court, address: Digest, tool_is_healthy: bool, now: u64) -> GuardVerdict {
     let args = json!({});
     let none = BTreeMap::new();
     let call = GuardedCall {
@@ -306,8 +311,8 @@ fn called(court: &mut Court, address: Digest, works: bool, now: u64) -> GuardVer
         scope: None,
         state: &none,
         address: Some(address),
-        works,
-        chance: 1,
+        tool_is_healthy,
+        probe_sample: 1,
         now,
     };
     court.book.verdict(&call, &mut court.breakers)
@@ -318,7 +323,7 @@ fn is_blocked(verdict: &GuardVerdict) -> bool {
 }
 
 #[test]
-fn an_outage_blocks_one_tool_for_all_tasks_and_is_probed_soon() {
+fn outage_blocks_one_tool_and_probes_with_backoff() {
     let [broken, mended] = ["broken", "mended"].map(|version| Digest::of(version.as_bytes()));
     let outage = outage(broken);
     let signal = outage.signal;
@@ -343,12 +348,12 @@ fn an_outage_blocks_one_tool_for_all_tasks_and_is_probed_soon() {
             is_blocked(&called(&mut court, broken, false, now)),
             "one at a time"
         );
-        court.breakers.of(signal).end_probe(false, now);
+        court.breakers.get_or_insert(signal).end_probe(false, now);
     }
     now += 8 * OUTAGE_COOL_DOWN_MS;
     for _ in 0..=PROBES_TO_LIFT {
         assert_eq!(called(&mut court, broken, false, now), probed, "each call is one");
-        court.breakers.of(signal).end_probe(true, now);
+        court.breakers.get_or_insert(signal).end_probe(true, now);
     }
     let often = Breaker {
         probes_failed: u32::MAX,
@@ -359,14 +364,14 @@ fn an_outage_blocks_one_tool_for_all_tasks_and_is_probed_soon() {
 
 /// What another node says must not stop a tool that works here, and an old outage says little.
 #[test]
-fn a_tool_that_has_just_answered_is_stopped_by_its_own_calls_alone() {
+fn recently_working_tool_is_blocked_only_after_local_failures() {
     let address = Digest::of(b"tool");
     for (works, now) in [(true, NOW), (false, NOW + COOL_DOWN_MS)] {
         let mut court = Court::new(&[outage(address)]);
         let mut call = |works: bool| called(&mut court, address, works, now);
         assert!(matches!(call(works), GuardVerdict::Probe { .. }));
         assert!(matches!(call(works), GuardVerdict::Probe { .. }), "also at once");
-        let breaker = court.breakers.of(outage(address).signal);
+        let breaker = court.breakers.get_or_insert(outage(address).signal);
         // Both are lost.
         breaker.end_probe(false, now);
         breaker.end_probe(false, now);

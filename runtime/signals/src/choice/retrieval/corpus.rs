@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use anthill_contracts::id::SignalId;
 
 use super::vectors::Sketch;
-use super::{DocumentId, Entry, Hidden, Query, Vector, words};
-use crate::choice::hygiene;
+use super::{DocumentId, IndexedSignal, SearchQuery, SnapshotMask, Vector, words};
+use crate::choice::sanitize;
 
 /// A lesson of up to this size never dilutes its task, unless it is an example.
 const SHORT_LESSON_BYTES: usize = 80;
 
 /// An indexed text: a lesson, or a task that taught it.
 #[derive(Debug, Clone)]
-pub(super) struct Document {
+pub(super) struct IndexedDocument {
     pub(super) id: DocumentId,
-    pub(super) entry: Entry,
+    pub(super) entry: IndexedSignal,
     /// The author's node. Together with `source`, a hash of the lesson's source, it identifies the writer.
     pub(super) node: u64,
     pub(super) source: u32,
@@ -28,26 +28,26 @@ pub(super) struct Document {
     pub(super) task: Option<(u128, Box<str>)>,
     /// The term hashes, sorted and with repetitions.
     pub(super) terms: Box<[u32]>,
-    /// The words of the task, if relevance feedback weights them; see [`super::trained`].
+    /// The words of the task, if relevance feedback weights them; see [`super::feedback`].
     pub(super) task_words: Box<[u32]>,
     pub(super) vector: Option<Vector>,
 }
 
-impl Document {
+impl IndexedDocument {
     /// Returns whether a task can use the lesson, given that the task is in its scope and reads text.
-    pub(super) fn fits(&self, query: &Query<'_>) -> bool {
+    pub(super) fn fits(&self, query: &SearchQuery<'_>) -> bool {
         !self.is_conditional || query.fits(&self.entry.signal)
     }
 
     /// Returns the lesson's right answer without its comment, if it states one.
     pub(super) fn answer(&self) -> Option<&str> {
-        hygiene::answer_of(self.entry.signal.body.text()?)?
+        sanitize::answer_of(self.entry.signal.body.text()?)?
             .split(" (")
             .next()
     }
 
     /// Returns the lesson's right answer if it states one, or else its text.
-    pub(super) fn teaching(&self) -> &str {
+    pub(super) fn answer_or_text(&self) -> &str {
         self.answer()
             .or_else(|| self.entry.signal.body.text())
             .unwrap_or_default()
@@ -55,9 +55,9 @@ impl Document {
 
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
-        let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
+        let lesson = sanitize::answer_of(lesson).unwrap_or(lesson);
         match &self.task {
-            None => hygiene::task_of_example(lesson).unwrap_or(lesson).to_owned(),
+            None => sanitize::task_of_example(lesson).unwrap_or(lesson).to_owned(),
             Some((_, task)) if dilutes(lesson, task) => task.to_string(),
             Some((_, task)) => format!("{task} {lesson}"),
         }
@@ -74,14 +74,14 @@ pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
     };
     let tokens = lesson.split_whitespace();
     let is_code = || 2 * tokens.clone().filter(is_word).count() < tokens.clone().count();
-    hygiene::task_of_example(lesson).is_some()
+    sanitize::task_of_example(lesson).is_some()
         || (lesson.len() > task.len().max(SHORT_LESSON_BYTES) && is_code())
 }
 
 /// The documents of one scope and audience. A document's position is its slot.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Corpus {
-    pub(super) documents: Vec<Option<Document>>,
+    pub(super) documents: Vec<Option<IndexedDocument>>,
     /// The length normalization by slot: the inverse square root of the number of terms. Separate from the documents,
     /// because a query reads all of them.
     pub(super) scales: Vec<f32>,
@@ -117,11 +117,11 @@ impl Corpus {
         own.map(|(_, slot)| *slot)
     }
 
-    pub(super) fn get(&self, id: DocumentId) -> Option<&Document> {
+    pub(super) fn get(&self, id: DocumentId) -> Option<&IndexedDocument> {
         self.at(*self.slots.get(&id)?)
     }
 
-    pub(super) fn at(&self, slot: u32) -> Option<&Document> {
+    pub(super) fn at(&self, slot: u32) -> Option<&IndexedDocument> {
         self.documents[slot as usize].as_ref()
     }
 
@@ -129,14 +129,16 @@ impl Corpus {
         self.postings.get(&term).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn of_lesson(&self, lesson: SignalId) -> impl Iterator<Item = &Document> {
-        let slots = self.slots.range(bound(lesson, 0)..=bound(lesson, 0xff));
+    pub(super) fn lesson_documents(&self, lesson: SignalId) -> impl Iterator<Item = &IndexedDocument> {
+        let slots = self
+            .slots
+            .range(range_bound(lesson, 0)..=range_bound(lesson, 0xff));
         slots.filter_map(|(_, slot)| self.at(*slot))
     }
 
     /// Returns one document per lesson, in ID order from `start`, wrapping around.
-    pub(super) fn lessons_from(&self, start: SignalId) -> impl Iterator<Item = &Document> {
-        let start = bound(start, 0);
+    pub(super) fn lessons_from(&self, start: SignalId) -> impl Iterator<Item = &IndexedDocument> {
+        let start = range_bound(start, 0);
         let slots = self.slots.range(start..).chain(self.slots.range(..start));
         let own = slots.filter(|(id, _)| id.hash == id.lesson);
         own.filter_map(|(_, slot)| self.at(*slot))
@@ -151,7 +153,7 @@ impl Corpus {
     pub(super) fn add(
         &mut self,
         id: DocumentId,
-        entry: Entry,
+        entry: IndexedSignal,
         task: Option<(u128, Box<str>)>,
         vector: Option<Vector>,
     ) {
@@ -163,12 +165,12 @@ impl Corpus {
         let lesson = entry.signal.body.text().unwrap_or_default();
         let alone = match &task {
             Some((_, task)) => dilutes(lesson, task).then_some(&**task),
-            None => hygiene::task_of_example(lesson),
+            None => sanitize::task_of_example(lesson),
         };
-        let mut document = Document {
+        let mut document = IndexedDocument {
             id,
             task_words: alone
-                .map(|task| words::of_short_task(task).into())
+                .map(|task| words::short_task_words(task).into())
                 .unwrap_or_default(),
             node: entry.signal.author.node,
             source: words::hash(&entry.signal.source),
@@ -202,7 +204,7 @@ impl Corpus {
         }
     }
 
-    pub(super) fn remove(&mut self, id: DocumentId) -> Option<Document> {
+    pub(super) fn remove(&mut self, id: DocumentId) -> Option<IndexedDocument> {
         let slot = self.slots.remove(&id)?;
         let document = self.documents[slot as usize].take()?;
         self.free.push(slot);
@@ -242,9 +244,9 @@ impl Corpus {
 
     /// Returns the sorted slots of the documents that a query may not see: other tenants' tasks, and documents newer
     /// than its snapshot.
-    pub(super) fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<u32> {
+    pub(super) fn hidden_slots(&self, query: &SearchQuery<'_>, hidden: &SnapshotMask) -> Vec<u32> {
         let lessons = hidden.signals.iter();
-        let documents = lessons.flat_map(|id| self.slots.range(bound(*id, 0)..=bound(*id, 0xff)));
+        let documents = lessons.flat_map(|id| self.slots.range(range_bound(*id, 0)..=range_bound(*id, 0xff)));
         let mut absent: Vec<u32> = documents.map(|(_, slot)| *slot).collect();
         for (tenant, tasks) in &self.tasks {
             if query.audience.tenants.contains(tenant) {
@@ -259,7 +261,7 @@ impl Corpus {
     }
 }
 
-const fn bound(lesson: SignalId, byte: u8) -> DocumentId {
+const fn range_bound(lesson: SignalId, byte: u8) -> DocumentId {
     DocumentId {
         lesson,
         hash: SignalId::from_bytes([byte; 16]),

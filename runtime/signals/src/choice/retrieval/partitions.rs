@@ -6,55 +6,60 @@ use std::iter::{from_fn, once};
 use std::sync::Arc;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Signal, Visibility};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal, Visibility};
 
-use super::corpus::{Corpus, Document};
-use super::{DocumentId, Entry, Query};
+use super::corpus::{Corpus, IndexedDocument};
+use super::{DocumentId, IndexedSignal, SearchQuery};
 
 /// A claim of a lesson, with its node zeroed unless the node determines its visibility.
-type Claim = (Origin, Visibility);
+type PartitionClaim = (FactOrigin, Visibility);
 
 /// The corpora of a scope, by the claims of their lessons.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Partitions {
+pub(super) struct LessonPartitions {
     /// Copy-on-write: shared with the copies for reports, so that a write during a report copies at most one corpus.
-    corpora: BTreeMap<Vec<Claim>, Arc<Corpus>>,
+    corpora: BTreeMap<Vec<PartitionClaim>, Arc<Corpus>>,
 }
 
-impl Partitions {
+impl LessonPartitions {
     pub(super) fn is_empty(&self) -> bool {
         self.corpora.is_empty()
     }
 
     /// Returns the corpora that a query may see.
-    pub(super) fn visible<'a>(&'a self, query: &Query<'_>) -> Vec<&'a Corpus> {
-        self.matching(|(author, share)| query.audience.sees(author, share))
+    pub(super) fn visible<'a>(&'a self, query: &SearchQuery<'_>) -> Vec<&'a Corpus> {
+        self.matching(|(author, share)| query.audience.may_see(author, share))
     }
 
     /// Returns the corpora that a tenant sees, or would see as a member of a group.
     pub(super) fn open_to(&self, tenant: u128) -> Vec<&Corpus> {
         self.matching(|(author, share)| {
-            [tenant, Origin::BUILTIN.tenant].contains(&author.tenant)
+            [tenant, FactOrigin::BUILTIN.tenant].contains(&author.tenant)
                 || matches!(share, Visibility::Group(_) | Visibility::Public)
         })
     }
 
     /// Returns the corpus that holds a lesson.
-    pub(super) fn of(&self, lesson: &Signal) -> Option<&Corpus> {
+    pub(super) fn corpus(&self, lesson: &Signal) -> Option<&Corpus> {
         self.find(lesson).map(|(_, corpus)| &**corpus)
     }
 
-    /// Like [`Self::of`], but returns a mutable reference.
-    pub(super) fn of_mut(&mut self, lesson: &Signal) -> Option<&mut Corpus> {
+    /// Like [`Self::corpus`], but returns a mutable reference.
+    pub(super) fn corpus_mut(&mut self, lesson: &Signal) -> Option<&mut Corpus> {
         let claims = self.find(lesson)?.0.clone();
         self.corpora.get_mut(&claims).map(Arc::make_mut)
     }
 
     /// Adds a lesson, or updates all its documents.
-    pub(super) fn put(&mut self, entry: Entry) {
+    pub(super) fn insert(&mut self, entry: IndexedSignal) {
         let held = self.remove(entry.signal.id);
-        let claims = once((entry.signal.author, entry.signal.share)).chain(entry.others.iter().copied());
-        let corpus = Arc::make_mut(self.corpora.entry(claims.map(claim).collect()).or_default());
+        let claims =
+            once((entry.signal.author, entry.signal.share)).chain(entry.other_claims.iter().copied());
+        let corpus = Arc::make_mut(
+            self.corpora
+                .entry(claims.map(partition_claim).collect())
+                .or_default(),
+        );
         if held.is_empty() {
             return corpus.add(DocumentId::of_lesson(entry.signal.id), entry, None, None);
         }
@@ -64,10 +69,13 @@ impl Partitions {
     }
 
     /// Removes a lesson, and returns its documents.
-    pub(super) fn remove(&mut self, lesson: SignalId) -> Vec<Document> {
+    pub(super) fn remove(&mut self, lesson: SignalId) -> Vec<IndexedDocument> {
         let mut removed = Vec::new();
         self.corpora.retain(|_, corpus| {
-            let ids: Vec<DocumentId> = corpus.of_lesson(lesson).map(|document| document.id).collect();
+            let ids: Vec<DocumentId> = corpus
+                .lesson_documents(lesson)
+                .map(|document| document.id)
+                .collect();
             removed.extend(ids.into_iter().filter_map(|id| Arc::make_mut(corpus).remove(id)));
             corpus.len() > 0
         });
@@ -78,8 +86,8 @@ impl Partitions {
     pub(super) fn lessons_from<'a>(
         &'a self,
         start: SignalId,
-        query: &Query<'_>,
-    ) -> impl Iterator<Item = &'a Document> + use<'a> {
+        query: &SearchQuery<'_>,
+    ) -> impl Iterator<Item = &'a IndexedDocument> + use<'a> {
         let corpora = self.visible(query).into_iter();
         let mut rests: Vec<_> = corpora
             .map(|corpus| corpus.lessons_from(start).peekable())
@@ -92,7 +100,7 @@ impl Partitions {
         })
     }
 
-    fn matching(&self, is_wanted: impl Fn(Claim) -> bool) -> Vec<&Corpus> {
+    fn matching(&self, is_wanted: impl Fn(PartitionClaim) -> bool) -> Vec<&Corpus> {
         let all = self.corpora.iter();
         all.filter(|(claims, _)| claims.iter().copied().any(&is_wanted))
             .map(|(_, corpus)| &**corpus)
@@ -100,18 +108,18 @@ impl Partitions {
     }
 
     /// Finds a lesson's corpus. Tries that of the lesson's own claim first, since most lessons have no other.
-    fn find(&self, lesson: &Signal) -> Option<(&Vec<Claim>, &Arc<Corpus>)> {
+    fn find(&self, lesson: &Signal) -> Option<(&Vec<PartitionClaim>, &Arc<Corpus>)> {
         let likely = self
             .corpora
-            .get_key_value(&[claim((lesson.author, lesson.share))][..]);
+            .get_key_value(&[partition_claim((lesson.author, lesson.share))][..]);
         let mut all = likely.into_iter().chain(&self.corpora);
         all.find(|(_, corpus)| corpus.get(DocumentId::of_lesson(lesson.id)).is_some())
     }
 }
 
-fn claim((author, share): (Origin, Visibility)) -> Claim {
+fn partition_claim((author, share): (FactOrigin, Visibility)) -> PartitionClaim {
     match share {
         Visibility::Private => (author, share),
-        _ => (Origin { node: 0, ..author }, share),
+        _ => (FactOrigin { node: 0, ..author }, share),
     }
 }

@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Signal;
 
-use super::asked::beginning;
-use super::corpus::{Corpus, Document};
-use super::template::{EXAMPLES_MAX, EXAMPLES_MIN, Template};
-use super::trained::{self, KeptWords};
+use super::corpus::{Corpus, IndexedDocument};
+use super::feedback::{self, FeedbackLookup};
+use super::query::truncate_query;
+use super::template::{EXAMPLES_MAX, EXAMPLES_MIN, TaskTemplate};
 use super::visible::{VisibleCorpus, cosine, vector};
 use super::weights::WeightedTerms;
-use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
-use crate::choice::{email, hygiene};
+use super::{ACTIONS_MAX, DocumentId, SearchQuery, SignalIndex, SnapshotMask, Vector, words};
+use crate::choice::{email, sanitize};
 
 /// Maximum number of lessons that a query returns.
 pub const CANDIDATES_MAX: usize = 32;
@@ -49,41 +49,41 @@ const WEAK_RELEVANCE: f64 = 0.14;
 
 /// A shared text that has taught at most this many different things may be one recurring task, whose answer has changed
 /// or was once wrong.
-const RECURRING_TEACHINGS_MAX: usize = 2;
+const RECURRING_ANSWERS_MAX: usize = 2;
 
 /// The number of top matches that can corroborate another match. `CORROBORATION` is their total weight.
-const WITNESSES: usize = 8;
+const CORROBORATING_MATCHES: usize = 8;
 const CORROBORATION: f64 = 1.5;
 
 /// The state of one search for lessons.
-struct Search<'a> {
-    index: &'a Index,
+struct LessonSearch<'a> {
+    index: &'a SignalIndex,
     corpora: Vec<VisibleCorpus<'a>>,
-    hidden: &'a Hidden,
+    hidden: &'a SnapshotMask,
     is_usable: &'a dyn Fn(SignalId) -> bool,
 }
 
-impl Index {
+impl SignalIndex {
     /// Returns the signals that apply to a task, with their relevance: the actions with 1, then the lessons, best
     /// first. Lessons that fail `is_usable` do not count toward the candidate limit of the first pass.
     pub fn candidates(
         &self,
-        query: &Query<'_>,
-        hidden: &Hidden,
+        query: &SearchQuery<'_>,
+        hidden: &SnapshotMask,
         is_usable: &dyn Fn(SignalId) -> bool,
     ) -> Vec<(SignalId, f64)> {
-        self.trained_candidates(query, hidden, is_usable, &|_| Vec::new())
+        self.candidates_with_feedback(query, hidden, is_usable, &|_| Vec::new())
     }
 
     /// Like [`Self::candidates`], but reranks by relevance feedback.
-    pub fn trained_candidates(
+    pub fn candidates_with_feedback(
         &self,
-        query: &Query<'_>,
-        hidden: &Hidden,
+        query: &SearchQuery<'_>,
+        hidden: &SnapshotMask,
         is_usable: &dyn Fn(SignalId) -> bool,
-        kept_words: KeptWords<'_>,
+        kept_words: FeedbackLookup<'_>,
     ) -> Vec<(SignalId, f64)> {
-        let terms = words::terms(beginning(&email::without_envelope(query.text)), &[]);
+        let terms = words::terms(truncate_query(&email::without_envelope(query.text)), &[]);
         let is_triggered =
             |wanted: &[u32]| wanted.is_empty() || wanted.iter().any(|word| words::contains(&terms, *word));
         let actions = query
@@ -106,7 +106,7 @@ impl Index {
         let Some(partitions) = self.lessons.get(&lesson.scope) else {
             return Vec::new();
         };
-        let own = partitions.of(lesson);
+        let own = partitions.corpus(lesson);
         let Some(own) = own.and_then(|corpus| corpus.get(DocumentId::of_lesson(lesson.id))) else {
             return Vec::new();
         };
@@ -116,21 +116,21 @@ impl Index {
 
     fn matches(
         &self,
-        query: &Query<'_>,
+        query: &SearchQuery<'_>,
         terms: &[u32],
-        hidden: &Hidden,
+        hidden: &SnapshotMask,
         is_usable: &dyn Fn(SignalId) -> bool,
-        kept_words: KeptWords<'_>,
+        kept_words: FeedbackLookup<'_>,
     ) -> Vec<(SignalId, f64)> {
         let corpora = query.scope.lineage().filter_map(|scope| self.lessons.get(&scope));
         let corpora: Vec<_> = corpora
             .flat_map(|partitions| partitions.visible(query))
             .map(|corpus| VisibleCorpus {
                 corpus,
-                absent: corpus.absent(query, hidden),
+                hidden_slots: corpus.hidden_slots(query, hidden),
             })
             .collect();
-        let search = Search {
+        let search = LessonSearch {
             index: self,
             corpora,
             hidden,
@@ -138,18 +138,18 @@ impl Index {
         };
         let (weighted, closest) = search.first_pass(query, terms, 0);
         let mut found = search.score(query, &weighted, &closest, None);
-        let examples = search.examples(query);
+        let examples = search.sample_documents(query);
         let mut usable = closest;
         usable.retain(|document| document.task.is_none() || is_usable(document.id.lesson));
-        let task = LazyCell::new(|| hygiene::task_excerpt(query.without_tags()));
-        let mut matches = if let Some(template) = Template::find(&task, terms, &examples, &usable) {
-            let own = search.beside_template(query, &template, &examples);
+        let task = LazyCell::new(|| sanitize::task_excerpt(query.without_tags()));
+        let mut matches = if let Some(template) = TaskTemplate::find(&task, terms, &examples, &usable) {
+            let own = search.matches_outside_template(query, &template, &examples);
             search.with_weak_matches(own, &found, &template, &usable)
         } else {
             if query.vector.is_none() {
-                trained::rerank(&mut found, query, &search.corpora, kept_words);
+                feedback::rerank(&mut found, query, &search.corpora, kept_words);
             }
-            corroborated(&found, hidden)
+            boost_corroborated(&found, hidden)
         };
         for document in usable {
             if document
@@ -166,31 +166,31 @@ impl Index {
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> LessonSearch<'a> {
     /// Returns a task's weighted terms, and the documents that are worth scoring exactly.
     fn first_pass(
         &self,
-        query: &Query<'_>,
+        query: &SearchQuery<'_>,
         terms: &[u32],
         template_terms: usize,
-    ) -> (WeightedTerms, Vec<&'a Document>) {
+    ) -> (WeightedTerms, Vec<&'a IndexedDocument>) {
         let weighted = WeightedTerms::new(terms, &self.corpora);
         let lengths = [template_terms, terms.len()];
         let estimates = self
             .corpora
             .iter()
             .flat_map(|visible| visible.estimates(&weighted.rarest, lengths, query, self.hidden));
-        let closest = best(estimates.collect(), query, self.is_usable);
+        let closest = top_documents(estimates.collect(), query, self.is_usable);
         (weighted, closest)
     }
 
     /// Returns a sample of the kind's tasks, or of its lessons if it has few tasks, since a lesson may quote its task.
-    fn examples(&self, query: &Query<'_>) -> Vec<&'a Document> {
+    fn sample_documents(&self, query: &SearchQuery<'_>) -> Vec<&'a IndexedDocument> {
         let tasks = self.corpora.iter().flat_map(|visible| visible.tasks(query));
-        let mut examples: Vec<&Document> = tasks.take(EXAMPLES_MAX).collect();
+        let mut examples: Vec<&IndexedDocument> = tasks.take(EXAMPLES_MAX).collect();
         if examples.len() < EXAMPLES_MIN {
             let lessons = self.corpora.iter().flat_map(VisibleCorpus::lessons);
-            let lessons: Vec<&Document> = lessons.take(EXAMPLES_MAX).collect();
+            let lessons: Vec<&IndexedDocument> = lessons.take(EXAMPLES_MAX).collect();
             if lessons.len() > examples.len() {
                 examples = lessons;
             }
@@ -199,11 +199,11 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the lessons that match a task's words outside its template.
-    fn beside_template(
+    fn matches_outside_template(
         &self,
-        query: &Query<'_>,
-        template: &Template,
-        examples: &[&Document],
+        query: &SearchQuery<'_>,
+        template: &TaskTemplate,
+        examples: &[&IndexedDocument],
     ) -> Vec<(SignalId, f64)> {
         if !template.own_text.contains(char::is_alphanumeric) {
             return Vec::new();
@@ -214,8 +214,8 @@ impl<'a> Search<'a> {
         let direction = query.vector.and_then(|_| template.direction(embedded));
         let own_vector = direction
             .as_ref()
-            .and_then(|direction| query.vector?.without(direction));
-        let own = Query {
+            .and_then(|direction| query.vector?.orthogonal_to(direction));
+        let own = SearchQuery {
             text: &template.own_text,
             vector: own_vector.as_ref(),
             ..*query
@@ -233,23 +233,22 @@ impl<'a> Search<'a> {
     fn with_weak_matches(
         &self,
         mut own: Vec<(SignalId, f64)>,
-        general: &[(&Document, f64)],
-        template: &Template,
-        closest: &[&Document],
+        general: &[(&IndexedDocument, f64)],
+        template: &TaskTemplate,
+        closest: &[&IndexedDocument],
     ) -> Vec<(SignalId, f64)> {
-        let holders = template.holders(closest);
-        let teachings: BTreeSet<&str> = holders.iter().map(|document| document.teaching()).collect();
-        let may_recur = teachings.len() <= RECURRING_TEACHINGS_MAX;
-        let is_subject = template.is_most_of_task()
+        let holders = template.containing_documents(closest);
+        let teachings: BTreeSet<&str> = holders.iter().map(|document| document.answer_or_text()).collect();
+        let may_recur = teachings.len() <= RECURRING_ANSWERS_MAX;
+        let is_subject = template.dominates_task()
             && (may_recur || general.iter().all(|(document, _)| document.task.is_none()));
-        if is_subject || (own.is_empty() && (may_recur || template.is_most_of(&holders))) {
-            return corroborated(general, self.hidden);
+        if is_subject || (own.is_empty() && (may_recur || template.dominates(&holders))) {
+            return boost_corroborated(general, self.hidden);
         }
         let answers = holders.iter().filter_map(|document| document.answer());
         let answers: BTreeSet<String> = answers.map(str::to_lowercase).collect();
-        let may_hold = |answer: &str| {
-            answers.len() <= RECURRING_TEACHINGS_MAX && answers.contains(&answer.to_lowercase())
-        };
+        let may_hold =
+            |answer: &str| answers.len() <= RECURRING_ANSWERS_MAX && answers.contains(&answer.to_lowercase());
         let mut weak = BTreeMap::<_, usize>::new();
         for (document, relevance) in general {
             let lesson = document.id.lesson;
@@ -276,12 +275,12 @@ impl<'a> Search<'a> {
     /// Returns the best document of each sufficiently relevant lesson, best first.
     fn score(
         &self,
-        query: &Query<'_>,
+        query: &SearchQuery<'_>,
         weighted: &WeightedTerms,
-        documents: &[&'a Document],
-        template: Option<(&Template, Option<&Vector>)>,
-    ) -> Vec<(&'a Document, f64)> {
-        let partial_min = (SHORT_TASK_WORDS / weighted.words as f64).sqrt().min(1.0);
+        documents: &[&'a IndexedDocument],
+        template: Option<(&TaskTemplate, Option<&Vector>)>,
+    ) -> Vec<(&'a IndexedDocument, f64)> {
+        let partial_min = (SHORT_TASK_WORDS / weighted.word_count as f64).sqrt().min(1.0);
         let (template, direction) = template.unzip();
         let mut scored = Vec::new();
         for document in documents.iter().copied() {
@@ -309,9 +308,9 @@ impl<'a> Search<'a> {
             scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
         // An example ties with the document of its own task. Prefer the latter, which alone has feedback.
-        let order = |document: &Document| (document.task.is_none(), document.id);
+        let order = |document: &IndexedDocument| (document.task.is_none(), document.id);
         scored.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| order(a.0).cmp(&order(b.0))));
-        let mut found: Vec<(&Document, f64)> = Vec::new();
+        let mut found: Vec<(&IndexedDocument, f64)> = Vec::new();
         for (document, relevance, threshold) in scored {
             let share = if found.len() < PARTIAL_MATCHES_MAX {
                 partial_min
@@ -330,7 +329,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn neighbours<'a>(corpus: &'a Corpus, own: &Document) -> impl Iterator<Item = &'a Signal> {
+fn neighbours<'a>(corpus: &'a Corpus, own: &IndexedDocument) -> impl Iterator<Item = &'a Signal> {
     let mut lists: Vec<&[u32]> = words::split(&own.terms)[0]
         .iter()
         .map(|term| corpus.postings(*term))
@@ -351,17 +350,17 @@ fn neighbours<'a>(corpus: &'a Corpus, own: &Document) -> impl Iterator<Item = &'
 
 /// Boosts the matches whose embeddings are close to the other top matches. A lesson based on wrong feedback is usually
 /// isolated.
-fn corroborated(matches: &[(&Document, f64)], hidden: &Hidden) -> Vec<(SignalId, f64)> {
-    let raise = |(document, relevance): &(&Document, f64)| {
+fn boost_corroborated(matches: &[(&IndexedDocument, f64)], hidden: &SnapshotMask) -> Vec<(SignalId, f64)> {
+    let raise = |(document, relevance): &(&IndexedDocument, f64)| {
         let others = matches
             .iter()
-            .take(WITNESSES)
+            .take(CORROBORATING_MATCHES)
             .filter(|(other, _)| other.id != document.id);
         let support = others.filter_map(|(other, weight)| {
             let cosine = vector(document, hidden)?.cosine(vector(other, hidden)?)?;
             Some(weight * f64::from(cosine.max(0.0)).powi(3))
         });
-        let support = (CORROBORATION * support.sum::<f64>() / WITNESSES as f64).min(0.75);
+        let support = (CORROBORATION * support.sum::<f64>() / CORROBORATING_MATCHES as f64).min(0.75);
         (
             document.id.lesson,
             relevance + support * relevance.min(1.0 - relevance),
@@ -373,13 +372,14 @@ fn corroborated(matches: &[(&Document, f64)], hidden: &Hidden) -> Vec<(SignalId,
 }
 
 /// Returns the documents with the best estimates, within the limits for each lesson, writer and node.
-fn best<'a>(
-    mut pool: Vec<(f32, &'a Document)>,
-    query: &Query<'_>,
+fn top_documents<'a>(
+    mut pool: Vec<(f32, &'a IndexedDocument)>,
+    query: &SearchQuery<'_>,
     is_usable: &dyn Fn(SignalId) -> bool,
-) -> Vec<&'a Document> {
-    let order =
-        |a: &(f32, &Document), b: &(f32, &Document)| a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id));
+) -> Vec<&'a IndexedDocument> {
+    let order = |a: &(f32, &IndexedDocument), b: &(f32, &IndexedDocument)| {
+        a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id))
+    };
     let mut taken = Vec::new();
     let mut lessons = BTreeMap::<SignalId, usize>::new();
     let mut writers = BTreeMap::<(u64, Option<u32>), usize>::new();

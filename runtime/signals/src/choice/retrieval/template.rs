@@ -8,9 +8,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
 
-use super::corpus::Document;
+use super::corpus::IndexedDocument;
 use super::{Vector, words};
-use crate::choice::{email, hygiene};
+use crate::choice::{email, sanitize};
 
 /// Maximum number of documents sampled from a kind.
 pub(super) const EXAMPLES_MAX: usize = 32;
@@ -23,11 +23,11 @@ pub(super) const EXAMPLES_MIN: usize = 16;
 const PASSAGE_BYTES_MIN: usize = 100;
 
 /// The length of the shingles by which texts are compared.
-const PIECE_BYTES: usize = 24;
+const SHINGLE_BYTES: usize = 24;
 
 /// The elided part of a long task shifts with the length of its own text, so within this distance of it, a match in any
 /// one sample is enough.
-const CUT_BYTES: usize = 300;
+const ELISION_MARGIN_BYTES: usize = 300;
 
 /// Minimum number of words outside the template for a task to have its own topic. Fewer may be only a number, a name or
 /// a greeting.
@@ -44,7 +44,7 @@ const EMBEDDED_BYTES_MAX: usize = 1000;
 const VECTORS_MIN: usize = 8;
 
 /// A task's text, split into its template and the rest.
-pub(super) struct Template {
+pub(super) struct TaskTemplate {
     /// The sorted terms of the template.
     terms: Vec<u32>,
     bytes: usize,
@@ -52,14 +52,14 @@ pub(super) struct Template {
     pub(super) own_text: String,
 }
 
-impl Template {
+impl TaskTemplate {
     /// Detects the template in a task's excerpt, which is evaluated only if necessary. `examples` are sampled documents
     /// of its kind.
     pub(super) fn find(
         task: &impl Deref<Target = String>,
         terms: &[u32],
-        examples: &[&Document],
-        closest: &[&Document],
+        examples: &[&IndexedDocument],
+        closest: &[&IndexedDocument],
     ) -> Option<Self> {
         let universal = universal_words(terms, examples);
         let samples = samples(closest);
@@ -103,12 +103,12 @@ impl Template {
     }
 
     /// Returns whether the task has too few words outside the template to be about anything else.
-    pub(super) fn is_most_of_task(&self) -> bool {
+    pub(super) fn dominates_task(&self) -> bool {
         words::split(&words::terms(&self.own_text, &[]))[0].len() < OWN_WORDS_MIN
     }
 
     /// Returns a document's terms minus the template's, or `None` if it contains less than half of the template.
-    pub(super) fn strip(&self, document: &Document) -> Option<Vec<u32>> {
+    pub(super) fn strip(&self, document: &IndexedDocument) -> Option<Vec<u32>> {
         let mut template = self.terms.iter().peekable();
         let mut own = document.terms.to_vec();
         own.retain(|term| {
@@ -120,9 +120,13 @@ impl Template {
 
     /// Returns the documents that contain nearly as much of the template as the fullest one. The others share only a
     /// prompt around it.
-    pub(super) fn holders<'a>(&self, documents: &[&'a Document]) -> Vec<&'a Document> {
-        let held =
-            |document: &&'a Document| Some((document.terms.len() - self.strip(document)?.len(), *document));
+    pub(super) fn containing_documents<'a>(
+        &self,
+        documents: &[&'a IndexedDocument],
+    ) -> Vec<&'a IndexedDocument> {
+        let held = |document: &&'a IndexedDocument| {
+            Some((document.terms.len() - self.strip(document)?.len(), *document))
+        };
         let holders: Vec<_> = documents.iter().filter_map(held).collect();
         let most = holders.iter().map(|(terms, _)| *terms).max().unwrap_or(0);
         let fullest = holders.into_iter().filter(|(terms, _)| 5 * terms >= 4 * most);
@@ -131,10 +135,10 @@ impl Template {
 
     /// Returns whether most of `holders` have almost no words besides the template and their answer, as is typical of
     /// alerts.
-    pub(super) fn is_most_of(&self, holders: &[&Document]) -> bool {
-        let is_alike = |document: &&&Document| {
+    pub(super) fn dominates(&self, holders: &[&IndexedDocument]) -> bool {
+        let is_alike = |document: &&&IndexedDocument| {
             let own = self.strip(document).unwrap_or_default();
-            let taught = words::terms(document.teaching(), &[]);
+            let taught = words::terms(document.answer_or_text(), &[]);
             let own = words::split(&own)[0].iter();
             own.filter(|word| !words::contains(&taught, **word)).count() < OWN_WORDS_MIN
         };
@@ -144,7 +148,7 @@ impl Template {
     /// Returns the template's direction in embedding space: the mean of the examples that contain it.
     pub(super) fn direction<'a>(
         &self,
-        examples: impl Iterator<Item = (&'a Document, &'a Vector)>,
+        examples: impl Iterator<Item = (&'a IndexedDocument, &'a Vector)>,
     ) -> Option<Vector> {
         if self.bytes > EMBEDDED_BYTES_MAX {
             return None;
@@ -156,7 +160,7 @@ impl Template {
 }
 
 /// Returns the words among a task's terms that at least 90 % of the examples contain.
-fn universal_words(terms: &[u32], examples: &[&Document]) -> Vec<u32> {
+fn universal_words(terms: &[u32], examples: &[&IndexedDocument]) -> Vec<u32> {
     let is_universal = |word: &u32| {
         let mut without = examples
             .iter()
@@ -171,7 +175,7 @@ fn universal_words(terms: &[u32], examples: &[&Document]) -> Vec<u32> {
 }
 
 /// Returns distinct tasks among `closest` that taught different things.
-fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
+fn samples<'a>(closest: &[&'a IndexedDocument]) -> Vec<&'a str> {
     let mut taught = BTreeSet::new();
     let mut samples = Vec::new();
     for document in closest {
@@ -179,7 +183,7 @@ fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
             && (task.len() > PASSAGE_BYTES_MIN || email::signatures(task).next().is_some())
             && samples.len() < SAMPLES_MAX
             && !samples.contains(&&**task)
-            && taught.insert(document.teaching())
+            && taught.insert(document.answer_or_text())
         {
             samples.push(&**task);
         }
@@ -193,10 +197,10 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     if samples.len() < 2 && email::signatures(task).next().is_none() {
         return vec![false; task.len()];
     }
-    let pieces = || task.as_bytes().windows(PIECE_BYTES);
+    let pieces = || task.as_bytes().windows(SHINGLE_BYTES);
     let mut holders: HashMap<&[u8], u32> = pieces().map(|piece| (piece, 0)).collect();
     for (number, sample) in samples.iter().enumerate() {
-        for piece in sample.as_bytes().windows(PIECE_BYTES) {
+        for piece in sample.as_bytes().windows(SHINGLE_BYTES) {
             if let Some(bits) = holders.get_mut(piece) {
                 *bits |= 1 << number;
             }
@@ -210,7 +214,7 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
             .enumerate()
             .filter(|(_, bits)| bits.count_ones() as usize >= least)
         {
-            is_covered[start..start + PIECE_BYTES].fill(true);
+            is_covered[start..start + SHINGLE_BYTES].fill(true);
         }
         is_covered
     };
@@ -224,7 +228,7 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     // A form's labels are short, but they add up. Samples of a different form do not count.
     let is_alike = |number: &usize| {
         let shared = holders.iter().filter(|bits| **bits & (1 << number) != 0);
-        shared.count() >= PIECE_BYTES
+        shared.count() >= SHINGLE_BYTES
     };
     let in_most = covered_by(((0..samples.len()).filter(is_alike).count() / 2 + 1).max(2));
     if in_most.iter().filter(|byte| **byte).count() >= PASSAGE_BYTES_MIN {
@@ -236,10 +240,15 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     for signature in email::signatures(task) {
         is_shared[signature.clone()].copy_from_slice(&in_any[signature]);
     }
-    if let Some(cut) = hygiene::cut_in(task).filter(|_| is_shared.contains(&true)) {
+    if let Some(cut) = sanitize::elided_range(task).filter(|_| is_shared.contains(&true)) {
         let is_outside = |at: &usize| !is_shared[*at];
-        let before = (0..cut.start).rev().take(CUT_BYTES).take_while(is_outside);
-        let after = (cut.end..task.len()).take(CUT_BYTES).take_while(is_outside);
+        let before = (0..cut.start)
+            .rev()
+            .take(ELISION_MARGIN_BYTES)
+            .take_while(is_outside);
+        let after = (cut.end..task.len())
+            .take(ELISION_MARGIN_BYTES)
+            .take_while(is_outside);
         for at in before.chain(after).collect::<Vec<_>>() {
             is_shared[at] = in_any[at];
         }

@@ -4,12 +4,12 @@ use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Trigger};
 use anthill_contracts::ports::clock::Timestamp;
 use proptest::prelude::*;
 
-use super::asked::beginning;
+use super::query::truncate_query;
 use super::*;
 use crate::facts::dedup::signal_id;
 use crate::facts::visibility::Audience;
 
-const AUTHOR: Origin = Origin { tenant: 1, node: 1 };
+const AUTHOR: FactOrigin = FactOrigin { tenant: 1, node: 1 };
 
 fn scope(path: &str) -> ScopePath {
     path.parse().expect("a scope")
@@ -54,8 +54,8 @@ fn action(path: &str, args: &str) -> Signal {
     )
 }
 
-fn index(signals: &[Signal]) -> Index {
-    let mut index = Index::new(&Params::default());
+fn index(signals: &[Signal]) -> SignalIndex {
+    let mut index = SignalIndex::new(&Params::default());
     for signal in signals {
         index.insert(&Arc::new(signal.clone()), Box::default());
     }
@@ -90,8 +90,8 @@ impl<'a> Task<'a> {
         }
     }
 
-    fn query(&self) -> Query<'_> {
-        Query {
+    fn query(&self) -> SearchQuery<'_> {
+        SearchQuery {
             scope: &self.scope,
             text: self.text,
             vector: self.vector.as_ref(),
@@ -106,8 +106,8 @@ impl<'a> Task<'a> {
         }
     }
 
-    fn ask(&self, index: &Index) -> Vec<(SignalId, f64)> {
-        index.candidates(&self.query(), &Hidden::default(), &|_| true)
+    fn ask(&self, index: &SignalIndex) -> Vec<(SignalId, f64)> {
+        index.candidates(&self.query(), &SnapshotMask::default(), &|_| true)
     }
 
     fn finds(&self, signal: &Signal) -> bool {
@@ -117,7 +117,7 @@ impl<'a> Task<'a> {
 }
 
 #[test]
-fn a_scope_and_its_ancestors_are_open_and_no_other() {
+fn only_the_scope_and_its_ancestors_are_searched() {
     let task = Task::new("read/html/wiki", "tables of a wiki page");
     for (path, is_open) in [
         ("read/html/wiki", true),
@@ -134,7 +134,7 @@ fn a_scope_and_its_ancestors_are_open_and_no_other() {
 }
 
 #[test]
-fn a_signal_is_seen_as_far_as_it_is_shared() {
+fn search_respects_visibility() {
     let mut signal = text("read", "Read tables last");
     let at = |tenant, node, groups: &[u32]| Task {
         node,
@@ -156,7 +156,7 @@ fn a_signal_is_seen_as_far_as_it_is_shared() {
             "{share:?}"
         );
     }
-    signal.author = Origin::BUILTIN;
+    signal.author = FactOrigin::BUILTIN;
     signal.share = Visibility::Tenant;
     assert!(
         readers.iter().all(|reader| reader.finds(&signal)),
@@ -165,7 +165,7 @@ fn a_signal_is_seen_as_far_as_it_is_shared() {
 }
 
 #[test]
-fn a_trigger_has_to_hold() {
+fn trigger_requirements_must_match() {
     let mut signal = action("read", "{}");
     signal
         .trigger
@@ -184,7 +184,7 @@ fn a_trigger_has_to_hold() {
 }
 
 #[test]
-fn who_cannot_follow_a_signal_is_not_shown_it() {
+fn signals_that_a_task_cannot_follow_are_hidden() {
     let mut task = Task::new("read", "tables");
     task.reads_text = false;
     assert!(!task.finds(&text("read", "Read tables last")) && task.finds(&action("read", "{}")));
@@ -193,7 +193,7 @@ fn who_cannot_follow_a_signal_is_not_shown_it() {
 }
 
 #[test]
-fn the_fitting_text_comes_first_and_the_foreign_one_not_at_all() {
+fn best_match_ranks_first_and_unrelated_text_is_omitted() {
     let fitting = text("read", "Convert currency amounts of invoices before you sum them");
     let alike = text("read", "Sum the rows of a table only after reading its caption");
     let foreign = text("read", "Kubernetes pods restart when liveness probes fail");
@@ -205,7 +205,7 @@ fn the_fitting_text_comes_first_and_the_foreign_one_not_at_all() {
 }
 
 #[test]
-fn a_wrong_ending_is_found_by_its_characters() {
+fn ngrams_match_words_with_different_endings() {
     let wanted = text("read", "Decompression bombs hide in nested archives");
     let found = Task::new("read", "unpack decompressible archivefiles").ask(&index(&[
         text("read", "Quote headings whole"),
@@ -217,9 +217,9 @@ fn a_wrong_ending_is_found_by_its_characters() {
 
 /// One node had put the words of many tasks together, and what the others had learned was not even considered.
 #[test]
-fn no_node_crowds_out_what_others_have_said() {
+fn one_node_cannot_crowd_out_other_authors() {
     let planted = (0..300).map(|number| Signal {
-        author: Origin { tenant: 1, node: 2 },
+        author: FactOrigin { tenant: 1, node: 2 },
         ..text("read", &format!("sum columns invoices {number}"))
     });
     let learned = text(
@@ -235,7 +235,7 @@ fn no_node_crowds_out_what_others_have_said() {
 }
 
 #[test]
-fn an_action_without_words_fits_by_its_scope() {
+fn action_without_keywords_matches_by_scope() {
     let near = action("read/html", "{}");
     let far = action("read", "{}");
     let found = Task::new("read/html", "whatever").ask(&index(&[far.clone(), near.clone()]));
@@ -243,7 +243,7 @@ fn an_action_without_words_fits_by_its_scope() {
 }
 
 #[test]
-fn a_task_without_words_is_shown_what_its_scope_holds() {
+fn empty_query_matches_every_signal_in_scope() {
     let signals = [
         text("read", "Quote headings whole"),
         text("write", "Quote headings whole"),
@@ -255,7 +255,7 @@ fn a_task_without_words_is_shown_what_its_scope_holds() {
 }
 
 #[test]
-fn embeddings_find_what_words_do_not() {
+fn embeddings_find_what_keywords_miss() {
     let near = text("read", "Sum the columns");
     let far = text("read", "Sum the lines");
     let mut index = index(&[near.clone(), far.clone()]);
@@ -279,7 +279,7 @@ fn embeddings_find_what_words_do_not() {
 
 /// Models give texts that have nothing in common cosines well above zero; every text fitted every task.
 #[test]
-fn embeddings_that_are_only_a_little_alike_say_nothing() {
+fn embeddings_below_minimum_similarity_are_ignored() {
     let signal = text("read", "Sum the columns");
     // Cosines of 0.6 and 0.3 with what is asked.
     for (numbers, similarity_min, is_found) in [
@@ -292,7 +292,7 @@ fn embeddings_that_are_only_a_little_alike_say_nothing() {
             similarity_min,
             ..Params::default()
         };
-        let mut index = Index::new(&params);
+        let mut index = SignalIndex::new(&params);
         index.insert(&Arc::new(signal.clone()), Box::default());
         index.set_vector(
             &signal,
@@ -314,7 +314,7 @@ fn embeddings_that_are_only_a_little_alike_say_nothing() {
 }
 
 #[test]
-fn a_changed_author_or_share_is_taken_over() {
+fn reinserting_a_signal_updates_visibility_and_terms() {
     let mut signal = text("read", "Read tables last");
     let mut index = index(&[signal.clone()]);
     let mut task = Task::new("read", "tables");
@@ -340,7 +340,7 @@ fn vocabulary() -> Vec<String> {
 }
 
 #[test]
-fn a_short_rule_is_found_by_two_words_of_a_long_text() {
+fn short_rule_matches_two_words_of_a_long_query() {
     let wanted = text("read", "Decompression bombs hide in nested archives");
     let index = index(std::slice::from_ref(&wanted));
     let long = format!("{} decompressible archives", vocabulary()[..400].join(" "));
@@ -387,7 +387,7 @@ proptest! {
 }
 
 #[test]
-fn actions_above_the_bound_are_left_out_beginning_with_the_widest_scope() {
+fn excess_actions_are_dropped_widest_scope_first() {
     let args = |number: usize| format!("{{\"way\":{number}}}");
     let near: Vec<Signal> = (0..ACTIONS_MAX)
         .map(|number| action("read/html", &args(number)))
@@ -403,17 +403,17 @@ fn actions_above_the_bound_are_left_out_beginning_with_the_widest_scope() {
 }
 
 #[test]
-fn of_a_text_above_the_bound_the_beginning_is_looked_at() {
+fn long_query_is_truncated_at_a_char_boundary() {
     let fitting = "x".repeat(QUERY_BYTES_MAX);
-    assert_eq!(beginning(&fitting), fitting);
-    assert_eq!(beginning(&format!("{fitting}x")), fitting);
+    assert_eq!(truncate_query(&fitting), fitting);
+    assert_eq!(truncate_query(&format!("{fitting}x")), fitting);
     // A letter of two bytes that would be cut in the middle is left out.
     let letters = format!("{}\u{e9}", &fitting[1..]);
-    assert_eq!(beginning(&letters), &fitting[1..]);
+    assert_eq!(truncate_query(&letters), &fitting[1..]);
 }
 
 #[test]
-fn a_vector_above_the_bound_of_dimensions_is_refused() {
+fn vector_with_too_many_dimensions_is_rejected() {
     assert!(Vector::new(vec![i8::MIN; DIMENSIONS_MAX]).is_some());
     // The longest has a product with itself that no sum of 32 bits holds.
     for count in [DIMENSIONS_MAX + 1, 64 * DIMENSIONS_MAX] {
@@ -429,7 +429,7 @@ fn scripts_without_spaces_are_searched() {
 }
 
 #[test]
-fn a_lesson_whose_requirement_holds_matches_without_common_words() {
+fn satisfied_requirement_matches_without_common_words() {
     let mut lesson = text("read", "Reply in French");
     lesson
         .trigger
@@ -442,13 +442,13 @@ fn a_lesson_whose_requirement_holds_matches_without_common_words() {
 }
 
 #[test]
-fn lessons_that_a_task_may_not_see_change_nothing_for_it() {
+fn invisible_lessons_do_not_affect_results() {
     let own: Vec<Signal> = ["Sum the columns", "Sum the lines", "Quote headings"]
         .map(|words| text("read", words))
         .into();
     let newer = text("read", "Sum the columns twice");
     let foreign = (0..40).map(|number| Signal {
-        author: Origin { tenant: 2, node: 1 },
+        author: FactOrigin { tenant: 2, node: 1 },
         ..text("read", &format!("Sum {number} columns"))
     });
     let mut crowded = index(
@@ -460,9 +460,9 @@ fn lessons_that_a_task_may_not_see_change_nothing_for_it() {
     let tasks = [(2, "sum of columns"), (AUTHOR.tenant, "sum of all columns")];
     crowded.set_tasks(&own[2], tasks.into_iter());
     let newer_task = DocumentId::of_task(own[2].id, tasks[1].0, tasks[1].1);
-    let hidden = Hidden {
+    let hidden = SnapshotMask {
         signals: BTreeSet::from([newer.id, newer_task.hash]),
-        ..Hidden::default()
+        ..SnapshotMask::default()
     };
     let task = Task::new("read", "sum of columns");
     let query = task.query();
@@ -500,7 +500,7 @@ fn sketches_find_the_nearest_of_many_embeddings() {
     let lessons: Vec<_> = (0..8000)
         .map(|number| (text("read", &number.to_string()), numbers()))
         .collect();
-    let mut index = Index::new(&Params::default());
+    let mut index = SignalIndex::new(&Params::default());
     for (lesson, numbers) in &lessons {
         index.insert(&Arc::new(lesson.clone()), Box::default());
         let vector = Vector::new(numbers.clone()).expect("a direction");

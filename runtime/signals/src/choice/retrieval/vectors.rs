@@ -7,7 +7,7 @@ pub const DIMENSIONS_MAX: usize = 4096;
 /// An embedding, scaled so that its largest component is 127 or -127.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vector {
-    numbers: Box<[i8]>,
+    components: Box<[i8]>,
     norm_bits: u32,
 }
 
@@ -21,20 +21,20 @@ const SKETCH_BITS: usize = 256;
 impl Vector {
     /// Creates a vector. Returns `None` if the components are empty, too many, or all zero.
     pub fn new(numbers: impl Into<Box<[i8]>>) -> Option<Self> {
-        let numbers = numbers.into();
-        if numbers.len() > DIMENSIONS_MAX {
+        let components = numbers.into();
+        if components.len() > DIMENSIONS_MAX {
             // The dot product could overflow.
             return None;
         }
-        let norm = (dot(&numbers, &numbers) as f32).sqrt();
+        let norm = (dot(&components, &components) as f32).sqrt();
         (norm > 0.0).then(|| Self {
-            numbers,
+            components,
             norm_bits: norm.to_bits(),
         })
     }
 
-    pub fn numbers(&self) -> &[i8] {
-        &self.numbers
+    pub fn components(&self) -> &[i8] {
+        &self.components
     }
 
     /// Returns the direction of a weighted sum of normalized vectors.
@@ -42,9 +42,9 @@ impl Vector {
     pub(super) fn sum<'a>(parts: impl IntoIterator<Item = (f32, &'a Self)>) -> Option<Self> {
         let mut sums = Vec::new();
         for (weight, part) in parts {
-            sums.resize(sums.len().max(part.numbers.len()), 0.0_f32);
+            sums.resize(sums.len().max(part.components.len()), 0.0_f32);
             let scale = weight / f32::from_bits(part.norm_bits);
-            for (sum, number) in sums.iter_mut().zip(&part.numbers) {
+            for (sum, number) in sums.iter_mut().zip(&part.components) {
                 *sum += scale * f32::from(*number);
             }
         }
@@ -54,13 +54,13 @@ impl Vector {
     }
 
     /// Returns the component that is orthogonal to `other`.
-    pub(super) fn without(&self, other: &Self) -> Option<Self> {
+    pub(super) fn orthogonal_to(&self, other: &Self) -> Option<Self> {
         Self::sum([(1.0, self), (-self.cosine(other)?, other)])
     }
 
     pub(super) fn sketch(&self) -> Sketch {
         let mut sums = [0_i32; SKETCH_BITS];
-        for (place, number) in self.numbers.iter().enumerate() {
+        for (place, number) in self.components.iter().enumerate() {
             sums[place % SKETCH_BITS] += i32::from(*number);
         }
         Sketch(std::array::from_fn(|word| {
@@ -72,7 +72,7 @@ impl Vector {
     /// Returns a function that estimates the cosine with another vector from its sketch.
     pub(super) fn estimator(&self) -> impl Fn(&Sketch) -> f32 {
         let own = self.sketch();
-        let angle_per_bit = std::f32::consts::PI / self.numbers.len().min(SKETCH_BITS) as f32;
+        let angle_per_bit = std::f32::consts::PI / self.components.len().min(SKETCH_BITS) as f32;
         let cosines: [f32; SKETCH_BITS + 1] = std::array::from_fn(|bits| (bits as f32 * angle_per_bit).cos());
         move |other| {
             let differing = own.0.iter().zip(other.0).map(|(a, b)| (a ^ b).count_ones());
@@ -83,9 +83,9 @@ impl Vector {
     /// Returns the cosine similarity, or `None` if the dimensions differ, which means that different models produced
     /// the vectors.
     pub fn cosine(&self, other: &Self) -> Option<f32> {
-        (self.numbers.len() == other.numbers.len()).then(|| {
+        (self.components.len() == other.components.len()).then(|| {
             let norms = f32::from_bits(self.norm_bits) * f32::from_bits(other.norm_bits);
-            dot(&self.numbers, &other.numbers) as f32 / norms
+            dot(&self.components, &other.components) as f32 / norms
         })
     }
 }

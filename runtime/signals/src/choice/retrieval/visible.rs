@@ -1,7 +1,7 @@
 //! The part of a corpus that is visible to one query, and the first ranking pass over it.
 
-use super::corpus::{Corpus, Document};
-use super::{Hidden, Query, Vector};
+use super::corpus::{Corpus, IndexedDocument};
+use super::{SearchQuery, SnapshotMask, Vector};
 
 /// Maximum number of embeddings per corpus that the first pass compares exactly. They are preselected by their
 /// sketches.
@@ -11,33 +11,36 @@ const EXACT_VECTORS_MAX: usize = 2048;
 /// statistics.
 pub(super) struct VisibleCorpus<'a> {
     pub(super) corpus: &'a Corpus,
-    pub(super) absent: Vec<u32>,
+    pub(super) hidden_slots: Vec<u32>,
 }
 
 impl<'a> VisibleCorpus<'a> {
     pub(super) fn len(&self) -> usize {
-        self.corpus.len() - self.absent.len()
+        self.corpus.len() - self.hidden_slots.len()
     }
 
     /// Returns the task documents of the query's tenants, in an order that is the same on every node.
-    pub(super) fn tasks(&self, query: &Query<'_>) -> impl Iterator<Item = &'a Document> {
+    pub(super) fn tasks(&self, query: &SearchQuery<'_>) -> impl Iterator<Item = &'a IndexedDocument> {
         let tenants = query.audience.tenants.iter();
-        self.present(tenants.flat_map(|tenant| self.corpus.task_slots(*tenant)))
+        self.visible_documents(tenants.flat_map(|tenant| self.corpus.task_slots(*tenant)))
     }
 
     /// Returns the documents without a task, in an order that is the same on every node.
-    pub(super) fn lessons(&self) -> impl Iterator<Item = &'a Document> {
-        self.present(self.corpus.lesson_slots())
+    pub(super) fn lessons(&self) -> impl Iterator<Item = &'a IndexedDocument> {
+        self.visible_documents(self.corpus.lesson_slots())
     }
 
-    fn present(&self, slots: impl Iterator<Item = u32>) -> impl Iterator<Item = &'a Document> {
-        let present = slots.filter(|slot| self.absent.binary_search(slot).is_err());
+    fn visible_documents(
+        &self,
+        slots: impl Iterator<Item = u32>,
+    ) -> impl Iterator<Item = &'a IndexedDocument> {
+        let present = slots.filter(|slot| self.hidden_slots.binary_search(slot).is_err());
         present.filter_map(|slot| self.corpus.at(slot))
     }
 
-    pub(super) fn frequency(&self, term: u32) -> usize {
+    pub(super) fn document_frequency(&self, term: u32) -> usize {
         let list = self.corpus.postings(term);
-        let mut both = [list, &self.absent];
+        let mut both = [list, &self.hidden_slots];
         both.sort_unstable_by_key(|slots| slots.len());
         let [short, long] = both;
         list.len()
@@ -53,9 +56,9 @@ impl<'a> VisibleCorpus<'a> {
         &self,
         weights: &[(u32, f32)],
         [template_terms, own_terms]: [usize; 2],
-        query: &Query<'_>,
-        hidden: &Hidden,
-    ) -> Vec<(f32, &'a Document)> {
+        query: &SearchQuery<'_>,
+        hidden: &SnapshotMask,
+    ) -> Vec<(f32, &'a IndexedDocument)> {
         let corpus = self.corpus;
         let mut scores = vec![f32::from(query.is_blank()); corpus.scales.len()];
         for (term, weight) in weights {
@@ -74,7 +77,7 @@ impl<'a> VisibleCorpus<'a> {
                 *score *= (length / own).max(1.0).sqrt();
             }
         }
-        for slot in &self.absent {
+        for slot in &self.hidden_slots {
             scores[*slot as usize] = f32::NEG_INFINITY;
         }
         self.add_cosines(&mut scores, query, hidden);
@@ -93,7 +96,7 @@ impl<'a> VisibleCorpus<'a> {
 
     /// Adds the embedding cosine to the scores of the promising documents. For a document without one, the keyword
     /// score counts twice.
-    fn add_cosines(&self, scores: &mut [f32], query: &Query<'_>, hidden: &Hidden) {
+    fn add_cosines(&self, scores: &mut [f32], query: &SearchQuery<'_>, hidden: &SnapshotMask) {
         let Some(estimator) = query.vector.map(Vector::estimator) else {
             return;
         };
@@ -118,11 +121,15 @@ impl<'a> VisibleCorpus<'a> {
 
 /// Returns the cosine between the embeddings of a document and a task, floored at 0, if both have one from the same
 /// model.
-pub(super) fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
+pub(super) fn cosine(
+    document: &IndexedDocument,
+    query: &SearchQuery<'_>,
+    hidden: &SnapshotMask,
+) -> Option<f32> {
     Some(vector(document, hidden)?.cosine(query.vector?)?.max(0.0))
 }
 
-pub(super) fn vector<'a>(document: &'a Document, hidden: &Hidden) -> Option<&'a Vector> {
+pub(super) fn vector<'a>(document: &'a IndexedDocument, hidden: &SnapshotMask) -> Option<&'a Vector> {
     document
         .vector
         .as_ref()

@@ -17,7 +17,7 @@ pub(super) struct WeightedTerms {
     /// The rarest terms, which the first pass uses.
     pub(super) rarest: Vec<(u32, f32)>,
     /// The number of words in the task.
-    pub(super) words: usize,
+    pub(super) word_count: usize,
 }
 
 impl WeightedTerms {
@@ -29,7 +29,10 @@ impl WeightedTerms {
         // for both.
         for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
             let weigh = |run: &[u32]| {
-                let frequency: usize = corpora.iter().map(|corpus| corpus.frequency(run[0])).sum();
+                let frequency: usize = corpora
+                    .iter()
+                    .map(|corpus| corpus.document_frequency(run[0]))
+                    .sum();
                 (
                     frequency,
                     run[0],
@@ -56,7 +59,7 @@ impl WeightedTerms {
         Self {
             weights,
             rarest: rarest.map(|(_, term, weight)| (term, weight)).collect(),
-            words: words::split(terms)[0].len(),
+            word_count: words::split(terms)[0].len(),
         }
     }
 

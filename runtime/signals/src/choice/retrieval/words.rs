@@ -13,7 +13,7 @@ const WORD_BYTES_MAX: usize = 40;
 const SHORT_TASK_BYTES_MAX: usize = 600;
 
 /// The bit that is set in the term of a 4-gram and clear in that of a word.
-const GRAM: u32 = 1 << 31;
+const GRAM_BIT: u32 = 1 << 31;
 
 /// Words that are too common to distinguish texts. Sorted for binary search.
 const STOP_WORDS: &[&str] = &[
@@ -34,7 +34,7 @@ pub fn term(word: &str) -> u32 {
 /// Returns the terms of a text and of the already hashed `words`, sorted and with repetitions.
 pub(super) fn terms(text: &str, words: &[u32]) -> Vec<u32> {
     let stemmer = Stemmer::create(Algorithm::English);
-    let mut terms: Vec<u32> = words.iter().map(|word| word & !GRAM).collect();
+    let mut terms: Vec<u32> = words.iter().map(|word| word & !GRAM_BIT).collect();
     let is_joint = |c: char| c == '_' || c == '-';
     let lower = text.to_lowercase();
     for name in lower.split(|c: char| is_unspaced(c) || !(c.is_alphanumeric() || is_joint(c))) {
@@ -44,24 +44,24 @@ pub(super) fn terms(text: &str, words: &[u32]) -> Vec<u32> {
             .filter(|part| (1..=WORD_BYTES_MAX).contains(&part.len()))
         {
             if STOP_WORDS.binary_search(&part).is_err() {
-                terms.push(hash(&stemmer.stem(part)) & !GRAM);
+                terms.push(hash(&stemmer.stem(part)) & !GRAM_BIT);
             }
-            terms.extend(grams(&[" ", part, " "].concat(), 4).map(|gram| gram | GRAM));
+            terms.extend(grams(&[" ", part, " "].concat(), 4).map(|gram| gram | GRAM_BIT));
         }
         if name.contains(is_joint) && name.len() <= WORD_BYTES_MAX {
-            terms.push(hash(name) & !GRAM);
+            terms.push(hash(name) & !GRAM_BIT);
         }
     }
     for run in lower.split(|c| !is_unspaced(c)).filter(|run| !run.is_empty()) {
-        terms.extend(grams(run, 2).map(|pair| pair & !GRAM));
-        terms.extend(grams(run, 1).map(|character| character | GRAM));
+        terms.extend(grams(run, 2).map(|pair| pair & !GRAM_BIT));
+        terms.extend(grams(run, 1).map(|character| character | GRAM_BIT));
     }
     terms.sort_unstable();
     terms
 }
 
 /// Returns the sorted, distinct words of a task, including stop words. Returns nothing for a long task.
-pub(super) fn of_short_task(task: &str) -> Vec<u32> {
+pub(super) fn short_task_words(task: &str) -> Vec<u32> {
     if task.len() > SHORT_TASK_BYTES_MAX {
         return Vec::new();
     }
@@ -69,25 +69,27 @@ pub(super) fn of_short_task(task: &str) -> Vec<u32> {
     let all = lower.split(|c: char| !c.is_alphanumeric());
     let stop_words = all.filter(|word| STOP_WORDS.binary_search(word).is_ok());
     let mut words = split(&terms(task, &[]))[0].to_vec();
-    words.extend(stop_words.map(|word| hash(word) | GRAM));
+    words.extend(stop_words.map(|word| hash(word) | GRAM_BIT));
     words.sort_unstable();
     words.dedup();
     words
 }
 
-/// Returns whether a word from [`of_short_task`] is a stop word.
+/// Returns whether a word from [`short_task_words`] is a stop word.
 pub(super) const fn is_stop_word(word: u32) -> bool {
-    word & GRAM != 0
+    word & GRAM_BIT != 0
 }
 
 /// Splits sorted terms into words and 4-grams.
 pub(super) fn split(terms: &[u32]) -> [&[u32]; 2] {
-    terms.split_at(terms.partition_point(|term| *term < GRAM)).into()
+    terms
+        .split_at(terms.partition_point(|term| *term < GRAM_BIT))
+        .into()
 }
 
 /// Returns whether sorted terms contain a hashed word.
 pub(super) fn contains(terms: &[u32], word: u32) -> bool {
-    terms.binary_search(&(word & !GRAM)).is_ok()
+    terms.binary_search(&(word & !GRAM_BIT)).is_ok()
 }
 
 /// Returns whether a character is Thai, Lao, kana, a Chinese character, or Korean, which attaches particles to its words.

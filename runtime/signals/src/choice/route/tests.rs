@@ -6,16 +6,16 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{
-    Arm, EvidenceClass, Origin, Outcome, Polarity, Receipt, Visibility,
+    Arm, EvidenceClass, FactOrigin, Polarity, Receipt, ScoredOutcome, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
-use crate::base::{KnowledgeBase, Opening};
+use crate::base::{KnowledgeBase, KnowledgeInit};
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, credit, heterogeneity, trust};
 use crate::facts::dedup;
-use crate::facts::fact::Cell;
+use crate::facts::fact::EvidenceCell;
 use crate::params::Params;
 
 const NOW: u64 = 1_800_000_000_000;
@@ -27,7 +27,7 @@ const STEP_MS: u64 = 10 * 60 * 1000;
 struct Kind {
     name: &'static str,
     price: Price,
-    tokens: Spent,
+    tokens: RunTokenUsage,
 }
 
 const fn price(usd_micro_per_million_in: u64, usd_micro_per_million_out: u64) -> Price {
@@ -39,7 +39,7 @@ const MODELS: [Kind; 2] = [
     Kind {
         name: "local/small",
         price: price(200_000, 800_000),
-        tokens: Spent {
+        tokens: RunTokenUsage {
             tokens_in: 3_000,
             tokens_out: 500,
         },
@@ -47,7 +47,7 @@ const MODELS: [Kind; 2] = [
     Kind {
         name: "openai/large",
         price: price(2_500_000, 10_000_000),
-        tokens: Spent {
+        tokens: RunTokenUsage {
             tokens_in: 3_000,
             tokens_out: 300,
         },
@@ -112,7 +112,7 @@ fn bundle(place: usize) -> BundleClass {
 
 fn cost(place: usize) -> f64 {
     let Kind { price, tokens, .. } = &MODELS[place];
-    Tokens::of([tokens.tokens_in as f64, tokens.tokens_out as f64], 1.0).cost(Some(*price))
+    ExpectedTokenUsage::of([tokens.tokens_in as f64, tokens.tokens_out as f64], 1.0).cost(Some(*price))
 }
 
 /// The model that an oracle takes: the cheapest per success of those that are good enough, else the best.
@@ -141,11 +141,11 @@ fn options() -> Vec<ModelOption> {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let opening = Opening {
+        let opening = KnowledgeInit {
             node: 7,
             inc: 1,
             now: NOW,
-            ..Opening::default()
+            ..KnowledgeInit::default()
         };
         Self {
             base: KnowledgeBase::open(opening),
@@ -186,7 +186,7 @@ impl World {
     /// Makes one run, and answers its receipt and the place of its model.
     fn run(&mut self, truth: &Truth, scope: usize) -> (Receipt, usize) {
         let ask = self.ask(scope);
-        self.base.enlist(&ask, self.now);
+        self.base.register_models(&ask, self.now);
         let receipt = self.base.recall(&ask, self.now);
         let place = (0..MODELS.len())
             .find(|place| receipt.model == Some(model(*place)))
@@ -197,7 +197,7 @@ impl World {
             SignalId::of_parts(&[&self.seed.to_le_bytes()]),
         );
         let succeeds = lot < truth[place][scope];
-        let outcome = Outcome {
+        let outcome = ScoredOutcome {
             receipt_id: receipt.receipt_id,
             score_milli: if succeeds { 1000 } else { 0 },
             class: EvidenceClass::Test,
@@ -214,7 +214,7 @@ impl World {
             refused: self.refuses && !succeeds,
             version: None,
         };
-        self.base.conclude(&conclusion, self.now);
+        self.base.record_outcome(&conclusion, self.now);
         self.number += 1;
         self.now += STEP_MS;
         (receipt, place)
@@ -243,7 +243,7 @@ fn mean(values: &[f64]) -> f64 {
 }
 
 #[test]
-fn the_right_model_of_each_kind_is_found_and_costs_what_an_oracle_pays() {
+fn routing_finds_the_best_model_at_near_oracle_cost() {
     let mut right = Vec::new();
     let mut over = Vec::new();
     for seed in 0..10 {
@@ -258,7 +258,7 @@ fn the_right_model_of_each_kind_is_found_and_costs_what_an_oracle_pays() {
 }
 
 #[test]
-fn a_small_model_that_breaks_is_left() {
+fn degraded_small_model_is_abandoned() {
     let broken: Truth = [[0.2, 0.25], TRUTH[1]];
     let mut right = Vec::new();
     for seed in 0..10 {
@@ -271,7 +271,7 @@ fn a_small_model_that_breaks_is_left() {
 }
 
 #[test]
-fn a_small_model_that_gets_good_is_noticed() {
+fn improved_small_model_is_adopted() {
     let good: Truth = [[0.92, 0.92], TRUTH[1]];
     let mut right = Vec::new();
     for seed in 0..10 {
@@ -284,42 +284,46 @@ fn a_small_model_that_gets_good_is_noticed() {
 }
 
 /// Facts of four origins that agree on how well a model does, and what one of them says of its tokens.
-fn agreed(spent: Option<Spent>) -> (Replica, Vec<Origin>) {
+fn agreed(spent: Option<RunTokenUsage>) -> (Replica, Vec<FactOrigin>) {
     let params = Params::default();
     let mut replica = Replica::new(&params);
-    let signal = dedup::signal_id(&"read".parse().expect("a scope"), Polarity::Do, &body(&model(0)));
-    let origins: Vec<Origin> = (1..=4).map(|node| Origin { tenant: 1, node }).collect();
+    let signal = dedup::signal_id(
+        &"read".parse().expect("a scope"),
+        Polarity::Do,
+        &choice_body(&model(0)),
+    );
+    let origins: Vec<FactOrigin> = (1..=4).map(|node| FactOrigin { tenant: 1, node }).collect();
     for (place, origin) in origins.iter().enumerate() {
-        let mut writer = Writer::resume(&replica, *origin, 1);
+        let mut writer = FactWriter::resume(&replica, *origin, 1);
         let paths = SCOPES.map(|path| path.parse::<ScopePath>().expect("a scope"));
         for path in &paths {
             for scope in path.lineage() {
-                writer.scope(&mut replica, &scope);
+                writer.write_scope_if_new(&mut replica, &scope);
             }
         }
         for number in 0..40_u64 {
             let path = &paths[(number % 2) as usize];
-            let run = credit::Run {
+            let run = credit::CreditedRun {
                 scope: ScopeId::of(path),
                 bundle: bundle(0),
                 y: if number % 4 == 0 { 0.0 } else { 1.0 },
                 class: EvidenceClass::Test,
                 arm: Arm::Treated,
-                shown: &[credit::Shown {
+                signals: &[credit::CreditedSignal {
                     signal,
                     mean: 0.0,
-                    kept: true,
-                    own: false,
+                    is_shown: true,
+                    is_self_proposed: false,
                     lesson: None,
                 }],
                 harm: false,
                 now: NOW,
             };
-            credit::settle(&mut replica, &mut writer, &params, &run);
+            credit::credit_run(&mut replica, &mut writer, &params, &run);
             let Some(spent) = spent else { continue };
             // The last one says that its runs take all the tokens that there are.
             let spent = if place == 3 {
-                Spent {
+                RunTokenUsage {
                     tokens_in: TOKENS_MAX,
                     tokens_out: TOKENS_MAX,
                 }
@@ -327,21 +331,21 @@ fn agreed(spent: Option<Spent>) -> (Replica, Vec<Origin>) {
                 spent
             };
             let scopes: Vec<ScopeId> = path.lineage().map(|path| ScopeId::of(&path)).collect();
-            let measured = Measured {
+            let measured = RunUsage {
                 signal,
                 bundle: bundle(0),
                 spent,
-                refused: false,
+                rejected: false,
                 now: NOW,
             };
-            measure(&mut replica, &mut writer, &scopes, &measured);
+            record_usage(&mut replica, &mut writer, &scopes, &measured);
         }
     }
     (replica, origins)
 }
 
 #[test]
-fn what_runs_cost_says_nothing_of_who_is_to_be_believed_or_of_what_is_alike() {
+fn token_counts_affect_neither_trust_nor_pooling() {
     let params = Params::default();
     let (without, origins) = agreed(None);
     let (with, _) = agreed(Some(MODELS[0].tokens));
@@ -351,7 +355,7 @@ fn what_runs_cost_says_nothing_of_who_is_to_be_believed_or_of_what_is_alike() {
     let weights = trust::weights(&without, own, NOW, &params);
     assert!(weights.values().all(|weight| *weight == fixed::ONE));
     assert_eq!(trust::weights(&with, own, NOW, &params), weights);
-    let is_believed = |_: &CellKey, origin: Origin, _: &Cell| weights.contains_key(&origin);
+    let is_believed = |_: &CellKey, origin: FactOrigin, _: &EvidenceCell| weights.contains_key(&origin);
     assert_eq!(
         heterogeneity::caps(&with, is_believed, NOW, &params),
         heterogeneity::caps(&without, is_believed, NOW, &params)
@@ -365,10 +369,10 @@ fn what_runs_cost_says_nothing_of_who_is_to_be_believed_or_of_what_is_alike() {
 }
 
 #[test]
-fn a_list_and_its_figures_know_signals_only() {
+fn list_and_stats_exclude_measures() {
     let mut world = World::new(3);
     world.runs(&TRUTH, 60);
-    let tenant = Origin::tenant_number(&TenantId::default());
+    let tenant = FactOrigin::tenant_number(&TenantId::default());
     let rows = world.base.list(tenant, world.now);
     assert_eq!(rows.len(), 2, "one choice for each model: {rows:?}");
     assert!(
@@ -391,11 +395,11 @@ fn a_list_and_its_figures_know_signals_only() {
 }
 
 #[test]
-fn tokens_are_told_by_kind_and_by_price() {
+fn query_reports_token_usage_per_model() {
     let mut world = World::new(5);
     world.runs(&TRUTH, 100);
     let ask = world.ask(0);
-    let query = crate::base::Query {
+    let query = crate::base::ExplainQuery {
         vector: None,
         tenant: ask.tenant,
         scope: ask.scope,
@@ -423,49 +427,49 @@ fn tokens_are_told_by_kind_and_by_price() {
     assert!((rows.iter().map(|row| row.share).sum::<f64>() - 1.0).abs() < 1e-9);
 }
 
-fn candidate(number: u8, mean: f64, price_in: Option<u64>) -> Candidate {
-    Candidate {
+fn candidate(number: u8, mean: f64, price_in: Option<u64>) -> ModelCandidate {
+    ModelCandidate {
         signal: SignalId::of_parts(&[&[number]]),
         posterior: Posterior {
             mean,
             sd: 0.0,
             runs: 50.0,
-            seen: 0.0,
+            data_precision: 0.0,
         },
-        tokens: Some(Tokens {
+        tokens: Some(ExpectedTokenUsage {
             input: 1000.0,
             output: 0.0,
             runs: 50.0,
         }),
         price: price_in.map(|rate| price(rate, 0)),
-        refused: false,
+        is_excluded: false,
     }
 }
 
 /// A kind of task that yields half, of which the checks catch this much.
-const fn kind(caught: f64) -> TaskKind {
-    TaskKind {
+const fn kind(catch_rate: f64) -> RoutingContext {
+    RoutingContext {
         baseline: 0.5,
         quality_min: 0.8,
-        caught,
+        catch_rate,
     }
 }
 
-fn decided(candidates: &[Candidate]) -> usize {
+fn decided(candidates: &[ModelCandidate]) -> usize {
     decided_for(&kind(0.0), candidates)
 }
 
-fn decided_for(kind: &TaskKind, candidates: &[Candidate]) -> usize {
+fn decided_for(kind: &RoutingContext, candidates: &[ModelCandidate]) -> usize {
     let probed = |number: u128| {
         let task = TaskId::planning(JobId::new(1, number));
         let decision = decide(task, kind, candidates).expect("there are candidates");
-        (!decision.is_probe).then_some(decision.taken)
+        (!decision.is_probe).then_some(decision.chosen)
     };
     (0..).find_map(probed).expect("most runs are no probes")
 }
 
 #[test]
-fn the_cheapest_that_is_good_enough_is_taken_and_else_the_best() {
+fn picks_cheapest_adequate_model_or_else_the_best() {
     let cheap = Some(100_000);
     let dear = Some(1_000_000);
     assert_eq!(decided(&[candidate(1, 0.45, dear), candidate(2, 0.35, cheap)]), 1);
@@ -493,7 +497,7 @@ fn the_cheapest_that_is_good_enough_is_taken_and_else_the_best() {
 }
 
 #[test]
-fn a_cheap_model_that_often_fails_begins_where_the_checks_catch_it() {
+fn unreliable_cheap_model_starts_only_if_checks_catch_failures() {
     let candidates = [
         candidate(1, 0.0, Some(100_000)),
         candidate(2, 0.45, Some(1_000_000)),
@@ -504,29 +508,29 @@ fn a_cheap_model_that_often_fails_begins_where_the_checks_catch_it() {
 }
 
 #[test]
-fn a_refused_model_is_followed_by_the_next_of_the_cheapest_order() {
+fn escalation_follows_the_cheapest_order() {
     let mut candidates = [
         candidate(1, 0.0, Some(100_000)),
         candidate(2, -0.4, Some(900_000)),
         candidate(3, 0.45, Some(1_000_000)),
     ];
-    candidates[0].refused = true;
+    candidates[0].is_excluded = true;
     assert_eq!(
         decided_for(&kind(1.0), &candidates),
         2,
         "the middle one costs as much and fails"
     );
-    candidates[2].refused = true;
+    candidates[2].is_excluded = true;
     assert_eq!(decided_for(&kind(1.0), &candidates), 1, "it is all that is left");
-    candidates[1].refused = true;
+    candidates[1].is_excluded = true;
     let task = TaskId::planning(JobId::new(1, 1));
     assert_eq!(decide(task, &kind(1.0), &candidates), None);
 }
 
 /// The luckiest draw among large models was seldom that of the best, and a result cost more.
 #[test]
-fn after_a_refusal_the_next_model_is_taken_by_what_is_expected_of_it() {
-    let unsure = |number: u8, mean: f64| Candidate {
+fn escalation_picks_by_expectation_without_exploring() {
+    let unsure = |number: u8, mean: f64| ModelCandidate {
         posterior: Posterior {
             mean,
             ..Posterior::prior(&Params::default())
@@ -534,24 +538,24 @@ fn after_a_refusal_the_next_model_is_taken_by_what_is_expected_of_it() {
         ..candidate(number, mean, Some(1_000_000))
     };
     let mut candidates = [unsure(1, 0.2), unsure(2, 0.4), unsure(3, 0.1)];
-    let taken = |candidates: &[Candidate]| {
+    let taken = |candidates: &[ModelCandidate]| {
         let mut counts = [0; 3];
         for number in 0..200 {
             let task = TaskId::planning(JobId::new(1, number));
             let decision = decide(task, &kind(0.0), candidates).expect("there are candidates");
-            counts[decision.taken] += 1;
+            counts[decision.chosen] += 1;
         }
         counts
     };
     let first = taken(&candidates);
     assert!(first[1] < 200, "where a task begins, others are tried: {first:?}");
-    candidates[0].refused = true;
+    candidates[0].is_excluded = true;
     assert_eq!(taken(&candidates), [0, 200, 0]);
 }
 
 #[test]
-fn a_fleet_that_knows_nothing_tries_the_ends_of_a_list_first() {
-    let unknown = |number: u8| Candidate {
+fn new_fleet_prefers_the_first_and_last_models() {
+    let unknown = |number: u8| ModelCandidate {
         posterior: Posterior::prior(&Params::default()),
         tokens: None,
         ..candidate(number, 0.0, Some(u64::from(number) * 100_000))
@@ -561,15 +565,15 @@ fn a_fleet_that_knows_nothing_tries_the_ends_of_a_list_first() {
     for number in 0..400 {
         let task = TaskId::planning(JobId::new(1, number));
         let decision = decide(task, &kind(0.0), &candidates).expect("there are candidates");
-        taken[decision.taken] += 1;
+        taken[decision.chosen] += 1;
     }
     let between: u32 = taken[1..4].iter().sum();
     assert!(taken[0] > 100 && taken[4] > 100 && between < 60, "{taken:?}");
 }
 
 #[test]
-fn how_much_the_checks_catch_is_learned_from_what_was_lost() {
-    let losses = |lost: f64, refused: f64| Losses { lost, refused };
+fn catch_rate_is_estimated_from_losses() {
+    let losses = |lost: f64, rejected: f64| ModelLosses { lost, rejected };
     let cases = [
         ("nothing is known", vec![], 1.0, 1.0),
         ("nothing was lost", vec![losses(0.0, 0.0)], 1.0, 1.0),
@@ -583,7 +587,7 @@ fn how_much_the_checks_catch_is_learned_from_what_was_lost() {
         ),
     ];
     for (name, known, granted, expected) in cases {
-        let share = caught(known, granted);
+        let share = catch_rate(known, granted);
         assert!((share - expected).abs() < 1e-9, "{name}: {share}");
     }
 }
@@ -606,7 +610,7 @@ fn share_of_small(refuses: bool) -> f64 {
 }
 
 #[test]
-fn a_fleet_learns_whether_its_checks_can_be_trusted_with_a_cheap_model() {
+fn fleet_learns_whether_checks_catch_cheap_model_failures() {
     let seen = share_of_small(true);
     let unseen = share_of_small(false);
     assert!(seen > 0.9, "what it does badly goes to the large one: {seen}");
@@ -614,14 +618,14 @@ fn a_fleet_learns_whether_its_checks_can_be_trusted_with_a_cheap_model() {
 }
 
 #[test]
-fn a_model_that_no_run_tried_is_taken_to_need_what_the_others_do() {
+fn untried_model_assumes_token_usage_of_the_others() {
     let known = candidate(1, 0.4, Some(1_000_000));
-    let unknown = Candidate {
+    let unknown = ModelCandidate {
         tokens: None,
         ..candidate(2, 0.4, Some(500_000))
     };
     let decision = decide(TaskId::planning(JobId::new(1, 1)), &kind(0.0), &[known, unknown]);
-    let prospects = decision.expect("two candidates").prospects;
+    let prospects = decision.expect("two candidates").estimates;
     assert!((prospects[0].cost - 1_000.0).abs() < 1e-6, "{prospects:?}");
     assert!((prospects[1].cost - 500.0).abs() < 1e-6, "{prospects:?}");
 }

@@ -1,52 +1,52 @@
 //! Batches: many facts in one message, with dictionary encoding of their shared values.
 //!
 //! Each writer, scope, bundle and signal appears once in the header, and facts refer to it by index. A writer that both
-//! ends already know is encoded as an index into their common list of origins; see [`Packer::new`].
+//! ends already know is encoded as an index into their common list of origins; see [`BatchEncoder::new`].
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{BundleClass, Origin};
+use anthill_contracts::knowledge::signal::{BundleClass, FactOrigin};
 
-use super::bytes::{ByteReader, put_count, put_number, put_origin, put_signed, put_text};
-use super::{Flaw, VERSION, VERSION_END, checks, kind, values};
-use crate::facts::fact::{Alias, CellKey, Fact, ScopeId, Stamp, Tomb, is_other_kind};
+use super::bytes::{ByteReader, put_count, put_origin, put_signed, put_text, put_varint};
+use super::{FactDecodeError, VERSION, VERSION_END, checks, kind, values};
+use crate::facts::fact::{Alias, CellKey, Fact, ScopeId, Stamp, Tombstone, is_extension_kind};
 
 /// Maximum number of entries in one of the header's lists.
-const PLACES_MAX: usize = 65_536;
+const DICTIONARY_ENTRIES_MAX: usize = 65_536;
 
 /// A decoded batch.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Batch {
+pub struct DecodedBatch {
     /// The facts that were decoded and are valid.
     pub facts: Vec<Fact>,
     /// The position of each fact among all values of the batch, including the rejected ones.
-    pub places: Vec<usize>,
+    pub positions: Vec<usize>,
     /// The error for each rejected value.
-    pub flaws: Vec<Flaw>,
+    pub errors: Vec<FactDecodeError>,
 }
 
 /// A dictionary that assigns consecutive indexes to distinct values.
 #[derive(Debug, Clone)]
-struct Places<T> {
-    by_thing: HashMap<T, usize>,
-    listed: Vec<T>,
+struct BatchDictionary<T> {
+    indexes: HashMap<T, usize>,
+    entries: Vec<T>,
 }
 
-impl<T: Copy + Eq + Hash> Places<T> {
+impl<T: Copy + Eq + Hash> BatchDictionary<T> {
     fn new() -> Self {
         Self {
-            by_thing: HashMap::new(),
-            listed: Vec::new(),
+            indexes: HashMap::new(),
+            entries: Vec::new(),
         }
     }
 
-    fn place(&mut self, thing: T) -> usize {
-        let next = self.listed.len();
-        let place = *self.by_thing.entry(thing).or_insert(next);
+    fn intern(&mut self, thing: T) -> usize {
+        let next = self.entries.len();
+        let place = *self.indexes.entry(thing).or_insert(next);
         if place == next {
-            self.listed.push(thing);
+            self.entries.push(thing);
         }
         place
     }
@@ -54,31 +54,31 @@ impl<T: Copy + Eq + Hash> Places<T> {
 
 /// Encodes a batch fact by fact, and tracks its size.
 #[derive(Debug, Clone)]
-pub struct Packer<'a> {
-    common: &'a [Origin],
+pub struct BatchEncoder<'a> {
+    common: &'a [FactOrigin],
     base: Option<u64>,
-    writers: Places<(Origin, u32)>,
+    writers: BatchDictionary<(FactOrigin, u32)>,
     /// The first sequence number of each writer. The others are encoded as offsets from it.
-    first: Vec<u64>,
-    scopes: Places<ScopeId>,
-    bundles: Places<BundleClass>,
-    signals: Places<SignalId>,
+    first_seqs: Vec<u64>,
+    scopes: BatchDictionary<ScopeId>,
+    bundles: BatchDictionary<BundleClass>,
+    signals: BatchDictionary<SignalId>,
     values: Vec<u8>,
     body: Vec<u8>,
     count: usize,
 }
 
-impl<'a> Packer<'a> {
+impl<'a> BatchEncoder<'a> {
     /// Starts a batch. `common` is a sorted list of origins that the reader also has. It may be empty.
-    pub fn new(common: &'a [Origin]) -> Self {
+    pub fn new(common: &'a [FactOrigin]) -> Self {
         Self {
             common,
             base: None,
-            writers: Places::new(),
-            first: Vec::new(),
-            scopes: Places::new(),
-            bundles: Places::new(),
-            signals: Places::new(),
+            writers: BatchDictionary::new(),
+            first_seqs: Vec::new(),
+            scopes: BatchDictionary::new(),
+            bundles: BatchDictionary::new(),
+            signals: BatchDictionary::new(),
             values: Vec::new(),
             body: Vec::new(),
             count: 0,
@@ -93,10 +93,10 @@ impl<'a> Packer<'a> {
     /// Returns the size of the batch so far in bytes, possibly overestimated by a few.
     pub fn len(&self) -> usize {
         24 + self.values.len()
-            + self.writers.listed.len() * 32
-            + self.scopes.listed.len() * 8
-            + self.bundles.listed.len() * 4
-            + self.signals.listed.len() * 16
+            + self.writers.entries.len() * 32
+            + self.scopes.entries.len() * 8
+            + self.bundles.entries.len() * 4
+            + self.signals.entries.len() * 16
     }
 
     /// Returns the size of the values alone in bytes, before compression.
@@ -111,22 +111,22 @@ impl<'a> Packer<'a> {
     pub fn push(&mut self, fact: &Fact) {
         let origin = fact.origin();
         let stamp = fact.stamp();
-        let writer = self.writers.place((origin, stamp.inc));
-        if writer == self.first.len() {
-            self.first.push(stamp.seq);
+        let writer = self.writers.intern((origin, stamp.inc));
+        if writer == self.first_seqs.len() {
+            self.first_seqs.push(stamp.seq);
         }
         self.body.clear();
         put_count(&mut self.body, writer);
-        let since = stamp.seq.wrapping_sub(self.first[writer]);
+        let since = stamp.seq.wrapping_sub(self.first_seqs[writer]);
         put_signed(&mut self.body, since.cast_signed());
-        let kind = self.put_rest(fact);
+        let kind = self.put_content(fact);
         self.values.push(kind);
         put_count(&mut self.values, self.body.len());
         self.values.extend_from_slice(&self.body);
         self.count += 1;
     }
 
-    fn put_rest(&mut self, fact: &Fact) -> u8 {
+    fn put_content(&mut self, fact: &Fact) -> u8 {
         match fact {
             Fact::Signal { signal, .. } => {
                 self.body.extend_from_slice(signal.id.as_bytes());
@@ -139,9 +139,9 @@ impl<'a> Packer<'a> {
             }
             Fact::Cell { key, cell, .. } => {
                 let places = [
-                    self.signals.place(key.signal),
-                    self.scopes.place(key.scope),
-                    self.bundles.place(key.bundle),
+                    self.signals.intern(key.signal),
+                    self.scopes.intern(key.scope),
+                    self.bundles.intern(key.bundle),
                 ];
                 for place in places {
                     put_count(&mut self.body, place);
@@ -151,7 +151,7 @@ impl<'a> Packer<'a> {
                 kind::CELL
             }
             Fact::ScopeCell { scope, cell, .. } => {
-                let place = self.scopes.place(*scope);
+                let place = self.scopes.intern(*scope);
                 put_count(&mut self.body, place);
                 let base = *self.base.get_or_insert(cell.at);
                 values::put_scope_cell(&mut self.body, cell, base);
@@ -164,12 +164,12 @@ impl<'a> Packer<'a> {
             }
             Fact::Tomb { tomb, .. } => {
                 values::put_target(&mut self.body, tomb.target);
-                values::put_why(&mut self.body, tomb.why);
-                put_number(&mut self.body, tomb.at);
+                values::put_reason(&mut self.body, tomb.why);
+                put_varint(&mut self.body, tomb.at);
                 kind::TOMB
             }
             Fact::Other { other, .. } => {
-                values::put_other(&mut self.body, other);
+                values::put_extension(&mut self.body, other);
                 other.kind
             }
         }
@@ -179,28 +179,28 @@ impl<'a> Packer<'a> {
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.len());
         out.push(VERSION);
-        put_number(&mut out, self.base.unwrap_or(0));
-        put_count(&mut out, self.writers.listed.len());
-        for ((origin, inc), first) in self.writers.listed.iter().zip(&self.first) {
+        put_varint(&mut out, self.base.unwrap_or(0));
+        put_count(&mut out, self.writers.entries.len());
+        for ((origin, inc), first) in self.writers.entries.iter().zip(&self.first_seqs) {
             if let Ok(place) = self.common.binary_search(origin) {
                 put_count(&mut out, place + 1);
             } else {
                 out.push(0);
                 put_origin(&mut out, *origin);
             }
-            put_number(&mut out, u64::from(*inc));
-            put_number(&mut out, *first);
+            put_varint(&mut out, u64::from(*inc));
+            put_varint(&mut out, *first);
         }
-        put_count(&mut out, self.scopes.listed.len());
-        for scope in &self.scopes.listed {
+        put_count(&mut out, self.scopes.entries.len());
+        for scope in &self.scopes.entries {
             out.extend_from_slice(&scope.0.to_be_bytes());
         }
-        put_count(&mut out, self.bundles.listed.len());
-        for bundle in &self.bundles.listed {
+        put_count(&mut out, self.bundles.entries.len());
+        for bundle in &self.bundles.entries {
             values::put_bundle(&mut out, *bundle);
         }
-        put_count(&mut out, self.signals.listed.len());
-        for signal in &self.signals.listed {
+        put_count(&mut out, self.signals.entries.len());
+        for signal in &self.signals.entries {
             out.extend_from_slice(signal.as_bytes());
         }
         out.extend_from_slice(&self.values);
@@ -209,9 +209,9 @@ impl<'a> Packer<'a> {
 }
 
 /// The header of a batch: its base time and its dictionaries.
-struct Front {
+struct BatchHeader {
     base: u64,
-    writers: Vec<(Origin, u32, u64)>,
+    writers: Vec<(FactOrigin, u32, u64)>,
     scopes: Vec<ScopeId>,
     bundles: Vec<BundleClass>,
     signals: Vec<SignalId>,
@@ -219,51 +219,51 @@ struct Front {
 
 /// Decodes a batch. Fails only if the header is unreadable. Otherwise returns every valid value, and an error for each
 /// invalid one. `common` must be the list of origins that the encoder was given.
-pub fn unpack(bytes: &[u8], common: &[Origin]) -> Result<Batch, Flaw> {
-    let (version, rest) = bytes.split_first().ok_or(Flaw::Cut)?;
+pub fn unpack(bytes: &[u8], common: &[FactOrigin]) -> Result<DecodedBatch, FactDecodeError> {
+    let (version, rest) = bytes.split_first().ok_or(FactDecodeError::Truncated)?;
     if *version >= VERSION_END {
-        return Err(Flaw::Newer);
+        return Err(FactDecodeError::NewerVersion);
     }
-    let mut from = ByteReader::of_version(rest, *version);
-    let front = front(&mut from, common)?;
-    let mut batch = Batch::default();
+    let mut from = ByteReader::with_version(rest, *version);
+    let front = read_header(&mut from, common)?;
+    let mut batch = DecodedBatch::default();
     while !from.is_empty() {
-        let Some((kind, body)) = frame(&mut from) else {
+        let Some((kind, body)) = read_frame(&mut from) else {
             // The framing is broken, so no later value can be located.
-            batch.flaws.push(Flaw::Cut);
+            batch.errors.push(FactDecodeError::Truncated);
             break;
         };
-        match value(kind, from.within(body), &front) {
+        match read_value(kind, from.sub_reader(body), &front) {
             Ok(fact) => {
-                batch.places.push(batch.facts.len() + batch.flaws.len());
+                batch.positions.push(batch.facts.len() + batch.errors.len());
                 batch.facts.push(fact);
             }
-            Err(flaw) => batch.flaws.push(flaw),
+            Err(flaw) => batch.errors.push(flaw),
         }
     }
     Ok(batch)
 }
 
-fn front(from: &mut ByteReader<'_>, common: &[Origin]) -> Result<Front, Flaw> {
-    let base = from.number()?;
+fn read_header(from: &mut ByteReader<'_>, common: &[FactOrigin]) -> Result<BatchHeader, FactDecodeError> {
+    let base = from.varint()?;
     let mut writers = Vec::new();
-    for _ in 0..from.count(3, PLACES_MAX)? {
-        let origin = match from.small::<usize>()? {
+    for _ in 0..from.count(3, DICTIONARY_ENTRIES_MAX)? {
+        let origin = match from.varint_as::<usize>()? {
             0 => from.origin()?,
-            place => *common.get(place - 1).ok_or(Flaw::Damaged)?,
+            place => *common.get(place - 1).ok_or(FactDecodeError::Malformed)?,
         };
-        writers.push((origin, from.small()?, from.number()?));
+        writers.push((origin, from.varint_as()?, from.varint()?));
     }
-    let scopes = (0..from.count(8, PLACES_MAX)?)
+    let scopes = (0..from.count(8, DICTIONARY_ENTRIES_MAX)?)
         .map(|_| from.array().map(|bytes| ScopeId(u64::from_be_bytes(bytes))))
         .collect::<Result<_, _>>()?;
-    let bundles = (0..from.count(4, PLACES_MAX)?)
+    let bundles = (0..from.count(4, DICTIONARY_ENTRIES_MAX)?)
         .map(|_| values::bundle(from))
         .collect::<Result<_, _>>()?;
-    let signals = (0..from.count(16, PLACES_MAX)?)
+    let signals = (0..from.count(16, DICTIONARY_ENTRIES_MAX)?)
         .map(|_| values::signal_id(from))
         .collect::<Result<_, _>>()?;
-    Ok(Front {
+    Ok(BatchHeader {
         base,
         writers,
         scopes,
@@ -272,37 +272,37 @@ fn front(from: &mut ByteReader<'_>, common: &[Origin]) -> Result<Front, Flaw> {
     })
 }
 
-fn frame<'a>(from: &mut ByteReader<'a>) -> Option<(u8, &'a [u8])> {
+fn read_frame<'a>(from: &mut ByteReader<'a>) -> Option<(u8, &'a [u8])> {
     let kind = from.byte().ok()?;
-    let length = from.small().ok()?;
+    let length = from.varint_as().ok()?;
     Some((kind, from.take(length).ok()?))
 }
 
-fn place<T: Copy>(from: &mut ByteReader<'_>, list: &[T]) -> Result<T, Flaw> {
-    let place: usize = from.small()?;
-    list.get(place).copied().ok_or(Flaw::Damaged)
+fn read_indexed<T: Copy>(from: &mut ByteReader<'_>, list: &[T]) -> Result<T, FactDecodeError> {
+    let place: usize = from.varint_as()?;
+    list.get(place).copied().ok_or(FactDecodeError::Malformed)
 }
 
 /// Decodes and validates one value.
-fn value(kind: u8, mut from: ByteReader<'_>, front: &Front) -> Result<Fact, Flaw> {
-    let (origin, inc, first) = place(&mut from, &front.writers)?;
-    let seq = first.wrapping_add(from.signed()?.cast_unsigned());
+fn read_value(kind: u8, mut from: ByteReader<'_>, front: &BatchHeader) -> Result<Fact, FactDecodeError> {
+    let (origin, inc, first) = read_indexed(&mut from, &front.writers)?;
+    let seq = first.wrapping_add(from.signed_varint()?.cast_unsigned());
     let stamp = Stamp { inc, seq };
-    let fact = content(kind, &mut from, front, origin, stamp)?;
+    let fact = read_content(kind, &mut from, front, origin, stamp)?;
     if !from.is_empty() {
-        return Err(Flaw::Damaged);
+        return Err(FactDecodeError::Malformed);
     }
     checks::check(&fact)?;
     Ok(fact)
 }
 
-fn content(
+fn read_content(
     kind: u8,
     from: &mut ByteReader<'_>,
-    front: &Front,
-    origin: Origin,
+    front: &BatchHeader,
+    origin: FactOrigin,
     stamp: Stamp,
-) -> Result<Fact, Flaw> {
+) -> Result<Fact, FactDecodeError> {
     Ok(match kind {
         kind::SIGNAL => {
             let id = values::signal_id(from)?;
@@ -310,21 +310,24 @@ fn content(
             Fact::Signal { stamp, signal }
         }
         kind::SCOPE => {
-            let path = from.text(1024)?.parse().map_err(|_| Flaw::NoScope)?;
+            let path = from
+                .text(1024)?
+                .parse()
+                .map_err(|_| FactDecodeError::InvalidScope)?;
             Fact::Scope { origin, stamp, path }
         }
         kind::CELL => Fact::Cell {
             origin,
             key: CellKey {
-                signal: place(from, &front.signals)?,
-                scope: place(from, &front.scopes)?,
-                bundle: place(from, &front.bundles)?,
+                signal: read_indexed(from, &front.signals)?,
+                scope: read_indexed(from, &front.scopes)?,
+                bundle: read_indexed(from, &front.bundles)?,
             },
             cell: values::cell(from, stamp, front.base)?,
         },
         kind::SCOPE_CELL => Fact::ScopeCell {
             origin,
-            scope: place(from, &front.scopes)?,
+            scope: read_indexed(from, &front.scopes)?,
             cell: values::scope_cell(from, stamp, front.base)?,
         },
         kind::ALIAS => Fact::Alias {
@@ -337,19 +340,19 @@ fn content(
         },
         kind::TOMB => Fact::Tomb {
             stamp,
-            tomb: Tomb {
+            tomb: Tombstone {
                 by: origin,
                 target: values::target(from)?,
-                why: values::why(from)?,
-                at: from.number()?,
+                why: values::reason(from)?,
+                at: from.varint()?,
             },
         },
-        _ if is_other_kind(kind) => Fact::Other {
+        _ if is_extension_kind(kind) => Fact::Other {
             origin,
             stamp,
-            other: Box::new(values::other(from, kind)?),
+            other: Box::new(values::extension(from, kind)?),
         },
-        _ => return Err(Flaw::Damaged),
+        _ => return Err(FactDecodeError::Malformed),
     })
 }
 

@@ -1,20 +1,20 @@
 //! The primitives of the binary format: integers, IDs and strings.
 //!
 //! Integers are LEB128 varints. Signed ones are zigzag-encoded first, so that small values of either sign stay short. A
-//! tenant takes 16 bytes, or 4 in versions before [`super::WIDE`]. A reader never allocates before it has checked that
+//! tenant takes 16 bytes, or 4 in versions before [`super::WIDE_TENANT_VERSION`]. A reader never allocates before it has checked that
 //! the input is long enough. A general serializer is not used, because its field or type names would be larger than the
 //! numbers.
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use super::{Flaw, WIDE};
+use super::{FactDecodeError, WIDE_TENANT_VERSION};
 
 /// A cursor over encoded bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct ByteReader<'a> {
     rest: &'a [u8],
     /// Whether tenant numbers take 4 bytes.
-    is_short: bool,
+    has_short_tenants: bool,
 }
 
 impl<'a> ByteReader<'a> {
@@ -22,29 +22,29 @@ impl<'a> ByteReader<'a> {
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
-            is_short: false,
+            has_short_tenants: false,
         }
     }
 
     /// Creates a reader for bytes that were written in format `version`.
-    pub const fn of_version(bytes: &'a [u8], version: u8) -> Self {
+    pub const fn with_version(bytes: &'a [u8], version: u8) -> Self {
         Self {
             rest: bytes,
-            is_short: version < WIDE,
+            has_short_tenants: version < WIDE_TENANT_VERSION,
         }
     }
 
     /// Creates a reader for `bytes` with the same format version as this one.
     #[must_use]
-    pub const fn within(&self, bytes: &'a [u8]) -> Self {
+    pub const fn sub_reader(&self, bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
-            is_short: self.is_short,
+            has_short_tenants: self.has_short_tenants,
         }
     }
 
     /// Returns the number of unread bytes.
-    pub const fn left(&self) -> usize {
+    pub const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -53,97 +53,103 @@ impl<'a> ByteReader<'a> {
     }
 
     /// Reads the next `count` bytes.
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], Flaw> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Flaw::Cut)?;
+    pub fn take(&mut self, count: usize) -> Result<&'a [u8], FactDecodeError> {
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(count)
+            .ok_or(FactDecodeError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
 
     /// Reads the next `N` bytes.
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(Flaw::Cut)?;
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], FactDecodeError> {
+        let (taken, rest) = self
+            .rest
+            .split_first_chunk::<N>()
+            .ok_or(FactDecodeError::Truncated)?;
         self.rest = rest;
         Ok(*taken)
     }
 
-    pub fn byte(&mut self) -> Result<u8, Flaw> {
+    pub fn byte(&mut self) -> Result<u8, FactDecodeError> {
         let [byte] = self.array()?;
         Ok(byte)
     }
 
     /// Reads a varint of at most ten bytes.
-    pub fn number(&mut self) -> Result<u64, Flaw> {
+    pub fn varint(&mut self) -> Result<u64, FactDecodeError> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             let bits = u64::from(byte & 0x7f);
             if shift == 63 && bits > 1 {
-                return Err(Flaw::Damaged);
+                return Err(FactDecodeError::Malformed);
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err(Flaw::Damaged)
+        Err(FactDecodeError::Malformed)
     }
 
     /// Reads a varint that must fit in `T`.
-    pub fn small<T: TryFrom<u64>>(&mut self) -> Result<T, Flaw> {
-        T::try_from(self.number()?).map_err(|_| Flaw::Damaged)
+    pub fn varint_as<T: TryFrom<u64>>(&mut self) -> Result<T, FactDecodeError> {
+        T::try_from(self.varint()?).map_err(|_| FactDecodeError::Malformed)
     }
 
     /// Reads a zigzag-encoded varint.
-    pub fn signed(&mut self) -> Result<i64, Flaw> {
-        let folded = self.number()?;
+    pub fn signed_varint(&mut self) -> Result<i64, FactDecodeError> {
+        let folded = self.varint()?;
         Ok((folded >> 1).cast_signed() ^ -((folded & 1).cast_signed()))
     }
 
     /// Reads the length of a list whose items take at least `size` bytes each. Fails if it exceeds `most` or the
     /// remaining input.
-    pub fn count(&mut self, size: usize, most: usize) -> Result<usize, Flaw> {
-        let count: usize = self.small()?;
+    pub fn count(&mut self, size: usize, most: usize) -> Result<usize, FactDecodeError> {
+        let count: usize = self.varint_as()?;
         if count > most {
-            return Err(Flaw::TooLarge);
+            return Err(FactDecodeError::TooLarge);
         }
-        if count.saturating_mul(size.max(1)) > self.left() {
-            return Err(Flaw::Cut);
+        if count.saturating_mul(size.max(1)) > self.remaining() {
+            return Err(FactDecodeError::Truncated);
         }
         Ok(count)
     }
 
-    /// Reads a tenant number. A legacy 32-bit number is only zero-extended; see [`crate::facts::short`].
-    pub fn tenant(&mut self) -> Result<u128, Flaw> {
-        if self.is_short {
+    /// Reads a tenant number. A legacy 32-bit number is only zero-extended; see [`crate::facts::legacy_tenants`].
+    pub fn tenant(&mut self) -> Result<u128, FactDecodeError> {
+        if self.has_short_tenants {
             return Ok(u32::from_be_bytes(self.array()?).into());
         }
         Ok(u128::from_be_bytes(self.array()?))
     }
 
-    pub fn origin(&mut self) -> Result<Origin, Flaw> {
-        Ok(Origin {
+    pub fn origin(&mut self) -> Result<FactOrigin, FactDecodeError> {
+        Ok(FactOrigin {
             tenant: self.tenant()?,
             node: u64::from_be_bytes(self.array()?),
         })
     }
 
     /// Returns the encoded size of an origin.
-    pub const fn origin_bytes(&self) -> usize {
-        if self.is_short { 4 + 8 } else { 16 + 8 }
+    pub const fn origin_len(&self) -> usize {
+        if self.has_short_tenants { 4 + 8 } else { 16 + 8 }
     }
 
     /// Reads a length-prefixed string of at most `most` bytes.
-    pub fn text(&mut self, most: usize) -> Result<String, Flaw> {
+    pub fn text(&mut self, most: usize) -> Result<String, FactDecodeError> {
         let count = self.count(1, most)?;
         let bytes = self.take(count)?;
         std::str::from_utf8(bytes)
             .map(str::to_owned)
-            .map_err(|_| Flaw::Damaged)
+            .map_err(|_| FactDecodeError::Malformed)
     }
 }
 
 /// Writes a LEB128 varint.
-pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
+pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value.to_le_bytes()[0] | 0x80);
         value >>= 7;
@@ -153,16 +159,16 @@ pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
 
 /// Writes a zigzag-encoded varint.
 pub fn put_signed(out: &mut Vec<u8>, value: i64) {
-    put_number(out, (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned());
+    put_varint(out, (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned());
 }
 
 /// Writes a count or length.
 pub fn put_count(out: &mut Vec<u8>, count: usize) {
-    put_number(out, count as u64);
+    put_varint(out, count as u64);
 }
 
 /// Writes an origin in big-endian order, so that encoded origins sort numerically.
-pub fn put_origin(out: &mut Vec<u8>, origin: Origin) {
+pub fn put_origin(out: &mut Vec<u8>, origin: FactOrigin) {
     out.extend_from_slice(&origin.tenant.to_be_bytes());
     out.extend_from_slice(&origin.node.to_be_bytes());
 }

@@ -6,9 +6,11 @@
 
 use anthill_contracts::knowledge::signal::{SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody};
 
-use super::Flaw;
+use super::FactDecodeError;
 use crate::facts::dedup;
-use crate::facts::fact::{Cell, Fact, Other, ScopeCell, Sums, VOTES_MAX, is_other_kind};
+use crate::facts::fact::{
+    EvidenceCell, EvidenceSums, ExtensionFact, Fact, ScopeCell, VOTES_MAX, is_extension_kind,
+};
 
 /// Maximum size of an action's arguments, in bytes.
 const ARGS_BYTES_MAX: usize = 1024;
@@ -34,38 +36,38 @@ const OUTCOME_MAX: (i64, i64) = (4, 3);
 const ADVANTAGE_MAX: i64 = 16;
 
 /// The tolerance for rounding errors. Sums lose up to one bit each time that they are decayed.
-const ROUNDING: i64 = 4096;
+const ROUNDING_TOLERANCE: i64 = 4096;
 
 /// The latest valid Unix time, in milliseconds: the year 5138.
 const AT_MAX: u64 = 100_000_000_000_000;
 
 /// Checks that a fact's values are possible and within the size limits.
-pub fn check(fact: &Fact) -> Result<(), Flaw> {
+pub fn check(fact: &Fact) -> Result<(), FactDecodeError> {
     match fact {
         Fact::Signal { signal, .. } => check_signal(signal),
         Fact::Cell { cell, .. } => check_cell(cell),
         Fact::ScopeCell { cell, .. } => check_scope_cell(cell),
-        Fact::Alias { alias, .. } if alias.stands >= alias.follows => Err(Flaw::Impossible),
+        Fact::Alias { alias, .. } if alias.stands >= alias.follows => Err(FactDecodeError::Impossible),
         Fact::Tomb { tomb, .. } => check_time(tomb.at),
-        Fact::Other { other, .. } => check_other(other),
+        Fact::Other { other, .. } => check_extension(other),
         Fact::Alias { .. } | Fact::Scope { .. } => Ok(()),
     }
 }
 
 /// Checks an extension fact's envelope. Its content is validated only when it is read, even by releases that know the
 /// kind: a fact that one release rejects and another forwards would split the fleet.
-fn check_other(other: &Other) -> Result<(), Flaw> {
-    if !is_other_kind(other.kind) {
-        return Err(Flaw::Damaged);
+fn check_extension(other: &ExtensionFact) -> Result<(), FactDecodeError> {
+    if !is_extension_kind(other.kind) {
+        return Err(FactDecodeError::Malformed);
     }
-    if !other.is_sound() {
-        return Err(Flaw::TooLarge);
+    if !other.is_well_formed() {
+        return Err(FactDecodeError::TooLarge);
     }
     check_time(other.at)
 }
 
 /// Whether a signal's body and lists are within their size limits.
-pub(crate) fn is_short(signal: &Signal) -> bool {
+pub(crate) fn is_within_limits(signal: &Signal) -> bool {
     let body_fits = match &signal.body {
         SignalBody::Text { text } => text.len() <= SIGNAL_TEXT_BYTES_MAX,
         SignalBody::Action { schema, args } => schema.len() <= NAME_BYTES_MAX && args.len() <= ARGS_BYTES_MAX,
@@ -76,61 +78,61 @@ pub(crate) fn is_short(signal: &Signal) -> bool {
         && signal.parents.len() <= PARENTS_MAX
 }
 
-fn check_signal(signal: &Signal) -> Result<(), Flaw> {
+fn check_signal(signal: &Signal) -> Result<(), FactDecodeError> {
     let mut required = signal.trigger.require.iter();
     let texts_fit = signal.source.len() <= VALUE_BYTES_MAX
         && required.all(|(name, value)| name.len() <= NAME_BYTES_MAX && value.len() <= VALUE_BYTES_MAX);
-    if !is_short(signal) || !texts_fit {
-        return Err(Flaw::TooLarge);
+    if !is_within_limits(signal) || !texts_fit {
+        return Err(FactDecodeError::TooLarge);
     }
     if !dedup::has_valid_id(signal) {
-        return Err(Flaw::NotItself);
+        return Err(FactDecodeError::IdMismatch);
     }
     if signal.id.is_measure() {
-        return Err(Flaw::Impossible);
+        return Err(FactDecodeError::Impossible);
     }
     check_time(signal.created.0)
 }
 
-const fn check_time(at: u64) -> Result<(), Flaw> {
+const fn check_time(at: u64) -> Result<(), FactDecodeError> {
     if at > AT_MAX {
-        return Err(Flaw::Impossible);
+        return Err(FactDecodeError::Impossible);
     }
     Ok(())
 }
 
-fn check_sums(sums: &Sums) -> Result<(), Flaw> {
+fn check_sums(sums: &EvidenceSums) -> Result<(), FactDecodeError> {
     let n = i64::from(sums.n);
-    check_share(sums.n, sums.y)?;
-    if sums.adv.unsigned_abs() > (n * ADVANTAGE_MAX + ROUNDING).unsigned_abs() {
-        return Err(Flaw::Impossible);
+    check_outcome_sum(sums.n, sums.y)?;
+    if sums.adv.unsigned_abs() > (n * ADVANTAGE_MAX + ROUNDING_TOLERANCE).unsigned_abs() {
+        return Err(FactDecodeError::Impossible);
     }
     Ok(())
 }
 
-fn check_share(n: u32, y: u32) -> Result<(), Flaw> {
+fn check_outcome_sum(n: u32, y: u32) -> Result<(), FactDecodeError> {
     let (above, below) = OUTCOME_MAX;
-    if i64::from(y) * below > i64::from(n) * above + ROUNDING {
-        return Err(Flaw::Impossible);
+    if i64::from(y) * below > i64::from(n) * above + ROUNDING_TOLERANCE {
+        return Err(FactDecodeError::Impossible);
     }
     Ok(())
 }
 
-fn check_cell(cell: &Cell) -> Result<(), Flaw> {
+fn check_cell(cell: &EvidenceCell) -> Result<(), FactDecodeError> {
     check_time(cell.at)?;
     check_sums(&cell.slow)?;
     check_sums(&cell.fast)?;
-    check_share(cell.held_n, cell.held_y)
+    check_outcome_sum(cell.held_n, cell.held_y)
 }
 
-fn check_scope_cell(cell: &ScopeCell) -> Result<(), Flaw> {
+fn check_scope_cell(cell: &ScopeCell) -> Result<(), FactDecodeError> {
     if cell.votes.len() > VOTES_MAX {
-        return Err(Flaw::TooLarge);
+        return Err(FactDecodeError::TooLarge);
     }
     check_time(cell.at)?;
     check_sums(&cell.slow)?;
     check_sums(&cell.fast)?;
-    check_share(cell.control_n, cell.control_y)
+    check_outcome_sum(cell.control_n, cell.control_y)
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 
 use anthill_contracts::codes::{self, Code};
 
-use super::batch::{Batch, Packer, unpack};
+use super::batch::{BatchEncoder, DecodedBatch, unpack};
 use super::bytes::ByteReader;
-use super::{Flaw, VERSION, VERSION_END};
+use super::{FactDecodeError, VERSION, VERSION_END};
 use crate::facts::fact::Fact;
 
 /// The first bytes of every snapshot.
@@ -22,7 +22,7 @@ const BATCH_BYTES: usize = 64 * 1024;
 pub enum SnapshotError {
     /// The data does not have a snapshot's header.
     #[error("invalid snapshot: expected a file written by `anthill knowledge export`")]
-    NotOne,
+    NotASnapshot,
     /// A newer release wrote it in an incompatible format.
     #[error("unsupported snapshot format version {version}: a newer version of anthill is required")]
     Newer {
@@ -31,7 +31,7 @@ pub enum SnapshotError {
     },
     /// It was truncated or modified.
     #[error("the snapshot is corrupt: its content does not match its checksum")]
-    Damaged,
+    Corrupt,
 }
 
 impl SnapshotError {
@@ -39,24 +39,24 @@ impl SnapshotError {
     pub const fn code(&self) -> &'static Code {
         match self {
             Self::Newer { .. } => &codes::DATA_TOO_NEW,
-            Self::NotOne | Self::Damaged => &codes::SNAPSHOT_INVALID,
+            Self::NotASnapshot | Self::Corrupt => &codes::SNAPSHOT_INVALID,
         }
     }
 }
 
 /// Encodes facts as a snapshot.
-pub fn snapshot_of<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Vec<u8> {
+pub fn encode_snapshot<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Vec<u8> {
     let mut out = SNAPSHOT_MAGIC.to_vec();
     out.push(VERSION);
     let count_at = out.len();
     out.extend_from_slice(&[0; 8]);
-    let mut packer = Packer::new(&[]);
+    let mut packer = BatchEncoder::new(&[]);
     let mut count = 0_u64;
     for fact in facts {
         packer.push(fact);
         count += 1;
         if packer.len() >= BATCH_BYTES {
-            let full = std::mem::replace(&mut packer, Packer::new(&[]));
+            let full = std::mem::replace(&mut packer, BatchEncoder::new(&[]));
             put_batch(&mut out, full);
         }
     }
@@ -70,7 +70,7 @@ pub fn snapshot_of<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Vec<u8> {
     out
 }
 
-fn put_batch(out: &mut Vec<u8>, packer: Packer<'_>) {
+fn put_batch(out: &mut Vec<u8>, packer: BatchEncoder<'_>) {
     let batch = packer.finish();
     let length =
         u32::try_from(batch.len()).expect("a batch is closed at 64 KiB and a fact is far below 4 GiB");
@@ -84,43 +84,44 @@ pub fn read_snapshot(bytes: &[u8]) -> Result<Vec<Fact>, SnapshotError> {
 }
 
 /// Decodes a snapshot, returning its valid facts and the errors for the others.
-pub fn open_snapshot(bytes: &[u8]) -> Result<Batch, SnapshotError> {
+pub fn open_snapshot(bytes: &[u8]) -> Result<DecodedBatch, SnapshotError> {
     let Some((content, hash)) = bytes.split_last_chunk::<32>() else {
-        return Err(SnapshotError::NotOne);
+        return Err(SnapshotError::NotASnapshot);
     };
     let Some(rest) = content.strip_prefix(SNAPSHOT_MAGIC) else {
-        return Err(SnapshotError::NotOne);
+        return Err(SnapshotError::NotASnapshot);
     };
     let Some((version, rest)) = rest.split_first() else {
-        return Err(SnapshotError::NotOne);
+        return Err(SnapshotError::NotASnapshot);
     };
     if *version >= VERSION_END {
         return Err(SnapshotError::Newer { version: *version });
     }
     if blake3::hash(content).as_bytes() != hash {
-        return Err(SnapshotError::Damaged);
+        return Err(SnapshotError::Corrupt);
     }
-    batches(rest).map_err(|_| SnapshotError::Damaged)
+    read_batches(rest).map_err(|_| SnapshotError::Corrupt)
 }
 
-fn batches(bytes: &[u8]) -> Result<Batch, Flaw> {
+fn read_batches(bytes: &[u8]) -> Result<DecodedBatch, FactDecodeError> {
     let mut from = ByteReader::new(bytes);
     let promised = u64::from_be_bytes(from.array()?);
-    let mut all = Batch::default();
+    let mut all = DecodedBatch::default();
     loop {
         let length = u32::from_be_bytes(from.array()?);
         if length == 0 {
             break;
         }
         let batch = unpack(from.take(length as usize)?, &[])?;
-        let before = all.facts.len() + all.flaws.len();
-        all.places.extend(batch.places.iter().map(|place| before + place));
+        let before = all.facts.len() + all.errors.len();
+        all.positions
+            .extend(batch.positions.iter().map(|place| before + place));
         all.facts.extend(batch.facts);
-        all.flaws.extend(batch.flaws);
+        all.errors.extend(batch.errors);
     }
-    let found = (all.facts.len() + all.flaws.len()) as u64;
+    let found = (all.facts.len() + all.errors.len()) as u64;
     if found != promised || !from.is_empty() {
-        return Err(Flaw::Damaged);
+        return Err(FactDecodeError::Malformed);
     }
     Ok(all)
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use proptest::prelude::*;
 
-use super::batch::{Packer, unpack};
-use super::snapshot::{SnapshotError, open_snapshot, read_snapshot, snapshot_of};
-use super::{Flaw, check, fact, key, row};
+use super::batch::{BatchEncoder, unpack};
+use super::snapshot::{SnapshotError, encode_snapshot, open_snapshot, read_snapshot};
+use super::{FactDecodeError, check, decode_row, encode_row, row_key};
 use crate::facts::dedup;
 use crate::facts::fact::{
-    Alias, Cell, CellKey, Fact, Other, ScopeCell, ScopeId, Stamp, Sums, Target, Tomb, Why,
+    Alias, CellKey, EvidenceCell, EvidenceSums, ExtensionFact, Fact, ScopeCell, ScopeId, Stamp, Tombstone,
+    TombstoneReason, TombstoneTarget,
 };
 
 mod golden;
@@ -44,7 +45,7 @@ fn mixed(seed: u64, count: usize) -> Vec<Fact> {
 fn other(random: &mut fastrand::Rng, kind: u8) -> Fact {
     let about = SignalId::from_bytes([random.u8(..); 16]);
     Fact::Other {
-        origin: Origin {
+        origin: FactOrigin {
             tenant: random.u32(1..4).into(),
             node: random.u64(1..9),
         },
@@ -52,7 +53,7 @@ fn other(random: &mut fastrand::Rng, kind: u8) -> Fact {
             inc: random.u32(0..3),
             seq: random.u64(0..1_000_000),
         },
-        other: Box::new(Other {
+        other: Box::new(ExtensionFact {
             kind,
             at: 1_790_000_000_000 + random.u64(0..10_000),
             about: random.bool().then_some(about),
@@ -63,7 +64,7 @@ fn other(random: &mut fastrand::Rng, kind: u8) -> Fact {
 }
 
 fn one(random: &mut fastrand::Rng) -> Fact {
-    let origin = Origin {
+    let origin = FactOrigin {
         tenant: random.u32(1..4).into(),
         node: random.u64(1..9),
     };
@@ -97,13 +98,17 @@ fn one(random: &mut fastrand::Rng) -> Fact {
         },
         4 => Fact::Tomb {
             stamp,
-            tomb: Tomb {
+            tomb: Tombstone {
                 target: match random.u8(0..3) {
-                    0 => Target::Signal(SignalId::from_bytes([random.u8(..); 16])),
-                    1 => Target::Origin(origin),
-                    _ => Target::Tenant(random.u32(..).into()),
+                    0 => TombstoneTarget::Signal(SignalId::from_bytes([random.u8(..); 16])),
+                    1 => TombstoneTarget::Origin(origin),
+                    _ => TombstoneTarget::Tenant(random.u32(..).into()),
                 },
-                why: [Why::Quarantine, Why::Equivocation, Why::Erasure][random.usize(0..3)],
+                why: [
+                    TombstoneReason::Quarantine,
+                    TombstoneReason::Equivocation,
+                    TombstoneReason::Erasure,
+                ][random.usize(0..3)],
                 by: origin,
                 at: random.u64(0..2_000_000_000_000),
             },
@@ -123,18 +128,18 @@ fn one(random: &mut fastrand::Rng) -> Fact {
     }
 }
 
-fn sums(random: &mut fastrand::Rng) -> Sums {
+fn sums(random: &mut fastrand::Rng) -> EvidenceSums {
     let n = random.u32(0..40 << 16);
-    Sums {
+    EvidenceSums {
         n,
         y: random.u32(0..=n),
         adv: random.i64(-i64::from(n)..=i64::from(n)),
     }
 }
 
-fn cell(random: &mut fastrand::Rng, stamp: Stamp) -> Cell {
+fn cell(random: &mut fastrand::Rng, stamp: Stamp) -> EvidenceCell {
     let held_n = random.u32(0..2 << 16);
-    Cell {
+    EvidenceCell {
         stamp,
         at: 1_790_000_000_000 + random.u64(0..10_000),
         regime: random.u8(0..3),
@@ -163,7 +168,7 @@ fn scope_cell(random: &mut fastrand::Rng, stamp: Stamp) -> ScopeCell {
 }
 
 /// Some signal as an honest writer makes it.
-pub(super) fn signal(random: &mut fastrand::Rng, author: Origin) -> Signal {
+pub(super) fn signal(random: &mut fastrand::Rng, author: FactOrigin) -> Signal {
     let scope = "read/html".parse().expect("a path");
     let polarity = [Polarity::Do, Polarity::Avoid][random.usize(0..2)];
     let body = if random.bool() {
@@ -205,8 +210,8 @@ pub(super) fn signal(random: &mut fastrand::Rng, author: Origin) -> Signal {
     }
 }
 
-fn packed(facts: &[Fact], common: &[Origin]) -> Vec<u8> {
-    let mut packer = Packer::new(common);
+fn packed(facts: &[Fact], common: &[FactOrigin]) -> Vec<u8> {
+    let mut packer = BatchEncoder::new(common);
     for fact in facts {
         packer.push(fact);
     }
@@ -217,27 +222,27 @@ fn packed(facts: &[Fact], common: &[Origin]) -> Vec<u8> {
 }
 
 #[test]
-fn every_fact_survives_its_row() {
+fn every_fact_round_trips_as_a_row() {
     for written in mixed(1, 6000) {
-        let (key_bytes, value) = row(&written);
-        assert_eq!(key_bytes, key(&written));
-        assert_eq!(fact(&key_bytes, &value), Ok(written));
+        let (key_bytes, value) = encode_row(&written);
+        assert_eq!(key_bytes, row_key(&written));
+        assert_eq!(decode_row(&key_bytes, &value), Ok(written));
     }
 }
 
 #[test]
-fn every_fact_survives_its_batch() {
+fn every_fact_round_trips_in_a_batch() {
     let written = mixed(2, 3000);
     let batch = unpack(&packed(&written, &[]), &[]).expect("a batch");
     assert_eq!(batch.facts, written);
-    assert_eq!(batch.flaws, []);
+    assert_eq!(batch.errors, []);
 }
 
 #[test]
-fn a_common_list_of_origins_saves_bytes_and_changes_nothing() {
+fn common_origin_list_saves_bytes_losslessly() {
     let written = facts(3, 200);
-    let common: Vec<Origin> = (1..3)
-        .flat_map(|tenant| (1..9).map(move |node| Origin { tenant, node }))
+    let common: Vec<FactOrigin> = (1..3)
+        .flat_map(|tenant| (1..9).map(move |node| FactOrigin { tenant, node }))
         .collect();
     let alone = packed(&written, &[]);
     let shared = packed(&written, &common);
@@ -245,17 +250,17 @@ fn a_common_list_of_origins_saves_bytes_and_changes_nothing() {
     assert_eq!(unpack(&shared, &common).expect("a batch").facts, written);
     assert_eq!(
         unpack(&shared, &common[..3]),
-        Err(Flaw::Damaged),
+        Err(FactDecodeError::Malformed),
         "a reader without the list cannot guess it"
     );
 }
 
 #[test]
-fn keys_of_one_entry_are_equal_and_those_of_others_are_not() {
+fn row_key_identifies_the_entry() {
     let mut random = fastrand::Rng::with_seed(4);
     let stamp = Stamp { inc: 0, seq: 1 };
     let older = Fact::Cell {
-        origin: Origin { tenant: 1, node: 1 },
+        origin: FactOrigin { tenant: 1, node: 1 },
         key: CellKey {
             signal: SignalId::from_bytes([1; 16]),
             scope: ScopeId(1),
@@ -272,12 +277,12 @@ fn keys_of_one_entry_are_equal_and_those_of_others_are_not() {
         cell: cell(&mut random, Stamp { inc: 0, seq: 2 }),
     };
     let elsewhere = Fact::Cell {
-        origin: Origin { tenant: 1, node: 2 },
+        origin: FactOrigin { tenant: 1, node: 2 },
         key: of,
         cell: cell(&mut random, stamp),
     };
-    assert_eq!(key(&older), key(&newer));
-    assert_ne!(key(&older), key(&elsewhere));
+    assert_eq!(row_key(&older), row_key(&newer));
+    assert_ne!(row_key(&older), row_key(&elsewhere));
 }
 
 #[test]
@@ -285,7 +290,7 @@ fn a_cell_takes_less_than_sixty_bytes() {
     let mut random = fastrand::Rng::with_seed(5);
     let written: Vec<Fact> = (0..64)
         .map(|place: u8| Fact::Cell {
-            origin: Origin {
+            origin: FactOrigin {
                 tenant: 1,
                 node: u64::from(place / 8),
             },
@@ -310,7 +315,7 @@ fn a_cell_takes_less_than_sixty_bytes() {
 #[test]
 fn a_snapshot_is_read_whole_or_not_at_all() {
     let written = mixed(6, 3000);
-    let bytes = snapshot_of(&written);
+    let bytes = encode_snapshot(&written);
     assert_eq!(read_snapshot(&bytes).as_ref(), Ok(&written));
     for cut in [0, 7, 8, 9, 40, bytes.len() / 2, bytes.len() - 1] {
         assert!(read_snapshot(&bytes[..cut]).is_err(), "cut at {cut}");
@@ -322,19 +327,22 @@ fn a_snapshot_is_read_whole_or_not_at_all() {
         changed[place] ^= 1 << random.u8(0..8);
         assert!(read_snapshot(&changed).is_err(), "changed at {place}");
     }
-    assert_eq!(read_snapshot(b"SQLite format 3"), Err(SnapshotError::NotOne));
+    assert_eq!(
+        read_snapshot(b"SQLite format 3"),
+        Err(SnapshotError::NotASnapshot)
+    );
     let mut newer = bytes;
     newer[8] = 200;
     assert_eq!(read_snapshot(&newer), Err(SnapshotError::Newer { version: 200 }));
     assert_eq!(
-        read_snapshot(&snapshot_of(&[])),
+        read_snapshot(&encode_snapshot(&[])),
         Ok(Vec::new()),
         "an empty one is one, too"
     );
 }
 
 #[test]
-fn a_value_that_cannot_be_is_left_out_and_told() {
+fn invalid_value_is_skipped_and_reported() {
     let mut random = fastrand::Rng::with_seed(8);
     let stamp = Stamp { inc: 1, seq: 9 };
     let good = cell(&mut random, stamp);
@@ -343,8 +351,8 @@ fn a_value_that_cannot_be_is_left_out_and_told() {
         scope: ScopeId(1),
         bundle: BundleClass::default(),
     };
-    let origin = Origin { tenant: 1, node: 1 };
-    let of = |cell: Cell| Fact::Cell { origin, key, cell };
+    let origin = FactOrigin { tenant: 1, node: 1 };
+    let of = |cell: EvidenceCell| Fact::Cell { origin, key, cell };
     let mut more_successes_than_runs = good;
     more_successes_than_runs.slow.y = good.slow.n * 2 + (1 << 16);
     let mut wild_advantage = good;
@@ -364,17 +372,17 @@ fn a_value_that_cannot_be_is_left_out_and_told() {
                 stamp,
                 signal: Box::new(forged),
             },
-            Flaw::NotItself,
+            FactDecodeError::IdMismatch,
         ),
-        (of(more_successes_than_runs), Flaw::Impossible),
-        (of(wild_advantage), Flaw::Impossible),
-        (of(never), Flaw::Impossible),
+        (of(more_successes_than_runs), FactDecodeError::Impossible),
+        (of(wild_advantage), FactDecodeError::Impossible),
+        (of(never), FactDecodeError::Impossible),
         (
             Fact::Signal {
                 stamp,
                 signal: Box::new(long),
             },
-            Flaw::TooLarge,
+            FactDecodeError::TooLarge,
         ),
         (
             Fact::Alias {
@@ -385,35 +393,35 @@ fn a_value_that_cannot_be_is_left_out_and_told() {
                     follows: twin,
                 },
             },
-            Flaw::Impossible,
+            FactDecodeError::Impossible,
         ),
     ];
     for (fact, flaw) in bad {
         assert_eq!(check(&fact), Err(flaw));
         let batch = unpack(&packed(&[of(good), fact, of(good)], &[]), &[]).expect("a batch");
         assert_eq!(batch.facts, [of(good), of(good)]);
-        assert_eq!(batch.flaws, [flaw]);
+        assert_eq!(batch.errors, [flaw]);
     }
-    let opened = open_snapshot(&snapshot_of(&[of(good), of(never)])).expect("whole");
-    assert_eq!((opened.facts.len(), opened.flaws.len()), (1, 1));
+    let opened = open_snapshot(&encode_snapshot(&[of(good), of(never)])).expect("whole");
+    assert_eq!((opened.facts.len(), opened.errors.len()), (1, 1));
 }
 
 /// A second team that named a scope, or said what another one had said, took its row: after a restart the first one had
 /// never said it.
 #[test]
-fn what_two_origins_say_of_one_thing_has_two_rows() {
+fn same_scope_from_two_origins_has_two_rows() {
     let named = |node| Fact::Scope {
-        origin: Origin { tenant: 1, node },
+        origin: FactOrigin { tenant: 1, node },
         stamp: Stamp { inc: 1, seq: 1 },
         path: "read/html".parse().expect("a path"),
     };
-    let [(one, value), (other, _)] = [1, 2].map(|node| row(&named(node)));
+    let [(one, value), (other, _)] = [1, 2].map(|node| encode_row(&named(node)));
     assert_ne!(one, other);
-    assert_eq!(fact(&one, &value), Ok(named(1)));
-    assert_eq!(fact(&other, &value), Err(Flaw::Damaged));
+    assert_eq!(decode_row(&one, &value), Ok(named(1)));
+    assert_eq!(decode_row(&other, &value), Err(FactDecodeError::Malformed));
     let older = &one[..one.len() - 24];
     assert_eq!(
-        fact(older, &value),
+        decode_row(older, &value),
         Ok(named(1)),
         "older programs wrote no origin"
     );

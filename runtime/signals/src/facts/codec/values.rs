@@ -5,14 +5,15 @@
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 
-use super::Flaw;
-use super::bytes::{ByteReader, put_count, put_number, put_origin, put_signed, put_text};
+use super::FactDecodeError;
+use super::bytes::{ByteReader, put_count, put_origin, put_signed, put_text, put_varint};
 use crate::facts::fact::{
-    Cell, OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, ScopeCell, Stamp, Sums, Target, VOTES_MAX, Why,
+    EXTENSION_CONTENT_BYTES_MAX, EXTENSION_KEY_BYTES_MAX, EvidenceCell, EvidenceSums, ExtensionFact,
+    ScopeCell, Stamp, TombstoneReason, TombstoneTarget, VOTES_MAX,
 };
 
 /// The decoding limit for any string in a signal. The exact limits are checked afterwards.
@@ -26,28 +27,28 @@ pub(super) fn put_bundle(out: &mut Vec<u8>, bundle: BundleClass) {
     out.extend_from_slice(&bundle.exact.to_be_bytes());
 }
 
-pub(super) fn bundle(from: &mut ByteReader<'_>) -> Result<BundleClass, Flaw> {
+pub(super) fn bundle(from: &mut ByteReader<'_>) -> Result<BundleClass, FactDecodeError> {
     Ok(BundleClass {
         family: u16::from_be_bytes(from.array()?),
         exact: u16::from_be_bytes(from.array()?),
     })
 }
 
-pub(super) fn signal_id(from: &mut ByteReader<'_>) -> Result<SignalId, Flaw> {
+pub(super) fn signal_id(from: &mut ByteReader<'_>) -> Result<SignalId, FactDecodeError> {
     Ok(SignalId::from_bytes(from.array()?))
 }
 
-fn put_sums(out: &mut Vec<u8>, sums: &Sums) {
-    put_number(out, sums.n.into());
-    put_number(out, sums.y.into());
+fn put_sums(out: &mut Vec<u8>, sums: &EvidenceSums) {
+    put_varint(out, sums.n.into());
+    put_varint(out, sums.y.into());
     put_signed(out, sums.adv);
 }
 
-fn sums(from: &mut ByteReader<'_>) -> Result<Sums, Flaw> {
-    Ok(Sums {
-        n: from.small()?,
-        y: from.small()?,
-        adv: from.signed()?,
+fn sums(from: &mut ByteReader<'_>) -> Result<EvidenceSums, FactDecodeError> {
+    Ok(EvidenceSums {
+        n: from.varint_as()?,
+        y: from.varint_as()?,
+        adv: from.signed_varint()?,
     })
 }
 
@@ -56,33 +57,37 @@ fn put_time(out: &mut Vec<u8>, at: u64, base: u64) {
     put_signed(out, at.wrapping_sub(base).cast_signed());
 }
 
-fn time(from: &mut ByteReader<'_>, base: u64) -> Result<u64, Flaw> {
-    Ok(base.wrapping_add(from.signed()?.cast_unsigned()))
+fn time(from: &mut ByteReader<'_>, base: u64) -> Result<u64, FactDecodeError> {
+    Ok(base.wrapping_add(from.signed_varint()?.cast_unsigned()))
 }
 
-pub(super) fn put_cell(out: &mut Vec<u8>, cell: &Cell, base: u64) {
+pub(super) fn put_cell(out: &mut Vec<u8>, cell: &EvidenceCell, base: u64) {
     put_time(out, cell.at, base);
     out.push(cell.regime);
     out.push(cell.harm);
-    put_number(out, cell.total.into());
+    put_varint(out, cell.total.into());
     put_sums(out, &cell.slow);
     put_sums(out, &cell.fast);
-    put_number(out, cell.held_n.into());
-    put_number(out, cell.held_y.into());
+    put_varint(out, cell.held_n.into());
+    put_varint(out, cell.held_y.into());
     out.push(cell.era);
 }
 
-pub(super) fn cell(from: &mut ByteReader<'_>, stamp: Stamp, base: u64) -> Result<Cell, Flaw> {
-    Ok(Cell {
+pub(super) fn cell(
+    from: &mut ByteReader<'_>,
+    stamp: Stamp,
+    base: u64,
+) -> Result<EvidenceCell, FactDecodeError> {
+    Ok(EvidenceCell {
         stamp,
         at: time(from, base)?,
         regime: from.byte()?,
         harm: from.byte()?,
-        total: from.small()?,
+        total: from.varint_as()?,
         slow: sums(from)?,
         fast: sums(from)?,
-        held_n: from.small()?,
-        held_y: from.small()?,
+        held_n: from.varint_as()?,
+        held_y: from.varint_as()?,
         era: from.byte()?,
     })
 }
@@ -91,8 +96,8 @@ pub(super) fn put_scope_cell(out: &mut Vec<u8>, cell: &ScopeCell, base: u64) {
     put_time(out, cell.at, base);
     put_sums(out, &cell.slow);
     put_sums(out, &cell.fast);
-    put_number(out, cell.control_n.into());
-    put_number(out, cell.control_y.into());
+    put_varint(out, cell.control_n.into());
+    put_varint(out, cell.control_y.into());
     put_count(out, cell.votes.len());
     for (signal, regime) in &cell.votes {
         out.extend_from_slice(signal.as_bytes());
@@ -100,14 +105,18 @@ pub(super) fn put_scope_cell(out: &mut Vec<u8>, cell: &ScopeCell, base: u64) {
     }
 }
 
-pub(super) fn scope_cell(from: &mut ByteReader<'_>, stamp: Stamp, base: u64) -> Result<ScopeCell, Flaw> {
+pub(super) fn scope_cell(
+    from: &mut ByteReader<'_>,
+    stamp: Stamp,
+    base: u64,
+) -> Result<ScopeCell, FactDecodeError> {
     let mut cell = ScopeCell {
         stamp,
         at: time(from, base)?,
         slow: sums(from)?,
         fast: sums(from)?,
-        control_n: from.small()?,
-        control_y: from.small()?,
+        control_n: from.varint_as()?,
+        control_y: from.varint_as()?,
         votes: Vec::new(),
     };
     for _ in 0..from.count(17, VOTES_MAX)? {
@@ -134,7 +143,7 @@ pub(super) fn put_signal(out: &mut Vec<u8>, signal: &Signal) {
             put_text(out, args);
         }
     }
-    put_number(out, signal.tokens.into());
+    put_varint(out, signal.tokens.into());
     put_count(out, signal.trigger.require.len());
     for (name, value) in &signal.trigger.require {
         put_text(out, name);
@@ -155,29 +164,36 @@ pub(super) fn put_signal(out: &mut Vec<u8>, signal: &Signal) {
             out.extend_from_slice(job_id.as_bytes());
         }
     }
-    put_number(out, signal.created.0);
+    put_varint(out, signal.created.0);
     put_bundle(out, signal.bundle);
     match signal.share {
         Visibility::Private => out.push(0),
         Visibility::Tenant => out.push(1),
         Visibility::Group(group) => {
             out.push(2);
-            put_number(out, group.into());
+            put_varint(out, group.into());
         }
         Visibility::Public => out.push(3),
     }
     put_text(out, &signal.source);
 }
 
-pub(super) fn signal(from: &mut ByteReader<'_>, id: SignalId, author: Origin) -> Result<Signal, Flaw> {
+pub(super) fn signal(
+    from: &mut ByteReader<'_>,
+    id: SignalId,
+    author: FactOrigin,
+) -> Result<Signal, FactDecodeError> {
     Ok(Signal {
         id,
         author,
-        scope: from.text(TEXT_BYTES_MAX)?.parse().map_err(|_| Flaw::NoScope)?,
+        scope: from
+            .text(TEXT_BYTES_MAX)?
+            .parse()
+            .map_err(|_| FactDecodeError::InvalidScope)?,
         polarity: match from.byte()? {
             0 => Polarity::Do,
             1 => Polarity::Avoid,
-            _ => return Err(Flaw::Damaged),
+            _ => return Err(FactDecodeError::Malformed),
         },
         body: match from.byte()? {
             0 => SignalBody::Text {
@@ -187,9 +203,9 @@ pub(super) fn signal(from: &mut ByteReader<'_>, id: SignalId, author: Origin) ->
                 schema: from.text(TEXT_BYTES_MAX)?,
                 args: from.text(TEXT_BYTES_MAX)?,
             },
-            _ => return Err(Flaw::Damaged),
+            _ => return Err(FactDecodeError::Malformed),
         },
-        tokens: from.small()?,
+        tokens: from.varint_as()?,
         trigger: trigger(from)?,
         parents: {
             let count = from.count(16, LIST_MAX)?;
@@ -198,22 +214,22 @@ pub(super) fn signal(from: &mut ByteReader<'_>, id: SignalId, author: Origin) ->
         born_in: match from.byte()? {
             0 => None,
             1 => Some(JobId::from_bytes(from.array()?)),
-            _ => return Err(Flaw::Damaged),
+            _ => return Err(FactDecodeError::Malformed),
         },
-        created: Timestamp(from.number()?),
+        created: Timestamp(from.varint()?),
         bundle: bundle(from)?,
         share: match from.byte()? {
             0 => Visibility::Private,
             1 => Visibility::Tenant,
-            2 => Visibility::Group(from.small()?),
+            2 => Visibility::Group(from.varint_as()?),
             3 => Visibility::Public,
-            _ => return Err(Flaw::Damaged),
+            _ => return Err(FactDecodeError::Malformed),
         },
         source: from.text(TEXT_BYTES_MAX)?,
     })
 }
 
-fn trigger(from: &mut ByteReader<'_>) -> Result<Trigger, Flaw> {
+fn trigger(from: &mut ByteReader<'_>) -> Result<Trigger, FactDecodeError> {
     let mut trigger = Trigger::default();
     for _ in 0..from.count(2, LIST_MAX)? {
         let name = from.text(TEXT_BYTES_MAX)?;
@@ -225,46 +241,46 @@ fn trigger(from: &mut ByteReader<'_>) -> Result<Trigger, Flaw> {
     Ok(trigger)
 }
 
-pub(super) fn put_target(out: &mut Vec<u8>, target: Target) {
+pub(super) fn put_target(out: &mut Vec<u8>, target: TombstoneTarget) {
     match target {
-        Target::Signal(id) => {
+        TombstoneTarget::Signal(id) => {
             out.push(0);
             out.extend_from_slice(id.as_bytes());
         }
-        Target::Origin(of) => {
+        TombstoneTarget::Origin(of) => {
             out.push(1);
             put_origin(out, of);
         }
-        Target::Tenant(tenant) => {
+        TombstoneTarget::Tenant(tenant) => {
             out.push(2);
             out.extend_from_slice(&tenant.to_be_bytes());
         }
     }
 }
 
-pub(super) fn target(from: &mut ByteReader<'_>) -> Result<Target, Flaw> {
+pub(super) fn target(from: &mut ByteReader<'_>) -> Result<TombstoneTarget, FactDecodeError> {
     Ok(match from.byte()? {
-        0 => Target::Signal(signal_id(from)?),
-        1 => Target::Origin(from.origin()?),
-        2 => Target::Tenant(from.tenant()?),
-        _ => return Err(Flaw::Damaged),
+        0 => TombstoneTarget::Signal(signal_id(from)?),
+        1 => TombstoneTarget::Origin(from.origin()?),
+        2 => TombstoneTarget::Tenant(from.tenant()?),
+        _ => return Err(FactDecodeError::Malformed),
     })
 }
 
-pub(super) fn put_why(out: &mut Vec<u8>, why: Why) {
+pub(super) fn put_reason(out: &mut Vec<u8>, why: TombstoneReason) {
     out.push(match why {
-        Why::Quarantine => 0,
-        Why::Equivocation => 1,
-        Why::Erasure => 2,
+        TombstoneReason::Quarantine => 0,
+        TombstoneReason::Equivocation => 1,
+        TombstoneReason::Erasure => 2,
     });
 }
 
-pub(super) fn why(from: &mut ByteReader<'_>) -> Result<Why, Flaw> {
+pub(super) fn reason(from: &mut ByteReader<'_>) -> Result<TombstoneReason, FactDecodeError> {
     Ok(match from.byte()? {
-        0 => Why::Quarantine,
-        1 => Why::Equivocation,
-        2 => Why::Erasure,
-        _ => return Err(Flaw::Damaged),
+        0 => TombstoneReason::Quarantine,
+        1 => TombstoneReason::Equivocation,
+        2 => TombstoneReason::Erasure,
+        _ => return Err(FactDecodeError::Malformed),
     })
 }
 
@@ -279,11 +295,11 @@ pub(super) fn put_about(out: &mut Vec<u8>, about: Option<SignalId>) {
     }
 }
 
-pub(super) fn about(from: &mut ByteReader<'_>) -> Result<Option<SignalId>, Flaw> {
+pub(super) fn about(from: &mut ByteReader<'_>) -> Result<Option<SignalId>, FactDecodeError> {
     Ok(match from.byte()? {
         0 => None,
         1 => Some(signal_id(from)?),
-        _ => return Err(Flaw::Damaged),
+        _ => return Err(FactDecodeError::Malformed),
     })
 }
 
@@ -292,26 +308,26 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-pub(super) fn bytes(from: &mut ByteReader<'_>, most: usize) -> Result<Vec<u8>, Flaw> {
+pub(super) fn bytes(from: &mut ByteReader<'_>, most: usize) -> Result<Vec<u8>, FactDecodeError> {
     let count = from.count(1, most)?;
     from.take(count).map(<[u8]>::to_vec)
 }
 
 /// Writes an extension fact without its kind.
-pub(super) fn put_other(out: &mut Vec<u8>, other: &Other) {
-    put_number(out, other.at);
+pub(super) fn put_extension(out: &mut Vec<u8>, other: &ExtensionFact) {
+    put_varint(out, other.at);
     put_about(out, other.about);
     put_bytes(out, &other.key);
     put_bytes(out, &other.content);
 }
 
-pub(super) fn other(from: &mut ByteReader<'_>, kind: u8) -> Result<Other, Flaw> {
-    Ok(Other {
+pub(super) fn extension(from: &mut ByteReader<'_>, kind: u8) -> Result<ExtensionFact, FactDecodeError> {
+    Ok(ExtensionFact {
         kind,
-        at: from.number()?,
+        at: from.varint()?,
         about: about(from)?,
-        key: bytes(from, OTHER_KEY_BYTES_MAX)?,
-        content: bytes(from, OTHER_CONTENT_BYTES_MAX)?,
+        key: bytes(from, EXTENSION_KEY_BYTES_MAX)?,
+        content: bytes(from, EXTENSION_CONTENT_BYTES_MAX)?,
     })
 }
 

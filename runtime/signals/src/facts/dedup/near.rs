@@ -92,7 +92,7 @@ const DIRECTIONS: &[&str] = &[
 ];
 
 /// Returns whether two lessons are near duplicates.
-pub fn says_the_same(a: &Signal, b: &Signal) -> bool {
+pub fn is_near_duplicate(a: &Signal, b: &Signal) -> bool {
     let mut texts = [a, b].map(|signal| words(signal.body.text().unwrap_or_default()));
     texts.sort_by_key(Vec::len);
     let [shorter, longer] = texts;
@@ -102,7 +102,7 @@ pub fn says_the_same(a: &Signal, b: &Signal) -> bool {
         && 3 * shorter.len() >= 2 * longer.len()
         && longer
             .iter()
-            .all(|word| expected.next_if_eq(&word).is_some() || is_plain(word))
+            .all(|word| expected.next_if_eq(&word).is_some() || is_neutral(word))
         && expected.next().is_none()
 }
 
@@ -111,7 +111,7 @@ fn words(text: &str) -> Vec<&str> {
     words.filter(|word| !ARTICLES.contains(word)).collect()
 }
 
-fn is_plain(word: &str) -> bool {
+fn is_neutral(word: &str) -> bool {
     !word.is_empty()
         && word.chars().all(char::is_lowercase)
         && !NEGATIONS.contains(&word)

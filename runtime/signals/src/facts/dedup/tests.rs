@@ -58,7 +58,7 @@ fn legacy_ids_ignore_spelling() {
 }
 
 #[test]
-fn whatever_carries_meaning_makes_another_signal() {
+fn meaningful_differences_change_the_id() {
     let texts = [
         "use 3 threads",
         "use -3 threads",
@@ -93,7 +93,7 @@ fn whatever_carries_meaning_makes_another_signal() {
 }
 
 #[test]
-fn actions_are_told_apart_by_value_and_not_by_layout() {
+fn action_id_ignores_json_formatting() {
     let plain = action("extract_strategy", r#"{"b":[1,{"d":2,"c":"X"}],"a":0.5}"#);
     assert_eq!(
         plain,

@@ -2,7 +2,7 @@
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, FactOrigin, Polarity, Signal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use proptest::collection::{btree_map, vec};
@@ -10,15 +10,18 @@ use proptest::option;
 use proptest::prelude::*;
 use serde::Serialize;
 
-use super::{Alias, Cell, CellKey, Fact, Other, ScopeCell, ScopeId, Stamp, Sums, Target, Tomb, Why};
+use super::{
+    Alias, CellKey, EvidenceCell, EvidenceSums, ExtensionFact, Fact, ScopeCell, ScopeId, Stamp, Tombstone,
+    TombstoneReason, TombstoneTarget,
+};
 use crate::facts::{codec, dedup};
 use crate::params::Params;
 
 /// The last moment that facts may speak of.
 const AT_MAX: u64 = 100_000_000_000_000;
 
-fn origin() -> impl Strategy<Value = Origin> {
-    any::<(u128, u64)>().prop_map(|(tenant, node)| Origin { tenant, node })
+fn origin() -> impl Strategy<Value = FactOrigin> {
+    any::<(u128, u64)>().prop_map(|(tenant, node)| FactOrigin { tenant, node })
 }
 
 fn stamp() -> impl Strategy<Value = Stamp> {
@@ -38,17 +41,17 @@ fn share() -> impl Strategy<Value = (u32, u32)> {
     any::<u32>().prop_flat_map(|n| (Just(n), 0..=n))
 }
 
-fn sums() -> impl Strategy<Value = Sums> {
+fn sums() -> impl Strategy<Value = EvidenceSums> {
     share().prop_flat_map(|(n, y)| {
         let most = i64::from(n) * 16;
-        (-most..=most).prop_map(move |adv| Sums { n, y, adv })
+        (-most..=most).prop_map(move |adv| EvidenceSums { n, y, adv })
     })
 }
 
-fn cell() -> impl Strategy<Value = Cell> {
+fn cell() -> impl Strategy<Value = EvidenceCell> {
     let marks = (any::<(u8, u8, u8)>(), any::<u32>());
     (stamp(), 0..=AT_MAX, marks, (sums(), sums()), share()).prop_map(
-        |(stamp, at, ((regime, harm, era), total), (slow, fast), (held_n, held_y))| Cell {
+        |(stamp, at, ((regime, harm, era), total), (slow, fast), (held_n, held_y))| EvidenceCell {
             stamp,
             at,
             regime,
@@ -131,14 +134,18 @@ fn signal() -> impl Strategy<Value = Signal> {
     })
 }
 
-fn tomb() -> impl Strategy<Value = Tomb> {
+fn tomb() -> impl Strategy<Value = Tombstone> {
     let target = prop_oneof![
-        id().prop_map(Target::Signal),
-        origin().prop_map(Target::Origin),
-        any::<u128>().prop_map(Target::Tenant),
+        id().prop_map(TombstoneTarget::Signal),
+        origin().prop_map(TombstoneTarget::Origin),
+        any::<u128>().prop_map(TombstoneTarget::Tenant),
     ];
-    let why = prop_oneof![Just(Why::Quarantine), Just(Why::Equivocation), Just(Why::Erasure)];
-    (target, why, origin(), 0..=AT_MAX).prop_map(|(target, why, by, at)| Tomb { target, why, by, at })
+    let why = prop_oneof![
+        Just(TombstoneReason::Quarantine),
+        Just(TombstoneReason::Equivocation),
+        Just(TombstoneReason::Erasure)
+    ];
+    (target, why, origin(), 0..=AT_MAX).prop_map(|(target, why, by, at)| Tombstone { target, why, by, at })
 }
 
 fn alias() -> impl Strategy<Value = Alias> {
@@ -150,14 +157,16 @@ fn alias() -> impl Strategy<Value = Alias> {
         })
 }
 
-fn other() -> impl Strategy<Value = Other> {
+fn other() -> impl Strategy<Value = ExtensionFact> {
     let bytes = (vec(any::<u8>(), 0..=64), vec(any::<u8>(), 0..=300));
-    (7_u8..255, 0..=AT_MAX, option::of(id()), bytes).prop_map(|(kind, at, about, (key, content))| Other {
-        kind,
-        at,
-        about,
-        key,
-        content,
+    (7_u8..255, 0..=AT_MAX, option::of(id()), bytes).prop_map(|(kind, at, about, (key, content))| {
+        ExtensionFact {
+            kind,
+            at,
+            about,
+            key,
+            content,
+        }
     })
 }
 
@@ -206,9 +215,9 @@ proptest! {
         let bytes = rmp_serde::to_vec(&written).expect("facts are plain data");
         let read: Fact = rmp_serde::from_slice(&bytes).expect("a fact");
         prop_assert_eq!(&read, &written);
-        let (key, value) = codec::row(&written);
-        prop_assert_eq!(&codec::fact(&key, &value).expect("a row"), &written);
-        let mut packer = codec::Packer::new(&[]);
+        let (key, value) = codec::encode_row(&written);
+        prop_assert_eq!(&codec::decode_row(&key, &value).expect("a row"), &written);
+        let mut packer = codec::BatchEncoder::new(&[]);
         packer.push(&written);
         let batch = codec::unpack(&packer.finish(), &[]).expect("a batch");
         prop_assert_eq!(batch.facts, vec![written]);
@@ -218,29 +227,39 @@ proptest! {
     fn bringing_a_cell_to_a_time_and_reading_it_then_is_reading_it(held in cell(), age in 0..3_000_000_000_u64) {
         let params = Params::default();
         let now = held.at.saturating_add(age);
-        let brought = held.brought_to(now, &params);
+        let brought = held.decayed_to(now, &params);
         prop_assert_eq!(brought.slow_at(now, &params), held.slow_at(now, &params));
         prop_assert_eq!(brought.fast_at(now, &params), held.fast_at(now, &params));
-        prop_assert_eq!(brought.held_at(now, &params), held.held_at(now, &params));
-        prop_assert_eq!(held.brought_to(held.at.saturating_sub(age), &params), held, "a clock that steps back");
+        prop_assert_eq!(brought.withheld_at(now, &params), held.withheld_at(now, &params));
+        prop_assert_eq!(held.decayed_to(held.at.saturating_sub(age), &params), held, "a clock that steps back");
     }
 
     #[test]
     fn a_run_keeps_the_sum_of_outcomes_between_none_and_all(held in sums(), y in -65_536..131_072_i64, adv: i64) {
-        let more = held.with(y, adv);
+        let more = held.with_run(y, adv);
         prop_assert!(more.y <= more.n && more.n >= held.n);
     }
 }
 
 #[test]
-fn a_cell_of_before_is_read_by_those_of_after() {
+fn cell_without_an_era_still_decodes() {
     /// A cell as it was before eras.
     #[derive(Serialize)]
-    struct Before(Stamp, u64, u8, u8, u32, Sums, Sums, u32, u32);
+    struct Before(Stamp, u64, u8, u8, u32, EvidenceSums, EvidenceSums, u32, u32);
 
     let stamp = Stamp { inc: 1, seq: 7 };
-    let bytes =
-        rmp_serde::to_vec(&Before(stamp, 5, 1, 2, 3, Sums::NONE, Sums::NONE, 4, 4)).expect("plain data");
-    let read: Cell = rmp_serde::from_slice(&bytes).expect("a cell");
+    let bytes = rmp_serde::to_vec(&Before(
+        stamp,
+        5,
+        1,
+        2,
+        3,
+        EvidenceSums::NONE,
+        EvidenceSums::NONE,
+        4,
+        4,
+    ))
+    .expect("plain data");
+    let read: EvidenceCell = rmp_serde::from_slice(&bytes).expect("a cell");
     assert_eq!((read.stamp, read.held_y, read.era), (stamp, 4, 0));
 }

@@ -3,15 +3,15 @@
 use anthill_kit::extent::extent;
 
 use super::{Tally, hunt, tally};
-use crate::facts::replica::Bugs;
+use crate::facts::replica::MergeMutants;
 
 #[test]
-fn schedules_end_in_equal_bytes_and_equal_reads() {
+fn replicas_converge_after_every_schedule() {
     let seeds = extent(1_000, 5_000);
     // Two halves at once: a schedule knows nothing of another.
     let halves = [0..seeds, seeds..2 * seeds];
     let tallies = std::thread::scope(|scope| {
-        let hunts = halves.map(|seeds| scope.spawn(|| tally(Bugs::default(), seeds)));
+        let hunts = halves.map(|seeds| scope.spawn(|| tally(MergeMutants::default(), seeds)));
         hunts.map(|hunt| hunt.join().expect("a hunt ends"))
     });
     eprintln!("{tallies:?}");
@@ -31,33 +31,33 @@ fn schedules_end_in_equal_bytes_and_equal_reads() {
 
 #[test]
 fn finds_merge_by_wall_clock() {
-    let bugs = Bugs {
+    let bugs = MergeMutants {
         merge_by_wall_clock: true,
-        ..Bugs::default()
+        ..MergeMutants::default()
     };
     assert!(hunt(bugs, 0..1_000).is_some());
 }
 
 #[test]
 fn finds_decay_inside_merge() {
-    let bugs = Bugs {
+    let bugs = MergeMutants {
         decay_inside_merge: true,
-        ..Bugs::default()
+        ..MergeMutants::default()
     };
     assert!(hunt(bugs, 0..1_000).is_some());
 }
 
 #[test]
 fn finds_tomb_resurrection() {
-    let bugs = Bugs {
+    let bugs = MergeMutants {
         tomb_resurrection: true,
-        ..Bugs::default()
+        ..MergeMutants::default()
     };
     assert!(hunt(bugs, 0..1_000).is_some());
 }
 
 #[test]
-fn every_hunt_finds_its_bug_and_nothing_else() {
+fn each_search_fails_only_with_its_seeded_bug() {
     for planted in super::Planted::ALL {
         assert!(planted.hunt(0..1_000).is_some(), "{planted:?} is not found");
         assert_eq!(planted.hunt_without(0..extent(300, 2_000)), None, "{planted:?}");

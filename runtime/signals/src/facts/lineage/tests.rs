@@ -5,7 +5,7 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
 use crate::facts::fact::{Fact, Stamp};
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 use crate::params::Params;
 
 fn id(name: &str) -> SignalId {
@@ -23,7 +23,7 @@ fn add(replica: &mut Replica, name: &str, parents: &[&str], tenant: u128, source
         tokens: 1,
         trigger: Trigger::default(),
         parents: parents.iter().map(|parent| id(parent)).collect(),
-        author: Origin { tenant, node: 1 },
+        author: FactOrigin { tenant, node: 1 },
         born_in: None,
         created: Timestamp(1),
         bundle: BundleClass::default(),
@@ -53,11 +53,11 @@ fn family() -> Replica {
 
 fn check(what: &Revocation, expected: &[&str]) {
     let expected: BTreeSet<SignalId> = expected.iter().map(|name| id(name)).collect();
-    assert_eq!(reach(&family(), what), expected, "{what:?}");
+    assert_eq!(affected_signals(&family(), what), expected, "{what:?}");
 }
 
 #[test]
-fn a_revocation_reaches_everything_that_grew_from_it() {
+fn revocation_reaches_all_descendants() {
     check(&Revocation::Signal(id("a")), &["a", "b", "c", "d"]);
     check(&Revocation::Signal(id("c")), &["c", "d"]);
     check(&Revocation::Signal(id("x")), &["x", "y"]);
@@ -72,17 +72,17 @@ fn a_revocation_reaches_everything_that_grew_from_it() {
 }
 
 /// Writes what a revocation asks for.
-fn apply_tombstone(replica: &mut Replica, writer: &mut Writer, tombs: &[Tomb]) {
+fn apply_tombstone(replica: &mut Replica, writer: &mut FactWriter, tombs: &[Tombstone]) {
     for tomb in tombs {
-        writer.tomb(replica, tomb.target, tomb.why, tomb.at);
+        writer.write_tombstone(replica, tomb.target, tomb.why, tomb.at);
     }
 }
 
 #[test]
 fn revocation_only_ever_adds_tombstones() {
     let mut replica = family();
-    let by = Origin { tenant: 1, node: 7 };
-    let mut writer = Writer::new(by, Stamp::default());
+    let by = FactOrigin { tenant: 1, node: 7 };
+    let mut writer = FactWriter::new(by, Stamp::default());
     let mut dead = BTreeSet::new();
     let all = [
         Revocation::Signal(id("c")),
@@ -95,33 +95,42 @@ fn revocation_only_ever_adds_tombstones() {
         },
     ];
     for (at, what) in all.iter().enumerate() {
-        let reached = reach(&replica, what);
-        let tombs = revoke(&replica, what, Why::Quarantine, by, at as u64);
+        let reached = affected_signals(&replica, what);
+        let tombs = tombstones_for(&replica, what, TombstoneReason::Quarantine, by, at as u64);
         apply_tombstone(&mut replica, &mut writer, &tombs);
-        assert!(reached.iter().all(|signal| replica.is_dead(*signal)), "{what:?}");
         assert!(
-            dead.iter().all(|signal| replica.is_dead(*signal)),
+            reached.iter().all(|signal| replica.is_signal_revoked(*signal)),
+            "{what:?}"
+        );
+        assert!(
+            dead.iter().all(|signal| replica.is_signal_revoked(*signal)),
             "a grave opened"
         );
         dead.extend(reached);
         assert!(
-            revoke(&replica, what, Why::Quarantine, by, at as u64).is_empty(),
+            tombstones_for(&replica, what, TombstoneReason::Quarantine, by, at as u64).is_empty(),
             "twice"
         );
     }
-    assert!(overdue(&replica, by, 9).is_empty());
+    assert!(overdue_tombstones(&replica, by, 9).is_empty());
 }
 
 #[test]
-fn a_child_that_arrives_after_the_burial_is_found() {
+fn child_arriving_after_revocation_is_revoked() {
     let mut replica = family();
-    let by = Origin { tenant: 1, node: 7 };
-    let mut writer = Writer::new(by, Stamp::default());
-    let tombs = revoke(&replica, &Revocation::Signal(id("d")), Why::Quarantine, by, 5);
+    let by = FactOrigin { tenant: 1, node: 7 };
+    let mut writer = FactWriter::new(by, Stamp::default());
+    let tombs = tombstones_for(
+        &replica,
+        &Revocation::Signal(id("d")),
+        TombstoneReason::Quarantine,
+        by,
+        5,
+    );
     apply_tombstone(&mut replica, &mut writer, &tombs);
     add(&mut replica, "late", &["d"], 2, "run");
-    let due = overdue(&replica, by, 6);
+    let due = overdue_tombstones(&replica, by, 6);
     assert_eq!(due.len(), 1);
-    assert_eq!(due[0].target, Target::Signal(id("late")));
-    assert!(!replica.is_dead(id("a")), "what it was made of stands");
+    assert_eq!(due[0].target, TombstoneTarget::Signal(id("late")));
+    assert!(!replica.is_signal_revoked(id("a")), "what it was made of stands");
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::{Candidate, compile};
+use super::{RedactionCandidate, compile};
 
 pub(super) const BASE64: &str = r"[[:alnum:]+/][[:alnum:]+/=_-]{23,}";
 
@@ -28,7 +28,7 @@ const RANDOM_MIN: usize = 24;
 const RUN_MIN: usize = 12;
 
 /// Locates Base64. Paths and assignments share its alphabet, so they are left to [`word`], which masks only their random parts.
-pub(super) fn base64(found: &Candidate<'_>) -> Option<Range<usize>> {
+pub(super) fn base64(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let value = match found.text.split_once('=') {
         Some((_, value)) if value.len() >= RANDOM_MIN => value,
         _ => found.text,
@@ -38,7 +38,7 @@ pub(super) fn base64(found: &Candidate<'_>) -> Option<Range<usize>> {
     (is_encoded && value.contains(char::is_uppercase) && is_random(value)).then(|| found.range_of(value))
 }
 
-pub(super) fn word(found: &Candidate<'_>) -> Option<Range<usize>> {
+pub(super) fn word(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let word = found.text;
     let has_prefix = PREFIX.find(word).is_some_and(|prefix| {
         let rest = &word[prefix.end()..];

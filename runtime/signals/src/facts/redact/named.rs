@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::keys::{reads_as_words, words};
-use super::{Candidate, compile};
+use super::{RedactionCandidate, compile};
 
 /// An identifier that ends in the name of a secret.
 pub(super) const NAME: &str = r"(?xi-u) [\w-]*
@@ -14,7 +14,7 @@ pub(super) const NAME: &str = r"(?xi-u) [\w-]*
       | auth(?:orization)? | bearer | credentials? | session | cookie ) \b";
 
 /// The separator between a name and its value.
-static JOINT: LazyLock<Regex> = LazyLock::new(|| {
+static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r#"(?x) ^
         (?: (?:\\?["'`]\]?|\*\*)? (?::\ ?&?[A-Za-z]+\ )? [\ \t]* (?<operator>:=|=>|[=!]?==?|:) (?:\*\*\ )? \s*
@@ -50,7 +50,7 @@ const CONTEXT_BYTES: usize = 256;
 
 /// The syntax that attaches a value to its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Syntax {
+enum ValueSyntax {
     /// `password is x`
     Prose,
     /// `password: x` or `password = x`
@@ -64,8 +64,8 @@ enum Syntax {
 }
 
 /// Locates the secret that follows a name.
-pub(super) fn value(name: &Candidate<'_>) -> Option<Range<usize>> {
-    let joint = JOINT
+pub(super) fn value(name: &RedactionCandidate<'_>) -> Option<Range<usize>> {
+    let joint = SEPARATOR
         .captures(name.after)
         .filter(|_| !name.after.starts_with("::"))?;
     let rest = &name.after[joint[0].len()..];
@@ -77,15 +77,17 @@ pub(super) fn value(name: &Candidate<'_>) -> Option<Range<usize>> {
     let quoted = quote.and_then(|quote| until_quote(rest, quote));
     let value = quoted.unwrap_or_else(|| unquoted(rest));
     let syntax = match joint.name("operator") {
-        None if quoted.is_some() && name.text.starts_with("--") => Syntax::Literal,
-        None => Syntax::Prose,
-        Some(_) if quoted.is_some() && quote != Some("`") => Syntax::Literal,
-        Some(_) if is_in_brackets(name.before) && !name.before.ends_with(['?', '&', ';']) => Syntax::Argument,
-        Some(_) if &joint[0] != "=" => Syntax::Field,
-        Some(_) if is_setting(name) => Syntax::Literal,
-        Some(_) => Syntax::Assignment,
+        None if quoted.is_some() && name.text.starts_with("--") => ValueSyntax::Literal,
+        None => ValueSyntax::Prose,
+        Some(_) if quoted.is_some() && quote != Some("`") => ValueSyntax::Literal,
+        Some(_) if is_in_brackets(name.before) && !name.before.ends_with(['?', '&', ';']) => {
+            ValueSyntax::Argument
+        }
+        Some(_) if &joint[0] != "=" => ValueSyntax::Field,
+        Some(_) if is_setting(name) => ValueSyntax::Literal,
+        Some(_) => ValueSyntax::Assignment,
     };
-    let is_string = quoted.is_some() && syntax == Syntax::Literal;
+    let is_string = quoted.is_some() && syntax == ValueSyntax::Literal;
     let is_next_argument = joint[0].ends_with(char::is_whitespace)
         && !joint[0].ends_with(": ")
         && value
@@ -102,9 +104,9 @@ pub(super) fn value(name: &Candidate<'_>) -> Option<Range<usize>> {
         .next()
         .is_none_or(str::is_empty);
     let is_secret = match syntax {
-        Syntax::Literal | Syntax::Assignment if !is_ambiguous(name.text) => true,
-        Syntax::Field if is_last && is_password(name.text) && value.is_ascii() => true,
-        Syntax::Prose if !is_password(name.text) && value.len() < 6 => false,
+        ValueSyntax::Literal | ValueSyntax::Assignment if !is_ambiguous(name.text) => true,
+        ValueSyntax::Field if is_last && is_password(name.text) && value.is_ascii() => true,
+        ValueSyntax::Prose if !is_password(name.text) && value.len() < 6 => false,
         _ => looks_secret(value),
     };
     let start = name.range().end + joint[0].len();
@@ -136,7 +138,7 @@ fn is_placeholder(value: &str) -> bool {
             && is_description())
 }
 
-fn is_code(value: &str, syntax: Syntax) -> bool {
+fn is_code(value: &str, syntax: ValueSyntax) -> bool {
     let Some(expression) = EXPRESSION.captures(value) else {
         return false;
     };
@@ -151,8 +153,8 @@ fn is_code(value: &str, syntax: Syntax) -> bool {
         return !has_symbol && (is_plain || (reads_as_words(path) && value.contains(['(', '['])));
     }
     match syntax {
-        Syntax::Literal => false,
-        Syntax::Argument => is_plain || (is_named_like_code && !looks_secret(stem)),
+        ValueSyntax::Literal => false,
+        ValueSyntax::Argument => is_plain || (is_named_like_code && !looks_secret(stem)),
         _ => is_plain && (is_named_like_code || path.len() <= 2 || !value.starts_with(path)),
     }
 }
@@ -198,7 +200,7 @@ fn is_ambiguous(name: &str) -> bool {
 }
 
 /// Returns whether a name is a flag, an environment variable, or a parameter of a URL or connection string.
-fn is_setting(name: &Candidate<'_>) -> bool {
+fn is_setting(name: &RedactionCandidate<'_>) -> bool {
     name.text.starts_with('-')
         || !name.text.contains(char::is_lowercase)
         || name.before.ends_with(['?', '&', ';'])

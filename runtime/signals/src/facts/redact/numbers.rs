@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::Candidate;
+use super::RedactionCandidate;
 
 pub(super) const IBAN: &str = r"(?x) (?-u:\b) [A-Za-z]{2} [0-9]{2}
     (?: [[:alnum:]]{11,30}
@@ -29,13 +29,13 @@ const DIGITS_MIN: usize = 9;
 /// Minimum number of digits in a card number.
 const CARD_DIGITS_MIN: usize = 13;
 
-pub(super) fn iban(found: &Candidate<'_>) -> Option<Range<usize>> {
+pub(super) fn iban(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let is_in_key = found.after.starts_with(['-', '+', '/']) || found.before.ends_with(['-', '+', '/']);
     let digits = digits(found.text);
     (!is_in_key && digits >= DIGITS_MIN && digits * 2 >= found.text.len()).then(|| found.range())
 }
 
-pub(super) fn long(found: &Candidate<'_>) -> Option<Range<usize>> {
+pub(super) fn long(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let digits = digits(found.text);
     if digits < DIGITS_MIN {
         return None;
@@ -59,7 +59,7 @@ pub(super) fn long(found: &Candidate<'_>) -> Option<Range<usize>> {
     (!is_decimal && !is_name && !groups().all(is_constant)).then(|| found.range())
 }
 
-pub(super) fn labelled(found: &Candidate<'_>) -> Option<Range<usize>> {
+pub(super) fn labelled(found: &RedactionCandidate<'_>) -> Option<Range<usize>> {
     let number = &found.text[found.text.find(char::is_numeric)?..];
     let is_date = number.split('-').map(str::len).eq([4, 2, 2]);
     (!is_date).then(|| found.range_of(number))

@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use super::log::{Item, Logs, node_share};
-use super::shared::{SharedMap, SharedVec};
-use crate::facts::fact::{Cell, CellKey, Stamp, Sums};
+use super::copy_on_write::{CowMap, CowVec};
+use super::log::{LogItem, StreamLogs, btree_bytes_per_item};
+use crate::facts::fact::{CellKey, EvidenceCell, EvidenceSums, Stamp};
 
 /// Maximum number of origins with evidence at one key.
 pub const ORIGINS_PER_KEY_MAX: usize = 4_096;
@@ -20,91 +20,91 @@ const AT_MAX: u64 = (1 << 48) - 1;
 
 /// The in-memory form of a cell.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Packed {
+pub(super) struct PackedCell {
     seq: u64,
     slow_adv: i64,
     fast_adv: i64,
     /// The time in 48 bits, followed by the regime and the harm count.
-    when: u64,
+    time_and_counts: u64,
     /// The stream's number in 24 bits, followed by the era.
-    place: u32,
+    stream_and_era: u32,
     total: u32,
     slow: [u32; 2],
     fast: [u32; 2],
-    held: [u32; 2],
+    withheld: [u32; 2],
 }
 
-impl Packed {
-    fn new(stream: u32, cell: &Cell) -> Self {
+impl PackedCell {
+    fn new(stream: u32, cell: &EvidenceCell) -> Self {
         Self {
             seq: cell.stamp.seq,
             slow_adv: cell.slow.adv,
             fast_adv: cell.fast.adv,
-            when: cell.at.min(AT_MAX) << 16 | u64::from(cell.regime) << 8 | u64::from(cell.harm),
-            place: stream << 8 | u32::from(cell.era),
+            time_and_counts: cell.at.min(AT_MAX) << 16 | u64::from(cell.regime) << 8 | u64::from(cell.harm),
+            stream_and_era: stream << 8 | u32::from(cell.era),
             total: cell.total,
             slow: [cell.slow.n, cell.slow.y],
             fast: [cell.fast.n, cell.fast.y],
-            held: [cell.held_n, cell.held_y],
+            withheld: [cell.held_n, cell.held_y],
         }
     }
 
     const fn stream(&self) -> u32 {
-        self.place >> 8
+        self.stream_and_era >> 8
     }
 
-    fn unpack(&self, inc: u32) -> Cell {
-        let [.., regime, harm] = self.when.to_be_bytes();
-        Cell {
+    fn unpack(&self, inc: u32) -> EvidenceCell {
+        let [.., regime, harm] = self.time_and_counts.to_be_bytes();
+        EvidenceCell {
             stamp: Stamp { inc, seq: self.seq },
-            at: self.when >> 16,
+            at: self.time_and_counts >> 16,
             regime,
             harm,
             total: self.total,
-            slow: Sums {
+            slow: EvidenceSums {
                 n: self.slow[0],
                 y: self.slow[1],
                 adv: self.slow_adv,
             },
-            fast: Sums {
+            fast: EvidenceSums {
                 n: self.fast[0],
                 y: self.fast[1],
                 adv: self.fast_adv,
             },
-            held_n: self.held[0],
-            held_y: self.held[1],
-            era: self.place.to_le_bytes()[0],
+            held_n: self.withheld[0],
+            held_y: self.withheld[1],
+            era: self.stream_and_era.to_le_bytes()[0],
         }
     }
 }
 
 /// The cells of one key, sorted by origin.
 #[derive(Debug, Clone)]
-struct Slot {
+struct CellSlot {
     key: CellKey,
-    cells: Vec<Packed>,
+    cells: Vec<PackedCell>,
     /// A copy of each cell's stream number. Searching it touches a few cache lines instead of one per cell.
     streams: Vec<u32>,
 }
 
 /// The index of an origin's cell in a slot, or the index at which to insert it.
-pub(super) type Place = Result<usize, usize>;
+pub(super) type CellPosition = Result<usize, usize>;
 
 /// The evidence cells of all signals.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Cells {
+pub(super) struct CellTable {
     /// A faster lookup than `by_signal`. Empty in a copy for reports.
     index: HashMap<CellKey, u32>,
-    slots: SharedVec<Slot>,
+    slots: CowVec<CellSlot>,
     free: Vec<u32>,
     /// The (signal, slot) pairs in one set, which avoids an allocation per signal.
-    by_signal: SharedMap<(SignalId, u32)>,
+    by_signal: CowMap<(SignalId, u32)>,
     count: usize,
 }
 
-impl Cells {
+impl CellTable {
     /// Returns a copy that shares the evidence. No cell may be added to it.
-    pub(super) fn for_reading(&self) -> Self {
+    pub(super) fn copy_for_reports(&self) -> Self {
         Self {
             slots: self.slots.clone(),
             by_signal: self.by_signal.clone(),
@@ -144,8 +144,8 @@ impl Cells {
     pub(super) fn in_slot<'a>(
         &'a self,
         slot: Option<u32>,
-        logs: &'a Logs,
-    ) -> impl ExactSizeIterator<Item = (Origin, Cell)> + 'a {
+        logs: &'a StreamLogs,
+    ) -> impl ExactSizeIterator<Item = (FactOrigin, EvidenceCell)> + 'a {
         let cells = slot.map_or(&[][..], |slot| &self.slots[slot as usize].cells);
         cells.iter().map(|packed| {
             let stream = logs.at(packed.stream()).stream;
@@ -158,14 +158,14 @@ impl Cells {
     }
 
     /// Returns one origin's cell in a slot.
-    pub(super) fn get(&self, slot: u32, origin: Origin, logs: &Logs) -> Option<Cell> {
+    pub(super) fn get(&self, slot: u32, origin: FactOrigin, logs: &StreamLogs) -> Option<EvidenceCell> {
         let cells = &self.slots[slot as usize].cells;
         let place = Self::search(cells, origin, logs).ok()?;
         Some(cells[place].unpack(logs.at(cells[place].stream()).stream.inc))
     }
 
     /// Finds the cell of a stream's origin in a slot. The cell may belong to another incarnation of that origin.
-    pub(super) fn place(&self, slot: u32, stream: u32, logs: &Logs) -> Place {
+    pub(super) fn position(&self, slot: u32, stream: u32, logs: &StreamLogs) -> CellPosition {
         let held = &self.slots[slot as usize];
         match held.streams.iter().position(|number| *number == stream) {
             Some(place) => Ok(place),
@@ -174,22 +174,22 @@ impl Cells {
     }
 
     /// Returns the cell at an index of a slot.
-    pub(super) fn at(&self, slot: u32, place: usize, logs: &Logs) -> Cell {
+    pub(super) fn at(&self, slot: u32, place: usize, logs: &StreamLogs) -> EvidenceCell {
         let packed = &self.slots[slot as usize].cells[place];
         packed.unpack(logs.at(packed.stream()).stream.inc)
     }
 
-    fn search(cells: &[Packed], origin: Origin, logs: &Logs) -> Place {
+    fn search(cells: &[PackedCell], origin: FactOrigin, logs: &StreamLogs) -> CellPosition {
         cells.binary_search_by(|packed| logs.at(packed.stream()).stream.origin.cmp(&origin))
     }
 
     /// Returns the slot of a key, allocating one if necessary.
-    pub(super) fn open(&mut self, key: CellKey) -> u32 {
+    pub(super) fn slot_or_insert(&mut self, key: CellKey) -> u32 {
         if let Some(slot) = self.index.get(&key) {
             return *slot;
         }
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot {
+            self.slots.push(CellSlot {
                 key,
                 cells: Vec::new(),
                 streams: Vec::new(),
@@ -202,10 +202,10 @@ impl Cells {
         slot
     }
 
-    /// Stores a cell at the position that [`Cells::place`] returned. Returns `false` if the key has too many origins.
-    pub(super) fn put(&mut self, slot: u32, place: Place, stream: u32, cell: &Cell) -> bool {
-        let Slot { cells, streams, .. } = &mut self.slots[slot as usize];
-        let packed = Packed::new(stream, cell);
+    /// Stores a cell at the position that [`CellTable::position`] returned. Returns `false` if the key has too many origins.
+    pub(super) fn put(&mut self, slot: u32, place: CellPosition, stream: u32, cell: &EvidenceCell) -> bool {
+        let CellSlot { cells, streams, .. } = &mut self.slots[slot as usize];
+        let packed = PackedCell::new(stream, cell);
         match place {
             Ok(place) => {
                 cells[place] = packed;
@@ -227,12 +227,12 @@ impl Cells {
     }
 
     /// Removes and returns the cells of a slot for which `drops` is true. Frees the slot if it becomes empty.
-    pub(super) fn drop_from(
+    pub(super) fn remove_if(
         &mut self,
         slot: u32,
-        logs: &mut Logs,
-        drops: impl Fn(Origin, &Cell) -> bool,
-    ) -> Vec<(Origin, Cell)> {
+        logs: &mut StreamLogs,
+        drops: impl Fn(FactOrigin, &EvidenceCell) -> bool,
+    ) -> Vec<(FactOrigin, EvidenceCell)> {
         let mut gone = Vec::new();
         let held = &mut self.slots[slot as usize];
         held.cells.retain(|packed| {
@@ -241,20 +241,20 @@ impl Cells {
             if !drops(log.stream.origin, &cell) {
                 return true;
             }
-            log.forget(packed.seq, Item::Slot(slot));
+            log.remove(packed.seq, LogItem::Slot(slot));
             gone.push((log.stream.origin, cell));
             false
         });
         held.streams.clear();
-        held.streams.extend(held.cells.iter().map(Packed::stream));
+        held.streams.extend(held.cells.iter().map(PackedCell::stream));
         self.count -= gone.len();
         if held.cells.is_empty() {
-            self.close(slot);
+            self.free_slot(slot);
         }
         gone
     }
 
-    fn close(&mut self, slot: u32) {
+    fn free_slot(&mut self, slot: u32) {
         let held = &mut self.slots[slot as usize];
         held.cells = Vec::new();
         held.streams = Vec::new();
@@ -285,13 +285,13 @@ impl Cells {
         let cells: usize = self.slots.iter().map(|slot| slot.cells.capacity()).sum();
         let streams: usize = self.slots.iter().map(|slot| slot.streams.capacity()).sum();
         let map = self.index.capacity() * 8 / 7 * (size_of::<(CellKey, u32)>() + 1);
-        cells * size_of::<Packed>()
+        cells * size_of::<PackedCell>()
             + streams * size_of::<u32>()
-            + self.slots.len() * size_of::<Slot>()
+            + self.slots.len() * size_of::<CellSlot>()
             + self.slots.len() * 2 * ALLOCATION
             + map
             + self.free.capacity() * size_of::<u32>()
-            + self.by_signal.len() * node_share(size_of::<(SignalId, u32)>())
+            + self.by_signal.len() * btree_bytes_per_item(size_of::<(SignalId, u32)>())
     }
 }
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
-use super::{Entry, Replica, Subject};
-use crate::facts::fact::{Fact, TALLY_KIND, Target};
-use crate::facts::tally::{RunSums, Tally};
+use super::{EntryKey, Replica, UndoSubject};
+use crate::facts::fact::{Fact, TALLY_KIND, TombstoneTarget};
+use crate::facts::tally::{RunSums, RunTally};
 
 /// Tracked changes of a replica.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Changes {
+pub(super) struct ChangeTracker {
     count: u64,
     removals: u64,
     /// The facts removed since the last report, or `None` until tracking has started.
@@ -41,10 +41,11 @@ impl Replica {
             let signals = self.signals.iter().map(|(id, _)| self.signal_term(*id));
             let cells = self.cells.keys().flat_map(|key| {
                 let origins = self.cells(key).map(|(origin, _)| origin);
-                origins.map(|origin| self.term(Entry::Cell(*key, origin)))
+                origins.map(|origin| self.fingerprint_term(EntryKey::Cell(*key, origin)))
             });
-            let tallies = self.others(TALLY_KIND);
-            let tallies = tallies.map(|(origin, tally)| self.term(Entry::Other(tally.id(), origin)));
+            let tallies = self.extensions(TALLY_KIND);
+            let tallies =
+                tallies.map(|(origin, tally)| self.fingerprint_term(EntryKey::Other(tally.id(), origin)));
             signals.chain(cells).chain(tallies).fold(0, u128::wrapping_add)
         });
         *self.changes.fingerprint.insert(sum)
@@ -52,9 +53,12 @@ impl Replica {
 
     /// Runs `change`, which returns whether it inserted `fact`, and updates the counts, the undo log and the
     /// fingerprint.
-    pub(super) fn tracked(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
+    pub(super) fn track_change(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
         let undo = self.undo_for(fact);
-        let before = self.changes.fingerprint.map(|_| self.term(fact.entry()));
+        let before = self
+            .changes
+            .fingerprint
+            .map(|_| self.fingerprint_term(fact.entry()));
         if !change(self) {
             return;
         }
@@ -63,18 +67,18 @@ impl Replica {
             self.history.record(subject, earlier);
         }
         if let Fact::Tomb { tomb, .. } = fact {
-            self.changes.removals += u64::from(!matches!(tomb.target, Target::Signal(_)));
+            self.changes.removals += u64::from(!matches!(tomb.target, TombstoneTarget::Signal(_)));
             self.changes.fingerprint = None;
         }
         if let Some((sum, before)) = self.changes.fingerprint.zip(before) {
-            let after = self.term(fact.entry());
+            let after = self.fingerprint_term(fact.entry());
             self.changes.fingerprint = Some(sum.wrapping_sub(before).wrapping_add(after));
         }
     }
 
     /// Tracks the removal of a fact.
     pub(super) fn track_removal(&mut self, fact: Fact) {
-        self.history.forget(Subject::of(&fact));
+        self.history.forget(UndoSubject::of(&fact));
         self.changes.count += 1;
         self.changes.removals += 1;
         self.changes.fingerprint = None;
@@ -84,10 +88,10 @@ impl Replica {
     }
 
     /// Returns an entry's term in the fingerprint sum.
-    fn term(&self, entry: Entry) -> u128 {
+    fn fingerprint_term(&self, entry: EntryKey) -> u128 {
         match entry {
-            Entry::Signal(id, _) => self.signal_term(id),
-            Entry::Cell(key, origin) => {
+            EntryKey::Signal(id, _) => self.signal_term(id),
+            EntryKey::Cell(key, origin) => {
                 let runs = self.cell(&key, origin).map_or(0, |cell| cell.total);
                 let scope = key.scope.0.to_le_bytes();
                 let bundle = key.bundle;
@@ -98,8 +102,8 @@ impl Replica {
             }
             // A run that was shown nothing changes no cell, so a recurring task would otherwise get the same seed
             // again.
-            Entry::Other(id, origin) if id.kind == TALLY_KIND => {
-                let tally = self.other(id, origin).and_then(Tally::read);
+            EntryKey::Other(id, origin) if id.kind == TALLY_KIND => {
+                let tally = self.extension(id, origin).and_then(RunTally::read);
                 let runs: u64 = tally
                     .iter()
                     .flat_map(|tally| tally.periods.values())
@@ -116,9 +120,10 @@ impl Replica {
         let claims = self.claims(id).filter(|claim| !claim.body.is_outage());
         let authors = claims
             .map(|claim| claim.author)
-            .filter(|author| *author != Origin::BUILTIN);
+            .filter(|author| *author != FactOrigin::BUILTIN);
         let tenants: BTreeSet<u128> = authors.map(|author| author.tenant).collect();
-        let is_dead = self.signal(id).is_some_and(|signal| !signal.body.is_outage()) && self.is_dead(id);
+        let is_dead =
+            self.signal(id).is_some_and(|signal| !signal.body.is_outage()) && self.is_signal_revoked(id);
         odd(id).wrapping_mul(tenants.len() as u128 + (u128::from(is_dead) << 32))
     }
 }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use anthill_contracts::id::ScopePath;
-use anthill_contracts::knowledge::signal::{Origin, Signal};
+use anthill_contracts::knowledge::signal::{FactOrigin, Signal};
 use serde::Serialize;
 
-use crate::facts::fact::{ScopeCell, Stamp, Tomb};
+use crate::facts::fact::{ScopeCell, Stamp, Tombstone};
 
 /// A value with a stamp.
-pub(super) trait Stamped: PartialEq {
+pub(super) trait StampedValue: PartialEq {
     /// Returns the value's position among its origin's writes.
     fn stamp(&self) -> Stamp;
 
@@ -26,7 +26,7 @@ pub(super) fn content_hash(value: &impl Serialize) -> [u8; 32] {
 
 macro_rules! stamped {
     ($($value:ty as $plain:ty),*) => {
-        $(impl Stamped for (Stamp, $value) {
+        $(impl StampedValue for (Stamp, $value) {
             fn stamp(&self) -> Stamp {
                 self.0
             }
@@ -39,9 +39,9 @@ macro_rules! stamped {
     };
 }
 
-stamped!(Arc<Signal> as Signal, ScopePath as ScopePath, () as (), Tomb as Tomb);
+stamped!(Arc<Signal> as Signal, ScopePath as ScopePath, () as (), Tombstone as Tombstone);
 
-impl Stamped for ScopeCell {
+impl StampedValue for ScopeCell {
     fn stamp(&self) -> Stamp {
         self.stamp
     }
@@ -53,74 +53,74 @@ impl Stamped for ScopeCell {
 
 /// The result of comparing a value with the stored one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum StampComparison {
     /// The value is newer. Holds the stamp of the replaced value, if there was one.
     Newer(Option<Stamp>),
     /// The value is equal or older.
     Known,
     /// The value differs, but has the same stamp.
-    Contradicts,
+    Conflict,
 }
 
 /// Each origin's value for one subject, sorted by origin.
 #[derive(Debug, Clone)]
-pub(super) struct Claims<T>(Vec<(Origin, T)>);
+pub(super) struct OriginRegisters<T>(Vec<(FactOrigin, T)>);
 
-impl<T> Default for Claims<T> {
+impl<T> Default for OriginRegisters<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: Stamped> Claims<T> {
+impl<T: StampedValue> OriginRegisters<T> {
     /// Returns every claim, in origin order.
-    pub(super) fn all(&self) -> &[(Origin, T)] {
+    pub(super) fn all(&self) -> &[(FactOrigin, T)] {
         &self.0
     }
 
-    fn place(&self, origin: Origin) -> Result<usize, usize> {
+    fn position(&self, origin: FactOrigin) -> Result<usize, usize> {
         self.0.binary_search_by_key(&origin, |(of, _)| *of)
     }
 
     /// Returns one origin's claim.
-    pub(super) fn get(&self, origin: Origin) -> Option<&T> {
+    pub(super) fn get(&self, origin: FactOrigin) -> Option<&T> {
         self.get_key_value(origin).map(|(_, value)| value)
     }
 
     /// Returns one origin's claim with the origin.
-    pub(super) fn get_key_value(&self, origin: Origin) -> Option<&(Origin, T)> {
-        Some(&self.0[self.place(origin).ok()?])
+    pub(super) fn get_key_value(&self, origin: FactOrigin) -> Option<&(FactOrigin, T)> {
+        Some(&self.0[self.position(origin).ok()?])
     }
 
     /// Merges an origin's value: the larger stamp wins, and on equal stamps the larger hash. Returns how the value
     /// compared with the stored one.
-    pub(super) fn settle(&mut self, origin: Origin, value: T) -> Order {
-        let held = match self.place(origin) {
+    pub(super) fn merge(&mut self, origin: FactOrigin, value: T) -> StampComparison {
+        let held = match self.position(origin) {
             Ok(place) => &mut self.0[place].1,
             Err(place) => {
                 // Grow slowly, since entries usually have a single claim.
                 self.0.reserve_exact(self.0.len() / 2 + 1);
                 self.0.insert(place, (origin, value));
-                return Order::Newer(None);
+                return StampComparison::Newer(None);
             }
         };
         let order = held.stamp().cmp(&value.stamp());
         if order.is_gt() || *held == value {
-            return Order::Known;
+            return StampComparison::Known;
         }
         let before = held.stamp();
         if order.is_lt() {
             *held = value;
-            return Order::Newer(Some(before));
+            return StampComparison::Newer(Some(before));
         }
         if held.hash() < value.hash() {
             *held = value;
         }
-        Order::Contradicts
+        StampComparison::Conflict
     }
 
-    pub(super) fn remove(&mut self, origin: Origin) {
-        if let Ok(place) = self.place(origin) {
+    pub(super) fn remove(&mut self, origin: FactOrigin) {
+        if let Ok(place) = self.position(origin) {
             self.0.remove(place);
         }
     }

@@ -8,63 +8,63 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, FIRST_ID, Replica};
-use crate::facts::fact::{Cell, Fact, Other, ScopeCell, ScopeId};
+use super::{EntryKey, FIRST_ID, Replica};
+use crate::facts::fact::{EvidenceCell, ExtensionFact, Fact, ScopeCell, ScopeId};
 use crate::facts::replica::notes::SHORTLIST;
 
 /// The subject of an undo record. Signals and embeddings sort by their scope tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Subject {
+pub enum UndoSubject {
     /// One origin's claim of a signal.
-    Signal(ScopeId, SignalId, Origin),
+    Signal(ScopeId, SignalId, FactOrigin),
     /// The embedding of a document, by its hash.
     Embedding(ScopeId, SignalId),
     /// Any other entry.
-    Entry(Entry),
+    Entry(EntryKey),
 }
 
 /// The value of a subject before a change. Only evidence and shortlists are overwritten. Everything else is either
 /// present or absent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Earlier {
+pub enum PreviousValue {
     /// The subject did not exist.
     Absent,
     /// Evidence for a signal.
-    Cell(Cell),
+    Cell(EvidenceCell),
     /// Evidence for a scope.
-    ScopeCell((Origin, ScopeCell)),
+    ScopeCell((FactOrigin, ScopeCell)),
     /// A shortlist of conventions.
-    Shortlist(Box<Other>),
+    Shortlist(Box<ExtensionFact>),
 }
 
 /// A subject, and the newest version for which its record applies.
-pub type RecordKey = (Subject, u64);
+pub type RecordKey = (UndoSubject, u64);
 
 /// The undo log that makes pinned versions of a replica readable.
 #[derive(Debug, Clone, Default)]
-pub struct History {
+pub struct UndoLog {
     /// The number of readers of each version.
     pins: BTreeMap<u64, usize>,
-    records: BTreeMap<RecordKey, Earlier>,
-    by_version: BTreeMap<u64, BTreeSet<Subject>>,
-    /// Records that were added or dropped since [`History::take_unsaved`].
+    records: BTreeMap<RecordKey, PreviousValue>,
+    by_version: BTreeMap<u64, BTreeSet<UndoSubject>>,
+    /// Records that were added or dropped since [`UndoLog::take_unsaved`].
     unsaved: BTreeSet<RecordKey>,
     last_version: u64,
     /// The version that reads see, or `None` for the current state.
-    reading: Option<u64>,
+    selected: Option<u64>,
 }
 
-impl History {
+impl UndoLog {
     /// Returns a new version number for the current state.
     pub const fn new_version(&mut self) -> u64 {
         self.last_version += 1;
         self.last_version
     }
 
-    /// Keeps a version readable until the matching [`History::unpin`].
+    /// Keeps a version readable until the matching [`UndoLog::unpin`].
     pub fn pin(&mut self, version: u64) {
         self.last_version = self.last_version.max(version);
         *self.pins.entry(version).or_default() += 1;
@@ -88,7 +88,7 @@ impl History {
     }
 
     /// Loads stored records. Their versions must be pinned first; records that none of them needs are dropped.
-    pub fn restore(&mut self, records: Vec<(RecordKey, Earlier)>) {
+    pub fn restore(&mut self, records: Vec<(RecordKey, PreviousValue)>) {
         for ((subject, version), earlier) in records {
             self.last_version = self.last_version.max(version);
             self.by_version.entry(version).or_default().insert(subject);
@@ -98,7 +98,7 @@ impl History {
     }
 
     /// Returns the records that changed since the last call, with `None` for each dropped one.
-    pub fn take_unsaved(&mut self) -> Vec<(RecordKey, Option<Earlier>)> {
+    pub fn take_unsaved(&mut self) -> Vec<(RecordKey, Option<PreviousValue>)> {
         let keys = std::mem::take(&mut self.unsaved).into_iter();
         keys.map(|key| (key, self.records.get(&key).cloned())).collect()
     }
@@ -109,23 +109,25 @@ impl History {
     }
 
     /// Records a subject's value before a change, unless no pinned version needs it.
-    pub fn record(&mut self, subject: Subject, earlier: Earlier) {
-        if let Some(newest) = self.unrecorded(subject) {
+    pub fn record(&mut self, subject: UndoSubject, earlier: PreviousValue) {
+        if let Some(newest) = self.unrecorded_version(subject) {
             self.insert((subject, newest), earlier);
         }
     }
 
     /// Returns a tree's additions since the version being read: the IDs with a newer claim or task document, and the
     /// documents with a newer embedding.
-    pub fn added_to(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
-        let Some(version) = self.reading else {
+    pub fn additions(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
+        let Some(version) = self.selected else {
             return Default::default();
         };
-        let since = |first: Subject| {
+        let since = |first: UndoSubject| {
             let keys = self.records.range((first, 0)..).map(|(key, _)| *key);
             let of_tree = keys.map_while(move |(subject, at)| match (first, subject) {
-                (Subject::Signal(..), Subject::Signal(of, id, _))
-                | (Subject::Embedding(..), Subject::Embedding(of, id)) => (of == tree).then_some((id, at)),
+                (UndoSubject::Signal(..), UndoSubject::Signal(of, id, _))
+                | (UndoSubject::Embedding(..), UndoSubject::Embedding(of, id)) => {
+                    (of == tree).then_some((id, at))
+                }
                 _ => None,
             });
             of_tree
@@ -134,37 +136,37 @@ impl History {
                 .collect()
         };
         let id = FIRST_ID;
-        let origin = Origin { tenant: 0, node: 0 };
+        let origin = FactOrigin { tenant: 0, node: 0 };
         (
-            since(Subject::Signal(tree, id, origin)),
-            since(Subject::Embedding(tree, id)),
+            since(UndoSubject::Signal(tree, id, origin)),
+            since(UndoSubject::Embedding(tree, id)),
         )
     }
 
     /// Makes reads see this version, or the current state for `None`. Nothing may be written while a version is
     /// selected.
     pub const fn select(&mut self, version: Option<u64>) {
-        self.reading = version;
+        self.selected = version;
     }
 
     /// Returns whether reads see a selected version.
     pub(super) const fn is_selected(&self) -> bool {
-        self.reading.is_some()
+        self.selected.is_some()
     }
 
     /// Returns the subject's value in the version being read, if it has changed since.
-    pub(super) fn earlier(&self, subject: impl FnOnce() -> Subject) -> Option<&Earlier> {
-        let version = self.reading.filter(|_| !self.records.is_empty())?;
+    pub(super) fn previous_value(&self, subject: impl FnOnce() -> UndoSubject) -> Option<&PreviousValue> {
+        let version = self.selected.filter(|_| !self.records.is_empty())?;
         self.first(subject(), version..u64::MAX)
     }
 
     /// Returns whether an entry exists in the version being read, given that it exists now.
-    pub(super) fn has(&self, entry: Entry) -> bool {
-        self.earlier(|| Subject::Entry(entry)) != Some(&Earlier::Absent)
+    pub(super) fn has(&self, entry: EntryKey) -> bool {
+        self.previous_value(|| UndoSubject::Entry(entry)) != Some(&PreviousValue::Absent)
     }
 
     /// Drops the records of a subject that was removed.
-    pub(super) fn forget(&mut self, subject: Subject) {
+    pub(super) fn forget(&mut self, subject: UndoSubject) {
         let records = self.records.range((subject, 0)..(subject, u64::MAX));
         for key in records.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.remove(key);
@@ -172,14 +174,14 @@ impl History {
     }
 
     /// Returns the newest pinned version, if it has no record for this subject yet.
-    fn unrecorded(&self, subject: Subject) -> Option<u64> {
+    fn unrecorded_version(&self, subject: UndoSubject) -> Option<u64> {
         let (newest, _) = self.pins.last_key_value()?;
         self.first(subject, *newest..u64::MAX)
             .is_none()
             .then_some(*newest)
     }
 
-    fn first(&self, subject: Subject, versions: std::ops::Range<u64>) -> Option<&Earlier> {
+    fn first(&self, subject: UndoSubject, versions: std::ops::Range<u64>) -> Option<&PreviousValue> {
         let mut records = self
             .records
             .range((subject, versions.start)..(subject, versions.end));
@@ -191,7 +193,7 @@ impl History {
         let mut unneeded = Vec::new();
         for (version, subjects) in self.by_version.range(versions) {
             let reader = self.pins.range(..=version).next_back().map(|(reader, _)| *reader);
-            let is_unneeded = |subject: &&Subject| {
+            let is_unneeded = |subject: &&UndoSubject| {
                 reader.is_none_or(|reader| self.first(**subject, reader..*version).is_some())
             };
             unneeded.extend(
@@ -206,7 +208,7 @@ impl History {
         }
     }
 
-    fn insert(&mut self, key: RecordKey, earlier: Earlier) {
+    fn insert(&mut self, key: RecordKey, earlier: PreviousValue) {
         self.by_version.entry(key.1).or_default().insert(key.0);
         self.records.insert(key, earlier);
         self.unsaved.insert(key);
@@ -223,7 +225,7 @@ impl History {
     }
 }
 
-impl Subject {
+impl UndoSubject {
     /// Returns the subject that a fact changes.
     pub fn of(fact: &Fact) -> Self {
         match fact {
@@ -235,7 +237,7 @@ impl Subject {
     }
 }
 
-impl Earlier {
+impl PreviousValue {
     /// Returns the record for an entry that had this value, or `None` if changes to such values are not undone.
     fn of(value: Option<&Fact>) -> Option<Self> {
         match value {
@@ -249,38 +251,38 @@ impl Earlier {
 }
 
 impl Replica {
-    pub const fn history(&self) -> &History {
+    pub const fn history(&self) -> &UndoLog {
         &self.history
     }
 
     /// Returns the undo log, to pin, select or store versions.
-    pub const fn history_mut(&mut self) -> &mut History {
+    pub const fn history_mut(&mut self) -> &mut UndoLog {
         &mut self.history
     }
 
     /// Returns the undo record to add if this fact turns out to change its entry.
-    pub(super) fn undo_for(&self, fact: &Fact) -> Option<(Subject, Earlier)> {
+    pub(super) fn undo_for(&self, fact: &Fact) -> Option<(UndoSubject, PreviousValue)> {
         let applies_at_once = matches!(fact, Fact::Tomb { .. })
             || matches!(fact, Fact::Other { other, .. } if other.kind != SHORTLIST);
         if self.history.pins.is_empty() || applies_at_once {
             return None;
         }
-        let subject = Subject::of(fact);
-        self.history.unrecorded(subject)?;
-        Some((subject, Earlier::of(self.fact(fact.entry()).as_ref())?))
+        let subject = UndoSubject::of(fact);
+        self.history.unrecorded_version(subject)?;
+        Some((subject, PreviousValue::of(self.fact(fact.entry()).as_ref())?))
     }
 
     /// Adds the records that make `version` read like the full copy `copy`. Call this for the newest version first.
     pub fn record_copy(&mut self, version: u64, copy: Vec<Fact>) {
-        let copy: BTreeMap<Entry, Fact> = copy.into_iter().map(|fact| (fact.entry(), fact)).collect();
+        let copy: BTreeMap<EntryKey, Fact> = copy.into_iter().map(|fact| (fact.entry(), fact)).collect();
         let is_versioned = |fact: &Fact| {
-            fact.origin() != Origin::BUILTIN && !matches!(fact, Fact::Tomb { .. } | Fact::Other { .. })
+            fact.origin() != FactOrigin::BUILTIN && !matches!(fact, Fact::Tomb { .. } | Fact::Other { .. })
         };
         for fact in self.facts().filter(is_versioned).collect::<Vec<_>>() {
-            let subject = Subject::of(&fact);
+            let subject = UndoSubject::of(&fact);
             let then = copy.get(&fact.entry());
             let differs = then != Some(&fact) || self.history.first(subject, version..u64::MAX).is_some();
-            if let Some(earlier) = Earlier::of(then).filter(|_| differs) {
+            if let Some(earlier) = PreviousValue::of(then).filter(|_| differs) {
                 self.history.insert((subject, version), earlier);
             }
         }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use super::{Entry, Stream, Versions};
+use super::{EntryKey, OriginStream, VersionVector};
 
 /// Maximum number of streams in a replica. Beyond it, facts of unknown streams are rejected.
 pub const STREAMS_MAX: usize = 65_536;
@@ -19,58 +19,58 @@ pub type Proof = Box<[u8]>;
 
 /// A reference to the storage of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Item {
+pub(super) enum LogItem {
     /// A cell in this slot of the cell table.
     Slot(u32),
     /// Any other entry.
-    Entry(Entry),
+    Entry(EntryKey),
 }
 
 /// The log of one stream.
 #[derive(Debug, Clone)]
-pub(super) struct Log {
-    pub(super) stream: Stream,
+pub(super) struct StreamLog {
+    pub(super) stream: OriginStream,
     /// The number by which cells refer to the stream.
     pub(super) number: u32,
     /// The sequence number up to which all writes have been merged.
     pub(super) head: u64,
     /// The time of the stream's latest activity.
-    pub(super) seen: u64,
+    pub(super) last_activity: u64,
     /// Whether this node writes the stream.
-    pub(super) is_own: bool,
+    pub(super) is_local: bool,
     /// The sequence numbers before and after the latest gap that the local writer skipped.
-    pub(super) leap: (u64, u64),
+    pub(super) last_gap: (u64, u64),
     cells: BTreeMap<u64, u32>,
-    rest: BTreeMap<u64, Entry>,
+    other_entries: BTreeMap<u64, EntryKey>,
     /// The proofs of items, by sequence number.
     proofs: BTreeMap<u64, Proof>,
 }
 
-impl Log {
+impl StreamLog {
     /// Returns the items with sequence numbers above `after` and up to `upto`, oldest first.
-    pub(super) fn between(&self, after: u64, upto: u64) -> impl Iterator<Item = (u64, Item)> + '_ {
+    pub(super) fn between(&self, after: u64, upto: u64) -> impl Iterator<Item = (u64, LogItem)> + '_ {
         let from = after.saturating_add(1);
         let upto = upto.max(from);
         let mut cells = self.cells.range(from..=upto).peekable();
-        let mut rest = self.rest.range(from..=upto).peekable();
+        let mut rest = self.other_entries.range(from..=upto).peekable();
         std::iter::from_fn(move || {
             let cell_first = match (cells.peek(), rest.peek()) {
                 (Some((a, _)), Some((b, _))) => a <= b,
                 (cell, _) => cell.is_some(),
             };
             if cell_first {
-                cells.next().map(|(seq, slot)| (*seq, Item::Slot(*slot)))
+                cells.next().map(|(seq, slot)| (*seq, LogItem::Slot(*slot)))
             } else {
-                rest.next().map(|(seq, entry)| (*seq, Item::Entry(*entry)))
+                rest.next().map(|(seq, entry)| (*seq, LogItem::Entry(*entry)))
             }
         })
     }
 
     /// Advances the head to `seq`, and then over any consecutive entries that arrived out of order.
-    pub(super) fn come_to(&mut self, seq: u64) {
+    pub(super) fn advance_to(&mut self, seq: u64) {
         self.head = self.head.max(seq);
         while let Some(next) = self.head.checked_add(1) {
-            if !self.cells.contains_key(&next) && !self.rest.contains_key(&next) {
+            if !self.cells.contains_key(&next) && !self.other_entries.contains_key(&next) {
                 return;
             }
             self.head = next;
@@ -79,29 +79,29 @@ impl Log {
 
     /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
-        self.cells.len() + self.rest.len()
+        self.cells.len() + self.other_entries.len()
     }
 
     /// Records an entry. Returns `true` if another entry already has this sequence number, which means that the origin
     /// has used it twice.
-    pub(super) fn note(&mut self, seq: u64, item: Item) -> bool {
+    pub(super) fn insert(&mut self, seq: u64, item: LogItem) -> bool {
         match item {
-            Item::Slot(slot) => {
+            LogItem::Slot(slot) => {
                 let before = self.cells.insert(seq, slot);
-                before.is_some_and(|held| held != slot) || self.rest.contains_key(&seq)
+                before.is_some_and(|held| held != slot) || self.other_entries.contains_key(&seq)
             }
-            Item::Entry(entry) => {
-                let before = self.rest.insert(seq, entry);
+            LogItem::Entry(entry) => {
+                let before = self.other_entries.insert(seq, entry);
                 before.is_some_and(|held| held != entry) || self.cells.contains_key(&seq)
             }
         }
     }
 
     /// Removes an item and its proof, if it is the item at `seq`.
-    pub(super) fn forget(&mut self, seq: u64, item: Item) {
+    pub(super) fn remove(&mut self, seq: u64, item: LogItem) {
         let is_gone = match item {
-            Item::Slot(slot) => take_out(&mut self.cells, seq, &slot),
-            Item::Entry(entry) => take_out(&mut self.rest, seq, &entry),
+            LogItem::Slot(slot) => remove_if_equal(&mut self.cells, seq, &slot),
+            LogItem::Entry(entry) => remove_if_equal(&mut self.other_entries, seq, &entry),
         };
         if is_gone {
             self.proofs.remove(&seq);
@@ -109,13 +109,13 @@ impl Log {
     }
 
     /// Returns an item's proof, if it is the only item at `seq`.
-    pub(super) fn proof(&self, seq: u64, item: Item) -> Option<&Proof> {
-        self.proofs.get(&seq).filter(|_| self.stands_alone(seq, item))
+    pub(super) fn proof(&self, seq: u64, item: LogItem) -> Option<&Proof> {
+        self.proofs.get(&seq).filter(|_| self.is_only_item(seq, item))
     }
 
     /// Stores an item's proof for as long as the item. Returns `false` unless it is the only item at `seq`.
-    pub(super) fn keep_proof(&mut self, seq: u64, item: Item, proof: Proof) -> bool {
-        let stands = self.stands_alone(seq, item);
+    pub(super) fn store_proof(&mut self, seq: u64, item: LogItem, proof: Proof) -> bool {
+        let stands = self.is_only_item(seq, item);
         if stands {
             self.proofs.insert(seq, proof);
         }
@@ -127,25 +127,29 @@ impl Log {
         self.proofs.remove(&seq);
     }
 
-    fn stands_alone(&self, seq: u64, item: Item) -> bool {
+    fn is_only_item(&self, seq: u64, item: LogItem) -> bool {
         match item {
-            Item::Slot(slot) => self.cells.get(&seq) == Some(&slot) && !self.rest.contains_key(&seq),
-            Item::Entry(entry) => self.rest.get(&seq) == Some(&entry) && !self.cells.contains_key(&seq),
+            LogItem::Slot(slot) => {
+                self.cells.get(&seq) == Some(&slot) && !self.other_entries.contains_key(&seq)
+            }
+            LogItem::Entry(entry) => {
+                self.other_entries.get(&seq) == Some(&entry) && !self.cells.contains_key(&seq)
+            }
         }
     }
 
     /// Estimates the memory used in bytes, assuming that B-tree nodes are at least half full.
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
-            + self.cells.len() * node_share(size_of::<u64>() + size_of::<u32>())
-            + self.rest.len() * node_share(size_of::<u64>() + size_of::<Entry>())
-            + self.proofs.len() * node_share(size_of::<u64>() + size_of::<Proof>())
+            + self.cells.len() * btree_bytes_per_item(size_of::<u64>() + size_of::<u32>())
+            + self.other_entries.len() * btree_bytes_per_item(size_of::<u64>() + size_of::<EntryKey>())
+            + self.proofs.len() * btree_bytes_per_item(size_of::<u64>() + size_of::<Proof>())
             + self.proofs.values().map(|proof| proof.len()).sum::<usize>()
     }
 }
 
 /// Removes the item at `seq` if it equals `item`, and returns whether it did.
-fn take_out<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &T) -> bool {
+fn remove_if_equal<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &T) -> bool {
     match items.entry(seq) {
         btree_map::Entry::Occupied(held) if held.get() == item => {
             held.remove();
@@ -157,22 +161,22 @@ fn take_out<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &T) -> b
 
 /// Estimates the bytes of a B-tree per item of this size. A node holds up to 11 items and three words, including the
 /// allocator's. Insertion in ascending order leaves six items per node.
-pub(super) const fn node_share(item: usize) -> usize {
+pub(super) const fn btree_bytes_per_item(item: usize) -> usize {
     (11 * item + 24).div_ceil(6)
 }
 
 /// The logs of all streams, by number and by stream ID.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Logs {
-    all: Vec<Log>,
-    numbers: BTreeMap<Stream, u32>,
+pub(super) struct StreamLogs {
+    all: Vec<StreamLog>,
+    numbers: BTreeMap<OriginStream, u32>,
     /// The most recently looked-up stream, cached because facts arrive stream by stream.
-    last: Option<(Stream, u32)>,
+    last: Option<(OriginStream, u32)>,
 }
 
-impl Logs {
+impl StreamLogs {
     /// Returns a stream's number, assigning one if necessary. Returns `None` if there are too many streams.
-    pub(super) fn intern(&mut self, stream: Stream) -> Option<u32> {
+    pub(super) fn intern(&mut self, stream: OriginStream) -> Option<u32> {
         if let Some(number) = self.number(stream) {
             return Some(number);
         }
@@ -183,15 +187,15 @@ impl Logs {
         if self.numbers.len() >= STREAMS_MAX {
             return None;
         }
-        self.all.push(Log {
+        self.all.push(StreamLog {
             stream,
             number,
             head: 0,
-            seen: 0,
-            is_own: false,
-            leap: (0, 0),
+            last_activity: 0,
+            is_local: false,
+            last_gap: (0, 0),
             cells: BTreeMap::new(),
-            rest: BTreeMap::new(),
+            other_entries: BTreeMap::new(),
             proofs: BTreeMap::new(),
         });
         self.numbers.insert(stream, number);
@@ -200,9 +204,9 @@ impl Logs {
 
     /// Returns a copy with only the streams' IDs and heads.
     pub(super) fn without_entries(&self) -> Self {
-        let empty = |log: &Log| Log {
+        let empty = |log: &StreamLog| StreamLog {
             cells: BTreeMap::new(),
-            rest: BTreeMap::new(),
+            other_entries: BTreeMap::new(),
             proofs: BTreeMap::new(),
             ..*log
         };
@@ -214,26 +218,26 @@ impl Logs {
     }
 
     /// Returns a stream's log.
-    pub(super) fn find(&self, stream: Stream) -> Option<&Log> {
+    pub(super) fn find(&self, stream: OriginStream) -> Option<&StreamLog> {
         self.numbers.get(&stream).map(|number| self.at(*number))
     }
 
-    pub(super) fn find_mut(&mut self, stream: Stream) -> Option<&mut Log> {
+    pub(super) fn find_mut(&mut self, stream: OriginStream) -> Option<&mut StreamLog> {
         let number = self.number(stream)?;
         Some(self.at_mut(number))
     }
 
     /// Returns a stream's log, creating an empty one only while there are fewer than `IDLE_STREAMS_MAX` streams.
     /// Streams without facts must not use up the capacity that facts need.
-    pub(super) fn find_or_idle(&mut self, stream: Stream, now: u64) -> Option<&mut Log> {
+    pub(super) fn find_or_insert_idle(&mut self, stream: OriginStream, now: u64) -> Option<&mut StreamLog> {
         if self.number(stream).is_none() && self.numbers.len() < IDLE_STREAMS_MAX {
             let number = self.intern(stream)?;
-            self.at_mut(number).seen = now;
+            self.at_mut(number).last_activity = now;
         }
         self.find_mut(stream)
     }
 
-    fn number(&mut self, stream: Stream) -> Option<u32> {
+    fn number(&mut self, stream: OriginStream) -> Option<u32> {
         if let Some((_, number)) = self.last.filter(|(last, _)| *last == stream) {
             return Some(number);
         }
@@ -243,28 +247,28 @@ impl Logs {
     }
 
     /// Returns the log of the stream with this number.
-    pub(super) fn at(&self, number: u32) -> &Log {
+    pub(super) fn at(&self, number: u32) -> &StreamLog {
         &self.all[number as usize]
     }
 
-    pub(super) fn at_mut(&mut self, number: u32) -> &mut Log {
+    pub(super) fn at_mut(&mut self, number: u32) -> &mut StreamLog {
         &mut self.all[number as usize]
     }
 
     /// Returns the logs, ordered by origin and incarnation.
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Log> {
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &StreamLog> {
         self.numbers.values().map(|number| self.at(*number))
     }
 
     /// Returns the version vector.
-    pub(super) fn versions(&self) -> Versions {
+    pub(super) fn versions(&self) -> VersionVector {
         let come_to = self.iter().filter(|log| log.head > 0);
         come_to.map(|log| (log.stream, log.head)).collect()
     }
 
     /// Drops the empty streams that have been inactive since `before`, if there are many streams. Their numbers stay
     /// allocated until the replica is reloaded, because cells refer to streams by number.
-    pub(super) fn forget_silent(&mut self, before: u64) {
+    pub(super) fn prune_idle(&mut self, before: u64) {
         if self.numbers.len() <= IDLE_STREAMS_MAX {
             return;
         }
@@ -272,14 +276,14 @@ impl Logs {
         let logs = &self.all;
         self.numbers.retain(|_, number| {
             let log = &logs[*number as usize];
-            log.len() > 0 || log.seen >= before
+            log.len() > 0 || log.last_activity >= before
         });
     }
 
     /// Estimates the memory used, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.all.iter().map(Log::memory_bytes).sum::<usize>()
-            + self.numbers.len() * 2 * size_of::<(Stream, u32)>()
+        self.all.iter().map(StreamLog::memory_bytes).sum::<usize>()
+            + self.numbers.len() * 2 * size_of::<(OriginStream, u32)>()
     }
 }
 

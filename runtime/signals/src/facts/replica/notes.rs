@@ -1,13 +1,13 @@
 //! Lesson notes: the metadata that a tenant records about its lessons, besides their evidence.
 //!
-//! A note is an [`Other`] of an evidence kind, so it never leaves the tenant, older releases forward it unread, and it
+//! A note is an [`ExtensionFact`] of an evidence kind, so it never leaves the tenant, older releases forward it unread, and it
 //! is erased with its lesson. Empty content withdraws a note.
 
 use anthill_contracts::id::{JobId, SignalId};
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use super::Replica;
-use crate::facts::fact::{Other, ScopeId};
+use crate::facts::fact::{ExtensionFact, ScopeId};
 
 /// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the
 /// lesson that the task first taught, from which others may have inherited it.
@@ -36,7 +36,7 @@ pub const REVISION: u8 = 151;
 pub const RECURRENCE: u8 = 152;
 
 /// The number of runs that were shown a lesson.
-pub const SHOWINGS: u8 = 153;
+pub const IMPRESSIONS: u8 = 153;
 
 /// The cost of a scope's checked tasks, by day. The key is the scope's ID.
 pub const COSTS: u8 = 154;
@@ -46,7 +46,7 @@ pub const REJECTED_REPLY: u8 = 155;
 
 /// Relevance feedback: for each word of one of a lesson's tasks, the number of successful tasks that had it. The key is
 /// that document's hash. The content has only counts, no words.
-pub const KEPT_WORDS: u8 = 156;
+pub const TERM_FEEDBACK: u8 = 156;
 
 /// Prompts peers to purge their files, because an erasure has withdrawn tasks whose lessons remain. The content is the
 /// time of the erasure.
@@ -59,8 +59,8 @@ pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=ERASURE;
 pub const TASK_BYTES_MAX: usize = 4000;
 
 /// Creates a note about a lesson. The writer sets its time.
-pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
-    Other {
+pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> ExtensionFact {
+    ExtensionFact {
         kind,
         at: 0,
         about: Some(lesson),
@@ -70,8 +70,8 @@ pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
 }
 
 /// Creates a note that is identified by a key instead of a lesson. The writer sets its time.
-pub const fn named(kind: u8, key: Vec<u8>, content: Vec<u8>) -> Other {
-    Other {
+pub const fn keyed(kind: u8, key: Vec<u8>, content: Vec<u8>) -> ExtensionFact {
+    ExtensionFact {
         kind,
         at: 0,
         about: None,
@@ -81,15 +81,20 @@ pub const fn named(kind: u8, key: Vec<u8>, content: Vec<u8>) -> Other {
 }
 
 /// Returns a tenant's notes of one kind about a lesson.
-pub fn of(replica: &Replica, kind: u8, lesson: SignalId, tenant: u128) -> impl Iterator<Item = &Other> {
-    let notes = replica.others_about(lesson, kind);
+pub fn for_lesson(
+    replica: &Replica,
+    kind: u8,
+    lesson: SignalId,
+    tenant: u128,
+) -> impl Iterator<Item = &ExtensionFact> {
+    let notes = replica.extensions_about(lesson, kind);
     notes
         .filter(move |(origin, _)| origin.tenant == tenant)
         .map(|(_, note)| note)
 }
 
 /// Returns the job and the text of a note of the kind [`TASK`].
-pub fn task(note: &Other) -> Option<(JobId, &str)> {
+pub fn task(note: &ExtensionFact) -> Option<(JobId, &str)> {
     let (job, text) = note.content.split_first_chunk().filter(|_| note.kind == TASK)?;
     Some((
         JobId::from_bytes(*job),
@@ -101,7 +106,7 @@ pub fn task(note: &Other) -> Option<(JobId, &str)> {
 
 /// Returns the time of a tenant's latest decision on a lesson's successor, and that successor.
 pub fn succession(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<(u64, Option<SignalId>)> {
-    let decisions = of(replica, SUCCESSOR, lesson, tenant).filter_map(|note| {
+    let decisions = for_lesson(replica, SUCCESSOR, lesson, tenant).filter_map(|note| {
         let (at, successor) = note.content.split_first_chunk()?;
         Some((u64::from_be_bytes(*at).min(note.at), ids(successor).next()))
     });
@@ -116,26 +121,26 @@ pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<Si
         succession(replica, id, tenant)
             .is_some_and(|back| back.1 == Some(lesson) && (back.0, id) > (at, lesson))
     };
-    successor.filter(|id| !replica.is_dead(*id) && !is_reversed(*id))
+    successor.filter(|id| !replica.is_signal_revoked(*id) && !is_reversed(*id))
 }
 
 /// Returns whether a lesson is marked [`UNCHECKED`], and no node has withdrawn the mark.
 pub fn is_unchecked(replica: &Replica, lesson: SignalId, tenant: u128) -> bool {
-    of(replica, UNCHECKED, lesson, tenant)
+    for_lesson(replica, UNCHECKED, lesson, tenant)
         .map(|mark| !mark.content.is_empty())
         .min()
         == Some(true)
 }
 
 /// Returns the note that lists these lessons for a scope.
-pub fn shortlist(scope: ScopeId, lessons: &[SignalId]) -> Other {
+pub fn shortlist(scope: ScopeId, lessons: &[SignalId]) -> ExtensionFact {
     let ids = lessons.iter().flat_map(SignalId::as_bytes).copied().collect();
-    named(SHORTLIST, scope.0.to_be_bytes().to_vec(), ids)
+    keyed(SHORTLIST, scope.0.to_be_bytes().to_vec(), ids)
 }
 
 /// Returns each origin's shortlist for a scope, in the version being read.
-pub fn shortlists(replica: &Replica, scope: ScopeId) -> impl Iterator<Item = (Origin, &Other)> {
-    replica.others_named(shortlist(scope, &[]).id())
+pub fn shortlists(replica: &Replica, scope: ScopeId) -> impl Iterator<Item = (FactOrigin, &ExtensionFact)> {
+    replica.extensions_by_id(shortlist(scope, &[]).id())
 }
 
 /// Decodes a list of IDs.

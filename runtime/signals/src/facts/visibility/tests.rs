@@ -6,7 +6,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use super::*;
 use crate::facts::dedup;
 use crate::facts::fact::CellKey;
-use crate::facts::writer::Writer;
+use crate::facts::writer::FactWriter;
 
 /// The tenant that has found the signal, and the one that is to hear of it.
 const TENANTS: [u128; 2] = [1, 2];
@@ -24,7 +24,7 @@ fn signal(text: &str, share: Visibility) -> Signal {
         tokens: 9,
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin::default(),
+        author: FactOrigin::default(),
         born_in: None,
         created: Timestamp(0),
         bundle: BundleClass::default(),
@@ -38,11 +38,11 @@ fn signal(text: &str, share: Visibility) -> Signal {
 fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expected: (bool, bool)) {
     let mut replica = Replica::default();
     let [author, reader] = TENANTS;
-    let origin = Origin {
+    let origin = FactOrigin {
         tenant: author,
         node: 1,
     };
-    let mut writer = Writer::resume(&replica, origin, 0);
+    let mut writer = FactWriter::resume(&replica, origin, 0);
     let said = signal(text, share);
     let key = CellKey {
         signal: said.id,
@@ -50,7 +50,7 @@ fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expect
         bundle: BundleClass::default(),
     };
     let fact = writer.claim(&mut replica, said);
-    writer.cell(&mut replica, key, 0, |cell| {
+    writer.update_cell(&mut replica, key, 0, |cell| {
         cell.slow.n = 9 << 16;
         cell.slow.y = successes << 16;
     });
@@ -64,7 +64,7 @@ fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expect
     let sender: BTreeSet<u128> = tenants.iter().copied().collect();
     let told = (
         audience.may_be_sent(&replica, &fact, &sender),
-        audience.may_take(&fact),
+        audience.may_accept(&fact),
     );
     assert_eq!(
         told, expected,
@@ -73,7 +73,7 @@ fn check(text: &str, share: Visibility, successes: u32, tenants: &[u128], expect
 }
 
 #[test]
-fn a_signal_goes_to_others_when_it_is_shared_and_clean_and_has_helped() {
+fn only_public_clean_and_proven_signals_reach_other_tenants() {
     let advice = "Read the captions first.";
     let secret = "Log in with sk-abcdefgh12345678.";
     let [author, reader] = TENANTS;

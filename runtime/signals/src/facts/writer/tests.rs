@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn writes_are_counted_since_the_last_start_of_their_writer() {
-    let start = count_at_start(1_790_000_000_000);
-    let next = count_at_start(1_790_000_000_001);
+fn writes_are_counted_from_the_writers_last_start() {
+    let start = seq_at_start(1_790_000_000_000);
+    let next = seq_at_start(1_790_000_000_001);
     for (earlier, later, expected) in [
         (5, 5, 0),
         (5, 9, 4),

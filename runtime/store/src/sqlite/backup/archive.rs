@@ -11,7 +11,7 @@ use anthill_contracts::ports::store::StoreError;
 use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
 
-use super::files::{self, failure};
+use super::files::{self, file_error};
 use super::layout;
 use crate::sqlite::directory;
 
@@ -31,7 +31,7 @@ const TRAILER: &str = "\nanthill-backup blake3 ";
 const TRAILER_BYTES: u64 = TRAILER.len() as u64 + 65;
 
 /// The first bytes of gzip, zstd, xz, bzip2 and zip files.
-const COMPRESSED: [&[u8]; 5] = [
+const COMPRESSION_MAGICS: [&[u8]; 5] = [
     b"\x1f\x8b",
     b"\x28\xb5\x2f\xfd",
     b"\xfd7zXZ",
@@ -41,7 +41,7 @@ const COMPRESSED: [&[u8]; 5] = [
 
 /// The description of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub struct BackupManifest {
     /// The format of the backup file. Each database in it has a separate format version.
     pub format: u32,
     /// The version of anthill that wrote it.
@@ -55,25 +55,25 @@ pub struct Manifest {
     pub unfinished_jobs: u64,
 }
 
-impl Manifest {
+impl BackupManifest {
     /// The newest format that this version reads.
     pub const FORMAT: u32 = 1;
 }
 
 /// The one field that the manifests of all formats have.
 #[derive(Deserialize)]
-struct Versioned {
+struct ManifestVersion {
     format: u32,
 }
 
 /// A backup file whose checksum has been verified.
-pub(super) struct Archive {
-    pub(super) manifest: Manifest,
+pub(super) struct BackupArchive {
+    pub(super) manifest: BackupManifest,
     path: PathBuf,
     file: File,
 }
 
-impl Archive {
+impl BackupArchive {
     /// Opens a file and verifies its checksum.
     pub(super) fn open(path: &Path) -> Result<Self, UserError> {
         let unreadable = |error: io::Error| invalid(path, &format!("cannot be read: {error}"));
@@ -84,19 +84,19 @@ impl Archive {
         let mut head = Vec::new();
         let mut start = (&file).take(MANIFEST_BYTES_MAX);
         start.read_to_end(&mut head).map_err(unreadable)?;
-        if let Some(why) = why_foreign(&head) {
+        if let Some(why) = why_not_a_backup(&head) {
             return Err(invalid(path, why));
         }
         let json = head.get(BLOCK_BYTES..).unwrap_or_default();
         let json = json.split(|byte| *byte == 0).next().unwrap_or_default();
-        let flaw = checksum_flaw(&mut file).map_err(unreadable)?;
+        let flaw = checksum_error(&mut file).map_err(unreadable)?;
         // A newer format may end differently.
-        if flaw != Some(MISMATCH)
-            && let Ok(Versioned { format }) = serde_json::from_slice(json)
-            && format > Manifest::FORMAT
+        if flaw != Some(CHECKSUM_MISMATCH)
+            && let Ok(ManifestVersion { format }) = serde_json::from_slice(json)
+            && format > BackupManifest::FORMAT
         {
             let path = path.display();
-            let known = Manifest::FORMAT;
+            let known = BackupManifest::FORMAT;
             let detail =
                 format!("`{path}` has backup format {format}, but this version supports up to {known}");
             return Err(StoreError::TooNew { detail }.into());
@@ -121,12 +121,12 @@ impl Archive {
         for entry in archive.entries().map_err(broken)?.skip(1) {
             let mut entry = entry.map_err(broken)?;
             let name = entry.path().map_err(broken)?.into_owned();
-            let is_expected = layout::saved().any(|saved| name.starts_with(saved))
+            let is_expected = layout::saved_entries().any(|saved| name.starts_with(saved))
                 && name.components().all(|part| matches!(part, Component::Normal(_)));
             let path = dir.join(&name);
             let created = match entry.header().entry_type() {
                 EntryType::Directory if is_expected => {
-                    directory::private_folders().recursive(true).create(&path)
+                    directory::private_dir_builder().recursive(true).create(&path)
                 }
                 EntryType::Regular if is_expected => files::create(&path, &mut entry),
                 _ => {
@@ -134,14 +134,14 @@ impl Archive {
                     return Err(invalid(&self.path, &why));
                 }
             };
-            created.map_err(|error| failure("write", &path, &error))?;
+            created.map_err(|error| file_error("write", &path, &error))?;
         }
         Ok(())
     }
 }
 
 /// Writes the archive of the directory `data` to an empty file, syncs it, and returns its size.
-pub(super) fn write(mut file: &File, manifest: &Manifest, data: &Path) -> io::Result<u64> {
+pub(super) fn write(mut file: &File, manifest: &BackupManifest, data: &Path) -> io::Result<u64> {
     let header = |kind: EntryType, bytes: u64| {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
@@ -161,7 +161,7 @@ pub(super) fn write(mut file: &File, manifest: &Manifest, data: &Path) -> io::Re
         MANIFEST,
         &*json,
     )?;
-    for name in layout::saved() {
+    for name in layout::saved_entries() {
         files::walk(data, Path::new(name), |path, about| {
             if about.is_dir() {
                 return builder.append_data(&mut header(EntryType::Directory, 0), path, io::empty());
@@ -171,13 +171,13 @@ pub(super) fn write(mut file: &File, manifest: &Manifest, data: &Path) -> io::Re
         })?;
     }
     builder.into_inner()?.flush()?;
-    seal(file)?;
+    append_checksum(file)?;
     file.sync_all()?;
     file.stream_position()
 }
 
 /// Appends the checksum of everything in a file.
-pub(super) fn seal(mut file: &File) -> io::Result<()> {
+pub(super) fn append_checksum(mut file: &File) -> io::Result<()> {
     file.rewind()?;
     let trailer = trailer_of(file)?;
     file.write_all(trailer.as_bytes())
@@ -188,9 +188,9 @@ fn trailer_of(content: impl Read) -> io::Result<String> {
     Ok(format!("{TRAILER}{hash}\n"))
 }
 
-const MISMATCH: &str = "is damaged: its checksum does not match its content";
+const CHECKSUM_MISMATCH: &str = "is damaged: its checksum does not match its content";
 
-fn checksum_flaw(file: &mut File) -> io::Result<Option<&'static str>> {
+fn checksum_error(file: &mut File) -> io::Result<Option<&'static str>> {
     let content_bytes = file.metadata()?.len().saturating_sub(TRAILER_BYTES);
     let mut trailer = Vec::new();
     file.seek(SeekFrom::Start(content_bytes))?;
@@ -200,13 +200,13 @@ fn checksum_flaw(file: &mut File) -> io::Result<Option<&'static str>> {
     }
     file.rewind()?;
     let expected = trailer_of(file.take(content_bytes))?;
-    Ok((expected.as_bytes() != trailer).then_some(MISMATCH))
+    Ok((expected.as_bytes() != trailer).then_some(CHECKSUM_MISMATCH))
 }
 
-fn why_foreign(head: &[u8]) -> Option<&'static str> {
+fn why_not_a_backup(head: &[u8]) -> Option<&'static str> {
     if head.is_empty() {
         Some("is empty")
-    } else if COMPRESSED.iter().any(|magic| head.starts_with(magic)) {
+    } else if COMPRESSION_MAGICS.iter().any(|magic| head.starts_with(magic)) {
         Some("is a compressed file, not an anthill backup; if it contains one, decompress it first")
     } else if head.starts_with(MANIFEST.as_bytes()) || MANIFEST.as_bytes().starts_with(head) {
         None

@@ -12,12 +12,12 @@ use anthill_contracts::ports::store::{JobStatus, StoreError};
 use rusqlite::Connection;
 use serde::Serialize;
 
-use crate::fold::{Delta, JobFold};
+use crate::fold::{JobFold, ProjectionDelta};
 use crate::sqlite::directory::{JOURNAL_FILE, KNOWLEDGE_FILE, open_failure};
 use crate::sqlite::failure::read_failure;
-use crate::sqlite::formats::{self, Format};
+use crate::sqlite::formats::{self, DatabaseFormat};
 use crate::sqlite::leases::{self, LeaseRow};
-use crate::sqlite::{frames, removed, schema};
+use crate::sqlite::{frames, removed_costs, schema};
 
 /// The first journal format that records the costs of removed jobs.
 const FORMAT_WITH_REMOVED_COSTS: u32 = 4;
@@ -58,14 +58,14 @@ pub struct LostWrite {
 
 /// One of the two journals being compared. A directory without a journal has no jobs.
 #[derive(Default)]
-struct Side {
+struct ComparedJournal {
     conn: Option<Connection>,
     leases: BTreeMap<JobId, LeaseRow>,
     spent: BTreeMap<TenantId, Amount>,
     unreadable_jobs: u64,
 }
 
-impl Side {
+impl ComparedJournal {
     fn open(dir: &Path, since: Timestamp) -> Result<Self, StoreError> {
         let mut side = Self::default();
         if !dir.join(JOURNAL_FILE).exists() {
@@ -79,15 +79,15 @@ impl Side {
             }
         }
         if schema::user_version(&conn).map_err(read_failure)? >= FORMAT_WITH_REMOVED_COSTS {
-            for (tenant, costs) in removed::spent(&conn, since).map_err(read_failure)? {
-                side.add(tenant, costs.known);
+            for (tenant, costs) in removed_costs::spent(&conn, since).map_err(read_failure)? {
+                side.add_spending(tenant, costs.known);
             }
         }
         side.conn = Some(conn);
         Ok(side)
     }
 
-    fn add(&mut self, tenant: TenantId, amount: Amount) {
+    fn add_spending(&mut self, tenant: TenantId, amount: Amount) {
         let sum = self.spent.entry(tenant).or_default();
         *sum = sum.plus(amount);
     }
@@ -97,13 +97,13 @@ impl Side {
         let mut fold = JobFold::new(job_id);
         if let (Some(conn), Some(lease)) = (&self.conn, self.leases.get(&job_id)) {
             let walked = frames::walk(conn, lease, 1, |frame| {
-                fold.apply(frame, &mut Delta::default());
+                fold.apply(frame, &mut ProjectionDelta::default());
                 Ok(ControlFlow::Continue(()))
             });
             self.unreadable_jobs += u64::from(walked.is_err());
         }
         if let Some(tenant) = fold.tenant() {
-            self.add(tenant.clone(), fold.costs(since..).known);
+            self.add_spending(tenant.clone(), fold.costs(since..).known);
         }
         fold
     }
@@ -120,8 +120,8 @@ pub fn compare_journals(
     created_at: Timestamp,
 ) -> Result<JournalChanges, StoreError> {
     let since = created_at.start_of_hour();
-    let mut current = Side::open(current, since)?;
-    let mut backup = Side::open(backup, since)?;
+    let mut current = ComparedJournal::open(current, since)?;
+    let mut backup = ComparedJournal::open(backup, since)?;
     let mut jobs: Vec<JobId> = current
         .leases
         .keys()
@@ -193,7 +193,7 @@ pub fn visit_facts(dir: &Path, mut visit: impl FnMut(&[u8], &[u8])) -> Result<()
 }
 
 /// Opens a database in a read transaction.
-fn open(dir: &Path, format: Format) -> Result<Connection, StoreError> {
+fn open(dir: &Path, format: DatabaseFormat) -> Result<Connection, StoreError> {
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let conn = schema::open_to_inspect(&dir.join(format.file)).map_err(refused)?;
     conn.execute_batch("BEGIN").map_err(refused)?;

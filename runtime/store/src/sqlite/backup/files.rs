@@ -10,7 +10,7 @@ use anthill_contracts::fault::UserError;
 use crate::sqlite::directory;
 
 /// Builds the error for a failed file operation. `verb` is, for example, `read` or `write to`.
-pub(super) fn failure(verb: &str, path: &Path, error: &io::Error) -> UserError {
+pub(super) fn file_error(verb: &str, path: &Path, error: &io::Error) -> UserError {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
             &codes::DISK_FULL
@@ -64,7 +64,7 @@ pub(super) fn copy(from: &Path, to: &Path, below: &Path) -> io::Result<()> {
     walk(from, below, |path, about| {
         let target = to.join(path);
         if about.is_dir() {
-            return directory::private_folders().recursive(true).create(target);
+            return directory::private_dir_builder().recursive(true).create(target);
         }
         if !target.exists()
             && let Some(mut source) = if_present(File::open(from.join(path)))?
@@ -78,8 +78,8 @@ pub(super) fn copy(from: &Path, to: &Path, below: &Path) -> io::Result<()> {
 /// Creates a private file with the given content, and its parent directories.
 pub(super) fn create(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
     if let Some(parent) = path.parent() {
-        directory::private_folders().recursive(true).create(parent)?;
+        directory::private_dir_builder().recursive(true).create(parent)?;
     }
-    let mut file = directory::private().create_new(true).open(path)?;
+    let mut file = directory::private_file_options().create_new(true).open(path)?;
     io::copy(content, &mut file).map(drop)
 }

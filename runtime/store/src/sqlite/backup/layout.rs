@@ -28,7 +28,7 @@ pub(super) const SETTINGS: [&str; 6] = [
 ];
 
 /// The prefix of the directories in which a restore keeps the data that it replaced.
-pub(super) const REPLACED: &str = "replaced-";
+pub(super) const REPLACED_PREFIX: &str = "replaced-";
 
 /// Entries that anthill recreates on demand, not including the projections.
 const DERIVED: [&str; 3] = ["programs", "anthill.sock", "admin.key.new"];
@@ -37,29 +37,31 @@ const DERIVED: [&str; 3] = ["programs", "anthill.sock", "admin.key.new"];
 const DATABASE_SUFFIXES: [&str; 5] = ["", "-wal", "-shm", "-journal", ".new"];
 
 /// Returns the entries that a backup contains.
-pub(super) fn saved() -> impl Iterator<Item = &'static str> {
+pub(super) fn saved_entries() -> impl Iterator<Item = &'static str> {
     let trees = [BLOBS, UPLOADS, BUNDLES, FLEET];
     DATABASES.into_iter().chain(trees).chain(SETTINGS)
 }
 
 /// Returns the entries that a restore moves aside. They include write-ahead logs, because a leftover one would corrupt
 /// the restored database.
-pub(super) fn replaced() -> impl Iterator<Item = String> {
+pub(super) fn replaced_entries() -> impl Iterator<Item = String> {
     let databases = DATABASES.into_iter().chain([VIEWS_FILE]);
     let files = databases.flat_map(|name| DATABASE_SUFFIXES.map(|suffix| format!("{name}{suffix}")));
-    let others = saved().filter(|name| !DATABASES.contains(name)).chain(DERIVED);
+    let others = saved_entries()
+        .filter(|name| !DATABASES.contains(name))
+        .chain(DERIVED);
     files.chain(others.map(str::to_owned))
 }
 
 /// Whether a directory has anything that a restore would move aside.
 pub(super) fn has_data(dir: &Path) -> bool {
-    replaced().any(|name| fs::symlink_metadata(dir.join(name)).is_ok())
+    replaced_entries().any(|name| fs::symlink_metadata(dir.join(name)).is_ok())
 }
 
 /// Whether anthill uses an entry of this name.
-pub(super) fn is_own(name: &OsStr) -> bool {
+pub(super) fn is_reserved(name: &OsStr) -> bool {
     let mut fixed = LOCK_FILES.into_iter().chain([RESTORE_MARKER, NODE_MARKER]);
-    fixed.any(|own| name == own) || replaced().any(|own| name == own.as_str())
+    fixed.any(|own| name == own) || replaced_entries().any(|own| name == own.as_str())
 }
 
 /// Returns the names of the entries that anthill did not create.
@@ -67,10 +69,10 @@ pub(super) fn foreign_entries(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries
         .map(|entry| entry.file_name())
-        .filter(|name| !is_own(name));
+        .filter(|name| !is_reserved(name));
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
     // The last two are temporary files, and the file system's own directory.
-    let expected = [REPLACED, scratch::PREFIX, ".tmp", "lost+found"];
+    let expected = [REPLACED_PREFIX, scratch::PREFIX, ".tmp", "lost+found"];
     names.retain(|name| !expected.iter().any(|prefix| name.starts_with(prefix)));
     names.sort();
     names

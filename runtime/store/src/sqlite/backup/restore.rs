@@ -15,32 +15,32 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::StoreError;
 
-use super::archive::{Archive, Manifest, invalid};
-use super::files::{self, failure, if_present};
-use super::layout::{self, REPLACED};
-use super::scratch::Scratch;
+use super::archive::{BackupArchive, BackupManifest, invalid};
+use super::files::{self, file_error, if_present};
+use super::layout::{self, REPLACED_PREFIX};
+use super::scratch::ScratchDir;
 use crate::sqlite::directory::{self, AllLocks, RESTORE_MARKER};
 use crate::sqlite::integrity::check_integrity;
 
 /// The suffix of a directory into which data is still being moved.
-const PARTIAL: &str = ".partial";
+const PARTIAL_SUFFIX: &str = ".partial";
 
 /// A verified backup in a temporary directory.
-pub struct Unpacked {
-    manifest: Manifest,
-    scratch: Scratch,
+pub struct UnpackedBackup {
+    manifest: BackupManifest,
+    scratch: ScratchDir,
 }
 
-impl Unpacked {
+impl UnpackedBackup {
     /// Unpacks and verifies a backup, using a temporary directory in `parent`.
     pub fn open(file: &Path, parent: &Path) -> Result<Self, UserError> {
-        Self::of(Archive::open(file)?, file, parent)
+        Self::from_archive(BackupArchive::open(file)?, file, parent)
     }
 
-    fn of(mut archive: Archive, file: &Path, parent: &Path) -> Result<Self, UserError> {
-        let scratch = Scratch::new(parent).map_err(|error| failure("write to", parent, &error))?;
-        archive.unpack(&scratch.data())?;
-        check_integrity(&scratch.data()).map_err(|error| match error {
+    fn from_archive(mut archive: BackupArchive, file: &Path, parent: &Path) -> Result<Self, UserError> {
+        let scratch = ScratchDir::new(parent).map_err(|error| file_error("write to", parent, &error))?;
+        archive.unpack(&scratch.data_dir())?;
+        check_integrity(&scratch.data_dir()).map_err(|error| match error {
             StoreError::Corrupt { detail } => invalid(file, &format!("contains damaged data: {detail}")),
             error => error.into(),
         })?;
@@ -48,18 +48,18 @@ impl Unpacked {
         Ok(Self { manifest, scratch })
     }
 
-    pub const fn manifest(&self) -> &Manifest {
+    pub const fn manifest(&self) -> &BackupManifest {
         &self.manifest
     }
 
     pub fn path(&self) -> PathBuf {
-        self.scratch.data()
+        self.scratch.data_dir()
     }
 }
 
 /// A prepared restore, which has locked the data directory but not yet replaced anything.
 pub struct Restore {
-    unpacked: Unpacked,
+    unpacked: UnpackedBackup,
     dir: PathBuf,
     locks: AllLocks,
 }
@@ -67,12 +67,12 @@ pub struct Restore {
 impl Restore {
     /// Locks the data directory, creating it if needed, then unpacks and verifies the backup inside it.
     pub fn prepare(file: &Path, dir: &Path) -> Result<Self, UserError> {
-        let archive = Archive::open(file)?;
+        let archive = BackupArchive::open(file)?;
         directory::create(dir)?;
-        let unwritable = |error: io::Error| failure("write to", dir, &error);
+        let unwritable = |error: io::Error| file_error("write to", dir, &error);
         check_owner(dir).map_err(unwritable)??;
-        let locks = AllLocks::take(dir)?;
-        let unpacked = Unpacked::of(archive, file, dir)?;
+        let locks = AllLocks::acquire(dir)?;
+        let unpacked = UnpackedBackup::from_archive(archive, file, dir)?;
         undo_partial(dir).map_err(unwritable)?;
         remove_empty_partials(dir).map_err(unwritable)?;
         Ok(Self {
@@ -82,7 +82,7 @@ impl Restore {
         })
     }
 
-    pub const fn unpacked(&self) -> &Unpacked {
+    pub const fn unpacked(&self) -> &UnpackedBackup {
         &self.unpacked
     }
 
@@ -95,12 +95,12 @@ impl Restore {
     pub fn commit(mut self, now: Timestamp) -> Result<Option<PathBuf>, UserError> {
         let dir = &self.dir;
         let staged = self.unpacked.path();
-        let failed = |error: io::Error| failure("restore into", dir, &error);
+        let failed = |error: io::Error| file_error("restore into", dir, &error);
         let synced = files::walk(&staged, Path::new(""), |path, _| sync(&staged.join(path)));
         synced.map_err(failed)?;
         let aside = move_aside(dir, now).map_err(failed)?;
-        move_entries(layout::saved(), &staged, dir).map_err(failed)?;
-        self.locks.sign_for_contents()?;
+        move_entries(layout::saved_entries(), &staged, dir).map_err(failed)?;
+        self.locks.record_databases()?;
         let finished = fs::remove_file(dir.join(RESTORE_MARKER)).and_then(|()| sync(dir));
         finished.map_err(failed)?;
         Ok(aside)
@@ -110,7 +110,7 @@ impl Restore {
 /// Returns the directory with the data that a restore into `dir` would roll back, if there is any. After an interrupted
 /// restore, this is the directory that the data was moved to.
 pub fn current_data(dir: &Path) -> Option<PathBuf> {
-    let current = marked(dir).ok()?.unwrap_or_else(|| dir.to_owned());
+    let current = read_marker(dir).ok()?.unwrap_or_else(|| dir.to_owned());
     layout::has_data(&current).then_some(current)
 }
 
@@ -130,36 +130,36 @@ fn check_owner(dir: &Path) -> io::Result<Result<(), UserError>> {
 }
 
 /// Returns the directory named by the marker of an unfinished restore.
-fn marked(dir: &Path) -> io::Result<Option<PathBuf>> {
+fn read_marker(dir: &Path) -> io::Result<Option<PathBuf>> {
     let Some(name) = if_present(fs::read_to_string(dir.join(RESTORE_MARKER)))? else {
         return Ok(None);
     };
-    let is_valid = name.starts_with(REPLACED) && !name.contains('/');
-    Ok(Some(dir.join(if is_valid { &name } else { REPLACED })))
+    let is_valid = name.starts_with(REPLACED_PREFIX) && !name.contains('/');
+    Ok(Some(dir.join(if is_valid { &name } else { REPLACED_PREFIX })))
 }
 
 fn partial(aside: &Path) -> PathBuf {
     let mut name = aside.as_os_str().to_owned();
-    name.push(PARTIAL);
+    name.push(PARTIAL_SUFFIX);
     name.into()
 }
 
 /// Writes the restore marker and moves the existing data aside. Returns the directory with the data from before the
 /// first restore attempt.
 pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBuf>> {
-    let name = format!("{REPLACED}{}", now.to_string().replace(['-', ':'], ""));
+    let name = format!("{REPLACED_PREFIX}{}", now.to_string().replace(['-', ':'], ""));
     let aside = dir.join(&name);
-    if let Some(earlier) = marked(dir)? {
+    if let Some(earlier) = read_marker(dir)? {
         // These entries come from the backup of an interrupted restore.
         if layout::has_data(dir) {
-            directory::private_folders().create(&aside)?;
-            move_entries(layout::replaced(), dir, &aside)?;
+            directory::private_dir_builder().create(&aside)?;
+            move_entries(layout::replaced_entries(), dir, &aside)?;
         }
         return Ok(Some(earlier).filter(|earlier| earlier.is_dir()));
     }
     let has_data = layout::has_data(dir);
     if has_data {
-        directory::private_folders().create(partial(&aside))?;
+        directory::private_dir_builder().create(partial(&aside))?;
         sync(dir)?;
     }
     let mut marker = tempfile::NamedTempFile::new_in(dir)?;
@@ -170,7 +170,7 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
     if !has_data {
         return Ok(None);
     }
-    let moved = move_entries(layout::replaced(), dir, &partial(&aside));
+    let moved = move_entries(layout::replaced_entries(), dir, &partial(&aside));
     if let Err(error) = moved.and_then(|()| fs::rename(partial(&aside), &aside)) {
         undo_partial(dir)?;
         return Err(error);
@@ -180,13 +180,13 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
 
 /// Moves data back if it was only partly moved aside.
 fn undo_partial(dir: &Path) -> io::Result<()> {
-    let Some(partial) = marked(dir)?
+    let Some(partial) = read_marker(dir)?
         .map(|aside| partial(&aside))
         .filter(|path| path.is_dir())
     else {
         return Ok(());
     };
-    move_entries(layout::replaced(), &partial, dir)?;
+    move_entries(layout::replaced_entries(), &partial, dir)?;
     fs::remove_file(dir.join(RESTORE_MARKER))?;
     sync(dir)?;
     fs::remove_dir(partial)
@@ -197,7 +197,7 @@ fn remove_empty_partials(dir: &Path) -> io::Result<()> {
     for name in files::children(dir, Path::new(""))? {
         if name
             .to_str()
-            .is_some_and(|name| name.starts_with(REPLACED) && name.ends_with(PARTIAL))
+            .is_some_and(|name| name.starts_with(REPLACED_PREFIX) && name.ends_with(PARTIAL_SUFFIX))
         {
             // This fails for a directory that is not empty, which must stay.
             let _ = fs::remove_dir(dir.join(name));

@@ -15,12 +15,12 @@ pub(super) const PREFIX: &str = ".anthill-scratch-";
 const DATA: &str = "data";
 
 /// A temporary directory that is locked while in use and removed on drop.
-pub(super) struct Scratch {
+pub(super) struct ScratchDir {
     dir: TempDir,
     _lock: File,
 }
 
-impl Scratch {
+impl ScratchDir {
     /// Creates a scratch directory in `parent`, after removing abandoned ones.
     pub(super) fn new(parent: &Path) -> io::Result<Self> {
         remove_abandoned(parent);
@@ -33,16 +33,16 @@ impl Scratch {
         // Some network file systems cannot lock a directory. But then no other process can mistake it for abandoned
         // either.
         let _ = lock.try_lock();
-        directory::private_folders().create(dir.path().join(DATA))?;
+        directory::private_dir_builder().create(dir.path().join(DATA))?;
         Ok(Self { dir, _lock: lock })
     }
 
-    pub(super) fn data(&self) -> PathBuf {
+    pub(super) fn data_dir(&self) -> PathBuf {
         self.dir.path().join(DATA)
     }
 
     /// Creates a temporary file with mode 600 in the scratch directory.
-    pub(super) fn file(&self) -> io::Result<NamedTempFile> {
+    pub(super) fn temp_file(&self) -> io::Result<NamedTempFile> {
         NamedTempFile::new_in(self.dir.path())
     }
 }

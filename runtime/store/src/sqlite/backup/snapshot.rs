@@ -18,17 +18,17 @@ use std::path::{Path, PathBuf};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::event::{Frame, JobEvent};
-use anthill_contracts::ports::colony::BundleVersion;
 use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::services::BundleVersion;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 use serde::de::IgnoredAny;
 
-use super::files::{self, children, failure, if_present};
+use super::files::{self, children, file_error, if_present};
 use super::layout::{BLOBS, BUNDLES, FLEET, SETTINGS, UPLOADS};
 use crate::bundles::BundleFolder;
 use crate::sqlite::blobs::BlobFolder;
-use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, OpenFile, open_failure};
+use crate::sqlite::directory::{CONTROL_FILE, FileIdentity, JOURNAL_FILE, open_failure};
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::integrity::DATABASES;
 use crate::sqlite::leases::{self, LeaseRow};
@@ -39,7 +39,7 @@ const ATTEMPTS_MAX: usize = 20;
 
 /// A summary of a copied data directory.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct SnapshotSummary {
     pub(super) jobs: u64,
     pub(super) unfinished_jobs: u64,
     /// Files that the databases refer to and the copy lacks, relative to the directory.
@@ -47,15 +47,15 @@ pub(super) struct Taken {
 }
 
 /// A database in a read transaction.
-struct Pinned {
+struct PinnedDatabase {
     file: &'static str,
     conn: Connection,
 }
 
 /// Copies the data directory `dir` into the empty directory `copy`.
-pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
+pub(super) fn copy_data_dir(dir: &Path, copy: &Path) -> Result<SnapshotSummary, UserError> {
     schema::check_formats(dir)?;
-    let uncopied = |error: io::Error| failure(&format!("copy `{}` to", dir.display()), copy, &error);
+    let uncopied = |error: io::Error| file_error(&format!("copy `{}` to", dir.display()), copy, &error);
     // This first pass may be slow, but it keeps the two passes around the pinning short.
     copy_immutable(dir, copy).map_err(uncopied)?;
     copy_fleet(dir, copy).map_err(uncopied)?;
@@ -65,7 +65,7 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
         copy_immutable(dir, copy).map_err(uncopied)?;
         let pinned = pin(dir)?;
         copy_immutable(dir, copy).map_err(uncopied)?;
-        let taken = survey(&pinned, dir, copy)?;
+        let taken = summarize(&pinned, dir, copy)?;
         // A file that is missing twice in a row is missing from the data directory, too.
         if taken.missing.is_subset(&missing_before) {
             break (pinned, taken);
@@ -77,7 +77,7 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
         }
         missing_before = taken.missing;
     };
-    for Pinned { file, conn } in pinned {
+    for PinnedDatabase { file, conn } in pinned {
         creation::create(copy, file, |to| creation::copy(&conn, to)).map_err(|error| match error {
             StoreError::NotWritable { detail, .. } => uncopied(io::Error::other(detail)),
             StoreError::Corrupt { detail } => StoreError::Corrupt {
@@ -94,14 +94,14 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
 }
 
 /// Opens all databases and only then starts their read transactions, so that their snapshots are nearly simultaneous.
-fn pin(dir: &Path) -> Result<Vec<Pinned>, StoreError> {
+fn pin(dir: &Path) -> Result<Vec<PinnedDatabase>, StoreError> {
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let mut pinned = Vec::new();
     for file in DATABASES.into_iter().filter(|file| dir.join(file).exists()) {
-        let conn = schema::open_to_read(&dir.join(file)).map_err(refused)?;
-        pinned.push(Pinned { file, conn });
+        let conn = schema::open_read_only(&dir.join(file)).map_err(refused)?;
+        pinned.push(PinnedDatabase { file, conn });
     }
-    for Pinned { conn, .. } in &pinned {
+    for PinnedDatabase { conn, .. } in &pinned {
         conn.execute_batch("BEGIN").map_err(refused)?;
         schema::user_version(conn).map_err(refused)?;
     }
@@ -132,7 +132,8 @@ fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
 fn copy_whole(dir: &Path, copy: &Path, path: &Path) -> io::Result<()> {
     let source = dir.join(path);
     // The open handle prevents the inode number from being reused.
-    let (Some(_open), Ok(identity)) = (if_present(File::open(&source))?, OpenFile::at(source)) else {
+    let (Some(_open), Ok(identity)) = (if_present(File::open(&source))?, FileIdentity::from_path(source))
+    else {
         return Ok(());
     };
     files::copy(dir, copy, path)?;
@@ -150,37 +151,37 @@ fn copy_fleet(dir: &Path, copy: &Path) -> io::Result<()> {
 }
 
 /// Counts the jobs, and finds the files that the pinned databases refer to but the copy lacks.
-fn survey(pinned: &[Pinned], dir: &Path, copy: &Path) -> Result<Taken, StoreError> {
-    let mut taken = Taken::default();
+fn summarize(pinned: &[PinnedDatabase], dir: &Path, copy: &Path) -> Result<SnapshotSummary, StoreError> {
+    let mut taken = SnapshotSummary::default();
     let mut missing = BTreeSet::new();
     let mut require = |path: PathBuf| {
         if !copy.join(&path).exists() {
             missing.insert(path);
         }
     };
-    for Pinned { file, conn } in pinned {
+    for PinnedDatabase { file, conn } in pinned {
         if *file == JOURNAL_FILE {
             let blobs = BlobFolder::new(Path::new(""));
             blobs.visit_files(conn, &mut require).map_err(read_failure)?;
-            survey_jobs(conn, dir, &mut taken, &mut require)?;
+            summarize_jobs(conn, dir, &mut taken, &mut require)?;
         } else if *file == CONTROL_FILE {
             visit_bundles(conn, &mut require).map_err(read_failure)?;
         }
     }
-    Ok(Taken { missing, ..taken })
+    Ok(SnapshotSummary { missing, ..taken })
 }
 
 /// Counts the jobs, and visits the uploads that the unfinished ones read. Corrupt jobs are left to the integrity check.
-fn survey_jobs(
+fn summarize_jobs(
     journal: &Connection,
     dir: &Path,
-    taken: &mut Taken,
+    taken: &mut SnapshotSummary,
     visit: &mut impl FnMut(PathBuf),
 ) -> Result<(), StoreError> {
     let root = dir.join(UPLOADS);
     let root = root.canonicalize().unwrap_or(root);
     for lease in leases::load_all(journal)?.into_iter().flatten() {
-        let Some(last) = frame(journal, &lease, lease.head.last_seq.max(1)) else {
+        let Some(last) = read_frame(journal, &lease, lease.head.last_seq.max(1)) else {
             continue;
         };
         taken.jobs += 1;
@@ -188,7 +189,7 @@ fn survey_jobs(
             continue;
         }
         taken.unfinished_jobs += 1;
-        let first = frame(journal, &lease, 1);
+        let first = read_frame(journal, &lease, 1);
         let inputs = first.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
         for below in inputs.filter_map(|input| input.path.strip_prefix(&root).ok()) {
             visit(Path::new(UPLOADS).join(below.iter().take(2).collect::<PathBuf>()));
@@ -197,7 +198,7 @@ fn survey_jobs(
     Ok(())
 }
 
-fn frame(journal: &Connection, lease: &LeaseRow, seq: u64) -> Option<Frame> {
+fn read_frame(journal: &Connection, lease: &LeaseRow, seq: u64) -> Option<Frame> {
     let mut found = None;
     let walked = frames::walk(journal, lease, seq, |frame| {
         found = Some(frame);
@@ -221,7 +222,7 @@ fn visit_bundles(control: &Connection, visit: &mut impl FnMut(PathBuf)) -> rusql
         let record = rmp_serde::from_slice::<(Vec<BundleVersion>, IgnoredAny)>(&value);
         if let (Some(tenant), Ok((versions, _))) = (tenant, record) {
             let addresses = versions.iter().map(|version| version.address);
-            addresses.for_each(|address| visit(folder.place(&tenant, address)));
+            addresses.for_each(|address| visit(folder.path(&tenant, address)));
         }
     }
     Ok(())

@@ -20,8 +20,8 @@ use super::*;
 use crate::sqlite::audit;
 use crate::sqlite::blobs::BlobFolder;
 use crate::sqlite::directory::RESTORE_MARKER;
-use crate::sqlite::integrity::Checker;
-use crate::sqlite::readers::Reader;
+use crate::sqlite::integrity::IntegrityChecker;
+use crate::sqlite::readers::StoreReader;
 use crate::{CheckStage, ControlDb, KnowledgeDb, SqliteStore, StoreOptions};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -54,7 +54,7 @@ impl Site {
     }
 
     fn write(&self, name: &str, mut content: &[u8]) {
-        directory::remove(&self.path(name)).expect("it is a file");
+        directory::remove_if_exists(&self.path(name)).expect("it is a file");
         files::create(&self.path(name), &mut content).expect("it is written");
     }
 
@@ -62,8 +62,8 @@ impl Site {
         open(&self.data()).expect("it opens")
     }
 
-    fn back_up(&self) -> Result<Written, UserError> {
-        create(&self.data(), &self.path("backup"), Existing::Replace, NOW)
+    fn back_up(&self) -> Result<CreatedBackup, UserError> {
+        create(&self.data(), &self.path("backup"), OverwritePolicy::Replace, NOW)
     }
 
     fn restore(&self, at: u64) -> Result<Option<PathBuf>, UserError> {
@@ -138,7 +138,7 @@ fn assert_refused<T>(result: Result<T, UserError>, code: &str, part: &str) {
 }
 
 #[tokio::test]
-async fn a_restore_brings_back_the_files_and_keeps_the_replaced_data() {
+async fn restore_recovers_files_and_keeps_replaced_data() {
     let site = Site::new().await;
     let long = format!("uploads/web/0a/{}/note.part", "directory/".repeat(30));
     for kept in [
@@ -198,20 +198,24 @@ async fn a_restore_brings_back_the_files_and_keeps_the_replaced_data() {
 }
 
 #[tokio::test]
-async fn a_backup_overwrites_nothing_by_itself() {
+async fn rejected_or_failed_backup_overwrites_nothing() {
     let site = Site::new().await;
     site.write("backup", b"precious");
     let to = |name: &str, existing| create(&site.data(), &site.path(name), existing, NOW);
-    assert_refused(to("backup", Existing::Refuse), "AH0213", "already exists");
+    assert_refused(to("backup", OverwritePolicy::Refuse), "AH0213", "already exists");
     for (name, why) in [
         ("data/journal.db", "uses this path"),
         ("data/fleet/copy", "uses this path"),
         ("data", "regular file"),
         ("new/", "regular file"),
     ] {
-        assert_refused(to(name, Existing::Replace), "AH0114", why);
+        assert_refused(to(name, OverwritePolicy::Replace), "AH0114", why);
     }
-    assert_refused(to("missing/backup", Existing::Refuse), "AH0113", "cannot write");
+    assert_refused(
+        to("missing/backup", OverwritePolicy::Refuse),
+        "AH0113",
+        "cannot write",
+    );
     site.corrupt("control.db", "facts");
     assert_refused(site.back_up(), "AH0204", "corrupt");
     assert_eq!(fs::read(site.path("backup")).expect("it exists"), b"precious");
@@ -224,7 +228,7 @@ async fn a_backup_overwrites_nothing_by_itself() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_complete_backup_is_named_and_changes_nothing() {
+async fn incomplete_backup_is_rejected_without_changes() {
     let site = Site::new().await;
     site.back_up().expect("it is written");
     let good = fs::read(site.path("backup")).expect("it exists");
@@ -260,19 +264,21 @@ async fn a_file_that_is_no_complete_backup_is_named_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_correct_checksum_does_not_hide_newer_damaged_or_stray_data() {
+async fn restore_validates_content_despite_a_correct_checksum() {
     let site = Site::new().await;
     let manifest = site.back_up().expect("it is written").manifest;
     let empty_file = || {
         site.write("backup", b"");
-        directory::private().open(site.path("backup")).expect("it opens")
+        directory::private_file_options()
+            .open(site.path("backup"))
+            .expect("it opens")
     };
-    let restore_of = |manifest: &Manifest| {
+    let restore_of = |manifest: &BackupManifest| {
         archive::write(&empty_file(), manifest, &site.data()).expect("it is written");
         Restore::prepare(&site.path("backup"), &site.path("elsewhere"))
     };
-    let newer = Manifest {
-        format: Manifest::FORMAT + 1,
+    let newer = BackupManifest {
+        format: BackupManifest::FORMAT + 1,
         ..manifest.clone()
     };
     assert_refused(restore_of(&newer), "AH0206", "backup format 2");
@@ -293,7 +299,7 @@ async fn a_correct_checksum_does_not_hide_newer_damaged_or_stray_data() {
     }
     builder
         .into_inner()
-        .and_then(archive::seal)
+        .and_then(archive::append_checksum)
         .expect("it is written");
     assert_refused(site.restore(0), "AH0212", "unexpected entry `lock`");
 }
@@ -311,7 +317,7 @@ async fn an_older_format_is_not_migrated() {
 }
 
 #[tokio::test]
-async fn a_restore_refuses_a_directory_in_use() {
+async fn restore_rejects_a_directory_in_use() {
     let site = Site::new().await;
     site.back_up().expect("it is written");
     let store = site.store();
@@ -359,9 +365,9 @@ fn the_scratch_directory_of_a_killed_process_is_removed() {
     let parent = tempfile::tempdir().expect("a directory");
     let abandoned = parent.path().join(format!("{}old", scratch::PREFIX));
     fs::create_dir_all(abandoned.join("data")).expect("it is created");
-    let running = Scratch::new(parent.path()).expect("it is created");
-    let _next = Scratch::new(parent.path()).expect("it is created");
-    assert!(!abandoned.exists() && running.data().exists());
+    let running = ScratchDir::new(parent.path()).expect("it is created");
+    let _next = ScratchDir::new(parent.path()).expect("it is created");
+    assert!(!abandoned.exists() && running.data_dir().exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -384,7 +390,7 @@ async fn backups_are_complete_while_jobs_are_added_and_swept() {
         let file = site.path("backup");
         let all = move || {
             (0..10)
-                .map(|_| create(&data, &file, Existing::Replace, NOW))
+                .map(|_| create(&data, &file, OverwritePolicy::Replace, NOW))
                 .collect::<Vec<_>>()
         };
         let written = tokio::task::spawn_blocking(all).await;
@@ -401,7 +407,7 @@ async fn backups_are_complete_while_jobs_are_added_and_swept() {
 }
 
 #[tokio::test]
-async fn a_check_finds_every_kind_of_damage_and_a_restore_repairs_it() {
+async fn check_detects_and_restore_repairs_all_corruption() {
     let cases: [(Harm, &str); 8] = [
         (
             |site| site.corrupt("journal.db", "snapshots"),
@@ -449,13 +455,13 @@ async fn a_check_finds_every_kind_of_damage_and_a_restore_repairs_it() {
         site.restore(at).expect("it is restored");
         check_integrity(&site.data()).expect("it is repaired");
     }
-    let cancelled = Checker::default();
+    let cancelled = IntegrityChecker::default();
     cancelled.cancel();
     assert!(cancelled.check(&site.data(), CheckStage::Contents).is_err());
 }
 
 #[tokio::test]
-async fn a_database_that_was_truncated_to_nothing_is_not_taken_for_a_new_one() {
+async fn emptied_database_is_not_treated_as_new() {
     let site = Site::new().await;
     File::create(site.path("data/control.db")).expect("it is truncated");
     assert_refused(
@@ -496,14 +502,14 @@ async fn damaged_projections_are_rebuilt() {
 }
 
 #[tokio::test]
-async fn a_read_that_fails_only_once_is_no_damage() {
+async fn transient_read_failure_is_not_corruption() {
     let site = Site::new().await;
     let data = site.data();
-    let checker = Checker::default();
-    let reader = Reader::open(&data, Arc::new(BlobFolder::new(&data))).expect("it opens");
+    let checker = IntegrityChecker::default();
+    let reader = StoreReader::open(&data, Arc::new(BlobFolder::new(&data))).expect("it opens");
     fs::rename(site.path("data/blobs"), site.path("away")).expect("it is moved");
     let flaws = audit::verify(&reader, None, &|| true).expect("it ends").flaws;
-    assert!(checker.persists(&reader, &flaws[0]));
+    assert!(checker.is_reproducible(&reader, &flaws[0]));
     fs::rename(site.path("away"), site.path("data/blobs")).expect("it is moved");
-    assert!(!checker.persists(&reader, &flaws[0]));
+    assert!(!checker.is_reproducible(&reader, &flaws[0]));
 }

@@ -49,7 +49,7 @@ fn noise(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn each_body_takes_its_shortest_form() {
+fn blob_is_stored_in_its_smallest_form() {
     let bed = bed();
     let check = |bytes: Vec<u8>, expected: (i64, bool)| {
         let blob = bed.put(bytes);
@@ -65,10 +65,10 @@ fn each_body_takes_its_shortest_form() {
 }
 
 #[test]
-fn a_large_body_lies_in_one_file_however_often_it_comes() {
+fn large_blob_is_written_only_once() {
     let bed = bed();
     let blob = bed.put(noise(300_000));
-    let path = bed.blobs.path(blob.digest(), Form::FilePlain);
+    let path = bed.blobs.path(blob.digest(), BlobFormat::FilePlain);
     let before = fs::metadata(&path)
         .expect("it has a file")
         .modified()
@@ -88,25 +88,25 @@ fn a_large_body_lies_in_one_file_however_often_it_comes() {
 }
 
 #[test]
-fn what_a_killed_process_left_is_swept() {
+fn sweep_removes_unfinished_files() {
     let bed = bed();
     let folder = bed.blobs.root.join(UNFINISHED);
     fs::create_dir_all(&folder).expect("a folder");
     fs::write(folder.join("0"), "half").expect("a file");
-    bed.blobs.sweep().expect("it is swept");
+    bed.blobs.remove_unfinished().expect("it is swept");
     assert!(!folder.exists());
-    bed.blobs.sweep().expect("nothing to sweep is fine");
+    bed.blobs.remove_unfinished().expect("nothing to sweep is fine");
 }
 
 #[test]
-fn the_file_of_a_body_without_a_row_goes_unless_an_append_needs_it() {
+fn orphan_file_is_removed_unless_an_append_needs_it() {
     let bed = bed();
     let blob = Blob::new(noise(300_000));
-    let path = bed.blobs.path(blob.digest(), Form::FilePlain);
+    let path = bed.blobs.path(blob.digest(), BlobFormat::FilePlain);
     let prepared = bed.blobs.prepare(&blob).expect("it is prepared");
     let remove = |has_row| {
         bed.blobs
-            .remove_strays(|_| Ok(has_row))
+            .remove_orphans(|_| Ok(has_row))
             .expect("files are looked through");
     };
     remove(false);
@@ -119,7 +119,7 @@ fn the_file_of_a_body_without_a_row_goes_unless_an_append_needs_it() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_body_is_seen() {
+fn flipped_bit_in_a_blob_is_detected() {
     for bytes in [noise(100), vec![b'a'; 5_000]] {
         let bed = bed();
         let blob = bed.put(bytes);
@@ -143,10 +143,10 @@ fn a_flipped_bit_in_a_body_is_seen() {
 }
 
 #[test]
-fn a_damaged_file_is_seen() {
+fn damaged_or_missing_file_is_detected() {
     let bed = bed();
     let blob = bed.put(noise(300_000));
-    let path = bed.blobs.path(blob.digest(), Form::FilePlain);
+    let path = bed.blobs.path(blob.digest(), BlobFormat::FilePlain);
     let mut bytes = fs::read(&path).expect("the file");
     bytes[1_234] ^= 1;
     fs::write(&path, &bytes).expect("it is changed");
@@ -159,7 +159,7 @@ fn a_damaged_file_is_seen() {
 }
 
 #[test]
-fn a_body_that_unpacks_to_more_than_it_says_is_refused() {
+fn blob_exceeding_its_declared_size_is_rejected() {
     let bed = bed();
     let blob = bed.put(vec![b'a'; 5_000]);
     let bomb = zstd::bulk::compress(&vec![0; 50_000_000], 3).expect("it compresses");
@@ -177,7 +177,7 @@ fn a_body_that_unpacks_to_more_than_it_says_is_refused() {
 }
 
 #[test]
-fn a_body_above_the_bound_is_neither_kept_nor_read() {
+fn oversized_blob_is_neither_stored_nor_read() {
     assert_eq!(check_length(BLOB_BYTES_MAX), Ok(()));
     assert!(matches!(
         check_length(BLOB_BYTES_MAX + 1),

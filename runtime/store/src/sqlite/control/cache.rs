@@ -43,7 +43,7 @@ impl RowCache {
         }
     }
 
-    pub(super) fn forget(&self, space: ControlSpace, name: &str) {
+    pub(super) fn invalidate(&self, space: ControlSpace, name: &str) {
         self.lock().rows.remove(&(space, name.to_owned()));
     }
 

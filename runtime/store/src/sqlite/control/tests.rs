@@ -6,7 +6,7 @@ use anthill_conformance as conformance;
 use anthill_contracts::ports::identity::Caller;
 
 use super::*;
-use crate::control::trail::{COUNTED_EVERY, ENTRIES_MAX};
+use crate::control::audit_log::{CAP_CHECK_INTERVAL, ENTRIES_MAX};
 use crate::testing::{acknowledge, start_writer, told_dir};
 
 fn open(dir: &Path) -> ControlDb {
@@ -22,7 +22,7 @@ fn row(name: &str, version: u64) -> ControlRow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_passes_the_suite() {
+async fn control_db_conforms() {
     let folders = tempfile::tempdir().expect("a folder");
     let count = std::cell::Cell::new(0);
     conformance::control::run(|| {
@@ -35,15 +35,15 @@ async fn it_passes_the_suite() {
 
 /// Other engines count on these numbers as well.
 #[test]
-fn its_bounds_hold_the_names_of_submissions_and_little_more() {
+fn row_size_limits_are_fixed() {
     assert_eq!(ControlRow::NAME_BYTES_MAX, 512);
     assert_eq!(ControlRow::VALUE_BYTES_MAX, 65_536);
-    successor(row(&"n".repeat(ControlRow::NAME_BYTES_MAX), 0)).expect("it fits");
-    successor(row(&"n".repeat(ControlRow::NAME_BYTES_MAX + 1), 0)).expect_err("it does not");
+    with_next_version(row(&"n".repeat(ControlRow::NAME_BYTES_MAX), 0)).expect("it fits");
+    with_next_version(row(&"n".repeat(ControlRow::NAME_BYTES_MAX + 1), 0)).expect_err("it does not");
 }
 
 #[tokio::test]
-async fn only_its_owner_may_look_into_it() {
+async fn files_are_accessible_only_to_their_owner() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("deep/data");
     let db = open(&dir);
@@ -64,12 +64,12 @@ async fn only_its_owner_may_look_into_it() {
         names.push(entry.file_name());
     }
     assert!(names.contains(&ADMIN_KEY_FILE.into()), "{names:?}");
-    assert!(!names.contains(&ADMIN_KEY_DRAFT.into()), "{names:?}");
+    assert!(!names.contains(&ADMIN_KEY_TEMP_FILE.into()), "{names:?}");
 }
 
 /// Each of them finds no file, and none may put its own in the place of another one's.
 #[tokio::test]
-async fn those_who_make_it_at_once_lose_no_fact() {
+async fn concurrent_creation_loses_no_rows() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut opening = tokio::task::JoinSet::new();
     for _ in 0..8 {
@@ -88,7 +88,7 @@ async fn those_who_make_it_at_once_lose_no_fact() {
 }
 
 #[tokio::test]
-async fn a_row_that_was_changed_by_hand_is_told_as_damaged() {
+async fn tampered_row_is_reported_as_corrupt() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     for name in ["good", "bad"] {
@@ -116,7 +116,7 @@ async fn a_row_that_was_changed_by_hand_is_told_as_damaged() {
 }
 
 #[tokio::test]
-async fn a_disk_that_was_full_is_written_again() {
+async fn writes_resume_after_a_full_disk() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     assert_eq!(db.swap(ControlSpace::Keys, row("a", 0)).await, Ok(true));
@@ -126,7 +126,7 @@ async fn a_disk_that_was_full_is_written_again() {
     };
     {
         // The engine takes no bound below what there is, and lets the file grow no more.
-        let open = db.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = db.connection.lock().unwrap_or_else(PoisonError::into_inner);
         let bounded = open
             .conn
             .pragma_update_and_check(None, "max_page_count", 1, |_| Ok(()));
@@ -140,7 +140,7 @@ async fn a_disk_that_was_full_is_written_again() {
 }
 
 #[test]
-fn facts_of_a_newer_program_are_left_alone() {
+fn newer_database_is_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     drop(open(folder.path()));
     let newer = Connection::open(folder.path().join(CONTROL_FILE)).expect("the file opens");
@@ -160,12 +160,12 @@ fn entry(tenant: Option<&str>, at: u64) -> AuditEntry {
 
 /// Else a key could be there that no caller has made, or one be on record that never was.
 #[tokio::test]
-async fn a_change_fails_with_its_entry() {
+async fn change_rolls_back_if_its_audit_entry_fails() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     let swap = |version| Some(ControlChange::Swap(ControlSpace::Keys, row("a", version)));
     {
-        let open = db.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = db.connection.lock().unwrap_or_else(PoisonError::into_inner);
         open.conn.execute("DROP TABLE audit", []).expect("it is gone");
     }
     db.record(entry(None, 6), swap(0))
@@ -175,7 +175,7 @@ async fn a_change_fails_with_its_entry() {
 }
 
 #[tokio::test]
-async fn entries_go_when_they_are_old_or_too_many() {
+async fn audit_entries_are_pruned_by_age_and_count() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     for (at, tenant) in (1..).zip([Some("web"), Some("shop"), None, Some("web")]) {
@@ -187,12 +187,12 @@ async fn entries_go_when_they_are_old_or_too_many() {
         entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
     };
     {
-        let open = db.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = db.connection.lock().unwrap_or_else(PoisonError::into_inner);
         let fill = "WITH RECURSIVE known(place) AS (VALUES (3) UNION ALL SELECT place + 1 FROM known WHERE place < ?1) \
                     INSERT INTO audit (number, at, tenant, principal, command, object, outcome, hash) \
                     SELECT place + ?2, 9, 'web', '', '', '', '', x'' FROM known";
         // The next entry is one that has them counted.
-        let numbers = [i64::from(ENTRIES_MAX), COUNTED_EVERY - 1];
+        let numbers = [i64::from(ENTRIES_MAX), CAP_CHECK_INTERVAL - 1];
         open.conn.execute(fill, numbers).expect("it is full");
     }
     assert_eq!(db.record(entry(Some("web"), 9), None).await, Ok(true));
@@ -205,7 +205,7 @@ async fn entries_go_when_they_are_old_or_too_many() {
 }
 
 #[test]
-fn long_texts_of_an_entry_are_cut() {
+fn long_audit_texts_are_truncated() {
     let object = "n".repeat(AuditEntry::TEXT_CHARS_MAX + 1);
     let entry = AuditEntry::new(
         (&Caller::owner(), Timestamp(0)),
@@ -218,7 +218,7 @@ fn long_texts_of_an_entry_are_cut() {
 
 /// The log would grow for ever: a daemon writes a fact every few seconds, to see that it can.
 #[tokio::test]
-async fn the_log_is_copied_into_the_database_again_and_again() {
+async fn wal_is_checkpointed_repeatedly() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     let value = vec![7; ControlRow::VALUE_BYTES_MAX];
@@ -236,7 +236,7 @@ async fn the_log_is_copied_into_the_database_again_and_again() {
 
 /// The other process: says `ack VERSION` after each write that was acknowledged.
 #[tokio::test]
-#[ignore = "started by `a_killed_process_loses_nothing_that_it_acknowledged`"]
+#[ignore = "started by `acknowledged_writes_survive_a_kill`"]
 async fn writer_that_is_killed() {
     let db = open(&told_dir());
     let known = db.get(ControlSpace::Keys, "a".to_owned()).await.expect("a read");
@@ -247,7 +247,7 @@ async fn writer_that_is_killed() {
 }
 
 #[tokio::test]
-async fn a_killed_process_loses_nothing_that_it_acknowledged() {
+async fn acknowledged_writes_survive_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     // The daemon beside it has the file open all the time.
     let db = open(folder.path());
@@ -271,12 +271,12 @@ async fn a_killed_process_loses_nothing_that_it_acknowledged() {
 
 /// Holds and keys were acknowledged into a file that had been deleted, and the next start began without any.
 #[tokio::test]
-async fn a_file_that_is_deleted_is_written_anew_or_missed() {
+async fn deleted_file_is_recreated_or_reported_missing() {
     for deleted in [&[""][..], &["", "-wal", "-shm"]] {
         let folder = tempfile::tempdir().expect("a folder");
         let delete = || {
             for end in deleted {
-                directory::remove(&folder.path().join(format!("{CONTROL_FILE}{end}")))
+                directory::remove_if_exists(&folder.path().join(format!("{CONTROL_FILE}{end}")))
                     .expect("it can be removed");
             }
         };

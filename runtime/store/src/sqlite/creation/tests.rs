@@ -18,7 +18,7 @@ fn ants(path: &Path) -> u32 {
 
 /// The log of a database that was deleted by hand brought its rows back, and pages that the new one did not have.
 #[test]
-fn it_is_new_whatever_was_left_there() {
+fn leftover_files_do_not_affect_a_new_database() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join(FILE);
     let log = folder.path().join(format!("{FILE}-wal"));
@@ -41,7 +41,7 @@ fn it_is_new_whatever_was_left_there() {
 }
 
 #[test]
-fn one_that_is_there_stays_as_it_is() {
+fn existing_database_is_left_unchanged() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join(FILE), "").expect("a file as older programs left it");
     create(folder.path(), FILE, |_| unreachable!("there is one")).expect("nothing is to be done");

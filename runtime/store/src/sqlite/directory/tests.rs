@@ -9,21 +9,21 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn only_its_owner_may_look_into_it() {
+fn directory_is_accessible_only_to_its_owner() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("deep/data");
-    let claimed = claim(&dir).expect("it is made");
+    let claimed = lock_journal(&dir).expect("it is made");
     assert_eq!(mode(&dir), 0o700);
     assert_eq!(mode(&claimed.path.join(LOCK_FILE)), 0o600);
 }
 
 #[test]
-fn the_second_one_hears_who_was_first() {
+fn second_claim_reports_the_lock_holder() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut first = claim(folder.path()).expect("it is free");
+    let mut first = lock_journal(folder.path()).expect("it is free");
     fs::write(folder.path().join(JOURNAL_FILE), "jobs").expect("it may be written");
-    first.sign().expect("it is ours");
-    let refused = claim(folder.path()).expect_err("somebody has it");
+    first.record_holder().expect("it is ours");
+    let refused = lock_journal(folder.path()).expect_err("somebody has it");
     let StoreError::InUse { holder, path } = refused else {
         panic!("{refused:?}")
     };
@@ -33,15 +33,15 @@ fn the_second_one_hears_who_was_first() {
     );
     assert_eq!(path, first.path.display().to_string());
     drop(first);
-    claim(folder.path()).expect("the lock went with its holder");
+    lock_journal(folder.path()).expect("the lock went with its holder");
 }
 
 #[test]
-fn a_claim_waits_for_a_holder_that_is_ending() {
+fn claim_waits_for_an_exiting_holder() {
     let folder = tempfile::tempdir().expect("a folder");
-    let first = claim(folder.path()).expect("it is free");
+    let first = lock_journal(folder.path()).expect("it is free");
     std::thread::scope(|scope| {
-        let second = scope.spawn(|| claim(folder.path()));
+        let second = scope.spawn(|| lock_journal(folder.path()));
         anthill_kit::wait::wait_up_to(5 * LOCK_PAUSE, || second.is_finished().then_some(()));
         drop(first);
         second.join().expect("no panic").expect("the lock was released");
@@ -49,11 +49,11 @@ fn a_claim_waits_for_a_holder_that_is_ending() {
 }
 
 #[test]
-fn a_holder_that_wrote_no_name_still_holds() {
+fn lock_without_a_holder_name_still_excludes() {
     let folder = tempfile::tempdir().expect("a folder");
-    let _first = claim(folder.path()).expect("it is free");
+    let _first = lock_journal(folder.path()).expect("it is free");
     fs::write(folder.path().join(LOCK_FILE), "\u{1b}[2J\n").expect("the text is overwritten");
-    let refused = claim(folder.path()).expect_err("somebody has it");
+    let refused = lock_journal(folder.path()).expect_err("somebody has it");
     let StoreError::InUse { holder, .. } = refused else {
         panic!("{refused:?}")
     };
@@ -62,21 +62,21 @@ fn a_holder_that_wrote_no_name_still_holds() {
 
 /// The next start began with an empty journal, and no word was said of the jobs.
 #[test]
-fn a_journal_that_is_gone_gets_no_successor() {
+fn missing_journal_is_not_recreated() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut first = claim(folder.path()).expect("it is free");
+    let mut first = lock_journal(folder.path()).expect("it is free");
     let dir = first.path.clone();
     let journal = dir.join(JOURNAL_FILE);
     let aside = dir.join("aside");
     fs::write(&journal, "jobs").expect("it may be written");
-    first.sign().expect("it is ours");
+    first.record_holder().expect("it is ours");
     drop(first);
-    let open = OpenFile::of(&dir, JOURNAL_FILE).expect("it is there");
+    let open = FileIdentity::in_dir(&dir, JOURNAL_FILE).expect("it is there");
     assert_eq!(open.check(), Ok(()));
     fs::rename(&journal, &aside).expect("it is moved");
-    let gone = Err(gone(&journal));
+    let gone = Err(journal_gone(&journal));
     assert_eq!(open.check(), gone);
-    assert_eq!(claim(&dir).map(drop), gone);
+    assert_eq!(lock_journal(&dir).map(drop), gone);
     assert_eq!(find(&dir).map(drop), gone);
     // What a collection of a running daemon came to was told as a matter of permissions.
     assert_eq!(Err(open_failure(&dir, &rusqlite::Error::InvalidQuery)), gone);
@@ -88,22 +88,22 @@ fn a_journal_that_is_gone_gets_no_successor() {
     );
     fs::rename(&aside, &journal).expect("it is put back");
     assert_eq!(open.check(), Ok(()));
-    claim(&dir).expect("it is there again");
+    lock_journal(&dir).expect("it is there again");
 }
 
 #[test]
-fn a_place_that_cannot_be_written_is_named() {
+fn unwritable_path_is_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("file");
     fs::write(&file, "").expect("a file");
     for place in [file.clone(), file.join("below")] {
-        let refused = claim(&place).expect_err("a file is no directory");
+        let refused = lock_journal(&place).expect_err("a file is no directory");
         assert!(matches!(&refused, StoreError::NotWritable { .. }), "{refused:?}");
     }
 }
 
 #[test]
-fn looking_makes_nothing() {
+fn find_creates_nothing() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("data");
     assert!(matches!(find(&dir), Err(StoreError::NoData { .. })));
@@ -116,7 +116,7 @@ fn looking_makes_nothing() {
 /// A directory that its reader may not enter was told of as missing.
 #[cfg(unix)]
 #[test]
-fn only_what_is_not_there_is_missing() {
+fn inaccessible_directory_is_not_reported_as_missing() {
     let folder = tempfile::tempdir().expect("a folder");
     let missing = find(&folder.path().join("nowhere"));
     assert!(matches!(missing, Err(StoreError::NoData { .. })), "{missing:?}");
@@ -133,21 +133,21 @@ fn only_what_is_not_there_is_missing() {
 /// A store that was opened again at once found its directory in use: a child process that another thread was just starting
 /// still had the file.
 #[test]
-fn a_directory_is_free_again_though_somebody_has_a_copy_of_its_lock() {
+fn drop_unlocks_despite_a_duplicated_lock_handle() {
     let folder = tempfile::tempdir().expect("a folder");
-    let claimed = claim(folder.path()).expect("it is free");
-    let copy = claimed.lock.try_clone().expect("a copy");
-    assert!(claim(folder.path()).is_err(), "it is in use");
+    let claimed = lock_journal(folder.path()).expect("it is free");
+    let copy = claimed.file.try_clone().expect("a copy");
+    assert!(lock_journal(folder.path()).is_err(), "it is in use");
     drop(claimed);
-    claim(folder.path()).expect("it is free again");
+    lock_journal(folder.path()).expect("it is free again");
     drop(copy);
 }
 
 /// A long name that the bound cut within a letter was not told at all.
 #[test]
-fn a_holders_name_above_the_bound_is_cut() {
+fn long_holder_name_is_truncated() {
     let folder = tempfile::tempdir().expect("a folder");
-    let _first = claim(folder.path()).expect("it is free");
+    let _first = lock_journal(folder.path()).expect("it is free");
     let bytes_max = usize::try_from(HOLDER_BYTES_MAX).expect("a short text");
     let longest = "x".repeat(bytes_max);
     let cut_letter = format!("{}é", "x".repeat(bytes_max - 1));
@@ -157,7 +157,7 @@ fn a_holders_name_above_the_bound_is_cut() {
         (cut_letter.clone(), cut_letter.replace('é', "\u{fffd}")),
     ] {
         fs::write(folder.path().join(LOCK_FILE), written).expect("the text is overwritten");
-        let refused = claim(folder.path()).expect_err("it is in use");
+        let refused = lock_journal(folder.path()).expect_err("it is in use");
         let StoreError::InUse { holder, .. } = refused else {
             panic!("{refused:?}")
         };

@@ -15,7 +15,7 @@ use crate::sqlite::options::StoreOptions;
 use crate::sqlite::{creation, formats, schema};
 
 /// The schema version.
-pub(crate) const FORMAT: u32 = formats::KNOWLEDGE.known;
+pub(crate) const FORMAT: u32 = formats::KNOWLEDGE.supported;
 
 /// Approximate bytes that removing a receipt adds to the write-ahead log: one page of the ID index.
 const REMOVAL_BYTES: usize = 4096;
@@ -44,7 +44,7 @@ const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'0065
 
 /// Opens the database for its single writer, and creates or upgrades its tables if necessary.
 pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
-    creation::create(dir, KNOWLEDGE_FILE, make_tables)?;
+    creation::create(dir, KNOWLEDGE_FILE, create_tables)?;
     directory::sync(dir)?;
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let path = dir.join(KNOWLEDGE_FILE);
@@ -53,16 +53,16 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, Sto
     let found = schema::user_version(&conn).map_err(refused)?;
     formats::KNOWLEDGE.check(found)?;
     schema::set_up_durable(&conn).map_err(refused)?;
-    schema::set_limit(&conn, options).map_err(refused)?;
+    schema::set_size_limit(&conn, options).map_err(refused)?;
     if found == 0 {
-        make_tables(&mut conn).map_err(refused)?;
+        create_tables(&mut conn).map_err(refused)?;
     } else if found < FORMAT {
         upgrade(&conn).map_err(refused)?;
     }
     Ok(conn)
 }
 
-fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
+fn create_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     let tx = conn.transaction()?;
     tx.execute_batch(TABLES)?;
     upgrade(&tx)?;
@@ -80,8 +80,8 @@ fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Opens the database read-only. Returns `None` if it has no tables yet.
-pub(super) fn open_to_read(path: &Path) -> Result<Option<Connection>, StoreError> {
-    let conn = schema::open_to_read(path).map_err(|error| open_failure(path, &error))?;
+pub(super) fn open_read_only(path: &Path) -> Result<Option<Connection>, StoreError> {
+    let conn = schema::open_read_only(path).map_err(|error| open_failure(path, &error))?;
     match schema::user_version(&conn).map_err(read_failure)? {
         0 => Ok(None),
         found => formats::KNOWLEDGE.check(found).map(|()| Some(conn)),
@@ -105,7 +105,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         let hash = receipt_hash(row.receipt_id, row.at, &row.receipt);
         issue.execute(params![
             row.receipt_id.as_bytes(),
-            signed(row.at),
+            sql_timestamp(row.at),
             row.receipt,
             hash
         ])?;
@@ -115,7 +115,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         "UPDATE receipts SET conclusion = ?2, end_hash = ?3 WHERE receipt_id = ?1 AND conclusion IS NULL",
     )?;
     for (receipt_id, conclusion) in &batch.concluded {
-        let hash = end_hash(*receipt_id, conclusion);
+        let hash = conclusion_hash(*receipt_id, conclusion);
         conclude.execute(params![receipt_id.as_bytes(), conclusion, hash])?;
     }
     for (receipt_id, conclusion) in &batch.revised {
@@ -124,7 +124,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         revise.execute(params![
             receipt_id.as_bytes(),
             conclusion,
-            end_hash(*receipt_id, conclusion)
+            conclusion_hash(*receipt_id, conclusion)
         ])?;
     }
     for row in &batch.replaced {
@@ -140,7 +140,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
 }
 
 /// Estimates the bytes that a batch adds to the write-ahead log.
-pub(super) fn bytes(batch: &KnowledgeBatch) -> u64 {
+pub(super) fn estimated_bytes(batch: &KnowledgeBatch) -> u64 {
     let facts = batch
         .facts
         .iter()
@@ -222,7 +222,7 @@ fn receipts(
         .map_err(read_failure)?;
     let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
     let rows = query
-        .query_map(params![signed(from), rows_max], read_listed_receipt)
+        .query_map(params![sql_timestamp(from), rows_max], read_listed_receipt)
         .map_err(read_failure)?;
     rows.map(|row| row.map_err(read_failure)).collect()
 }
@@ -252,7 +252,7 @@ fn read_receipt(row: &Row<'_>) -> rusqlite::Result<Result<ReceiptRow, StoreError
     let at = Timestamp(u64::try_from(at).unwrap_or(0));
     let end = conclusion
         .as_ref()
-        .map(|conclusion| end_hash(receipt_id, conclusion).to_vec());
+        .map(|conclusion| conclusion_hash(receipt_id, conclusion).to_vec());
     if hash != receipt_hash(receipt_id, at, &receipt) || ended != end {
         return Ok(Err(StoreError::Corrupt {
             detail: format!("checksum mismatch in receipt {receipt_id}"),
@@ -267,12 +267,12 @@ fn read_receipt(row: &Row<'_>) -> rusqlite::Result<Result<ReceiptRow, StoreError
 }
 
 fn fact_hash(key: &[u8], value: &[u8]) -> [u8; 8] {
-    short(&Digest::of_parts([b"fact v1".as_slice(), key, value]))
+    truncate_hash(&Digest::of_parts([b"fact v1".as_slice(), key, value]))
 }
 
 fn receipt_hash(receipt_id: ReceiptId, at: Timestamp, receipt: &[u8]) -> [u8; 8] {
     let at = at.0.to_le_bytes();
-    short(&Digest::of_parts([
+    truncate_hash(&Digest::of_parts([
         b"receipt v1".as_slice(),
         receipt_id.as_bytes(),
         &at,
@@ -280,8 +280,8 @@ fn receipt_hash(receipt_id: ReceiptId, at: Timestamp, receipt: &[u8]) -> [u8; 8]
     ]))
 }
 
-fn end_hash(receipt_id: ReceiptId, conclusion: &[u8]) -> [u8; 8] {
-    short(&Digest::of_parts([
+fn conclusion_hash(receipt_id: ReceiptId, conclusion: &[u8]) -> [u8; 8] {
+    truncate_hash(&Digest::of_parts([
         b"conclusion v1".as_slice(),
         receipt_id.as_bytes(),
         conclusion,
@@ -289,12 +289,12 @@ fn end_hash(receipt_id: ReceiptId, conclusion: &[u8]) -> [u8; 8] {
 }
 
 /// Truncates a hash to eight bytes, which is enough for its only purpose of detecting bit rot.
-fn short(digest: &Digest) -> [u8; 8] {
+fn truncate_hash(digest: &Digest) -> [u8; 8] {
     let mut short = [0; 8];
     short.copy_from_slice(&digest.as_bytes()[..8]);
     short
 }
 
-fn signed(at: Timestamp) -> i64 {
+fn sql_timestamp(at: Timestamp) -> i64 {
     i64::try_from(at.0).unwrap_or(i64::MAX)
 }

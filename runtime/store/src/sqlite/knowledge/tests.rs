@@ -34,7 +34,7 @@ fn receipt(number: u32) -> ReceiptRow {
 }
 
 #[tokio::test]
-async fn it_keeps_what_every_store_of_knowledge_must_keep() {
+async fn knowledge_db_conforms() {
     let folders = folder();
     let count = std::cell::Cell::new(0);
     conformance::knowledge::run(|| {
@@ -52,7 +52,7 @@ async fn it_keeps_what_every_store_of_knowledge_must_keep() {
 }
 
 #[tokio::test]
-async fn a_second_owner_is_refused_and_a_reader_is_not() {
+async fn second_owner_is_rejected_but_readers_are_allowed() {
     let folder = folder();
     assert!(
         KnowledgeDb::open_read_only(folder.path())
@@ -84,7 +84,7 @@ async fn a_second_owner_is_refused_and_a_reader_is_not() {
 }
 
 #[tokio::test]
-async fn a_damaged_row_is_told_and_the_others_are_read() {
+async fn corrupt_row_does_not_hide_the_others() {
     let folder = folder();
     let db = open(folder.path());
     let batch = KnowledgeBatch {
@@ -122,7 +122,7 @@ async fn a_damaged_row_is_told_and_the_others_are_read() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_database_is_told_as_damaged() {
+async fn non_database_file_is_reported_as_damaged() {
     let folder = folder();
     std::fs::write(folder.path().join(KNOWLEDGE_FILE), vec![b'x'; 8192]).expect("a file");
     let opened = KnowledgeDb::open(folder.path(), StoreOptions::default()).map(drop);
@@ -170,7 +170,7 @@ async fn a_full_disk_stops_the_writer_and_leaves_whole_batches() {
 
 #[cfg(unix)]
 #[test]
-fn only_its_owner_may_read_it() {
+fn file_is_accessible_only_to_its_owner() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = folder();
     let dir = folder.path().join("data");
@@ -185,7 +185,7 @@ const KILLS: usize = 6;
 /// The other process: says `ack N` after each batch that was acknowledged. A batch holds a fact, which counts, and a
 /// receipt with its end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "started by `a_killed_process_loses_no_acknowledged_batch_and_keeps_no_half`"]
+#[ignore = "started by `batches_are_atomic_and_durable_across_a_kill`"]
 async fn writer_that_is_killed() {
     let db = open(&told_dir());
     let begun = db.load_facts().await.expect("facts").len() as u64;
@@ -203,7 +203,7 @@ async fn writer_that_is_killed() {
 }
 
 #[tokio::test]
-async fn a_killed_process_loses_no_acknowledged_batch_and_keeps_no_half() {
+async fn batches_are_atomic_and_durable_across_a_kill() {
     let folder = folder();
     let mut acked = 0;
     for kill in 1..=KILLS {
@@ -241,7 +241,7 @@ async fn learn(db: &KnowledgeDb, number: u32) -> Result<(), KnowledgeError> {
 
 /// Facts were acknowledged into a file that had been deleted, and the next start knew nothing.
 #[tokio::test]
-async fn a_file_that_is_deleted_is_written_anew() {
+async fn deleted_file_is_recreated() {
     for (deleted, later) in [
         (&[""][..], 1),
         (&["", "-wal", "-shm"], 1),
@@ -266,7 +266,7 @@ async fn a_file_that_is_deleted_is_written_anew() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_replaced_takes_no_writes_until_it_is_opened_anew() {
+async fn replaced_file_rejects_writes_until_reopened() {
     let other = folder();
     let folder = folder();
     drop(open(other.path()));

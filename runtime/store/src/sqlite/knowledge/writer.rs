@@ -9,40 +9,45 @@ use anthill_contracts::ports::store::StoreError;
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
-use super::{meaning, tables};
-use crate::sqlite::directory::{KNOWLEDGE_FILE, OpenFile};
-use crate::sqlite::failure::{Health, stopped, write_failure};
+use super::{knowledge_error, tables};
+use crate::sqlite::directory::{FileIdentity, KNOWLEDGE_FILE};
+use crate::sqlite::failure::{StoreHealth, stopped, write_failure};
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::{creation, schema};
 
-type Answer = Result<(), KnowledgeError>;
+type CommitResult = Result<(), KnowledgeError>;
 
 /// The write-ahead log of [`KNOWLEDGE_FILE`].
 const LOG_FILE: &str = "knowledge.db-wal";
 
-struct Command {
+struct CommitRequest {
     batch: KnowledgeBatch,
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<CommitResult>,
 }
 
 /// The sending side of the writer's queue.
-pub(super) struct WriterHandle {
-    queue: RwLock<Option<SyncSender<Command>>>,
-    health: Arc<Health>,
+pub(super) struct KnowledgeWriterHandle {
+    queue: RwLock<Option<SyncSender<CommitRequest>>>,
+    health: Arc<StoreHealth>,
 }
 
-impl WriterHandle {
+impl KnowledgeWriterHandle {
     /// Queues a batch, and returns a receiver that is notified once it is durable. Fails immediately if the queue is
     /// full.
-    pub(super) fn queue(&self, batch: KnowledgeBatch) -> Result<oneshot::Receiver<Answer>, KnowledgeError> {
-        self.health.check().map_err(meaning)?;
+    pub(super) fn enqueue_batch(
+        &self,
+        batch: KnowledgeBatch,
+    ) -> Result<oneshot::Receiver<CommitResult>, KnowledgeError> {
+        self.health.check().map_err(knowledge_error)?;
         let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner);
-        let queue = queue.as_ref().ok_or_else(|| meaning(self.health.gone()))?;
+        let queue = queue
+            .as_ref()
+            .ok_or_else(|| knowledge_error(self.health.closed_error()))?;
         let (reply, answer) = oneshot::channel();
-        match queue.try_send(Command { batch, reply }) {
+        match queue.try_send(CommitRequest { batch, reply }) {
             Ok(()) => Ok(answer),
             Err(TrySendError::Full(_)) => Err(KnowledgeError::Busy),
-            Err(TrySendError::Disconnected(_)) => Err(meaning(self.health.gone())),
+            Err(TrySendError::Disconnected(_)) => Err(knowledge_error(self.health.closed_error())),
         }
     }
 
@@ -53,23 +58,23 @@ impl WriterHandle {
 }
 
 /// The state of the writer thread.
-pub(super) struct Writer {
+pub(super) struct KnowledgeWriter {
     conn: Connection,
-    file: OpenFile,
-    queue: Receiver<Command>,
-    health: Arc<Health>,
+    file: FileIdentity,
+    queue: Receiver<CommitRequest>,
+    health: Arc<StoreHealth>,
     options: StoreOptions,
 }
 
-impl Writer {
+impl KnowledgeWriter {
     pub(super) fn new(
         conn: Connection,
-        file: OpenFile,
+        file: FileIdentity,
         options: StoreOptions,
-        health: Arc<Health>,
-    ) -> (Self, WriterHandle) {
+        health: Arc<StoreHealth>,
+    ) -> (Self, KnowledgeWriterHandle) {
         let (sender, queue) = sync_channel(options.queue_max);
-        let handle = WriterHandle {
+        let handle = KnowledgeWriterHandle {
             queue: RwLock::new(Some(sender)),
             health: Arc::clone(&health),
         };
@@ -86,9 +91,9 @@ impl Writer {
     /// Runs until the queue is closed or a write fails.
     pub(super) fn run(mut self) {
         while let Ok(first) = self.queue.recv() {
-            let group = self.gather(first);
+            let group = self.collect_group(first);
             let written = self
-                .restore()
+                .recreate_if_deleted()
                 .and_then(|()| self.write(&group).map_err(|error| write_failure(&error)));
             let scrubs = group.iter().filter_map(|command| command.batch.scrub);
             let written = written.and_then(|()| match scrubs.max() {
@@ -98,12 +103,12 @@ impl Writer {
             if let Err(error) = &written {
                 self.health.stop(error.clone());
             }
-            let answer = written.map_err(|_| meaning(self.health.gone()));
+            let answer = written.map_err(|_| knowledge_error(self.health.closed_error()));
             let is_over = answer.is_err();
             for command in group {
                 // A failed send is ignored: a caller that has stopped waiting can read the outcome back.
                 let own = answer.clone().and_then(|scrubbed| match command.batch.scrub {
-                    Some(_) => scrubbed.map_err(meaning),
+                    Some(_) => scrubbed.map_err(knowledge_error),
                     None => Ok(()),
                 });
                 let _ = command.reply.send(own);
@@ -115,7 +120,7 @@ impl Writer {
                 return;
             }
         }
-        if let Err(error) = self.restore() {
+        if let Err(error) = self.recreate_if_deleted() {
             self.health.stop(error);
         } else if let Err(error) = schema::checkpoint(&self.conn, "TRUNCATE") {
             self.health.stop(write_failure(&error));
@@ -125,7 +130,7 @@ impl Writer {
     /// Recreates the file if it was deleted, because `SQLite` would keep writing to the unlinked file and the next
     /// start would find no knowledge. Fails if another file has replaced it, because the node's in-memory state would
     /// not match that file.
-    fn restore(&mut self) -> Result<(), StoreError> {
+    fn recreate_if_deleted(&mut self) -> Result<(), StoreError> {
         if !self.file.is_gone() {
             return Ok(());
         }
@@ -143,17 +148,17 @@ impl Writer {
         let copy = |to: &mut Connection| creation::copy(&self.conn, to);
         creation::create(&dir, KNOWLEDGE_FILE, copy)?;
         self.conn = tables::open(&dir, &self.options)?;
-        self.file = OpenFile::of(&dir, KNOWLEDGE_FILE)?;
+        self.file = FileIdentity::in_dir(&dir, KNOWLEDGE_FILE)?;
         Ok(())
     }
 
-    fn gather(&self, first: Command) -> Vec<Command> {
-        let mut bytes = tables::bytes(&first.batch);
+    fn collect_group(&self, first: CommitRequest) -> Vec<CommitRequest> {
+        let mut bytes = tables::estimated_bytes(&first.batch);
         let mut group = vec![first];
         while group.len() < self.options.batch_max && bytes < self.options.batch_bytes_max as u64 {
             match self.queue.try_recv() {
                 Ok(command) => {
-                    bytes += tables::bytes(&command.batch);
+                    bytes += tables::estimated_bytes(&command.batch);
                     group.push(command);
                 }
                 Err(_) => break,
@@ -162,7 +167,7 @@ impl Writer {
         group
     }
 
-    fn write(&mut self, group: &[Command]) -> rusqlite::Result<()> {
+    fn write(&mut self, group: &[CommitRequest]) -> rusqlite::Result<()> {
         let tx = self
             .conn
             .transaction_with_behavior(TransactionBehavior::Immediate)?;

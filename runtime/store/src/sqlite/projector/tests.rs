@@ -11,11 +11,14 @@ fn job() -> JobId {
 }
 
 #[tokio::test]
-async fn a_reader_waits_for_a_round_that_began_after_it() {
-    let inbox = Inbox::new(Duration::from_hours(1));
-    assert!(inbox.caught_up(Wanted::All).await, "nothing was announced");
+async fn reader_waits_for_a_round_started_after_it() {
+    let inbox = ProjectorQueue::new(Duration::from_hours(1));
+    assert!(
+        inbox.wait_until_current(ReadScope::All).await,
+        "nothing was announced"
+    );
     inbox.announce([job()], 1, None);
-    let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::Job(job())));
+    let mut waiting = std::pin::pin!(inbox.wait_until_current(ReadScope::Job(job())));
     assert!(futures::poll!(&mut waiting).is_pending());
     let (jobs, waiters) = inbox.next_round().expect("a waiter ends the lingering");
     assert_eq!(jobs, [job()]);
@@ -28,12 +31,12 @@ async fn a_reader_waits_for_a_round_that_began_after_it() {
 }
 
 #[tokio::test]
-async fn a_reader_that_comes_during_a_round_waits_for_the_next() {
-    let inbox = Inbox::new(Duration::ZERO);
+async fn reader_arriving_mid_round_waits_for_the_next() {
+    let inbox = ProjectorQueue::new(Duration::ZERO);
     inbox.announce([job()], 1, None);
     let (_, waiters) = inbox.next_round().expect("a round");
     inbox.announce([job()], 1, None);
-    let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::Job(job())));
+    let mut waiting = std::pin::pin!(inbox.wait_until_current(ReadScope::Job(job())));
     assert!(futures::poll!(&mut waiting).is_pending());
     inbox.end_round(&[], waiters);
     assert!(futures::poll!(&mut waiting).is_pending());
@@ -44,39 +47,39 @@ async fn a_reader_that_comes_during_a_round_waits_for_the_next() {
 }
 
 #[tokio::test]
-async fn a_job_that_was_given_up_is_read_from_its_journal() {
-    let inbox = Inbox::new(Duration::ZERO);
+async fn abandoned_job_is_never_reported_as_caught_up() {
+    let inbox = ProjectorQueue::new(Duration::ZERO);
     inbox.announce([job()], 1, None);
     let (_, waiters) = inbox.next_round().expect("a round");
     inbox.end_round(&[job()], waiters);
-    assert!(!inbox.caught_up(Wanted::Job(job())).await);
-    assert!(!inbox.caught_up(Wanted::All).await);
-    assert!(inbox.caught_up(Wanted::Job(JobId::new(1, 2))).await);
+    assert!(!inbox.wait_until_current(ReadScope::Job(job())).await);
+    assert!(!inbox.wait_until_current(ReadScope::All).await);
+    assert!(inbox.wait_until_current(ReadScope::Job(JobId::new(1, 2))).await);
 }
 
 #[tokio::test]
-async fn a_dead_projector_keeps_no_caller_waiting() {
-    let inbox = Arc::new(Inbox::new(Duration::ZERO));
+async fn dead_projector_releases_its_waiters() {
+    let inbox = Arc::new(ProjectorQueue::new(Duration::ZERO));
     inbox.announce([job()], 1, None);
-    let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::All));
+    let mut waiting = std::pin::pin!(inbox.wait_until_current(ReadScope::All));
     assert!(futures::poll!(&mut waiting).is_pending());
     let thread = std::thread::Builder::new().spawn({
         let inbox = Arc::clone(&inbox);
         move || {
-            let _ending = Ending(inbox);
+            let _ending = ProjectorExitGuard(inbox);
             panic!("a defect of the projector");
         }
     });
     thread.expect("a thread").join().expect_err("it panics");
     assert!(!waiting.await);
-    assert!(!inbox.caught_up(Wanted::All).await);
-    assert!(!inbox.works().await);
+    assert!(!inbox.wait_until_current(ReadScope::All).await);
+    assert!(!inbox.wait_for_round().await);
 }
 
 #[tokio::test]
-async fn a_projector_without_work_says_that_it_lives() {
-    let inbox = Inbox::new(Duration::from_hours(1));
-    let mut asked = std::pin::pin!(inbox.works());
+async fn idle_projector_passes_the_liveness_check() {
+    let inbox = ProjectorQueue::new(Duration::from_hours(1));
+    let mut asked = std::pin::pin!(inbox.wait_for_round());
     assert!(futures::poll!(&mut asked).is_pending());
     let (jobs, waiters) = inbox.next_round().expect("a waiter ends the lingering");
     assert!(jobs.is_empty());
@@ -85,8 +88,8 @@ async fn a_projector_without_work_says_that_it_lives() {
 }
 
 #[test]
-fn a_closed_inbox_ends_after_what_was_announced() {
-    let inbox = Inbox::new(Duration::from_hours(1));
+fn closed_inbox_drains_announced_jobs_first() {
+    let inbox = ProjectorQueue::new(Duration::from_hours(1));
     inbox.announce([job()], 1, None);
     inbox.close();
     let (jobs, waiters) = inbox.next_round().expect("what was announced comes first");
@@ -96,22 +99,26 @@ fn a_closed_inbox_ends_after_what_was_announced() {
 }
 
 #[test]
-fn folds_above_the_bounds_are_not_kept() {
+fn fold_cache_is_limited_by_jobs_and_tasks() {
     for (jobs, tasks, is_over) in [
-        (KEPT_JOBS_MAX, KEPT_TASKS_MAX, false),
-        (KEPT_JOBS_MAX + 1, 0, true),
-        (2, KEPT_TASKS_MAX + 1, true),
-        (1, KEPT_TASKS_MAX + 1, false),
+        (CACHED_JOBS_MAX, CACHED_TASKS_MAX, false),
+        (CACHED_JOBS_MAX + 1, 0, true),
+        (2, CACHED_TASKS_MAX + 1, true),
+        (1, CACHED_TASKS_MAX + 1, false),
     ] {
-        assert_eq!(is_surplus(jobs, tasks), is_over, "{jobs} jobs, {tasks} tasks");
+        assert_eq!(
+            exceeds_cache_limits(jobs, tasks),
+            is_over,
+            "{jobs} jobs, {tasks} tasks"
+        );
     }
 }
 
 #[test]
-fn frames_above_the_bound_wait_for_the_next_transaction() {
-    let mut round = Round {
+fn round_stops_at_the_frame_limit() {
+    let mut round = JobProjection {
         fold: JobFold::new(job()),
-        delta: Delta::default(),
+        delta: ProjectionDelta::default(),
         cursor: None,
         frames: ROUND_FRAMES_MAX - 2,
         diverged: false,
@@ -124,21 +131,21 @@ fn frames_above_the_bound_wait_for_the_next_transaction() {
         events: Vec::new(),
         hash: Digest::of(b""),
     };
-    assert_eq!(round.take(frame(1)), ControlFlow::Continue(()));
-    assert_eq!(round.take(frame(2)), ControlFlow::Break(()));
+    assert_eq!(round.apply(frame(1)), ControlFlow::Continue(()));
+    assert_eq!(round.apply(frame(2)), ControlFlow::Break(()));
     assert_eq!(round.frames, ROUND_FRAMES_MAX);
 }
 
 #[tokio::test]
 async fn a_memo_lookup_waits_only_for_its_own_key() {
-    let inbox = Inbox::new(Duration::ZERO);
+    let inbox = ProjectorQueue::new(Duration::ZERO);
     let [key, other] = [b"a", b"b"].map(|name| Digest::of(name));
     let waits = |key| {
         let asker = JobId::new(1, 2);
-        !inbox.lock().is_caught_up(Wanted::Memo { asker, key })
+        !inbox.lock().is_caught_up(ReadScope::Memo { asker, key })
     };
     let task_id = anthill_contracts::id::TaskId::planning(job());
-    let frame = Appended {
+    let frame = AppendedFrame {
         header: crate::journal::FrameHeader {
             job_id: job(),
             seq: 1,
@@ -166,9 +173,9 @@ async fn a_memo_lookup_waits_only_for_its_own_key() {
 }
 
 #[test]
-fn the_frame_that_crosses_the_memory_limit_is_the_last_one_kept() {
-    let inbox = Inbox::new(Duration::ZERO);
-    let frames = [(1, 10), (2, FRESH_BYTES_MAX), (3, 10)].map(|(seq, bytes)| Appended {
+fn buffering_stops_after_crossing_the_memory_limit() {
+    let inbox = ProjectorQueue::new(Duration::ZERO);
+    let frames = [(1, 10), (2, BUFFERED_BYTES_MAX), (3, 10)].map(|(seq, bytes)| AppendedFrame {
         header: crate::journal::FrameHeader {
             job_id: job(),
             seq,
@@ -180,26 +187,26 @@ fn the_frame_that_crosses_the_memory_limit_is_the_last_one_kept() {
         bytes,
     });
     inbox.announce([job()], 3, Some(&frames));
-    let fresh = inbox.take_fresh();
+    let fresh = inbox.take_buffered();
     let kept: Vec<_> = fresh[&job()].iter().map(|frame| frame.header.seq).collect();
     assert_eq!(kept, [1, 2]);
 }
 
 #[test]
-fn larger_folds_are_kept_longer_without_use() {
-    let unused = |tasks, seconds| is_unused(tasks, Duration::from_secs(seconds));
+fn larger_idle_folds_stay_cached_longer() {
+    let unused = |tasks, seconds| is_idle_too_long(tasks, Duration::from_secs(seconds));
     assert_eq!([unused(1, 4), unused(1, 5)], [false, true]);
     assert_eq!([unused(60_000, 59), unused(60_000, 60)], [false, true]);
 }
 
 #[tokio::test]
-async fn a_scrub_during_a_retry_waits_for_the_round_that_removes_its_rows() {
-    let inbox = Inbox::new(Duration::ZERO);
+async fn scrub_during_a_retry_waits_for_row_removal() {
+    let inbox = ProjectorQueue::new(Duration::ZERO);
     let [failed, removed] = [1, 2].map(|number| JobId::new(1, number));
     inbox.announce([failed], 1, None);
     inbox.next_round().expect("a round");
     inbox.fail_round();
-    assert!(!inbox.caught_up(Wanted::All).await);
+    assert!(!inbox.wait_until_current(ReadScope::All).await);
     let (jobs, waiters) = inbox.next_round().expect("a retry");
     assert_eq!(jobs, [failed]);
 
@@ -213,7 +220,7 @@ async fn a_scrub_during_a_retry_waits_for_the_round_that_removes_its_rows() {
 
 #[tokio::test]
 async fn a_postponed_scrub_runs_before_the_store_closes() {
-    let inbox = Inbox::new(Duration::ZERO);
+    let inbox = ProjectorQueue::new(Duration::ZERO);
     inbox.fail_round();
     assert!(inbox.scrub(Scrub::Full).await.is_err());
     inbox.end_round(&[], Vec::new());

@@ -3,31 +3,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 
-use super::{Folded, Reader, Tables};
+use super::{FoldedJournal, ProjectionStatus, StoreReader};
 use crate::listing::{add_open, calls_max};
 use crate::sqlite::views::calls;
 
-impl Reader {
+impl StoreReader {
     /// Returns the ledger entries that match the filter, ordered by job and position.
-    pub(crate) fn calls(&self, mut filter: CallFilter, tables: Tables) -> Result<Vec<CallRow>, StoreError> {
+    pub(crate) fn calls(
+        &self,
+        mut filter: CallFilter,
+        tables: ProjectionStatus,
+    ) -> Result<Vec<CallRow>, StoreError> {
         filter.rows_max = calls_max(&filter);
-        let folded = |folded: Folded| {
-            let passing = folded.fold.calls().filter(|row| passes(&filter, row));
+        let folded = |folded: FoldedJournal| {
+            let passing = folded.fold.calls().filter(|row| matches_filter(&filter, row));
             passing.take(filter.rows_max).collect::<Vec<_>>()
         };
         if let Some(job_id) = filter.job_id {
-            return self.of_job(
+            return self.query_or_fold(
                 job_id,
                 tables,
                 |views| calls::list(views, &filter, |_| true),
                 folded,
             );
         }
-        let (mut rows, to_fold) = self.current(tables, |views, is_current| {
+        let (mut rows, to_fold) = self.query_current_jobs(tables, |views, is_current| {
             calls::list(views, &filter, is_current)
         })?;
         for job_id in to_fold {
@@ -45,10 +49,14 @@ impl Reader {
     }
 
     /// Counts the calls that wait for a person, by tenant.
-    pub(crate) fn open_calls(&self, tables: Tables) -> Result<BTreeMap<TenantId, OpenCalls>, StoreError> {
-        let (mut open, to_fold) = self.current(tables, |views, is_current| calls::open(views, is_current))?;
+    pub(crate) fn open_calls(
+        &self,
+        tables: ProjectionStatus,
+    ) -> Result<BTreeMap<TenantId, OpenCallCounts>, StoreError> {
+        let (mut open, to_fold) =
+            self.query_current_jobs(tables, |views, is_current| calls::count_open(views, is_current))?;
         for job_id in to_fold {
-            let Some(Folded { fold, .. }) = self.fold_unless_damaged(job_id)? else {
+            let Some(FoldedJournal { fold, .. }) = self.fold_unless_damaged(job_id)? else {
                 continue;
             };
             for row in fold.calls().filter(|row| row.state.needs_person()) {
@@ -59,28 +67,32 @@ impl Reader {
     }
 
     /// Queries the tables for the jobs whose rows are current. Also returns the other jobs, which the caller must fold.
-    fn current<T: Default>(
+    fn query_current_jobs<T: Default>(
         &self,
-        tables: Tables,
+        tables: ProjectionStatus,
         listed: impl Fn(&Connection, &dyn Fn(JobId) -> bool) -> rusqlite::Result<T>,
     ) -> Result<(T, BTreeSet<JobId>), StoreError> {
-        if tables == Tables::CaughtUp
-            && let Some(rows) = self.look(|views| listed(views, &|_| true))
+        if tables == ProjectionStatus::CaughtUp
+            && let Some(rows) = self.query_views(|views| listed(views, &|_| true))
         {
             return Ok((rows, BTreeSet::new()));
         }
         // Determine these first, so that a job that is projected in between is counted once.
-        let lagging: BTreeSet<JobId> = self.lagging()?.iter().map(|lease| lease.job_id).collect();
-        let is_current = |job_id| !lagging.contains(&job_id) && !self.is_gone(job_id);
-        if let Some(rows) = self.look(|views| listed(views, &is_current)) {
+        let lagging: BTreeSet<JobId> = self.lagging_leases()?.iter().map(|lease| lease.job_id).collect();
+        let is_current = |job_id| !lagging.contains(&job_id) && !self.is_removed(job_id);
+        if let Some(rows) = self.query_views(|views| listed(views, &is_current)) {
             return Ok((rows, lagging));
         }
-        let all = self.with_frames()?.iter().map(|lease| lease.job_id).collect();
+        let all = self
+            .leases_with_frames()?
+            .iter()
+            .map(|lease| lease.job_id)
+            .collect();
         Ok((T::default(), all))
     }
 }
 
-fn passes(filter: &CallFilter, row: &CallRow) -> bool {
+fn matches_filter(filter: &CallFilter, row: &CallRow) -> bool {
     let cursor = CallCursor {
         job_id: row.job_id,
         position: row.position,

@@ -13,7 +13,7 @@ fn tables(jobs: usize) -> Connection {
     let mut tables = Connection::open_in_memory().expect("it is in memory");
     views::set_up(&mut tables).expect("tables can be made");
     let mut fold = JobFold::new(samples::job_id());
-    let mut delta = Delta::default();
+    let mut delta = ProjectionDelta::default();
     let submitted = JobEvent::JobSubmitted {
         spec: Arc::new(samples::spec("default")),
     };
@@ -33,8 +33,8 @@ fn tables(jobs: usize) -> Connection {
 }
 
 #[test]
-fn jobs_are_listed_up_to_the_bound() {
-    let reader = Reader {
+fn job_list_length_is_limited() {
+    let reader = StoreReader {
         journal: Connection::open_in_memory().expect("it is in memory"),
         folder: Arc::new(BlobFolder::new(Path::new("nowhere"))),
         views: Some(tables(JOBS_MAX + 1)),
@@ -44,7 +44,7 @@ fn jobs_are_listed_up_to_the_bound() {
             rows_max,
             ..JobFilter::default()
         };
-        let rows = reader.jobs(&filter, Tables::CaughtUp);
+        let rows = reader.jobs(&filter, ProjectionStatus::CaughtUp);
         rows.expect("the tables can be read").len()
     };
     assert_eq!([0, JOBS_MAX + 1].map(listed), [ROWS_DEFAULT, JOBS_MAX]);

@@ -9,7 +9,7 @@ use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::store::{BlobStore, Close, JournalStore, Store};
 
 use super::*;
-use crate::sqlite::writer::Work;
+use crate::sqlite::writer::WriteOp;
 use crate::sqlite::{SqliteStore, StoreOptions};
 
 fn open(dir: &Path) -> Arc<SqliteStore> {
@@ -51,10 +51,10 @@ fn files(dir: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn a_sweep_that_is_broken_off_anywhere_harms_nothing_and_ends() {
+async fn interrupted_sweep_is_safe_and_resumable() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path();
-    let bodies: Vec<Blob> = (0..=PIECE_ROWS)
+    let bodies: Vec<Blob> = (0..=BATCH_ROWS)
         .map(|number| samples::body(&number.to_string()))
         .collect();
     let [own, shared] = [b'o', b's'].map(|letter| Blob::new(vec![letter; 300_000]));
@@ -81,11 +81,11 @@ async fn a_sweep_that_is_broken_off_anywhere_harms_nothing_and_ends() {
         // As after a kill: nothing is known but what was committed.
         let store = open(dir);
         assert_eq!(store.verify(None).await.expect("an audit").flaws, [], "{pieces}");
-        let mut sweep = Sweep::open(dir, Arc::clone(&store.folder)).expect("it opens");
-        let Some(piece) = sweep.next_piece().expect("all journals are read") else {
+        let mut sweep = Sweep::open(dir, Arc::clone(&store.blob_folder)).expect("it opens");
+        let Some(piece) = sweep.next_batch().expect("all journals are read") else {
             break;
         };
-        store.write(Work::Sweep(piece)).await.expect("it is removed");
+        store.write(WriteOp::Sweep(piece)).await.expect("it is removed");
         pieces += 1;
     }
     assert!(pieces >= 4, "frames and bodies go in {pieces} pieces");
@@ -108,25 +108,28 @@ async fn a_sweep_that_is_broken_off_anywhere_harms_nothing_and_ends() {
 }
 
 #[tokio::test]
-async fn an_append_keeps_the_bodies_that_a_sweep_is_about_to_remove() {
+async fn append_rescues_blobs_from_a_pending_sweep() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
     let small = samples::body("small");
     let large = Blob::new(vec![b'l'; 300_000]);
     let lead = write(&store, 1, &[&small, &large]).await;
     store.remove(job(1), lead.seq).await.expect("it is removed");
-    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.folder)).expect("it opens");
+    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.blob_folder)).expect("it opens");
     let bodies = loop {
-        let piece = sweep.next_piece().expect("all journals are read");
+        let piece = sweep.next_batch().expect("all journals are read");
         let piece = piece.expect("two bodies are to go");
-        if matches!(piece, Piece::Bodies(_)) {
+        if matches!(piece, SweepBatch::Blobs(_)) {
             break piece;
         }
-        store.write(Work::Sweep(piece)).await.expect("it is removed");
+        store.write(WriteOp::Sweep(piece)).await.expect("it is removed");
     };
     // Every journal was looked through, and none named them.
     drop(write(&store, 2, &[&small, &large]).await);
-    store.write(Work::Sweep(bodies)).await.expect("it is carried out");
+    store
+        .write(WriteOp::Sweep(bodies))
+        .await
+        .expect("it is carried out");
     sweep.finish().expect("files are looked through");
     // It has nothing in memory.
     let reader = SqliteStore::open_read_only(folder.path()).expect("it opens");
@@ -138,23 +141,23 @@ async fn an_append_keeps_the_bodies_that_a_sweep_is_about_to_remove() {
 
 /// As when a sweep is dropped while the writer has its last piece, and another one begins.
 #[tokio::test]
-async fn a_piece_that_comes_twice_takes_nothing_from_a_later_job() {
+async fn repeated_sweep_batch_spares_a_later_job() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
     let body = samples::body("body");
     let lead = write(&store, 1, &[&body]).await;
     store.remove(job(1), lead.seq).await.expect("it is removed");
-    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.folder)).expect("it opens");
-    let piece = sweep.next_piece().expect("all journals are read");
+    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.blob_folder)).expect("it opens");
+    let piece = sweep.next_batch().expect("all journals are read");
     let piece = piece.expect("a frame is to go");
     store
-        .write(Work::Sweep(piece.clone()))
+        .write(WriteOp::Sweep(piece.clone()))
         .await
         .expect("it is removed");
     // It has the number of the first one.
     drop(write(&store, 2, &[&body]).await);
     store
-        .write(Work::Sweep(piece))
+        .write(WriteOp::Sweep(piece))
         .await
         .expect("nothing is left to remove");
     let frames = store.frames(job(2), 1, 10).await.expect("its journal is whole");
@@ -162,19 +165,19 @@ async fn a_piece_that_comes_twice_takes_nothing_from_a_later_job() {
 }
 
 #[tokio::test]
-async fn a_sweep_ends_with_its_store() {
+async fn sweep_stops_with_its_store() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
     let lead = write(&store, 1, &[&samples::body("body")]).await;
     store.remove(job(1), lead.seq).await.expect("it is removed");
-    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.folder)).expect("it opens");
+    let mut sweep = Sweep::open(folder.path(), Arc::clone(&store.blob_folder)).expect("it opens");
     store.close().expect("it has stored everything");
-    let next = sweep.next_piece();
+    let next = sweep.next_batch();
     assert!(matches!(next, Err(StoreError::Stopped { .. })), "{next:?}");
 }
 
 #[tokio::test]
-async fn work_whose_output_has_gone_is_not_taken_over() {
+async fn reuse_of_a_swept_output_is_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
     let [gone, stays] = ["gone", "stays"].map(samples::body);
@@ -197,7 +200,7 @@ async fn work_whose_output_has_gone_is_not_taken_over() {
 
 /// A bundle is named by the spec of its job, and names its files itself.
 #[tokio::test]
-async fn the_files_of_a_bundle_stay_as_long_as_a_job_has_it() {
+async fn bundle_files_are_retained_while_a_job_uses_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path());
     let file = samples::body("#!/bin/sh\n");

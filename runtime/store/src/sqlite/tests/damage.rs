@@ -1,7 +1,7 @@
 //! External changes to the database are detected and reported by job and frame.
 
 use anthill_conformance::{Lead, samples};
-use anthill_contracts::ports::store::{AuditFlaw, JournalStore, Snapshot};
+use anthill_contracts::ports::store::{HashChainViolation, JournalSnapshot, JournalStore};
 
 use super::*;
 use crate::sqlite::directory::JOURNAL_FILE;
@@ -26,7 +26,7 @@ async fn written() -> tempfile::TempDir {
             )
             .await;
         }
-        let snapshot = Snapshot {
+        let snapshot = JournalSnapshot {
             seq: 3,
             state: b"a fold of three frames".to_vec(),
         };
@@ -39,7 +39,7 @@ async fn written() -> tempfile::TempDir {
 }
 
 /// Changes the file and answers what the audit finds.
-async fn flaws_after(change: &str) -> Vec<AuditFlaw> {
+async fn flaws_after(change: &str) -> Vec<HashChainViolation> {
     let folder = written().await;
     let conn = tamper(folder.path(), JOURNAL_FILE);
     conn.execute_batch(change)
@@ -61,12 +61,12 @@ fn key(seq: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn sound_journals_have_no_flaw() {
+async fn intact_journals_pass_verification() {
     assert_eq!(flaws_after("").await, []);
 }
 
 #[tokio::test]
-async fn changed_frames_are_named() {
+async fn changed_frames_are_reported() {
     for seq in [1, 4, FRAMES] {
         let at = key(seq);
         check(&format!("UPDATE frames SET at = at + 1 WHERE id = {at}"), seq).await;
@@ -91,7 +91,7 @@ async fn changed_frames_are_named() {
 }
 
 #[tokio::test]
-async fn deleted_inserted_and_swapped_frames_are_named() {
+async fn deleted_inserted_and_swapped_frames_are_reported() {
     check(&format!("DELETE FROM frames WHERE id = {}", key(1)), 1).await;
     check(&format!("DELETE FROM frames WHERE id = {}", key(4)), 4).await;
     check(&format!("DELETE FROM frames WHERE id = {}", key(FRAMES)), FRAMES).await;
@@ -123,7 +123,7 @@ async fn deleted_inserted_and_swapped_frames_are_named() {
 }
 
 #[tokio::test]
-async fn changed_lease_rows_are_named() {
+async fn changed_lease_rows_are_reported() {
     let change = |column: &str| format!("UPDATE leases SET {column} WHERE job_no = 1");
     check(&change("epoch = epoch - 1"), 0).await;
     check(&change("epoch = epoch + 1"), 0).await;
@@ -138,7 +138,7 @@ async fn changed_lease_rows_are_named() {
 }
 
 #[tokio::test]
-async fn changed_bodies_and_snapshots_are_named() {
+async fn changed_blobs_and_snapshots_are_reported() {
     let flaws = flaws_after("UPDATE blobs SET body = x'00' WHERE blob_no = 1").await;
     let found: Vec<_> = flaws.iter().map(|flaw| (flaw.job_id, flaw.seq)).collect();
     assert_eq!(found, [(job(1), 1), (job(2), 1)], "both jobs name this body");
@@ -147,7 +147,7 @@ async fn changed_bodies_and_snapshots_are_named() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_passed_over_because_the_journal_has_it_all() {
+async fn damaged_snapshot_is_ignored() {
     let folder = written().await;
     tamper(folder.path(), JOURNAL_FILE)
         .execute("UPDATE snapshots SET state = x'00'", [])
@@ -158,7 +158,7 @@ async fn a_damaged_snapshot_is_passed_over_because_the_journal_has_it_all() {
 }
 
 #[tokio::test]
-async fn a_read_of_a_damaged_frame_is_an_error_and_the_other_job_is_read() {
+async fn damaged_frame_fails_only_reads_that_include_it() {
     let folder = written().await;
     let change = format!("UPDATE frames SET at = 5 WHERE id = {}", key(3));
     tamper(folder.path(), JOURNAL_FILE)
@@ -185,7 +185,7 @@ async fn a_read_of_a_damaged_frame_is_an_error_and_the_other_job_is_read() {
 }
 
 #[tokio::test]
-async fn nothing_is_written_behind_a_damaged_lease() {
+async fn damaged_lease_stops_the_store() {
     let folder = written().await;
     tamper(folder.path(), JOURNAL_FILE)
         .execute_batch("UPDATE leases SET epoch = 0 WHERE job_no = 1")
@@ -199,7 +199,7 @@ async fn nothing_is_written_behind_a_damaged_lease() {
 
 /// The file itself: a flipped byte anywhere ends in the same frames or in an error, never in other frames.
 #[tokio::test]
-async fn a_flipped_byte_of_the_file_never_changes_what_is_read() {
+async fn flipped_byte_never_silently_changes_a_read() {
     let folder = written().await;
     let whole = std::fs::read(folder.path().join(JOURNAL_FILE)).expect("the file");
     let sound = SqliteStore::open_read_only(folder.path()).expect("it opens");

@@ -10,7 +10,7 @@ const KILLS: usize = 6;
 
 /// The other process: says `ack JOB SEQ` after each append that was acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "started by `a_killed_process_loses_nothing_that_it_acknowledged`"]
+#[ignore = "started by `acknowledged_frames_survive_a_kill`"]
 async fn writer_that_is_killed() {
     let store = open(&told_dir());
     let writers = (0..JOBS).map(|number| {
@@ -30,7 +30,7 @@ async fn writer_that_is_killed() {
 }
 
 #[tokio::test]
-async fn a_killed_process_loses_nothing_that_it_acknowledged() {
+async fn acknowledged_frames_survive_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut acked = [0_u64; JOBS as usize];
     for kill in 1..=KILLS {
@@ -90,7 +90,7 @@ async fn check_that_acked_frames_last(dir: &Path, acked: &[u64]) {
 
 /// What a power cut leaves is at least what was synced: the files of a store that was not closed.
 #[tokio::test]
-async fn files_copied_from_a_running_store_hold_everything_acknowledged() {
+async fn copy_of_a_running_store_has_all_acknowledged_frames() {
     let folder = tempfile::tempdir().expect("a folder");
     let copy = tempfile::tempdir().expect("another");
     let store = open(folder.path());

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use anthill_contracts::ports::store::{Close, JournalStore, Lease, Snapshot};
+use anthill_contracts::ports::store::{Close, JournalSnapshot, JournalStore, Lease};
 use proptest::prelude::*;
 
 use super::*;
@@ -87,7 +87,7 @@ impl Bed {
         };
         let expected = head
             .admit(epoch, seq)
-            .map_err(|verdict| verdict.refusal(job(number), epoch, seq));
+            .map_err(|verdict| verdict.into_store_error(job(number), epoch, seq));
         let events = vec![JobEvent::JobCancelled { wall_ms: stamp }];
         assert_eq!(
             self.store.append(frame(job(number), epoch, seq, events)).await,
@@ -100,7 +100,7 @@ impl Bed {
 
     async fn keep(&mut self, number: u128, seq: u64) {
         let model = self.models.entry(number).or_default();
-        let snapshot = Snapshot {
+        let snapshot = JournalSnapshot {
             seq,
             state: seq.to_le_bytes().to_vec(),
         };

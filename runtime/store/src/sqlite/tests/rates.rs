@@ -21,7 +21,7 @@ const HEADER_BYTES: usize = 8 + 8 + 8 + 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement, not a check"]
-async fn rates_of_appends_against_the_floor() {
+async fn append_rates_against_plain_file_writes() {
     // The system's temporary folder may be in memory.
     let program = std::env::current_exe().expect("a test knows its own program");
     let target = program.parent().expect("it is in the target folder");

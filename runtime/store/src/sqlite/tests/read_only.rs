@@ -13,7 +13,7 @@ use super::*;
 use crate::sqlite::directory::JOURNAL_FILE;
 
 #[tokio::test]
-async fn it_reads_beside_a_running_writer_and_sees_every_acknowledged_frame() {
+async fn concurrent_reader_sees_every_acknowledged_frame() {
     let folder = tempfile::tempdir().expect("a folder");
     // A projector that lags for ever, unless somebody of its own process asks.
     let options = StoreOptions {
@@ -60,7 +60,7 @@ async fn it_reads_beside_a_running_writer_and_sees_every_acknowledged_frame() {
 }
 
 #[tokio::test]
-async fn it_merges_the_calls_of_lagging_jobs_with_those_in_the_tables() {
+async fn reader_merges_projected_and_unprojected_calls() {
     let folder = tempfile::tempdir().expect("a folder");
     let options = StoreOptions {
         project_linger: std::time::Duration::from_hours(1),
@@ -96,7 +96,7 @@ async fn it_merges_the_calls_of_lagging_jobs_with_those_in_the_tables() {
 }
 
 #[tokio::test]
-async fn it_writes_nothing() {
+async fn reader_writes_nothing() {
     let folder = tempfile::tempdir().expect("a folder");
     open(folder.path()).close().expect("a clean end");
     let before = names(folder.path());
@@ -116,7 +116,7 @@ async fn it_writes_nothing() {
 }
 
 #[tokio::test]
-async fn a_directory_without_data_is_told_and_left_alone() {
+async fn directory_without_data_is_reported_and_untouched() {
     let folder = tempfile::tempdir().expect("a folder");
     for dir in [folder.path().to_owned(), folder.path().join("missing")] {
         let refused = SqliteStore::open_read_only(&dir).err();
@@ -131,7 +131,7 @@ async fn a_directory_without_data_is_told_and_left_alone() {
 
 /// A full one as well: nothing in it could be removed else.
 #[tokio::test]
-async fn data_of_the_first_format_is_read_as_it_is_and_brought_up_to_date() {
+async fn format_1_is_readable_and_migrated_by_a_writer() {
     let folder = tempfile::tempdir().expect("a folder");
     let store: Arc<dyn Store> = Arc::new(open(folder.path()));
     let mut lead = Lead::take(&store, job(1)).await;
@@ -156,7 +156,7 @@ async fn data_of_the_first_format_is_read_as_it_is_and_brought_up_to_date() {
 }
 
 #[test]
-fn a_newer_format_and_a_foreign_file_are_refused() {
+fn newer_format_and_foreign_file_are_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     open(folder.path()).close().expect("a clean end");
     let conn = tamper(folder.path(), JOURNAL_FILE);
@@ -182,7 +182,7 @@ fn a_newer_format_and_a_foreign_file_are_refused() {
 
 /// The other process: says how it fares in the directory that it is told.
 #[tokio::test]
-#[ignore = "started by `a_frozen_directory_is_read_and_not_written`"]
+#[ignore = "started by `read_only_directory_is_readable_but_rejects_writes`"]
 async fn visitor_of_a_frozen_directory() {
     let mut dir = String::new();
     std::io::stdin().read_line(&mut dir).expect("where to look");
@@ -206,7 +206,7 @@ async fn visitor_of_a_frozen_directory() {
 /// Permissions do not bind the superuser, so the visitor is a process of its own and, where this one is the
 /// superuser, somebody else.
 #[tokio::test]
-async fn a_frozen_directory_is_read_and_not_written() {
+async fn read_only_directory_is_readable_but_rejects_writes() {
     const NOBODY: u32 = 65_534;
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("data");

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::call::CallState;
-use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCallCounts};
 use anthill_contracts::ports::clock::Timestamp;
 use rusqlite::{Connection, params};
 
-use super::{BEHIND_ALL, json, parse, unreadable};
+use super::{AFTER_ALL_JOB_IDS, parse, to_json, unreadable};
 use crate::listing::add_open;
 
 /// Inserts or replaces a row.
@@ -23,7 +23,7 @@ pub(super) fn write(conn: &Connection, call: &CallRow) -> rusqlite::Result<()> {
         call.updated_at.0,
         call.call_id.to_string(),
         approval.map(|approval| approval.approval_id.to_string()),
-        json(call)?
+        to_json(call)?
     ])?;
     Ok(())
 }
@@ -46,7 +46,7 @@ pub(crate) fn list(
     let mut rows = statement.query(params![
         after.0.as_bytes(),
         after.1,
-        last.map_or(BEHIND_ALL, |job_id| job_id.as_bytes().as_slice()),
+        last.map_or(AFTER_ALL_JOB_IDS, |job_id| job_id.as_bytes().as_slice()),
         filter.state.map(CallState::as_str),
         prefix,
         prefix.map(|prefix| format!("{prefix}{}", char::MAX)),
@@ -89,10 +89,10 @@ fn list_sql(filter: &CallFilter) -> String {
 }
 
 /// Counts the calls that wait for a person, by tenant, in the jobs that `is_current` accepts.
-pub(crate) fn open(
+pub(crate) fn count_open(
     conn: &Connection,
     is_current: impl Fn(JobId) -> bool,
-) -> rusqlite::Result<BTreeMap<TenantId, OpenCalls>> {
+) -> rusqlite::Result<BTreeMap<TenantId, OpenCallCounts>> {
     let sql = "SELECT job_id, tenant, count(*), min(updated_at) FROM calls INDEXED BY calls_by_state
                WHERE state = ?1 GROUP BY job_id";
     let mut statement = conn.prepare_cached(sql)?;

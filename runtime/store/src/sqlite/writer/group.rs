@@ -10,24 +10,24 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::store::{Lease, Snapshot, StoreError};
+use anthill_contracts::ports::store::{JournalSnapshot, Lease, StoreError};
 use rusqlite::{Connection, params};
 
-use super::{Answer, PreparedAppend, Report, Work, Written};
-use crate::journal::{JournalHead, Verdict, chain, snapshot_hash};
+use super::{GroupCommitReport, PreparedAppend, WriteAck, WriteOp, WriteResult};
+use crate::journal::{AppendRejection, JournalHead, frame_hash, snapshot_hash};
 use crate::sqlite::blobs::{self, PreparedBlob};
 use crate::sqlite::failure::write_failure;
 use crate::sqlite::leases::{self, LeaseRow};
-use crate::sqlite::removed;
-use crate::sqlite::sweep::{self, Piece};
+use crate::sqlite::removed_costs;
+use crate::sqlite::sweep::{self, SweepBatch};
 use crate::sqlite::views::HourlyCosts;
-use crate::tail::Appended;
+use crate::tail::AppendedFrame;
 
 /// Approximate overhead of a row beyond its payload, including its index entries.
 const ROW_BYTES: u64 = 100;
 
 /// A pending update of a job's lease row.
-struct Moved {
+struct LeaseUpdate {
     /// The epoch and last sequence number that the row still holds.
     before: (u64, u64),
     /// Approximate number of bytes that the group has added to the job.
@@ -36,16 +36,16 @@ struct Moved {
 
 /// A group commit in progress. In its methods' results, the inner error rejects one operation, and the outer error is a
 /// disk failure that stops the writer.
-pub(super) struct Group<'a> {
+pub(super) struct WriteGroup<'a> {
     conn: &'a Connection,
     heads: &'a mut HashMap<JobId, LeaseRow>,
     /// Whether a sweep may delete blobs.
     has_removed: &'a mut bool,
-    moved: HashMap<JobId, Moved>,
-    report: Report,
+    lease_updates: HashMap<JobId, LeaseUpdate>,
+    report: GroupCommitReport,
 }
 
-impl<'a> Group<'a> {
+impl<'a> WriteGroup<'a> {
     pub(super) fn new(
         conn: &'a Connection,
         heads: &'a mut HashMap<JobId, LeaseRow>,
@@ -55,37 +55,37 @@ impl<'a> Group<'a> {
             conn,
             heads,
             has_removed,
-            moved: HashMap::new(),
-            report: Report::default(),
+            lease_updates: HashMap::new(),
+            report: GroupCommitReport::default(),
         }
     }
 
     /// Executes one operation. Its result is valid only once the transaction is durable.
-    pub(super) fn take(&mut self, work: Work) -> Result<Answer, StoreError> {
+    pub(super) fn apply(&mut self, work: WriteOp) -> Result<WriteResult, StoreError> {
         let answer = match work {
-            Work::Append(append) => self.append(&append)?,
-            Work::TakeLease { job_id, holder } => self.lease(job_id, holder)?,
-            Work::PutSnapshot { job_id, snapshot } => self.keep(job_id, &snapshot)?,
-            Work::Remove {
+            WriteOp::Append(append) => self.append(&append)?,
+            WriteOp::TakeLease { job_id, holder } => self.take_lease(job_id, holder)?,
+            WriteOp::PutSnapshot { job_id, snapshot } => self.put_snapshot(job_id, &snapshot)?,
+            WriteOp::Remove {
                 job_id,
                 last_seq,
                 costs,
             } => self.remove(job_id, last_seq, &costs)?,
-            Work::Book(costs) => {
-                removed::add_all(self.conn, &[costs]).map_err(|error| write_failure(&error))?;
-                Ok(Written::Done)
+            WriteOp::AddCosts(costs) => {
+                removed_costs::add_all(self.conn, &[costs]).map_err(|error| write_failure(&error))?;
+                Ok(WriteAck::Done)
             }
-            Work::Sweep(piece) => self.sweep(&piece)?,
-            Work::Probe | Work::Scrub(_) => Ok(Written::Done),
+            WriteOp::Sweep(piece) => self.sweep(&piece)?,
+            WriteOp::Probe | WriteOp::Scrub(_) => Ok(WriteAck::Done),
         };
-        self.report.refused += u64::from(answer.is_err());
+        self.report.rejected += u64::from(answer.is_err());
         Ok(answer)
     }
 
     /// Updates the lease rows. Each must still hold the values that this writer expects, which is the fence of last
     /// resort.
-    pub(super) fn finish(mut self) -> Result<Report, StoreError> {
-        for (job_id, Moved { before, bytes }) in std::mem::take(&mut self.moved) {
+    pub(super) fn finish(mut self) -> Result<GroupCommitReport, StoreError> {
+        for (job_id, LeaseUpdate { before, bytes }) in std::mem::take(&mut self.lease_updates) {
             let lease = self.heads.get(&job_id).expect("a job that moved has a head");
             let updated = leases::update(self.conn, lease, before, bytes);
             if !updated.map_err(|error| write_failure(&error))? {
@@ -97,24 +97,31 @@ impl<'a> Group<'a> {
         Ok(self.report)
     }
 
-    fn append(&mut self, append: &PreparedAppend) -> Result<Answer, StoreError> {
+    fn append(&mut self, append: &PreparedAppend) -> Result<WriteResult, StoreError> {
         let header = &append.header;
         let head = self.head(header.job_id)?;
         if let Err(verdict) = head
             .map_or(JournalHead::EMPTY, |lease| lease.head)
             .admit(header.epoch, header.seq)
         {
-            return Ok(Err(verdict.refusal(header.job_id, header.epoch, header.seq)));
+            return Ok(Err(verdict.into_store_error(
+                header.job_id,
+                header.epoch,
+                header.seq,
+            )));
         }
-        if let Some(digest) = self.missing(append).map_err(|error| write_failure(&error))? {
+        if let Some(digest) = self
+            .missing_reused_output(append)
+            .map_err(|error| write_failure(&error))?
+        {
             return Ok(Err(StoreError::NoBlob { digest }));
         }
-        self.remember(header.job_id);
+        self.track_update(header.job_id);
         let lease = self
             .heads
             .get_mut(&header.job_id)
             .expect("an admitted frame has a lease");
-        let hash = chain(lease.head.head, header, &append.body);
+        let hash = frame_hash(lease.head.head, header, &append.body);
         let sql = "INSERT INTO frames (id, epoch, at, body, hash) VALUES (?1, ?2, ?3, ?4, ?5)";
         let key = lease.frame_key(header.seq);
         lease.head.advance(header, hash);
@@ -133,14 +140,14 @@ impl<'a> Group<'a> {
                 size += ROW_BYTES + blob.disk_bytes() as u64;
             }
             self.report.blob_bytes += blob.stored_bytes() as u64;
-            self.report.files.extend(blob.file());
+            self.report.file_guards.extend(blob.file_guard());
         }
-        self.moved
+        self.lease_updates
             .get_mut(&header.job_id)
             .expect("it was remembered above")
             .bytes += size;
-        self.keep_bodies(append).map_err(|error| write_failure(&error))?;
-        self.report.appended.push(Appended {
+        self.retain_blobs(append).map_err(|error| write_failure(&error))?;
+        self.report.appended.push(AppendedFrame {
             header: *header,
             hash,
             events: Arc::clone(&append.events),
@@ -148,13 +155,13 @@ impl<'a> Group<'a> {
         });
         self.report.frames += 1;
         self.report.frame_bytes += append.body.len() as u64;
-        Ok(Ok(Written::Done))
+        Ok(Ok(WriteAck::Done))
     }
 
     /// Returns a reused output whose blob has been deleted with its job since the caller looked it up.
-    fn missing(&self, append: &PreparedAppend) -> rusqlite::Result<Option<Digest>> {
+    fn missing_reused_output(&self, append: &PreparedAppend) -> rusqlite::Result<Option<Digest>> {
         if *self.has_removed {
-            for digest in &append.taken_over {
+            for digest in &append.reused_outputs {
                 if !blobs::exists(self.conn, *digest)? {
                     return Ok(Some(*digest));
                 }
@@ -164,52 +171,59 @@ impl<'a> Group<'a> {
     }
 
     /// Protects the blobs that an append references from the sweep, even if a removed job has released them.
-    fn keep_bodies(&self, append: &PreparedAppend) -> rusqlite::Result<()> {
+    fn retain_blobs(&self, append: &PreparedAppend) -> rusqlite::Result<()> {
         if *self.has_removed {
             let brought = append.blobs.iter().map(PreparedBlob::digest);
-            for digest in brought.chain(append.taken_over.iter().copied()) {
-                sweep::keep(self.conn, digest)?;
+            for digest in brought.chain(append.reused_outputs.iter().copied()) {
+                sweep::unrelease(self.conn, digest)?;
             }
         }
         Ok(())
     }
 
-    fn remove(&mut self, job_id: JobId, last_seq: u64, costs: &[HourlyCosts]) -> Result<Answer, StoreError> {
+    fn remove(
+        &mut self,
+        job_id: JobId,
+        last_seq: u64,
+        costs: &[HourlyCosts],
+    ) -> Result<WriteResult, StoreError> {
         let Some(lease) = self.head(job_id)? else {
             return Ok(Err(StoreError::NoJob { job_id }));
         };
         let job_no = lease.job_no;
         let last = lease.head.last_seq;
         if last != last_seq {
-            return Ok(Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, last_seq)));
+            return Ok(Err(
+                AppendRejection::OutOfOrder { last }.into_store_error(job_id, 0, last_seq)
+            ));
         }
         leases::remove(self.conn, job_no).map_err(|error| write_failure(&error))?;
-        removed::add_all(self.conn, costs).map_err(|error| write_failure(&error))?;
+        removed_costs::add_all(self.conn, costs).map_err(|error| write_failure(&error))?;
         self.heads.remove(&job_id);
         // The job may have been leased in this same group, but it no longer has a row to update.
-        self.moved.remove(&job_id);
+        self.lease_updates.remove(&job_id);
         *self.has_removed = true;
         self.report.has_removed = true;
         self.report.jobs.push(job_id);
-        Ok(Ok(Written::Done))
+        Ok(Ok(WriteAck::Done))
     }
 
-    fn sweep(&mut self, piece: &Piece) -> Result<Answer, StoreError> {
+    fn sweep(&mut self, piece: &SweepBatch) -> Result<WriteResult, StoreError> {
         sweep::remove(self.conn, piece).map_err(|error| write_failure(&error))?;
         self.report.removal_bytes += piece.log_bytes();
-        Ok(Ok(Written::Done))
+        Ok(Ok(WriteAck::Done))
     }
 
-    fn lease(&mut self, job_id: JobId, holder: NodeId) -> Result<Answer, StoreError> {
+    fn take_lease(&mut self, job_id: JobId, holder: NodeId) -> Result<WriteResult, StoreError> {
         if self.head(job_id)?.is_some() {
-            self.remember(job_id);
+            self.track_update(job_id);
         } else {
             let mut head = JournalHead::EMPTY;
             head.grant();
             let lease =
                 leases::insert(self.conn, job_id, holder, head).map_err(|error| write_failure(&error))?;
             self.heads.insert(job_id, lease);
-            return Ok(Ok(Written::Leased(Lease {
+            return Ok(Ok(WriteAck::Leased(Lease {
                 epoch: head.epoch,
                 last_seq: 0,
             })));
@@ -217,20 +231,24 @@ impl<'a> Group<'a> {
         let lease = self.heads.get_mut(&job_id).expect("the head was loaded above");
         lease.holder = holder;
         let epoch = lease.head.grant();
-        Ok(Ok(Written::Leased(Lease {
+        Ok(Ok(WriteAck::Leased(Lease {
             epoch,
             last_seq: lease.head.last_seq,
         })))
     }
 
-    fn keep(&mut self, job_id: JobId, snapshot: &Snapshot) -> Result<Answer, StoreError> {
+    fn put_snapshot(&mut self, job_id: JobId, snapshot: &JournalSnapshot) -> Result<WriteResult, StoreError> {
         let Some(lease) = self.head(job_id)? else {
             return Ok(Err(StoreError::NoJob { job_id }));
         };
         let job_no = lease.job_no;
         let last = lease.head.last_seq;
         if snapshot.seq > last {
-            return Ok(Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, snapshot.seq)));
+            return Ok(Err(AppendRejection::OutOfOrder { last }.into_store_error(
+                job_id,
+                0,
+                snapshot.seq,
+            )));
         }
         let sql = "INSERT INTO snapshots (job_no, seq, state, hash) VALUES (?1, ?2, ?3, ?4)
                    ON CONFLICT (job_no) DO UPDATE SET seq = excluded.seq, state = excluded.state, hash = excluded.hash
@@ -243,7 +261,7 @@ impl<'a> Group<'a> {
             .and_then(|mut statement| statement.execute(row));
         written.map_err(|error| write_failure(&error))?;
         self.report.blob_bytes += snapshot.state.len() as u64;
-        Ok(Ok(Written::Done))
+        Ok(Ok(WriteAck::Done))
     }
 
     /// Returns the job's lease row from the cache, loading it if necessary.
@@ -254,10 +272,10 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn remember(&mut self, job_id: JobId) {
+    fn track_update(&mut self, job_id: JobId) {
         let head = self.heads.get(&job_id).map(|lease| lease.head);
         let head = head.expect("only a job with a lease moves");
-        self.moved.entry(job_id).or_insert(Moved {
+        self.lease_updates.entry(job_id).or_insert(LeaseUpdate {
             before: (head.epoch, head.last_seq),
             bytes: 0,
         });

@@ -11,19 +11,19 @@ use crate::encoding::encode_events;
 
 struct Bed {
     _folder: tempfile::TempDir,
-    writer: Writer,
+    writer: JournalWriter,
     handle: WriterHandle,
 }
 
 fn bed(options: StoreOptions) -> Bed {
     let folder = tempfile::tempdir().expect("a folder");
-    let inbox = Arc::new(Inbox::new(options.project_linger));
+    let projector = Arc::new(ProjectorQueue::new(options.project_linger));
     let ports = WriterPorts {
         health: Arc::default(),
-        inbox,
+        projector,
         clock: Arc::new(SystemClock::new()),
     };
-    let (writer, handle) = Writer::open(folder.path(), options, ports).expect("a writer");
+    let (writer, handle) = JournalWriter::open(folder.path(), options, ports).expect("a writer");
     Bed {
         _folder: folder,
         writer,
@@ -32,11 +32,11 @@ fn bed(options: StoreOptions) -> Bed {
 }
 
 impl Bed {
-    fn queue(&self, work: Work) -> oneshot::Receiver<Answer> {
-        self.handle.queue(work).expect("there is room")
+    fn queue(&self, work: WriteOp) -> oneshot::Receiver<WriteResult> {
+        self.handle.try_push(work).expect("there is room")
     }
 
-    fn group(&mut self) -> Vec<Command> {
+    fn group(&mut self) -> Vec<WriteCommand> {
         self.writer
             .next_group()
             .ok()
@@ -56,14 +56,14 @@ fn job(number: u128) -> JobId {
     JobId::new(1, number)
 }
 
-fn lease(number: u128) -> Work {
-    Work::TakeLease {
+fn lease(number: u128) -> WriteOp {
+    WriteOp::TakeLease {
         job_id: job(number),
         holder: NodeId::new(1, 1),
     }
 }
 
-fn append(number: u128, seq: u64) -> Work {
+fn append(number: u128, seq: u64) -> WriteOp {
     let header = FrameHeader {
         job_id: job(number),
         seq,
@@ -71,12 +71,12 @@ fn append(number: u128, seq: u64) -> Work {
         at: Timestamp(seq),
     };
     let body = encode_events(&[JobEvent::JobCancelled { wall_ms: seq }]).expect("it encodes");
-    Work::Append(PreparedAppend {
+    WriteOp::Append(PreparedAppend {
         header,
         body,
         events: Arc::default(),
         blobs: Vec::new(),
-        taken_over: Vec::new(),
+        reused_outputs: Vec::new(),
     })
 }
 
@@ -101,7 +101,7 @@ fn appends_of_many_jobs_share_one_commit() {
 }
 
 #[test]
-fn no_caller_is_answered_before_the_commit() {
+fn no_reply_is_sent_before_the_commit() {
     let mut bed = bed(StoreOptions::default());
     let mut answer = bed.queue(lease(1));
     let group = bed.group();
@@ -109,7 +109,7 @@ fn no_caller_is_answered_before_the_commit() {
     assert!(bed.writer.write(group).is_ok());
     assert_eq!(
         answer.try_recv(),
-        Ok(Ok(Written::Leased(Lease {
+        Ok(Ok(WriteAck::Leased(Lease {
             epoch: 1,
             last_seq: 0
         })))
@@ -143,21 +143,21 @@ fn a_group_is_bounded_by_count_and_by_bytes() {
 }
 
 #[test]
-fn a_new_lease_fences_off_what_follows_it_in_the_same_group() {
+fn new_lease_fences_later_appends_in_its_group() {
     let mut bed = bed(StoreOptions::default());
     let first = bed.queue(lease(1));
     let good = bed.queue(append(1, 1));
     let second = bed.queue(lease(1));
     let late = bed.queue(append(1, 2));
     assert_eq!(bed.write_one(), 4);
-    let answers: Vec<Answer> = [first, good, second, late]
+    let answers: Vec<WriteResult> = [first, good, second, late]
         .into_iter()
         .map(|mut answer| answer.try_recv().expect("answered"))
         .collect();
-    assert_eq!(answers[1], Ok(Written::Done));
+    assert_eq!(answers[1], Ok(WriteAck::Done));
     assert_eq!(
         answers[2],
-        Ok(Written::Leased(Lease {
+        Ok(WriteAck::Leased(Lease {
             epoch: 2,
             last_seq: 1
         }))
@@ -173,7 +173,7 @@ fn a_new_lease_fences_off_what_follows_it_in_the_same_group() {
 }
 
 #[test]
-fn a_lease_row_that_somebody_else_moved_stops_the_writer() {
+fn externally_changed_lease_stops_the_writer() {
     let mut bed = bed(StoreOptions::default());
     let _lease = bed.queue(lease(1));
     bed.write_one();
@@ -192,23 +192,23 @@ fn a_lease_row_that_somebody_else_moved_stops_the_writer() {
         .expect("a count");
     assert_eq!(frames, 0, "the frame went with its transaction");
     assert!(matches!(
-        bed.handle.queue(lease(2)),
+        bed.handle.try_push(lease(2)),
         Err(StoreError::Stopped { .. })
     ));
 }
 
 #[test]
-fn the_log_is_copied_once_it_is_long_enough() {
+fn wal_is_checkpointed_at_its_threshold() {
     let mut bed = bed(StoreOptions {
         checkpoint_bytes: 50_000,
         ..StoreOptions::default()
     });
     let handle = &bed.handle;
-    let mut answers = vec![handle.queue(lease(1)).expect("room")];
-    answers.extend((1..=40).map(|seq| handle.queue(append(1, seq)).expect("room")));
+    let mut answers = vec![handle.try_push(lease(1)).expect("room")];
+    answers.extend((1..=40).map(|seq| handle.try_push(append(1, seq)).expect("room")));
     bed.writer.options.batch_max = 4;
     bed.handle.close();
-    assert!(bed.writer.work().is_ok());
+    assert!(bed.writer.run_loop().is_ok());
     assert_eq!(bed.writer.log_bytes, 0);
     for mut answer in answers {
         answer.try_recv().expect("it is answered").expect("it is durable");
@@ -216,23 +216,23 @@ fn the_log_is_copied_once_it_is_long_enough() {
 }
 
 #[test]
-fn a_smaller_group_waits_as_many_turns_as_the_bound_says() {
-    assert!(expects_more(1, 2, GATHER_TURNS_MAX - 1));
-    assert!(!expects_more(1, 2, GATHER_TURNS_MAX));
+fn wait_for_a_larger_group_is_limited() {
+    assert!(expects_more(1, 2, GATHER_YIELDS_MAX - 1));
+    assert!(!expects_more(1, 2, GATHER_YIELDS_MAX));
     assert!(!expects_more(2, 2, 0), "it is as large as the last one");
 }
 
 #[test]
-fn heads_above_the_bound_are_read_again() {
+fn head_cache_is_cleared_above_its_limit() {
     let mut bed = bed(StoreOptions::default());
     let mut answers = vec![bed.queue(lease(0))];
     bed.write_one();
     let head = bed.writer.heads[&job(0)].clone();
-    let others = (1..KEPT_HEADS_MAX).map(|number| (job(number as u128), head.clone()));
+    let others = (1..CACHED_HEADS_MAX).map(|number| (job(number as u128), head.clone()));
     bed.writer.heads.extend(others);
     // The first of these commits still finds as many heads as may be kept, the second one more.
-    for (number, kept) in [(1, KEPT_HEADS_MAX + 1), (2, 1)] {
-        answers.push(bed.queue(lease((KEPT_HEADS_MAX + number) as u128)));
+    for (number, kept) in [(1, CACHED_HEADS_MAX + 1), (2, 1)] {
+        answers.push(bed.queue(lease((CACHED_HEADS_MAX + number) as u128)));
         bed.write_one();
         assert_eq!(bed.writer.heads.len(), kept);
     }

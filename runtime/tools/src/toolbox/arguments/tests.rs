@@ -23,7 +23,7 @@ fn three() -> u32 {
 }
 
 fn check(given: &Value, expected: Result<(&str, u32), &str>) {
-    let found = Arguments::of::<Sample>().take::<Sample>(given);
+    let found = ArgumentSchema::of::<Sample>().parse::<Sample>(given);
     match expected {
         Ok((query, limit)) => assert_eq!(
             found,
@@ -46,7 +46,7 @@ fn arguments_are_checked_and_defaults_are_filled_in() {
 }
 
 #[test]
-fn what_is_wrong_is_told_by_name() {
+fn error_names_the_invalid_argument() {
     check(&json!({}), Err("\"query\" is a required property"));
     check(&json!({"query": 7}), Err("`query`: 7 is not of type \"string\""));
     check(
@@ -59,13 +59,13 @@ fn what_is_wrong_is_told_by_name() {
 
 #[test]
 fn a_huge_value_is_not_repeated() {
-    let told = Arguments::of::<Sample>().take::<Sample>(&json!({"query": "x".repeat(100_000)}));
+    let told = ArgumentSchema::of::<Sample>().parse::<Sample>(&json!({"query": "x".repeat(100_000)}));
     assert!(told.expect_err("it is too long").len() < 400);
 }
 
 #[test]
-fn the_schema_is_for_models() {
-    let arguments = Arguments::of::<Sample>();
+fn schema_is_strict_and_omits_metadata() {
+    let arguments = ArgumentSchema::of::<Sample>();
     let schema = arguments.schema();
     assert_eq!(schema["type"], "object");
     assert_eq!(schema["additionalProperties"], false);
@@ -74,17 +74,17 @@ fn the_schema_is_for_models() {
 }
 
 #[test]
-fn a_flaw_is_told_up_to_the_bound() {
-    let whole = "é".repeat(FLAW_CHARS_MAX);
-    assert_eq!(flaw("", &whole), whole);
-    assert_eq!(flaw("", &format!("{whole}x")), whole);
+fn long_violation_message_is_truncated() {
+    let whole = "é".repeat(VIOLATION_CHARS_MAX);
+    assert_eq!(format_violation("", &whole), whole);
+    assert_eq!(format_violation("", &format!("{whole}x")), whole);
 }
 
 #[test]
-fn flaws_are_told_up_to_the_bound() {
-    for wrong in [FLAWS_MAX, FLAWS_MAX + 1] {
-        let told = Arguments::of::<Vec<u32>>().take::<Vec<u32>>(&json!(vec!["x"; wrong]));
+fn number_of_reported_violations_is_limited() {
+    for wrong in [VIOLATIONS_MAX, VIOLATIONS_MAX + 1] {
+        let told = ArgumentSchema::of::<Vec<u32>>().parse::<Vec<u32>>(&json!(vec!["x"; wrong]));
         let told = told.expect_err("none of them is a number");
-        assert_eq!(told.matches("is not of type").count(), FLAWS_MAX, "{told}");
+        assert_eq!(told.matches("is not of type").count(), VIOLATIONS_MAX, "{told}");
     }
 }

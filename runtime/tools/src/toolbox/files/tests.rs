@@ -7,7 +7,7 @@ use crate::toolbox::output::OUTPUT_BYTES_MAX;
 use crate::toolbox::tests::Bench;
 
 #[test]
-fn files_are_listed_with_what_cannot_be_read() {
+fn listing_includes_unreadable_files() {
     let bench = Bench::new(&[("b/two.md", b"# Two"), ("one.txt", b"One"), ("x.bin", b"\0")]);
     let all = bench.run("list_files", &json!({}));
     assert_eq!(
@@ -21,7 +21,7 @@ fn files_are_listed_with_what_cannot_be_read() {
 }
 
 #[test]
-fn a_long_list_is_cut_and_goes_on() {
+fn long_listing_is_paginated() {
     let names: Vec<String> = (0..700)
         .map(|number| format!("a/rather/long/path/of/document-{number:04}.txt"))
         .collect();
@@ -55,7 +55,7 @@ fn a_range_of_a_file_is_read_with_its_passages() {
 }
 
 #[test]
-fn a_call_returns_no_more_than_its_bound() {
+fn read_size_is_limited() {
     let bench = Bench::new(&[("a.txt", "words and ".repeat(10_000).as_bytes())]);
     let cut = format!("[cut: {READ_BYTES_MAX} of 100000 bytes shown; continue with start={READ_BYTES_MAX}]");
     for (bytes, is_less) in [(READ_BYTES_MAX, false), (READ_BYTES_MAX + 1, true)] {
@@ -66,11 +66,11 @@ fn a_call_returns_no_more_than_its_bound() {
 }
 
 #[test]
-fn letters_are_not_cut() {
+fn ranges_align_to_char_boundaries() {
     let text = "\u{20ac}".repeat(10);
     assert_eq!(
         decode(&text.as_bytes()[1..8], 1, Encoding::Utf8),
-        Some(Shown {
+        Some(FileExcerpt {
             text: "\u{20ac}".to_owned(),
             start: 3,
             end: 6
@@ -79,7 +79,7 @@ fn letters_are_not_cut() {
     let latin = decode(b"\xa4\xe4", 7, Encoding::Latin1);
     assert_eq!(
         latin,
-        Some(Shown {
+        Some(FileExcerpt {
             text: "\u{a4}\u{e4}".to_owned(),
             start: 7,
             end: 9
@@ -89,19 +89,19 @@ fn letters_are_not_cut() {
 }
 
 #[test]
-fn parts_of_letters_are_left_out_up_to_the_longest_letter() {
+fn partial_characters_are_trimmed_up_to_a_limit() {
     let text = |parts: usize| {
         // No letter of this encoding has such a byte.
         let stray = vec![0xff_u8; parts];
         let bytes = [stray.as_slice(), b"ants", stray.as_slice()].concat();
-        decode_other(&bytes, 0, Encoding::ShiftJis).map(|shown| shown.text)
+        decode_non_utf8(&bytes, 0, Encoding::ShiftJis).map(|shown| shown.text)
     };
     assert_eq!(text(CHARACTER_BYTES_MAX - 1).as_deref(), Some("ants"));
     assert_eq!(text(CHARACTER_BYTES_MAX), None);
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_with_a_hint() {
+fn unreadable_path_is_rejected_with_a_hint() {
     let bench = Bench::new(&[
         ("sub/a.txt", b"Some words."),
         ("x.bin", b"\0"),
@@ -130,7 +130,7 @@ fn what_cannot_be_read_is_refused_with_a_hint() {
 }
 
 #[test]
-fn a_file_that_changed_is_refused() {
+fn changed_file_is_rejected() {
     let bench = Bench::new(&[("a.txt", b"Some words.")]);
     assert!(bench.run("read_file", &json!({"path": "a.txt"})).ok);
     std::fs::write(bench.dir.path().join("a.txt"), "Other words.").expect("the file can be written");

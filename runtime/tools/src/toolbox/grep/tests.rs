@@ -80,11 +80,11 @@ fn a_long_line_is_shown_around_its_match() {
 #[test]
 fn too_many_bytes_are_rejected_before_any_is_read() {
     use anthill_contracts::job::document::{DocumentSlice, Passage};
-    use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, SourcesRef};
+    use anthill_contracts::ports::sources::{DocumentListing, LocatedQuote, SourceError, SourcesRef};
 
-    struct Listed(Listing);
-    impl Sources for Listed {
-        fn list(&self) -> Result<Listing, SourceError> {
+    struct Listed(DocumentListing);
+    impl InputSources for Listed {
+        fn list(&self) -> Result<DocumentListing, SourceError> {
             Ok(self.0.clone())
         }
         fn read(&self, _: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {

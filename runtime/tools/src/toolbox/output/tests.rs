@@ -3,19 +3,19 @@
 use super::*;
 
 #[test]
-fn what_fits_is_shown_without_a_marker() {
-    let mut capped = Capped::default();
-    assert_eq!(capped.push(&"a".repeat(OUTPUT_BYTES_MAX)), Room::Shown);
+fn output_within_the_limit_has_no_marker() {
+    let mut capped = CappedToolOutput::default();
+    assert_eq!(capped.push(&"a".repeat(OUTPUT_BYTES_MAX)), PushOutcome::Included);
     let output = capped.finish("unused");
     assert_eq!((output.text.len(), output.truncated), (OUTPUT_BYTES_MAX, false));
 }
 
 #[test]
-fn the_first_part_without_room_ends_the_output() {
-    let mut capped = Capped::default();
-    assert_eq!(capped.push("first\n"), Room::Shown);
-    assert_eq!(capped.push(&"b".repeat(OUTPUT_BYTES_MAX)), Room::Full);
-    assert_eq!(capped.push("late\n"), Room::Full);
+fn first_overflowing_part_ends_the_output() {
+    let mut capped = CappedToolOutput::default();
+    assert_eq!(capped.push("first\n"), PushOutcome::Included);
+    assert_eq!(capped.push(&"b".repeat(OUTPUT_BYTES_MAX)), PushOutcome::Full);
+    assert_eq!(capped.push("late\n"), PushOutcome::Full);
     let output = capped.finish("ask for less");
     assert_eq!(
         output.text,

@@ -25,7 +25,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn the_best_passage_comes_first_with_place_and_heading() {
+fn best_passage_comes_first_with_location_and_heading() {
     let output = bench().run("search", &json!({"query": "evaporating pheromones", "limit": 2}));
     assert!(output.ok && !output.truncated);
     let texts: Vec<&str> = output
@@ -47,7 +47,7 @@ fn the_best_passage_comes_first_with_place_and_heading() {
 }
 
 #[test]
-fn headings_count_and_equals_keep_the_order_of_the_listing() {
+fn headings_are_searched_and_order_is_stable() {
     let output = bench().run("search", &json!({"query": "bread"}));
     let places: Vec<(&str, u64)> = output
         .passages
@@ -61,7 +61,7 @@ fn headings_count_and_equals_keep_the_order_of_the_listing() {
 }
 
 #[test]
-fn nothing_found_is_no_failure() {
+fn empty_result_is_not_a_failure() {
     for query in ["zebra", "the of and", "..."] {
         let output = bench().run("search", &json!({"query": query}));
         assert!(output.ok && output.passages.is_empty(), "{query}");
@@ -72,7 +72,7 @@ fn nothing_found_is_no_failure() {
 }
 
 #[test]
-fn long_results_are_cut_at_whole_passages() {
+fn long_results_are_truncated_between_passages() {
     let paragraph = format!("{}\n\n", "ants walk home. ".repeat(200));
     let bench = Bench::new(&[("a.txt", paragraph.repeat(30).as_bytes())]);
     let output = bench.run("search", &json!({"query": "ants", "limit": 20}));
@@ -82,7 +82,7 @@ fn long_results_are_cut_at_whole_passages() {
 }
 
 #[test]
-fn above_its_bound_the_index_says_what_it_left_out() {
+fn full_index_reports_omitted_documents() {
     let words: String = (0..INDEX_BYTES_MAX / 12).fold(String::new(), |mut text, number| {
         let _ = write!(text, "word{number:07} ");
         if number % 50 == 0 {
@@ -105,7 +105,7 @@ fn above_its_bound_the_index_says_what_it_left_out() {
 }
 
 #[test]
-fn a_change_after_indexing_is_refused() {
+fn file_changed_after_indexing_is_an_error() {
     let bench = bench();
     assert!(bench.run("search", &json!({"query": "pheromone"})).ok);
     std::fs::write(bench.dir.path().join("trails.md"), "Something else.").expect("the file can be written");

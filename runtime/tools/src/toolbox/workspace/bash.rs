@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::workspace::{BASH, VARIABLE};
-use anthill_contracts::ports::program::{Heard, Process, Program, ProgramFiles, Told, Variables};
+use anthill_contracts::ports::program::{
+    Process, ProcessEvent, Program, ProgramFiles, ProgramInput, Variables,
+};
 use anthill_contracts::ports::workspace::WorkspacePrograms;
 use anthill_text::name;
 use futures::future::BoxFuture;
@@ -15,9 +17,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use super::site::Site;
-use anthill_documents::workspace::mask::Project;
-use anthill_documents::workspace::tree::{Changes, Tree};
+use super::environment::CommandEnvironment;
+use anthill_documents::workspace::mask::WorkspaceProject;
+use anthill_documents::workspace::tree::{FileChanges, FileTree};
 
 /// Maximum length of a command. Linux limits one argument to 128 KiB.
 const COMMAND_BYTES_MAX: usize = 100_000;
@@ -49,28 +51,28 @@ pub(super) struct Bash {
 }
 
 /// Runs the programs of one working copy.
-pub(super) struct Shell {
+pub(super) struct WorkspaceShell {
     /// The limits and permissions of commands.
     settings: Program,
-    pub(super) project: Arc<Project>,
+    pub(super) project: Arc<WorkspaceProject>,
     programs: Arc<dyn WorkspacePrograms>,
     /// The environment of the last command. A call takes it while running, so a cancelled call leaves no stale state.
-    site: Mutex<Option<Site>>,
+    environment: Mutex<Option<CommandEnvironment>>,
     /// Whether commands may have run on this copy before.
     is_used: AtomicBool,
 }
 
 /// A process with its environment, which must live as long as the process.
-struct AtSite {
+struct WorkspaceProcess {
     process: Box<dyn Process>,
-    _site: Site,
+    _environment: CommandEnvironment,
 }
 
 /// The head and tail of a command's output.
 #[derive(Default)]
-struct Output {
-    start: Vec<u8>,
-    end: VecDeque<u8>,
+struct CommandOutputBuffer {
+    head: Vec<u8>,
+    tail: VecDeque<u8>,
     omitted: usize,
 }
 
@@ -80,8 +82,8 @@ impl Bash {
         `.git`, and commands may lack network access. The middle of a long output is cut; to read all of it, redirect it to a file.";
 }
 
-impl Shell {
-    pub(super) fn new(project: Project, programs: Arc<dyn WorkspacePrograms>) -> Self {
+impl WorkspaceShell {
+    pub(super) fn new(project: WorkspaceProject, programs: Arc<dyn WorkspacePrograms>) -> Self {
         Self {
             settings: project
                 .commands
@@ -91,18 +93,18 @@ impl Shell {
             project: Arc::new(project),
             is_used: AtomicBool::default(),
             programs,
-            site: Mutex::default(),
+            environment: Mutex::default(),
         }
     }
 
     /// Returns a shell with the same settings and a separate directory.
-    pub(super) fn another(&self, is_used: bool) -> Self {
+    pub(super) fn fork(&self, is_used: bool) -> Self {
         Self {
             is_used: is_used.into(),
             settings: self.settings.clone(),
             project: Arc::clone(&self.project),
             programs: Arc::clone(&self.programs),
-            site: Mutex::default(),
+            environment: Mutex::default(),
         }
     }
 
@@ -114,8 +116,8 @@ impl Shell {
     pub(super) async fn run(
         &self,
         call: Bash,
-        files: Arc<Tree>,
-    ) -> Result<(Result<String, String>, Changes), String> {
+        files: Arc<FileTree>,
+    ) -> Result<(Result<String, String>, FileChanges), String> {
         if call.command.len() > COMMAND_BYTES_MAX || call.command.contains('\0') {
             return Err(format!(
                 "invalid `command`: expected at most {COMMAND_BYTES_MAX} bytes, without NUL characters"
@@ -126,12 +128,12 @@ impl Shell {
             .filter(|seconds| *seconds > 0)
             .unwrap_or(SECONDS_DEFAULT);
         let seconds = seconds.min(self.settings.seconds_max);
-        let shell = self.another(self.is_used.swap(true, Ordering::Relaxed));
-        let kept = self.site.lock().await.take();
+        let shell = self.fork(self.is_used.swap(true, Ordering::Relaxed));
+        let kept = self.environment.lock().await.take();
         let tree = Arc::clone(&files);
         let (mut process, mut site) =
             blocking(move || shell.start_command(call.command, kept, &tree)).await?;
-        let mut output = Output::default();
+        let mut output = CommandOutputBuffer::default();
         let ended =
             tokio::time::timeout(Duration::from_secs(seconds.into()), output.collect(&mut *process)).await;
         let ended = ended.unwrap_or_else(|_| Err(format!("killed after {seconds} s; see `timeout_seconds`")));
@@ -148,17 +150,21 @@ impl Shell {
                 "{text}[{end}]\n[its changes were discarded: {problem}; list generated files in `.gitignore`]"
             )
         })?;
-        let text = format!("{text}[{end}]{}{}", summary(&changes), site.notes(ended.is_err()));
-        *self.site.lock().await = Some(site);
+        let text = format!(
+            "{text}[{end}]{}{}",
+            summarize_changes(&changes),
+            site.notes(ended.is_err())
+        );
+        *self.environment.lock().await = Some(site);
         Ok((if ended.is_ok() { Ok(text) } else { Err(text) }, changes))
     }
 
     fn start_command(
         &self,
         command: String,
-        kept: Option<Site>,
-        files: &Tree,
-    ) -> Result<(Box<dyn Process>, Site), String> {
+        kept: Option<CommandEnvironment>,
+        files: &FileTree,
+    ) -> Result<(Box<dyn Process>, CommandEnvironment), String> {
         // If an ignored file blocks the update of the old directory, use a new one.
         let kept = kept.and_then(|site| site.update(files).ok());
         let mut site = kept
@@ -182,7 +188,7 @@ impl Shell {
     /// Starts a check's program in a fresh directory.
     pub(super) fn start(
         &self,
-        tree: &Tree,
+        tree: &FileTree,
         program: &Program,
         files: &ProgramFiles,
         own: &Variables,
@@ -190,18 +196,21 @@ impl Shell {
         let mut site = self.check_out(tree)?;
         site.is_for_check = true;
         let process = site.start(tree, program, files, own)?;
-        Ok(Box::new(AtSite { process, _site: site }))
+        Ok(Box::new(WorkspaceProcess {
+            process,
+            _environment: site,
+        }))
     }
 
-    fn check_out(&self, files: &Tree) -> Result<Site, AgentFailure> {
-        let mut site = Site::new(Arc::clone(&self.project), Arc::clone(&self.programs), files)?;
-        site.is_reset = self.is_used.load(Ordering::Relaxed);
+    fn check_out(&self, files: &FileTree) -> Result<CommandEnvironment, AgentFailure> {
+        let mut site = CommandEnvironment::new(Arc::clone(&self.project), Arc::clone(&self.programs), files)?;
+        site.needs_reset_notice = self.is_used.load(Ordering::Relaxed);
         Ok(site)
     }
 }
 
-impl Process for AtSite {
-    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
+impl Process for WorkspaceProcess {
+    fn exchange(&mut self, told: ProgramInput) -> BoxFuture<'_, ProcessEvent> {
         self.process.exchange(told)
     }
 
@@ -210,42 +219,47 @@ impl Process for AtSite {
     }
 }
 
-impl Output {
+impl CommandOutputBuffer {
     /// Collects output until the command exits. An error describes how it failed.
     async fn collect(&mut self, process: &mut dyn Process) -> Result<(), String> {
         loop {
-            let told = Told {
+            let told = ProgramInput {
                 bytes: Vec::new(),
                 is_last: true,
             };
             match process.exchange(told).await {
-                Heard::Line(mut line) => {
+                ProcessEvent::Line(mut line) => {
                     line.push(b'\n');
-                    let room = SHOWN_BYTES[0].saturating_sub(self.start.len());
-                    self.end.extend(line.split_off(room.min(line.len())));
-                    self.start.extend(line);
-                    let surplus = self.end.len().saturating_sub(SHOWN_BYTES[1]);
-                    self.omitted += self.end.drain(..surplus).len();
+                    let room = SHOWN_BYTES[0].saturating_sub(self.head.len());
+                    self.tail.extend(line.split_off(room.min(line.len())));
+                    self.head.extend(line);
+                    let surplus = self.tail.len().saturating_sub(SHOWN_BYTES[1]);
+                    self.omitted += self.tail.drain(..surplus).len();
                 }
-                Heard::TooMuch(bytes) => return Err(format!("killed for printing more than {bytes} bytes")),
-                Heard::Ended(exit) if exit.code == Some(0) => return Ok(()),
-                Heard::Ended(exit) => return Err(exit.words()),
+                ProcessEvent::TooMuch(bytes) => {
+                    return Err(format!("killed for printing more than {bytes} bytes"));
+                }
+                ProcessEvent::Ended(exit) if exit.code == Some(0) => return Ok(()),
+                ProcessEvent::Ended(exit) => return Err(exit.describe()),
             }
         }
     }
 
     fn text(mut self) -> String {
         if self.omitted > 0 {
-            self.start
+            self.head
                 .extend(format!("\n[cut: {} bytes]\n", self.omitted).bytes());
         }
-        self.start.extend(self.end);
-        String::from_utf8_lossy(&self.start).into_owned()
+        self.head.extend(self.tail);
+        String::from_utf8_lossy(&self.head).into_owned()
     }
 }
 
-fn summary(changes: &Changes) -> String {
-    let named = changes.keys().take(NAMED_FILES_MAX).map(|path| name::shown(path));
+fn summarize_changes(changes: &FileChanges) -> String {
+    let named = changes
+        .keys()
+        .take(NAMED_FILES_MAX)
+        .map(|path| name::for_display(path));
     let more = if changes.len() > NAMED_FILES_MAX {
         ", ..."
     } else {

@@ -8,10 +8,12 @@ use anthill_text::{encoding, name};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::toolbox::output::Capped;
+use crate::toolbox::output::CappedToolOutput;
 use anthill_documents::workspace::ignored::IgnoreRules;
 use anthill_documents::workspace::patch::patch;
-use anthill_documents::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
+use anthill_documents::workspace::tree::{
+    DEPTH_MAX, FileChanges, FileTree, TreeEntry, TreeEntryKind, check_file, is_git,
+};
 
 /// Maximum length of a path, and of one component.
 const PATH_BYTES_MAX: [usize; 2] = [1024, 255];
@@ -55,10 +57,10 @@ pub(super) struct ShowChanges {
 }
 
 /// The text of an existing file.
-struct Text {
+struct EditableText {
     content: String,
     encoding: Encoding,
-    kind: Kind,
+    kind: TreeEntryKind,
 }
 
 impl WriteFile {
@@ -66,7 +68,7 @@ impl WriteFile {
     pub(super) const DESCRIPTION: &str =
         "Creates a file in the project, with its directories, or replaces all of its content.";
 
-    pub(super) fn work(self, files: &Tree, rules: &IgnoreRules) -> Result<(String, Changes), String> {
+    pub(super) fn run(self, files: &FileTree, rules: &IgnoreRules) -> Result<(String, FileChanges), String> {
         let path = resolve(files, &self.path)?;
         let entry = match files.0.get(&path) {
             None if rules.would_ignore(files, &path) => {
@@ -74,21 +76,25 @@ impl WriteFile {
                     "`{path}` is ignored or named like a credential, so it cannot be part of the change; write temporary files with `bash`"
                 ));
             }
-            None => Entry::created(self.content.into_bytes()),
-            Some(old) if old.kind != Kind::Link && old.encoding().is_err() => {
-                Entry::new(old.kind, self.content.into_bytes())
+            None => TreeEntry::for_new_file(self.content.into_bytes()),
+            Some(old) if old.kind != TreeEntryKind::Link && old.encoding().is_err() => {
+                TreeEntry::new(old.kind, self.content.into_bytes())
             }
             Some(old) => {
-                let old = Text::of(&path, old)?;
-                let mut content = old.with_own_line_endings(&self.content);
+                let old = EditableText::decode(&path, old)?;
+                let mut content = old.adapt_line_endings(&self.content);
                 if old.content.starts_with(BYTE_ORDER_MARK) && !content.starts_with(BYTE_ORDER_MARK) {
                     content.insert(0, BYTE_ORDER_MARK);
                 }
-                old.replaced_by(&content)?
+                old.encode_replacement(&content)?
             }
         };
         check_file(&path, entry.bytes.len())?;
-        let text = format!("wrote {} bytes to {}", entry.bytes.len(), name::shown(&path));
+        let text = format!(
+            "wrote {} bytes to {}",
+            entry.bytes.len(),
+            name::for_display(&path)
+        );
         Ok((text, [(path, Some(entry))].into()))
     }
 }
@@ -97,14 +103,14 @@ impl EditFile {
     pub(super) const NAME: &str = "edit_file";
     pub(super) const DESCRIPTION: &str = "Replaces exact text in a file of the project. Read the file first.";
 
-    pub(super) fn work(self, files: &Tree) -> Result<(String, Changes), String> {
+    pub(super) fn run(self, files: &FileTree) -> Result<(String, FileChanges), String> {
         let path = resolve(files, &self.path)?;
         let missing = || format!("`{path}` does not exist; `glob` finds files, and `write_file` creates one");
-        let file = Text::of(&path, files.0.get(&path).ok_or_else(missing)?)?;
+        let file = EditableText::decode(&path, files.0.get(&path).ok_or_else(missing)?)?;
         if self.old_string.is_empty() || self.old_string == self.new_string {
             return Err("`old_string` must not be empty, and must differ from `new_string`".to_owned());
         }
-        let adapted = [&self.old_string, &self.new_string].map(|text| file.with_own_line_endings(text));
+        let adapted = [&self.old_string, &self.new_string].map(|text| file.adapt_line_endings(text));
         // Fall back to the strings as given, because a file may have mixed line endings.
         let [old, new] = if file.content.contains(&adapted[0]) {
             adapted
@@ -128,9 +134,9 @@ impl EditFile {
             &path,
             (file.content.len() - count * old.len()).saturating_add(count.saturating_mul(new.len())),
         )?;
-        let entry = file.replaced_by(&file.content.replace(&old, &new))?;
+        let entry = file.encode_replacement(&file.content.replace(&old, &new))?;
         check_file(&path, entry.bytes.len())?;
-        let text = format!("replacements in {}: {count}", name::shown(&path));
+        let text = format!("replacements in {}: {count}", name::for_display(&path));
         Ok((text, [(path, Some(entry))].into()))
     }
 }
@@ -139,9 +145,9 @@ impl ShowChanges {
     pub(super) const NAME: &str = "show_changes";
     pub(super) const DESCRIPTION: &str = "Shows all changes to the project since the job started, as a diff.";
 
-    pub(super) fn work(self, base: &Tree, files: &Tree) -> String {
+    pub(super) fn run(self, base: &FileTree, files: &FileTree) -> String {
         let mut changes = base.changes_to(files);
-        let mut output = Capped::default();
+        let mut output = CappedToolOutput::default();
         let prefix = if self.path == "." {
             ""
         } else {
@@ -157,7 +163,7 @@ impl ShowChanges {
                 .chain(&*new)
                 .any(|entry| entry.bytes.contains(&0));
             if is_binary {
-                output.push(&format!("binary file changed: {}\n", name::shown(path)));
+                output.push(&format!("binary file changed: {}\n", name::for_display(path)));
             }
             !is_binary
         });
@@ -168,9 +174,9 @@ impl ShowChanges {
     }
 }
 
-impl Text {
-    fn of(path: &str, entry: &Entry) -> Result<Self, String> {
-        if entry.kind == Kind::Link {
+impl EditableText {
+    fn decode(path: &str, entry: &TreeEntry) -> Result<Self, String> {
+        if entry.kind == TreeEntryKind::Link {
             let target = String::from_utf8_lossy(&entry.bytes);
             return Err(format!(
                 "`{path}` is a link to `{target}`; change that file if it is in the project"
@@ -189,14 +195,14 @@ impl Text {
         text.ok_or_else(|| format!("`{path}` cannot be edited as text"))
     }
 
-    fn with_own_line_endings(&self, text: &str) -> String {
+    fn adapt_line_endings(&self, text: &str) -> String {
         match self.content.split_once('\n') {
             Some((first, _)) if first.ends_with('\r') => text.replace("\r\n", "\n").replace('\n', "\r\n"),
             _ => text.to_owned(),
         }
     }
 
-    fn replaced_by(&self, text: &str) -> Result<Arc<Entry>, String> {
+    fn encode_replacement(&self, text: &str) -> Result<Arc<TreeEntry>, String> {
         let bytes = encoding::encode(text, self.encoding);
         let bytes = bytes.ok_or_else(|| {
             format!(
@@ -204,12 +210,12 @@ impl Text {
                 self.encoding
             )
         })?;
-        Ok(Entry::new(self.kind, bytes))
+        Ok(TreeEntry::new(self.kind, bytes))
     }
 }
 
 /// Normalizes a path, and checks that a file may be written there.
-fn resolve(files: &Tree, given: &str) -> Result<Arc<str>, String> {
+fn resolve(files: &FileTree, given: &str) -> Result<Arc<str>, String> {
     let names: Vec<&str> = given
         .split('/')
         .filter(|name| !matches!(*name, "" | "."))
@@ -229,5 +235,5 @@ fn resolve(files: &Tree, given: &str) -> Result<Arc<str>, String> {
         return Err("invalid `path`: `.git` cannot be changed".to_owned());
     }
     let path = names.join("/");
-    files.obstacle(&path).map_or_else(|| Ok(path.into()), Err)
+    files.path_conflict(&path).map_or_else(|| Ok(path.into()), Err)
 }

@@ -5,7 +5,7 @@ use anthill_contracts::ports::workspace::WorkDirectory;
 use serde_json::json;
 
 use super::*;
-use anthill_documents::workspace::tree::{Entry, Kind};
+use anthill_documents::workspace::tree::{TreeEntry, TreeEntryKind};
 
 /// A machine without a sandbox.
 struct Unconfined;
@@ -32,16 +32,19 @@ impl WorkspacePrograms for Unconfined {
 
 /// Makes one call on a copy with the file `src/a` and the link `link`. Returns the new content of `src/a`, or the error.
 async fn call(content: &[u8], tool: &str, arguments: Value) -> Result<Vec<u8>, String> {
-    let file = ("src/a".into(), Entry::new(Kind::File, content.to_vec()));
-    let link = ("link".into(), Entry::new(Kind::Link, b"/".to_vec()));
+    let file = (
+        "src/a".into(),
+        TreeEntry::new(TreeEntryKind::File, content.to_vec()),
+    );
+    let link = ("link".into(), TreeEntry::new(TreeEntryKind::Link, b"/".to_vec()));
     let base = open(
-        &Tree([file, link].into()).packs(),
-        Commands::default(),
+        &FileTree([file, link].into()).encode_packs(),
+        WorkspaceCommandConfig::default(),
         Arc::new(Unconfined),
     )
     .expect("it opens");
     let copy = base.branch(&[]).expect("a copy");
-    let Called { text, edit } = Arc::clone(&copy).call(tool.to_owned(), arguments).await;
+    let WorkspaceCallOutcome { text, edit } = Arc::clone(&copy).call(tool.to_owned(), arguments).await;
     assert_eq!(text.is_ok(), edit.is_some());
     assert_eq!(
         base.branch(edit.as_slice()).expect("the edit decodes").patch(),
@@ -55,12 +58,12 @@ fn edit(old: &str, new: &str) -> Value {
 }
 
 #[test]
-fn the_tools_are_those_that_other_crates_name() {
+fn specs_match_the_shared_tool_names() {
     assert_eq!(specs().map(|spec| spec.name), TOOLS);
 }
 
 #[tokio::test]
-async fn a_changed_file_is_saved_as_it_was() {
+async fn edits_preserve_encoding_and_line_endings() {
     let wide = |text: &str| {
         text.encode_utf16()
             .flat_map(u16::to_le_bytes)
@@ -123,7 +126,7 @@ async fn an_edit_must_be_unambiguous() {
 }
 
 #[tokio::test]
-async fn a_path_stays_inside() {
+async fn paths_cannot_escape_the_workspace() {
     let long = "n".repeat(256);
     for path in [
         "../a",
@@ -154,7 +157,7 @@ async fn a_path_stays_inside() {
 }
 
 #[tokio::test]
-async fn bash_is_refused_without_a_sandbox() {
+async fn bash_is_rejected_without_a_sandbox() {
     let refused = call(b"", BASH, json!({ "command": "true" })).await;
     assert!(refused.is_err_and(|text| text.contains("enforces no sandbox")));
 }

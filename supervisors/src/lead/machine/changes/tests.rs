@@ -3,7 +3,7 @@
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::{Item, Plan};
+use anthill_contracts::job::plan::{MapItem, Plan};
 use serde_json::json;
 
 use super::*;
@@ -13,7 +13,7 @@ fn task(node: &str, index: u32) -> TaskId {
 }
 
 #[test]
-fn tasks_on_items_of_one_name_belong_together() {
+fn owner_is_matched_by_unique_item_name() {
     let bundle = json!({"name": "b", "roles": {
         "opener": {"description": "", "output": "text", "input": "item"},
         "mender": {"description": "", "output": "text", "input": "item", "proposes": true},
@@ -33,13 +33,13 @@ fn tasks_on_items_of_one_name_belong_together() {
     for (node, names) in [("open", ["a", "b", "b"]), ("mend", ["b", "a", "c"])] {
         job.apply(&JobEvent::NodeExpanded {
             node: node.to_owned(),
-            items: names.map(|name| Arc::new(Item::written(name))).to_vec(),
+            items: names.map(|name| Arc::new(MapItem::inline(name))).to_vec(),
         });
     }
     let tasks = [0, 1, 2].map(|index| task("mend", index));
     let expected = [None, Some(task("open", 0)), None];
-    let found = owners(&job, &roles, 1, &tasks);
-    assert_eq!(found, tasks.into_iter().zip(expected).collect::<Owners>());
+    let found = artifact_owners(&job, &roles, 1, &tasks);
+    assert_eq!(found, tasks.into_iter().zip(expected).collect::<ArtifactOwners>());
     let openers = [task("open", 0)];
-    assert_eq!(owners(&job, &roles, 0, &openers), Owners::new());
+    assert_eq!(artifact_owners(&job, &roles, 0, &openers), ArtifactOwners::new());
 }

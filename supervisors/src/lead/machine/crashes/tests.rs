@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_wait_grows_up_to_the_bound() {
+fn backoff_grows_up_to_its_cap() {
     let longest = |crashes: u32| {
         (0..=BACKOFF_MS_MAX)
             .map(|random| backoff_ms(crashes, random))

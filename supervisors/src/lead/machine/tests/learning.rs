@@ -3,7 +3,9 @@
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::knowledge::signal::{EvidenceClass, Outcome, Polarity, Proposal, SignalBody, Trigger};
+use anthill_contracts::knowledge::signal::{
+    EvidenceClass, Polarity, Proposal, ScoredOutcome, SignalBody, Trigger,
+};
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::world::receipt;
@@ -14,7 +16,7 @@ fn count(world: &World, kind: &str) -> usize {
 }
 
 /// The outcomes that were credited, one for each receipt.
-fn credited(world: &World) -> BTreeMap<ReceiptId, Option<Outcome>> {
+fn credited(world: &World) -> BTreeMap<ReceiptId, Option<ScoredOutcome>> {
     let mut credited = BTreeMap::new();
     for event in world.journal.iter().flatten() {
         if let JobEvent::SignalCredited {
@@ -47,8 +49,8 @@ fn score(world: &World, receipt_id: ReceiptId) -> Option<(u16, EvidenceClass)> {
 }
 
 #[test]
-fn every_agent_that_asks_a_model_is_shown_something_and_credited() {
-    let mut world = World::new(3, Limits::default());
+fn every_model_agent_gets_a_receipt_and_credit() {
+    let mut world = World::new(3, BudgetLimits::default());
     assert_eq!(world.run().job().status, JobStatus::Succeeded);
     assert_eq!(exposed(&world).len(), 5, "a plan, three readers and a writer");
     assert_eq!(credited(&world).len(), 5);
@@ -64,8 +66,8 @@ fn every_agent_that_asks_a_model_is_shown_something_and_credited() {
 }
 
 #[test]
-fn a_resumed_job_shows_what_it_showed_and_credits_once() {
-    let mut whole = World::new(3, Limits::default());
+fn resumed_job_reuses_receipts_and_credits_once() {
+    let mut whole = World::new(3, BudgetLimits::default());
     whole.run();
     for frames in 1..whole.journal.len() {
         let mut world = World::resumed(&whole, frames);
@@ -78,8 +80,8 @@ fn a_resumed_job_shows_what_it_showed_and_credits_once() {
 }
 
 #[test]
-fn a_knowledge_that_is_away_costs_nothing() {
-    let mut world = World::new(3, Limits::default());
+fn job_succeeds_when_knowledge_is_unavailable() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.knows = false;
     assert_eq!(world.run().job().status, JobStatus::Succeeded);
     assert_eq!(count(&world, "signal_exposed"), 0);
@@ -87,8 +89,8 @@ fn a_knowledge_that_is_away_costs_nothing() {
 }
 
 #[test]
-fn who_takes_no_part_asks_and_tells_nothing() {
-    let mut world = World::new(3, Limits::default());
+fn disabled_knowledge_is_neither_read_nor_updated() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.spec.knowledge.used = false;
     assert_eq!(world.run().job().status, JobStatus::Succeeded);
     assert_eq!(count(&world, "signal_exposed"), 0);
@@ -96,18 +98,18 @@ fn who_takes_no_part_asks_and_tells_nothing() {
 }
 
 #[test]
-fn earlier_work_is_shown_nothing() {
-    let mut world = World::new(3, Limits::default());
+fn reused_work_needs_no_recall() {
+    let mut world = World::new(3, BudgetLimits::default());
     world.behaviour.remembers = true;
     world.run();
     assert_eq!(exposed(&world).len(), 1, "the planner alone");
 }
 
 #[test]
-fn what_was_not_acknowledged_is_told_again_by_the_next_lead() {
-    let budget = Limits {
+fn next_lead_resends_unacknowledged_outcomes() {
+    let budget = BudgetLimits {
         steps: Some(2),
-        ..Limits::default()
+        ..BudgetLimits::default()
     };
     let mut world = World::new(4, budget);
     world.acknowledges = false;
@@ -115,9 +117,9 @@ fn what_was_not_acknowledged_is_told_again_by_the_next_lead() {
     assert!(!world.concluded.is_empty());
     assert_eq!(count(&world, "signal_credited"), 0);
     let mut resumed = World::resumed(&world, world.journal.len());
-    resumed.topup = Some(Limits {
+    resumed.topup = Some(BudgetLimits {
         steps: Some(100),
-        ..Limits::default()
+        ..BudgetLimits::default()
     });
     assert_eq!(resumed.run().job().status, JobStatus::Succeeded);
     assert_eq!(credited(&resumed).len(), exposed(&resumed).len());
@@ -125,7 +127,7 @@ fn what_was_not_acknowledged_is_told_again_by_the_next_lead() {
 
 #[test]
 fn revised_work_counts_as_a_failure_and_keeps_its_lessons() {
-    let mut world = World::new(1, Limits::default());
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.rejections = 1;
     world.behaviour.lessons = [Polarity::Do, Polarity::Avoid, Polarity::Do, Polarity::Do]
         .map(lesson)
@@ -162,8 +164,8 @@ fn first_posted(world: &World) -> usize {
 
 /// A lead that died between a version and its review took along what the version's author had learned.
 #[test]
-fn what_an_agent_has_learned_outlives_the_lead() {
-    let mut whole = World::new(2, Limits::default());
+fn proposed_lessons_survive_a_lead_restart() {
+    let mut whole = World::new(2, BudgetLimits::default());
     whole.behaviour.lessons = [Polarity::Do, Polarity::Avoid].map(lesson).to_vec();
     whole.run();
     for frames in first_posted(&whole)..whole.journal.len() {
@@ -190,8 +192,8 @@ fn what_an_agent_has_learned_outlives_the_lead() {
 /// A document changed under its critic. Tried again, its task took over what an earlier job had made of it, and that
 /// was told as the success of advice and warnings that had come with the lost work.
 #[test]
-fn lessons_of_lost_work_are_no_part_of_what_follows_it() {
-    let mut whole = World::new(1, Limits::default());
+fn lessons_of_lost_work_are_discarded() {
+    let mut whole = World::new(1, BudgetLimits::default());
     whole.behaviour.lessons = [Polarity::Do, Polarity::Avoid].map(lesson).to_vec();
     whole.run();
     // Taken over, or done again by a worker that learns nothing.
@@ -231,8 +233,8 @@ fn lessons_of_lost_work_are_no_part_of_what_follows_it() {
 }
 
 #[test]
-fn lessons_of_work_that_was_not_judged_are_none() {
-    let mut world = World::new(1, Limits::default());
+fn lessons_of_unreviewed_work_are_not_reported() {
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.lessons = vec![lesson(Polarity::Do)];
     world.run();
     let task_id = TaskId::derive(JobId::new(1, 1), "read", Some(0));
@@ -255,7 +257,7 @@ fn lessons_of_work_that_was_not_judged_are_none() {
         [lesson(Polarity::Do)],
         "on record"
     );
-    let unreported = unreported(job, Timestamp(7));
+    let unreported = unacknowledged_reports(job, Timestamp(7));
     let end = unreported.iter().find(|end| end.receipt.receipt_id == reader(0));
     let end = end.expect("the knowledge was not told");
     assert_eq!((&end.outcomes[..], &end.proposals[..]), (&[][..], &[][..]));
@@ -263,7 +265,7 @@ fn lessons_of_work_that_was_not_judged_are_none() {
 
 /// What a job had to teach was given up when the knowledge did not answer before its end.
 #[test]
-fn the_journal_of_an_ended_job_tells_what_its_lead_would_have_told() {
+fn outcomes_from_the_journal_match_the_leads_reports() {
     type Mischief = fn(&mut World);
     let mischief: [(&str, Mischief); 6] = [
         ("nothing", |_| ()),
@@ -276,13 +278,13 @@ fn the_journal_of_an_ended_job_tells_what_its_lead_would_have_told() {
         ("a cancelled job", |world| world.cancel_after_frames = Some(6)),
     ];
     for (name, befall) in mischief {
-        let mut world = World::new(3, Limits::default());
+        let mut world = World::new(3, BudgetLimits::default());
         world.acknowledges = false;
         world.behaviour.lessons = [Polarity::Do, Polarity::Avoid].map(lesson).to_vec();
         befall(&mut world);
         let lead = world.run();
         assert!(lead.job().status.is_terminal(), "{name}: {}", lead.job().status);
-        let timeless = |outcomes: &[Outcome]| -> Vec<(u16, EvidenceClass)> {
+        let timeless = |outcomes: &[ScoredOutcome]| -> Vec<(u16, EvidenceClass)> {
             outcomes
                 .iter()
                 .map(|outcome| (outcome.score_milli, outcome.class))
@@ -293,24 +295,24 @@ fn the_journal_of_an_ended_job_tells_what_its_lead_would_have_told() {
             .iter()
             .map(|(id, outcomes, proposals)| (*id, (timeless(outcomes), proposals.clone())))
             .collect();
-        let unreported: BTreeMap<_, _> = unreported(lead.job().clone(), Timestamp(7))
+        let unreported: BTreeMap<_, _> = unacknowledged_reports(lead.job().clone(), Timestamp(7))
             .into_iter()
             .map(|end| (end.receipt.receipt_id, (timeless(&end.outcomes), end.proposals)))
             .collect();
         assert!(!told.is_empty(), "{name}");
         assert_eq!(unreported, told, "{name}");
     }
-    let mut world = World::new(3, Limits::default());
+    let mut world = World::new(3, BudgetLimits::default());
     let lead = world.run();
     assert!(
-        unreported(lead.job().clone(), Timestamp(7)).is_empty(),
+        unacknowledged_reports(lead.job().clone(), Timestamp(7)).is_empty(),
         "all was acknowledged"
     );
 }
 
 #[test]
-fn refused_work_is_worth_nothing_and_warns() {
-    let mut world = World::new(1, Limits::default());
+fn rejected_work_scores_zero_and_proposes_avoid_lessons() {
+    let mut world = World::new(1, BudgetLimits::default());
     world.behaviour.rejections = 3;
     world.behaviour.lessons = [Polarity::Do, Polarity::Avoid].map(lesson).to_vec();
     assert_eq!(world.run().job().status, JobStatus::Failed);
@@ -325,21 +327,21 @@ fn refused_work_is_worth_nothing_and_warns() {
 }
 
 #[test]
-fn what_says_nothing_of_the_work_is_no_outcome() {
-    let mut world = World::new(2, Limits::default());
+fn crashes_and_cancellations_yield_no_outcome() {
+    let mut world = World::new(2, BudgetLimits::default());
     world.behaviour.crashes = 3;
     world.run();
     assert_eq!(credited(&world).get(&reader(0)), Some(&None), "it was poison");
 
-    let mut world = World::new(4, Limits::default());
+    let mut world = World::new(4, BudgetLimits::default());
     world.cancel_after_frames = Some(5);
     assert_eq!(world.run().job().status, JobStatus::Cancelled);
     assert_eq!(credited(&world).len(), exposed(&world).len());
 }
 
 #[test]
-fn an_answer_to_another_question_is_none() {
-    let mut world = World::new(1, Limits::default());
+fn unrequested_recall_reply_is_ignored() {
+    let mut world = World::new(1, BudgetLimits::default());
     world.spec.shape = anthill_contracts::job::spec::Shape::Named("map_reduce_verify".to_owned());
     let mut lead = world.run();
     let key = AgentKey {
@@ -352,7 +354,7 @@ fn an_answer_to_another_question_is_none() {
         key,
         receipt: Some(Box::new(receipt(key))),
     };
-    lead.step(Cx::default(), late, &mut out);
+    lead.step(LeadContext::default(), late, &mut out);
     assert!(out.is_empty(), "it was not asked for");
 }
 
@@ -369,7 +371,7 @@ fn lesson(polarity: Polarity) -> Proposal {
 }
 
 #[test]
-fn a_run_is_concluded_with_what_its_steps_have_spent_whoever_concludes_it() {
+fn conclusions_always_include_the_cost_of_their_steps() {
     let costly = |world: &mut World| {
         world.behaviour.cost = Amount {
             tokens_in: 700,
@@ -377,7 +379,7 @@ fn a_run_is_concluded_with_what_its_steps_have_spent_whoever_concludes_it() {
             ..Amount::ZERO
         };
     };
-    let mut whole = World::new(3, Limits::default());
+    let mut whole = World::new(3, BudgetLimits::default());
     costly(&mut whole);
     let job = whole.run().job().spent;
     let spent: BTreeMap<_, _> = whole.spent.iter().copied().collect();

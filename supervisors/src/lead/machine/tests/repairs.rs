@@ -14,7 +14,7 @@ use crate::lead::machine::{AgentTask, Invalidation};
 struct Planned {
     lead: Lead,
     events: Vec<JobEvent>,
-    steps: Vec<LeadStep>,
+    steps: Vec<LeadAction>,
 }
 
 impl Planned {
@@ -43,7 +43,7 @@ impl Planned {
         let spec =
             serde_json::json!({"name": "t", "goal": "why?", "shape": "model", "knowledge": {"use": false}});
         let spec = serde_json::from_value(spec).expect("the spec is valid");
-        planned.hear(LeadInput::Begin(RunStart {
+        planned.hear(LeadInput::Start(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec: is_new.then(|| Arc::new(spec)),
@@ -59,14 +59,14 @@ impl Planned {
     fn with(nodes: Vec<PlanNode>) -> Self {
         let mut planned = Self::over(Vec::new());
         let body = Blob::new(b"listing".to_vec());
-        let listed = Listed {
+        let listed = InputListing {
             items: Vec::new(),
             documents: 0,
             body,
             texts: VecDeque::new(),
         };
-        planned.hear(LeadInput::Listed { listed: Ok(listed) });
-        planned.hear(LeadInput::Templated {
+        planned.hear(LeadInput::InputsListed { listed: Ok(listed) });
+        planned.hear(LeadInput::PlanMade {
             plan: None,
             reasons: Vec::new(),
         });
@@ -78,10 +78,10 @@ impl Planned {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut out = Vec::new();
-            self.lead.step(Cx::default(), input, &mut out);
+            self.lead.step(LeadContext::default(), input, &mut out);
             assert_eq!(self.lead.check(), Ok(()));
             for step in out {
-                if let LeadStep::Append { seq, events, .. } = step {
+                if let LeadAction::Append { seq, events, .. } = step {
                     self.events.extend(events);
                     inputs.push_back(LeadInput::Appended { seq });
                 } else {
@@ -92,9 +92,9 @@ impl Planned {
     }
 
     /// The agent that was started last.
-    fn newest(&self) -> &AgentPlan {
+    fn newest(&self) -> &AgentAssignment {
         let started = self.steps.iter().rev().find_map(|step| match step {
-            LeadStep::StartAgent(plan) => Some(&**plan),
+            LeadAction::StartAgent(plan) => Some(&**plan),
             _ => None,
         });
         started.expect("an agent was started")
@@ -107,25 +107,25 @@ impl Planned {
         let proposal = Ok(Plan::from_iter(nodes));
         let author = "test".to_owned();
         self.report(from, AgentEvent::Planned { proposal, author });
-        let Some(LeadStep::ValidatePlan(proposal)) = self.steps.pop() else {
+        let Some(LeadAction::ValidatePlan(proposal)) = self.steps.pop() else {
             panic!("the proposal is validated");
         };
-        self.hear(LeadInput::Validated {
+        self.hear(LeadInput::PlanValidated {
             plan: proposal.plan,
             author: proposal.author,
             reasons: Vec::new(),
         });
     }
 
-    fn report(&mut self, from: AgentKey, news: AgentEvent) {
-        self.hear(LeadInput::Report(AgentReport { from, news }));
+    fn report(&mut self, from: AgentKey, event: AgentEvent) {
+        self.hear(LeadInput::Report(AgentReport { from, event }));
     }
 
     /// The task of a node ends without a review, or fails.
     fn end(&mut self, node: &str, succeeds: bool) {
         let task_id = task_of(node);
         let started = self.steps.iter().rev().find_map(|step| match step {
-            LeadStep::StartAgent(plan) if plan.key.task_id == task_id => Some(plan.key),
+            LeadAction::StartAgent(plan) if plan.key.task_id == task_id => Some(plan.key),
             _ => None,
         });
         let from = started.unwrap_or_else(|| panic!("`{node}` was started"));
@@ -165,7 +165,7 @@ fn agent(id: &str, deps: &[&str]) -> PlanNode {
 }
 
 #[test]
-fn a_planner_plans_anew_what_has_failed_and_keeps_what_stands() {
+fn replanning_replaces_failed_nodes_and_keeps_the_rest() {
     let first = || {
         vec![
             agent("rest", &[]),
@@ -179,11 +179,11 @@ fn a_planner_plans_anew_what_has_failed_and_keeps_what_stands() {
     let AgentTask::Plan(task) = &job.newest().task else {
         panic!("the planner is asked again");
     };
-    assert_eq!(task.failed.len(), 1, "{:?}", task.failed);
+    assert_eq!(task.failures.len(), 1, "{:?}", task.failures);
     assert!(
-        task.failed[0].contains("the library is closed"),
+        task.failures[0].contains("the library is closed"),
         "{:?}",
-        task.failed
+        task.failures
     );
     assert_eq!(task.plan, Some(Plan::from_iter(first())));
     job.plans(vec![
@@ -215,7 +215,7 @@ fn a_planner_plans_anew_what_has_failed_and_keeps_what_stands() {
 }
 
 #[test]
-fn a_plan_is_changed_so_often_and_fails_for_its_own_reason() {
+fn exhausted_replanning_fails_with_the_tasks_reason() {
     let mut job = Planned::with(vec![agent("try", &[])]);
     job.end("try", false);
     for patch in 1..=PATCHES_MAX {
@@ -231,7 +231,7 @@ fn a_plan_is_changed_so_often_and_fails_for_its_own_reason() {
 }
 
 #[test]
-fn a_planner_is_needed_no_more_where_its_plan_has_come_right() {
+fn replanning_is_cancelled_if_the_plan_succeeds() {
     let mut job = Planned::with(vec![agent("try", &[])]);
     job.end("try", false);
     assert_eq!(job.newest().key.kind, AgentKind::Planner);
@@ -246,7 +246,7 @@ fn a_planner_is_needed_no_more_where_its_plan_has_come_right() {
 }
 
 #[test]
-fn what_can_never_begin_gives_back_what_was_reserved_for_it() {
+fn unrunnable_task_releases_its_reservation() {
     let mut job = Planned::with(vec![agent("search", &[]), agent("say", &["search"])]);
     job.end("search", true);
     let from = job.newest().key;

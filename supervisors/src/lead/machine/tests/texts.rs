@@ -33,8 +33,8 @@ fn batches(world: &World) -> Vec<usize> {
 
 #[test]
 fn texts_are_stored_in_batches_and_change_no_result() {
-    let expected = World::new(1, Limits::default()).run().job().output;
-    let mut world = World::new(1, Limits::default());
+    let expected = World::new(1, BudgetLimits::default()).run().job().output;
+    let mut world = World::new(1, BudgetLimits::default());
     world.texts = texts();
     let lead = world.run();
     assert_eq!(lead.job().output, expected);
@@ -47,8 +47,8 @@ fn texts_are_stored_in_batches_and_change_no_result() {
 }
 
 #[test]
-fn a_lead_that_takes_over_stores_only_the_missing_texts() {
-    let mut whole = World::new(1, Limits::default());
+fn new_lead_stores_only_the_missing_texts() {
+    let mut whole = World::new(1, BudgetLimits::default());
     whole.texts = texts();
     whole.run();
     for frames in 1..6 {
@@ -61,7 +61,7 @@ fn a_lead_that_takes_over_stores_only_the_missing_texts() {
 
 #[test]
 fn a_text_that_has_changed_becomes_the_next_version() {
-    let mut first = World::new(1, Limits::default());
+    let mut first = World::new(1, BudgetLimits::default());
     first.texts = texts();
     first.run();
     let mut world = World::resumed(&first, 2);

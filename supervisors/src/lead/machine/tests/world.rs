@@ -6,33 +6,33 @@ use std::sync::Arc;
 use anthill_actors::agent::{
     AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentKind, AgentReport, Reservation,
 };
-use anthill_actors::worker::RefusedWork;
+use anthill_actors::worker::RejectedWork;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{
     ArtifactId, JobId, NodeId, ReceiptId, SignalId, StepId, TaskId, TenantId, ToolCallId,
 };
-use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust, Violation};
-use anthill_contracts::job::budget::{Amount, Limits};
+use anthill_contracts::job::artifact::{ArtifactVersion, ContentTrust, Review, Violation};
+use anthill_contracts::job::budget::{Amount, BudgetLimits};
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::level::Level;
-use anthill_contracts::job::plan::{Item, NodeKind, Plan, PlanNode};
+use anthill_contracts::job::plan::{MapItem, NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::knowledge::recall::{Cut, Spent};
+use anthill_contracts::knowledge::recall::{RunTokenUsage, SnapshotRef};
 use anthill_contracts::knowledge::signal::{
-    Arm, BundleClass, Exposure, Outcome, Polarity, Proposal, Receipt, SelectionReason, SignalBody,
+    Arm, BundleClass, Exposure, Polarity, Proposal, Receipt, ScoredOutcome, SelectionReason, SignalBody,
 };
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 use anthill_contracts::ports::store::Memo;
 
 use crate::lead::budgeted_job::BudgetedJob;
 use crate::lead::machine::{
-    AgentPlan, AgentTask, Cx, Invalidation, Lead, LeadInput, LeadStep, Listed, ListedText, LoadedText,
-    RunStart,
+    AgentAssignment, AgentTask, InputListing, Invalidation, Lead, LeadAction, LeadContext, LeadInput,
+    ListedText, LoadedText, RunStart,
 };
 use crate::testing::roles;
 
@@ -80,7 +80,7 @@ pub(super) struct World {
     pub(super) journal: Vec<Vec<JobEvent>>,
     pub(super) behaviour: Behaviour,
     pub(super) plan_reasons: Vec<String>,
-    pub(super) topup: Option<Limits>,
+    pub(super) topup: Option<BudgetLimits>,
     pub(super) invalid: Option<Invalidation>,
     /// What nodes have made, where a story says so; else it is not looked into.
     pub(super) bodies: BTreeMap<Digest, Blob>,
@@ -91,27 +91,27 @@ pub(super) struct World {
     pub(super) stops_agents_often: bool,
     pub(super) agents_per_reader: Option<u64>,
     /// What the knowledge holds for the job.
-    pub(super) cut: Option<Cut>,
+    pub(super) cut: Option<SnapshotRef>,
     /// Leads that the knowledge tells first that what it held is gone.
     pub(super) loses: u32,
     /// As of when, and by which seeds, it was asked.
-    pub(super) recalled: Vec<(AgentKey, Digest, Option<Cut>)>,
+    pub(super) recalled: Vec<(AgentKey, Digest, Option<SnapshotRef>)>,
     /// Whether the knowledge answers what agents are shown.
     pub(super) knows: bool,
     /// Whether the knowledge acknowledges what it is told.
     pub(super) acknowledges: bool,
     /// What the knowledge was told.
-    pub(super) concluded: Vec<(ReceiptId, Vec<Outcome>, Vec<Proposal>)>,
+    pub(super) concluded: Vec<(ReceiptId, Vec<ScoredOutcome>, Vec<Proposal>)>,
     /// What the knowledge was told that runs have spent.
-    pub(super) spent: Vec<(ReceiptId, Option<Spent>)>,
+    pub(super) spent: Vec<(ReceiptId, Option<RunTokenUsage>)>,
     /// Runs of which the knowledge was told that checks have refused their work.
     pub(super) refused: BTreeSet<ReceiptId>,
     /// The refused work of other models that workers were shown.
-    pub(super) shown_refused: Vec<RefusedWork>,
+    pub(super) shown_refused: Vec<RejectedWork>,
     /// How many workers were told that an earlier attempt got nowhere.
     pub(super) told_stalls: usize,
     /// With how much less than usual tasks begin.
-    pub(super) level: Level,
+    pub(super) level: DegradationLevel,
     documents: u32,
     pub(super) spec: JobSpec,
     durable_steps: BTreeSet<StepId>,
@@ -140,8 +140,8 @@ fn plan() -> Plan {
 }
 
 /// What is known at some moment.
-pub(super) fn cut(number: u8) -> Cut {
-    Cut {
+pub(super) fn cut(number: u8) -> SnapshotRef {
+    SnapshotRef {
         digest: Digest::of(&[number]),
         at: Timestamp(u64::from(number)),
     }
@@ -184,7 +184,7 @@ pub(super) fn receipt(key: AgentKey) -> Receipt {
 }
 
 impl World {
-    pub(super) fn new(documents: u32, budget: Limits) -> Self {
+    pub(super) fn new(documents: u32, budget: BudgetLimits) -> Self {
         let spec = serde_json::json!({"name": "t", "goal": "why?", "budget": budget});
         Self {
             journal: Vec::new(),
@@ -208,7 +208,7 @@ impl World {
             refused: BTreeSet::new(),
             shown_refused: Vec::new(),
             told_stalls: 0,
-            level: Level::Usual,
+            level: DegradationLevel::Usual,
             documents,
             spec: serde_json::from_value(spec).expect("the spec is valid"),
             durable_steps: BTreeSet::new(),
@@ -220,7 +220,7 @@ impl World {
 
     /// The same job after its process died, with the first frames of its journal.
     pub(super) fn resumed(other: &Self, frames: usize) -> Self {
-        let mut world = Self::new(other.documents, Limits::default());
+        let mut world = Self::new(other.documents, BudgetLimits::default());
         world.spec = other.spec.clone();
         for events in &other.journal[..frames] {
             world.keep(events.clone());
@@ -236,7 +236,7 @@ impl World {
         let spec = job.spec.is_none().then(|| Arc::new(self.spec.clone()));
         let mut lead = Lead::new(job, self.journal.len() as u64, Arc::clone(roles()));
         let topup = self.topup;
-        self.inbox.push_back(LeadInput::Begin(RunStart {
+        self.inbox.push_back(LeadInput::Start(RunStart {
             node_id: NodeId::new(1, 1),
             epoch,
             spec,
@@ -251,11 +251,11 @@ impl World {
             assert!(inputs < 10_000, "the job does not end");
             let mut out = Vec::new();
             lead.step(
-                Cx {
+                LeadContext {
                     run_ms: inputs,
                     random: inputs,
                     now: Timestamp(inputs),
-                    level: self.level,
+                    degradation: self.level,
                 },
                 input,
                 &mut out,
@@ -280,12 +280,12 @@ impl World {
         self.journal.push(events);
     }
 
-    fn perform(&mut self, lead: &Lead, step: LeadStep) {
+    fn perform(&mut self, lead: &Lead, step: LeadAction) {
         if self.stops_agents_often {
             self.inbox.push_back(LeadInput::AgentsStopped);
         }
         match step {
-            LeadStep::Append { seq, events, .. } => {
+            LeadAction::Append { seq, events, .. } => {
                 self.keep(events);
                 assert_eq!(seq, self.journal.len() as u64);
                 self.inbox.push_back(LeadInput::Appended { seq });
@@ -293,8 +293,8 @@ impl World {
                     self.inbox.push_back(LeadInput::Cancel);
                 }
             }
-            LeadStep::ListInputs => self.list(),
-            LeadStep::LoadTexts(texts) => {
+            LeadAction::ListInputs => self.list(),
+            LeadAction::LoadTexts(texts) => {
                 let fetch = |ListedText { path, .. }| LoadedText {
                     body: self.texts[&path].clone(),
                     path,
@@ -302,19 +302,21 @@ impl World {
                 let texts = Ok(texts.into_iter().map(fetch).collect());
                 self.inbox.push_back(LeadInput::TextsLoaded { texts });
             }
-            LeadStep::Read(reading) => {
-                let found = Ok(reading.found(&self.bodies));
-                self.inbox.push_back(LeadInput::Read { reading, found });
+            LeadAction::QueryInputs(reading) => {
+                let found = Ok(reading.evaluate(&self.bodies));
+                self.inbox.push_back(LeadInput::InputsQueried { reading, found });
             }
-            LeadStep::MakePlan(_) => self.make_plan(),
-            LeadStep::LookUp(lookup) => self.look_up(lookup.task_id),
-            LeadStep::TakeCut { .. } => self.inbox.push_back(LeadInput::CutTaken { cut: self.cut }),
-            LeadStep::Recall { key, .. } if self.loses > 0 => {
+            LeadAction::MakePlan(_) => self.make_plan(),
+            LeadAction::LookUpMemo(lookup) => self.look_up(lookup.task_id),
+            LeadAction::PinSnapshot { .. } => {
+                self.inbox.push_back(LeadInput::SnapshotPinned { cut: self.cut });
+            }
+            LeadAction::Recall { key, .. } if self.loses > 0 => {
                 self.loses -= 1;
                 self.cut = Some(cut(2));
-                self.inbox.push_back(LeadInput::CutLost { key });
+                self.inbox.push_back(LeadInput::SnapshotLost { key });
             }
-            LeadStep::Recall { key, request, .. } => {
+            LeadAction::Recall { key, request, .. } => {
                 self.recalled.push((key, request.seed, request.cut));
                 let receipt = Receipt {
                     receipt_id: request.receipt_id,
@@ -323,7 +325,7 @@ impl World {
                 let receipt = self.knows.then(|| Box::new(receipt));
                 self.inbox.push_back(LeadInput::Recalled { key, receipt });
             }
-            LeadStep::ReportRun(report) => {
+            LeadAction::ReportRun(report) => {
                 let receipt_id = report.receipt.receipt_id;
                 if report.refused {
                     self.refused.insert(receipt_id);
@@ -331,30 +333,32 @@ impl World {
                 self.concluded
                     .push((receipt_id, report.outcomes, report.proposals));
                 self.spent.push((receipt_id, report.spent));
-                self.inbox.push_back(LeadInput::Concluded {
+                self.inbox.push_back(LeadInput::RunReported {
                     receipt_id,
-                    kept: self.acknowledges,
+                    is_acknowledged: self.acknowledges,
                 });
             }
-            LeadStep::StartAgent(plan) => self.start(lead, &plan),
-            LeadStep::Tell(key, order) => self.tell(lead, key, &order),
-            LeadStep::ArmBackoff { task_id, .. } => self.inbox.push_back(LeadInput::BackoffOver { task_id }),
-            LeadStep::StopAgents => self.inbox.push_back(LeadInput::AgentsStopped),
-            LeadStep::Compose(_) => {
+            LeadAction::StartAgent(plan) => self.start(lead, &plan),
+            LeadAction::SendCommand(key, order) => self.tell(lead, key, &order),
+            LeadAction::ArmBackoff { task_id, .. } => {
+                self.inbox.push_back(LeadInput::BackoffOver { task_id });
+            }
+            LeadAction::StopAgents => self.inbox.push_back(LeadInput::AgentsStopped),
+            LeadAction::Compose(_) => {
                 let body = Some(Blob::new(b"partial".to_vec()));
                 self.inbox.push_back(LeadInput::PartialReady { body });
             }
-            LeadStep::ArmWall { .. }
-            | LeadStep::ArmExpiry { .. }
-            | LeadStep::ValidatePlan(_)
-            | LeadStep::OpenBlackboard { .. }
-            | LeadStep::ShowVersion(_)
-            | LeadStep::Reply(_)
-            | LeadStep::StopWaiting(_)
-            | LeadStep::StopAgent(_)
-            | LeadStep::Child(_)
-            | LeadStep::MakePatch { .. }
-            | LeadStep::End => {}
+            LeadAction::ArmWallTimer { .. }
+            | LeadAction::ArmExpiry { .. }
+            | LeadAction::ValidatePlan(_)
+            | LeadAction::OpenBlackboard { .. }
+            | LeadAction::ShowVersion(_)
+            | LeadAction::Reply(_)
+            | LeadAction::StopWaiting(_)
+            | LeadAction::StopAgent(_)
+            | LeadAction::Child(_)
+            | LeadAction::MakePatch { .. }
+            | LeadAction::End => {}
         }
     }
 
@@ -381,7 +385,7 @@ impl World {
         readers.budget.agents = self.agents_per_reader;
         readers.optional = self.behaviour.readers_are_optional;
         let plan = Some((plan, "template:test".to_owned()));
-        self.inbox.push_back(LeadInput::Templated {
+        self.inbox.push_back(LeadInput::PlanMade {
             plan,
             reasons: self.plan_reasons.clone(),
         });
@@ -393,14 +397,14 @@ impl World {
             let parts = self.behaviour.relisted.get(&index).copied();
             let mut content = index.to_le_bytes().to_vec();
             content.extend_from_slice(if parts.is_some() { b"new" } else { b"d" });
-            (0..parts.unwrap_or(1)).map(move |part| Item {
+            (0..parts.unwrap_or(1)).map(move |part| MapItem {
                 document: Some(DocumentSlice {
                     path: format!("d{index}"),
                     digest: Digest::of(&content),
                     start: u64::from(part),
                     end: u64::from(part) + 1,
                 }),
-                ..Item::written(format!("d{index} part {part}"))
+                ..MapItem::inline(format!("d{index} part {part}"))
             })
         });
         let text = |(path, body): (&String, &Blob)| ListedText {
@@ -408,23 +412,24 @@ impl World {
             digest: body.digest(),
             bytes: body.bytes().len() as u64,
         };
-        let listed = Listed {
+        let listed = InputListing {
             items: items.map(Arc::new).collect(),
             documents: self.documents as usize,
             body: Blob::new(b"listing".to_vec()),
             texts: self.texts.iter().map(text).collect(),
         };
-        self.inbox.push_back(LeadInput::Listed { listed: Ok(listed) });
-    }
-
-    fn report(&mut self, from: AgentKey, news: AgentEvent) {
         self.inbox
-            .push_back(LeadInput::Report(AgentReport { from, news }));
+            .push_back(LeadInput::InputsListed { listed: Ok(listed) });
     }
 
-    fn start(&mut self, lead: &Lead, plan: &AgentPlan) {
+    fn report(&mut self, from: AgentKey, event: AgentEvent) {
+        self.inbox
+            .push_back(LeadInput::Report(AgentReport { from, event }));
+    }
+
+    fn start(&mut self, lead: &Lead, plan: &AgentAssignment) {
         if let AgentTask::Work(task) = &plan.task {
-            self.shown_refused.extend(task.refused.clone());
+            self.shown_refused.extend(task.rejected_work.clone());
             let mut told = task.objections.iter().map(|flaw| flaw.reason);
             self.told_stalls += usize::from(told.any(|reason| reason == ReasonCode::Stalled));
         }
@@ -485,14 +490,14 @@ impl World {
     fn work(&mut self, lead: &Lead, key: AgentKey) {
         let task = &lead.job().tasks[&key.task_id];
         let is_circling = self.is_circling(task);
-        if is_circling && task.own_steps().len() >= self.behaviour.circle_steps {
+        if is_circling && task.current_steps().len() >= self.behaviour.circle_steps {
             let failure = AgentFailure {
                 reason: ReasonCode::Stalled,
                 detail: "it made the same call again and again".to_owned(),
                 concerns_job: false,
             };
             self.report(key, AgentEvent::Failed { failure });
-        } else if !is_circling && task.own_steps().iter().any(|step| step.round == task.round()) {
+        } else if !is_circling && task.current_steps().iter().any(|step| step.round == task.round()) {
             self.post(lead, key);
         } else {
             let step_id = StepId::derive(key.task_id, number(task.steps.len()));
@@ -514,11 +519,11 @@ impl World {
     fn tell(&mut self, lead: &Lead, key: AgentKey, order: &AgentCommand) {
         match *order {
             AgentCommand::Granted(step_id) if self.behaviour.asks => {
-                self.report(key, AgentEvent::Asks(step_id));
+                self.report(key, AgentEvent::SendingRequest(step_id));
             }
             AgentCommand::Granted(step_id)
             | AgentCommand::GrantedLess(step_id, _)
-            | AgentCommand::MayAsk(step_id) => {
+            | AgentCommand::MaySend(step_id) => {
                 if !self.durable_grants.contains(&step_id) {
                     self.told_early.push(format!("{step_id} was granted"));
                 }
@@ -527,11 +532,11 @@ impl World {
                 let step = StepRecord {
                     step_id,
                     seq: number(task.steps.len()),
-                    phase: Phase::Work,
+                    phase: StepPhase::Work,
                     round: task.round(),
                     kind: StepKind::Model {
                         model: "test".to_owned(),
-                        counted: Counted::Provider,
+                        counted: TokenCountSource::Provider,
                         alias: None,
                     },
                     request: body.digest(),
@@ -546,7 +551,7 @@ impl World {
                     key,
                     AgentEvent::StepTaken {
                         step: Box::new(step),
-                        bodies: vec![body],
+                        blobs: vec![body],
                         edit: None,
                         next: None,
                     },
@@ -591,7 +596,7 @@ impl World {
             key: ToolCallId::derive(last, "post_artifact", "{}"),
             contract: "findings".to_owned(),
             model: "test".to_owned(),
-            trust: Trust::Internal,
+            trust: ContentTrust::Internal,
             change: None,
         };
         self.report(

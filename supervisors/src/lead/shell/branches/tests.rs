@@ -5,9 +5,9 @@ use tokio::sync::mpsc;
 use super::*;
 
 #[tokio::test]
-async fn the_tree_is_as_deep_as_the_work_and_a_crash_stays_in_its_subtree() {
+async fn tree_mirrors_the_work_and_isolates_crashes() {
     let (sender, mut ends) = mpsc::channel(16);
-    let sink: EndSink = Arc::new(move |actor, _| sender.try_send(actor).expect("the channel has room"));
+    let sink: ExitSink = Arc::new(move |actor, _| sender.try_send(actor).expect("the channel has room"));
     let (lead, _) = Actor::spawn(None, Branch, Arc::clone(&sink))
         .await
         .expect("a lead");
@@ -15,7 +15,10 @@ async fn the_tree_is_as_deep_as_the_work_and_a_crash_stays_in_its_subtree() {
     let mut agents = Vec::new();
     for names in ["a", "a b", "a b c", "d"] {
         let names = names.split(' ').map(str::to_owned).collect();
-        let (supervisor, path) = branches.grow(lead.get_cell(), names).await.expect("a supervisor");
+        let (supervisor, path) = branches
+            .ensure_path(lead.get_cell(), names)
+            .await
+            .expect("a supervisor");
         let (agent, _) = Actor::spawn_linked(None, Branch, Arc::clone(&sink), supervisor)
             .await
             .expect("an agent");

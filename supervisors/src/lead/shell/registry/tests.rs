@@ -19,7 +19,7 @@ fn planner() -> AgentKey {
 /// A planner's proposal was refused, and the next planner was decided on before the first one's end was told: that end
 /// passed for a crash of the next one, whose words were then not heard.
 #[test]
-fn the_end_of_an_agent_that_has_spoken_is_not_the_end_of_the_next_one() {
+fn exit_of_a_finished_agent_spares_its_successor() {
     let mut registry = AgentRegistry::default();
     registry.insert(planner(), FIRST, "first");
     registry.mark_final(planner());
@@ -31,7 +31,7 @@ fn the_end_of_an_agent_that_has_spoken_is_not_the_end_of_the_next_one() {
 }
 
 #[test]
-fn an_agent_that_has_spoken_is_not_gone_yet() {
+fn finished_agent_stays_registered_until_it_exits() {
     let mut registry = AgentRegistry::default();
     registry.insert(planner(), FIRST, ());
     registry.mark_final(planner());

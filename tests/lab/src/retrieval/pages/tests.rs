@@ -67,7 +67,7 @@ fn a_page_in_mdoc_macros() {
 }
 
 #[test]
-fn what_is_no_page_is_none() {
+fn invalid_source_yields_no_page() {
     for roff in [
         "",
         ".so man1/other.1",

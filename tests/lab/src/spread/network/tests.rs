@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Signal, SignalBody, Trigger, Visibility};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_signals::facts::fact::{CellKey, ScopeId, Target, Why};
+use anthill_signals::facts::fact::{CellKey, ScopeId, TombstoneReason, TombstoneTarget};
 use anthill_signals::facts::{codec, dedup, fixed};
 
 use super::*;
@@ -28,7 +28,7 @@ fn signal(number: u32, share: Visibility) -> Signal {
         tokens: 9,
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin::default(),
+        author: FactOrigin::default(),
         born_in: None,
         created: Timestamp(START_MS),
         bundle: BundleClass::default(),
@@ -47,7 +47,7 @@ fn key(number: usize) -> CellKey {
 
 /// Everything that a replica holds, as sorted rows.
 fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut rows: Vec<_> = replica.facts().map(|fact| codec::row(&fact)).collect();
+    let mut rows: Vec<_> = replica.facts().map(|fact| codec::encode_row(&fact)).collect();
     rows.sort();
     rows
 }

@@ -1,7 +1,7 @@
 //! Write tools are read with their key, probe and undo, and each mistake is reported with its line.
 
 use super::super::super::tests::reading;
-use super::super::super::{POLICY_BYTES_MAX, Reading};
+use super::super::super::{POLICY_BYTES_MAX, ParsedBundle};
 use super::*;
 
 const ORDER: &str = r#"{"type": "object", "properties": {"order": {}, "amount": {}}, "required": ["order"]}"#;
@@ -33,7 +33,7 @@ key.variable = "KEY"
 probe = { program = ["sh", "programs/check"], at = "/found", settle = "30s" }
 "#;
 
-fn read(tool: &str, more: &[(&str, &str)]) -> Reading {
+fn read(tool: &str, more: &[(&str, &str)]) -> ParsedBundle {
     let cancel = ORDER.replace("amount", "id");
     let files = [
         ("contracts/order.json", ORDER),

@@ -29,7 +29,7 @@ fn a_time_is_absolute_or_a_duration_ago() {
 }
 
 #[test]
-fn cells_stay_text() {
+fn formula_and_number_like_cells_are_escaped() {
     for text in [
         "=1+1", "+1", "-1", "@SUM(A1)", "\t1", "\r1", "  =1", "007", "1e5", "1-2",
     ] {

@@ -1,17 +1,17 @@
 //! Tests of the warnings about tenant limits and fleet health.
 
-use anthill_contracts::job::budget::{Amount, Limits};
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::budget::{Amount, BudgetLimits};
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::ports::operations::PeriodLimits;
 use serde_json::json;
 
 use super::*;
 
 #[test]
-fn a_tenant_near_the_end_of_a_budget_is_named() {
-    let limits = Limits {
+fn a_nearly_exhausted_budget_is_reported() {
+    let limits = BudgetLimits {
         tokens_in: Some(100),
-        ..Limits::default()
+        ..BudgetLimits::default()
     };
     let spent = |tokens_in| Amount {
         tokens_in,
@@ -34,14 +34,14 @@ fn a_tenant_near_the_end_of_a_budget_is_named() {
                 month: limits,
             },
             weight: 1,
-            level: Level::Usual,
+            level: DegradationLevel::Usual,
             unknown: Amount::ZERO,
             bytes: 100,
             bytes_max: Some(101),
             month_unknown: Amount::ZERO,
         };
-        assert!(full(&row, &Call::default()).is_none());
-        let told = at_limit(&row, &Call::default()).map(|check| check.detail);
+        assert!(disk_quota_check(&row, &CliInvocation::default()).is_none());
+        let told = budget_check(&row, &CliInvocation::default()).map(|check| check.detail);
         let begin = told.as_deref().and_then(|detail| detail.split(':').next());
         assert_eq!(begin, expected);
     };
@@ -62,13 +62,15 @@ fn a_tenant_near_the_end_of_a_budget_is_named() {
 
 /// All was said to be good while a tenant could hand in nothing any more.
 #[test]
-fn a_tenant_without_room_is_named() {
+fn a_full_disk_quota_is_reported() {
     let row = json!({
         "tenant": "acme", "jobs": 0, "agents": 0, "waiting": 0, "today": {}, "month": {}, "budget": {}, "weight": 1,
         "bytes": 100, "bytes_max": 100,
     });
     let row = serde_json::from_value(row).expect("a row");
-    let told = full(&row, &Call::default()).expect("it is told").detail;
+    let told = disk_quota_check(&row, &CliInvocation::default())
+        .expect("it is told")
+        .detail;
     assert!(
         told.starts_with("its jobs use 100 bytes of 100 bytes on disk; "),
         "{told}"
@@ -76,7 +78,7 @@ fn a_tenant_without_room_is_named() {
 }
 
 #[test]
-fn a_node_that_is_away_or_behind_is_told_of() {
+fn unreachable_or_lagging_nodes_are_reported() {
     let now = Timestamp(1_800_000_000_000);
     let well = FleetNode {
         node: "1".to_owned(),
@@ -85,8 +87,8 @@ fn a_node_that_is_away_or_behind_is_told_of() {
         state: LinkState::Up,
         since: Some(now),
         round_trip_us: None,
-        lag: Some(FACTS_BEHIND - 1),
-        certificate_ends: Timestamp(now.0 + CERTIFICATE_LEFT_MS),
+        lag: Some(LAG_WARNING_FACTS - 1),
+        certificate_ends: Timestamp(now.0 + CERTIFICATE_WARNING_MS),
         version: String::new(),
         commit: None,
         problem: None,
@@ -94,7 +96,7 @@ fn a_node_that_is_away_or_behind_is_told_of() {
         cluster: None,
     };
     let check = |node: &FleetNode, expected: Option<&str>| {
-        let told = in_fleet(node, now).map(|check| check.detail);
+        let told = node_check(node, now).map(|check| check.detail);
         assert_eq!(told.as_deref(), expected);
     };
     check(&well, None);
@@ -115,7 +117,7 @@ fn a_node_that_is_away_or_behind_is_told_of() {
     };
     check(&revoked, None);
     let behind = FleetNode {
-        lag: Some(FACTS_BEHIND),
+        lag: Some(LAG_WARNING_FACTS),
         certificate_ends: now,
         ..well
     };
@@ -129,11 +131,11 @@ fn a_node_that_is_away_or_behind_is_told_of() {
 }
 
 #[test]
-fn alerts_warn_from_the_same_limits_on() {
+fn thresholds_match_the_alert_rules() {
     let rules = include_str!("../../../../../../config/prometheus/alerts.yml");
-    let days = CERTIFICATE_LEFT_MS / (24 * 60 * 60 * 1000);
+    let days = CERTIFICATE_WARNING_MS / (24 * 60 * 60 * 1000);
     for limit in [
-        format!("_missing_facts > {FACTS_BEHIND}\n"),
+        format!("_missing_facts > {LAG_WARNING_FACTS}\n"),
         format!("time() < {days} * 86400\n"),
     ] {
         assert!(rules.contains(&limit), "{limit}");
@@ -141,7 +143,7 @@ fn alerts_warn_from_the_same_limits_on() {
 }
 
 #[test]
-fn a_fleet_is_told_of_once() {
+fn a_fleet_is_summarized_in_one_check() {
     let now = Timestamp(1_800_000_000_000);
     let node = |state| FleetNode {
         node: "1".to_owned(),
@@ -165,7 +167,7 @@ fn a_fleet_is_told_of_once() {
         (&[here, up, up, revoked][..], "3 nodes, all up"),
         (&[revoked, LinkState::Unknown], "this node was revoked"),
     ] {
-        let checks = fleet(&Ok(states.iter().copied().map(node).collect()), now);
+        let checks = fleet_checks(&Ok(states.iter().copied().map(node).collect()), now);
         let [check] = checks.as_slice() else {
             panic!("one check: {checks:?}");
         };

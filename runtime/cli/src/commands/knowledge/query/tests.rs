@@ -6,7 +6,7 @@ use super::*;
 
 /// The success of a model that few runs know was told as 1.021, with an interval from -0.116 to 2.158.
 #[test]
-fn a_share_of_success_lies_between_nothing_and_all() {
+fn success_rate_is_clamped_between_zero_and_one() {
     let row = |mean, sd| ModelRow {
         model: "local/small".parse().expect("a model's name"),
         signal: SignalId::from_bytes([7; 16]),
@@ -19,7 +19,7 @@ fn a_share_of_success_lies_between_nothing_and_all() {
         share: 0.5,
     };
     let table = models_table(&[row(1.021, 0.58), row(-0.02, 0.01), row(0.5, 0.1)]);
-    let told = tables::rows(&table)
+    let told = tables::render(&table)
         .split_whitespace()
         .collect::<Vec<_>>()
         .join(" ");

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::id::ToolCallId;
-use crate::job::artifact::Trust;
+use crate::job::artifact::ContentTrust;
 use crate::job::document::DocumentSlice;
 use crate::job::spec::KnownAnswer;
 use crate::knowledge::signal::EvidenceClass;
@@ -19,14 +19,14 @@ fn reading(answered: &[&str]) -> JobState {
     spec.review.answers = known.collect();
     job.apply(&JobEvent::JobSubmitted { spec: Arc::new(spec) });
     for (index, path) in ["a.md", "b.md"].into_iter().enumerate() {
-        let item = Item {
+        let item = MapItem {
             document: Some(DocumentSlice {
                 path: path.to_owned(),
                 digest: Digest::of(b""),
                 start: 0,
                 end: 0,
             }),
-            ..Item::clone(&item(path))
+            ..MapItem::clone(&item(path))
         };
         let task_id = reader(u32::try_from(index).expect("a small number"));
         job.apply(&JobEvent::TaskReopened {
@@ -55,7 +55,7 @@ fn reviewed(job: &mut JobState, task_id: TaskId, score_milli: Option<u32>) {
             key: ToolCallId::derive(StepId::derive(task_id, version), "post", "{}"),
             contract: "findings".to_owned(),
             model: "none".to_owned(),
-            trust: Trust::External,
+            trust: ContentTrust::External,
             change: None,
         }),
     });
@@ -73,7 +73,7 @@ fn reviewed(job: &mut JobState, task_id: TaskId, score_milli: Option<u32>) {
 }
 
 #[test]
-fn known_answers_speak_alone() {
+fn known_answer_scores_replace_check_scores() {
     let mut job = reading(&["a.md"]);
     reviewed(&mut job, reader(1), Some(900));
     assert!(!job.scores.of_job().expect("a check's score").by_answers);
@@ -102,7 +102,7 @@ fn a_later_score_replaces_an_earlier_one() {
 }
 
 #[test]
-fn a_failure_counts_where_it_judges_work() {
+fn only_failures_that_judge_the_work_are_scored() {
     let failed = |task_id: TaskId, reason: ReasonCode| JobEvent::TaskFailed {
         task_id,
         reason,

@@ -33,10 +33,13 @@ fn refused_once() -> JobState {
 }
 
 #[test]
-fn what_a_refused_model_did_is_no_work_of_the_next_and_is_paid_for_all_the_same() {
+fn escalation_resets_steps_without_raising_limits() {
     let job = refused_once();
     let task = &job.tasks[&reader(0)];
-    assert_eq!((task.status, task.own_steps().len()), (TaskStatus::Pending, 0));
+    assert_eq!(
+        (task.status, task.current_steps().len()),
+        (TaskStatus::Pending, 0)
+    );
     assert_eq!(task.steps_of_tier(0).len(), 1);
     assert_eq!(task.steps_of_tier(1).len(), 0);
     assert_eq!(task.base().spent, Amount::ZERO, "its limits are not raised");
@@ -46,7 +49,7 @@ fn what_a_refused_model_did_is_no_work_of_the_next_and_is_paid_for_all_the_same(
 }
 
 #[test]
-fn each_model_is_told_with_its_attempts_and_its_cost() {
+fn each_tier_reports_its_attempts_and_cost() {
     let mut job = refused_once();
     let task_id = reader(0);
     for event in [
@@ -83,7 +86,7 @@ fn each_model_is_told_with_its_attempts_and_its_cost() {
 
 /// Two attempts were lost with the small model, so that the large one had a single one left.
 #[test]
-fn each_model_has_attempts_of_its_own_and_the_task_one_share_of_agents() {
+fn attempts_count_per_model_and_agents_per_task() {
     let mut job = submitted();
     let task_id = reader(0);
     let retried = |attempt, reason| JobEvent::TaskRetried {
@@ -119,7 +122,7 @@ fn each_model_has_attempts_of_its_own_and_the_task_one_share_of_agents() {
 }
 
 #[test]
-fn what_was_seen_of_a_model_that_got_nowhere_is_known_until_the_task_is_reopened() {
+fn previous_models_stall_is_kept_until_reopening() {
     let mut job = refused_once();
     let task_id = reader(0);
     assert_eq!(
@@ -138,7 +141,7 @@ fn what_was_seen_of_a_model_that_got_nowhere_is_known_until_the_task_is_reopened
 }
 
 #[test]
-fn a_task_that_is_reopened_stays_with_the_model_that_it_had_reached() {
+fn a_reopened_task_keeps_its_escalated_model() {
     let mut job = refused_once();
     let task_id = reader(0);
     assert_eq!(job.tasks[&task_id].lost_agents(), 1);

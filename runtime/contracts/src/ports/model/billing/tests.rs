@@ -43,7 +43,7 @@ fn each_token_is_charged_at_one_rate() {
 }
 
 #[test]
-fn the_dearest_rates_bound_every_usage() {
+fn the_highest_rates_bound_every_usage() {
     let tiers = [
         SHORT,
         LONG,
@@ -59,7 +59,7 @@ fn the_dearest_rates_bound_every_usage() {
             long: Some((6, long)),
         };
         for (bound, tokens) in (0..12).flat_map(|bound| (0..=bound).map(move |tokens| (bound, tokens))) {
-            let reserved = price.dearest(bound).cost(bound, 5);
+            let reserved = price.max_rates(bound).cost(bound, 5);
             for (read, written) in
                 (0..=tokens).flat_map(|read| (0..=tokens - read).map(move |written| (read, written)))
             {

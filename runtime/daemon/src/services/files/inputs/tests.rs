@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_upload_of_a_table_is_found_in_the_paths_of_all_releases() {
+fn table_upload_is_found_in_every_path_format() {
     let hex = "ab".repeat(32);
     for path in ["#", "b3:#", "default/#/t.csv", "upload/b3:#/t.csv", "t.csv"] {
         let spec = serde_json::json!({ "name": "t", "goal": "", "rows": path.replace('#', &hex) });

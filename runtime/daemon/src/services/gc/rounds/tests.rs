@@ -3,12 +3,12 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_long_round_is_answered_at_once_and_told_when_it_is_over() {
-    let rounds = Rounds::new();
+async fn a_long_round_is_polled_until_it_finishes() {
+    let rounds = BackgroundRounds::new();
     // It is over when a caller has asked twice.
     let ask = async |asked: Option<u64>, result: &'static str| {
         let work = || async move {
-            time::sleep(ANSWERED_WITHIN * 3 / 2).await;
+            time::sleep(OUTCOME_WAIT * 3 / 2).await;
             Ok(result)
         };
         rounds.outcome((), asked, work).await

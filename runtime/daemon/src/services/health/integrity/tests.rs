@@ -5,11 +5,11 @@ use super::*;
 #[test]
 fn the_pause_grows_with_the_duration_of_the_last_check() {
     let due = |took: u64, is_suspect: bool, now: u64| {
-        let run = Run {
+        let run = CheckTiming {
             ended: Duration::ZERO,
             took: Duration::from_secs(took),
         };
-        let schedule = Schedule {
+        let schedule = IntegritySchedule {
             pages: run,
             full: run,
             is_suspect,

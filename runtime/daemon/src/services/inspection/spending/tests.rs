@@ -4,7 +4,7 @@ use super::*;
 use crate::services::jobs::testing::{Journal, store_with};
 
 #[tokio::test]
-async fn a_report_says_when_it_has_not_read_all_jobs() {
+async fn a_truncated_report_is_marked_incomplete() {
     let folder = tempfile::tempdir().expect("a folder");
     let journal = |number| {
         Journal::new(

@@ -7,7 +7,7 @@ use super::*;
 use crate::services::jobs::testing::{Journal, store_with, wall_of};
 
 /// Returns the calls of all pages, and the number of pages.
-async fn walk(wall: &Wall, mut query: CallAuditQuery) -> (Vec<AuditedCall>, usize) {
+async fn walk(wall: &TenantScope, mut query: CallAuditQuery) -> (Vec<AuditedCall>, usize) {
     let mut calls = Vec::new();
     let mut pages = 0;
     loop {

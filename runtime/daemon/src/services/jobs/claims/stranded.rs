@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::TICK;
-use crate::services::jobs::ownership::Held;
-use crate::services::jobs::{STRANDED, Shared, peers, suspects};
+use crate::services::jobs::ownership::HeldJobPolicy;
+use crate::services::jobs::{JobServiceInner, STRANDED, peers, suspects};
 
 /// The number of lease periods for which resources must be missing, so that restarting a node notifies nobody.
 const GRACE_LEASES: u32 = 4;
@@ -22,7 +22,7 @@ const GRACE_LEASES: u32 = 4;
 type Deadlines = BTreeMap<Resources, Duration>;
 
 /// Checks for stranded jobs once per lease period, until the node stops.
-pub(in crate::services::jobs) async fn watch(shared: Arc<Shared>) {
+pub(in crate::services::jobs) async fn watch(shared: Arc<JobServiceInner>) {
     let lease = Duration::from_millis(shared.cluster.card().lease_ms);
     let mut deadlines = Deadlines::new();
     let mut next = Duration::ZERO;
@@ -30,7 +30,7 @@ pub(in crate::services::jobs) async fn watch(shared: Arc<Shared>) {
         sleep(TICK).await;
         if shared.clock.mono() >= next {
             next = shared.clock.mono() + lease;
-            match round(&shared, &std::mem::take(&mut deadlines), lease).await {
+            match check_round(&shared, &std::mem::take(&mut deadlines), lease).await {
                 Ok(current) => deadlines = current,
                 Err(problem) => debug!(%problem, "cannot look for jobs that no node can run"),
             }
@@ -38,17 +38,21 @@ pub(in crate::services::jobs) async fn watch(shared: Arc<Shared>) {
     }
 }
 
-async fn round(shared: &Shared, earlier: &Deadlines, lease: Duration) -> Result<Deadlines, UserError> {
+async fn check_round(
+    shared: &JobServiceInner,
+    earlier: &Deadlines,
+    lease: Duration,
+) -> Result<Deadlines, UserError> {
     let cluster = &shared.cluster;
     let mut deadlines = Deadlines::new();
     let now = shared.clock.now();
     let is_any_due = cluster.polls().borrow().next_wake.is_some_and(|at| at <= now);
-    if !is_any_due || !cluster.is_leader() || !cluster.is_trusted() {
+    if !is_any_due || !cluster.is_leader() || !cluster.is_lease_valid() {
         return Ok(deadlines);
     }
     let unclaimed = cluster.coordinator().unclaimed(now).await?;
     let later = shared.clock.mono() + lease * GRACE_LEASES;
-    for needs in met_by_none(shared, unclaimed.keys(), lease).await? {
+    for needs in unmet_by_all_nodes(shared, unclaimed.keys(), lease).await? {
         let mut at = earlier.get(needs).copied().unwrap_or(later);
         if at <= shared.clock.mono() {
             for row in cluster.coordinator().unclaimed_with(needs.clone(), now).await? {
@@ -65,8 +69,8 @@ async fn round(shared: &Shared, earlier: &Deadlines, lease: Duration) -> Result<
 }
 
 /// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that might have one are queried.
-async fn met_by_none<'a>(
-    shared: &Shared,
+async fn unmet_by_all_nodes<'a>(
+    shared: &JobServiceInner,
     sets: impl Iterator<Item = &'a Resources>,
     patience: Duration,
 ) -> Result<BTreeSet<&'a Resources>, UserError> {
@@ -75,7 +79,7 @@ async fn met_by_none<'a>(
     for needs in sets {
         if is_lacking(shared, needs).await? {
             lacking.insert(needs);
-            let mut listed = resources(needs);
+            let mut listed = without_markers(needs);
             listed.retain(|need| !need.starts_with("path:") && !need.starts_with("script:/"));
             for node_id in shared.peers_with(&listed) {
                 candidates.entry(node_id).or_default().push(needs);
@@ -83,8 +87,8 @@ async fn met_by_none<'a>(
         }
     }
     for (node_id, sets) in candidates {
-        let asked: Resources = sets.iter().copied().flat_map(resources).collect();
-        let reply = timeout(patience, shared.cluster.ask(node_id, peers::UNMET, &asked)).await;
+        let asked: Resources = sets.iter().copied().flat_map(without_markers).collect();
+        let reply = timeout(patience, shared.cluster.request(node_id, peers::UNMET, &asked)).await;
         let unmet = reply.ok().and_then(Result::ok).unwrap_or_else(|| {
             warn!(%node_id, "the node has not said whether it has the paths of unclaimed jobs; assuming that it has");
             Resources::new()
@@ -96,7 +100,7 @@ async fn met_by_none<'a>(
     Ok(lacking)
 }
 
-fn resources(needs: &Resources) -> Resources {
+fn without_markers(needs: &Resources) -> Resources {
     needs
         .iter()
         .filter(|need| !suspects::is_marker(need))
@@ -105,15 +109,19 @@ fn resources(needs: &Resources) -> Resources {
 }
 
 /// Whether a job needs something that neither this node nor any card offers. Always false while this node drains.
-async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserError> {
-    Ok(!shared.places.is_closed() && !shared.lacking(&resources(needs)).await?.is_empty())
+async fn is_lacking(shared: &JobServiceInner, needs: &Resources) -> Result<bool, UserError> {
+    Ok(!shared.slots.is_closed()
+        && !shared
+            .needs_missing_in_cluster(&without_markers(needs))
+            .await?
+            .is_empty())
 }
 
 /// Pauses an unclaimed job, unless it is already paused as stranded.
-async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
+async fn pause(shared: &JobServiceInner, listed: &Assignment) -> Result<(), UserError> {
     let job_id = listed.job_id;
     let is_new = |job: &JobRow| shared.is_due(job) && job.detail.as_deref() != Some(STRANDED);
-    let _turn = shared.turn_with(job_id).await;
+    let _turn = shared.lock_job(job_id).await;
     if shared.node.is_leading(job_id)
         || !is_new(&shared.node.row(job_id).await?)
         || !is_lacking(shared, &listed.needs).await?
@@ -123,7 +131,9 @@ async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
     let mut row = shared.acquire(job_id, &listed.tenant).await?;
     // Another node may have changed the job before this one acquired it.
     if !shared.node.row(job_id).await.is_ok_and(|job| is_new(&job)) {
-        shared.release(job_id, &listed.tenant, Held::MayResume).await;
+        shared
+            .release(job_id, &listed.tenant, HeldJobPolicy::MayResume)
+            .await;
         return Ok(());
     }
     let paused = shared.node.interrupt(job_id, STRANDED).await;

@@ -5,7 +5,7 @@ use anthill_kit::jobs::job_row;
 use super::*;
 
 #[test]
-fn a_daemon_goes_on_with_what_no_person_has_to_mend() {
+fn daemon_resumes_jobs_that_need_no_intervention() {
     let now = Timestamp(100);
     let check = |status, reason, (submitter, until): (Option<&str>, Option<u64>), expected| {
         let row = JobRow {
@@ -15,7 +15,7 @@ fn a_daemon_goes_on_with_what_no_person_has_to_mend() {
             until: until.map(Timestamp),
             ..job_row()
         };
-        assert_eq!(goes_on(&row, now), expected, "{row:?}");
+        assert_eq!(should_auto_resume(&row, now), expected, "{row:?}");
     };
     let daemon = Some("key ci");
     let paused = |reason, until, expected| check(JobStatus::Paused, Some(reason), (daemon, until), expected);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::{Approval, CallState};
-use anthill_contracts::job::why::{Kind, Reason};
+use anthill_contracts::job::explanation::{Reason, ReasonKind};
 use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow};
 use anthill_contracts::ports::store::{JobRow, StoreError};
 
-use crate::services::jobs::shortened;
-use crate::services::jobs::wall::VisibleJob;
+use crate::services::jobs::tenant_scope::VisibleJob;
+use crate::services::jobs::truncate_text;
 
 /// Maximum number of calls in each state that are listed individually, so that other reasons still fit.
 const NAMED_MAX: usize = 5;
@@ -19,14 +19,14 @@ const PAGE_ROWS: usize = 10_000;
 
 /// A job's calls that wait for approval or are in doubt.
 #[derive(Debug, Default)]
-pub(super) struct OpenCalls {
+pub(super) struct OpenCallReasons {
     /// One reason for each of the first calls, and one for the rest in each state.
     pub(super) reasons: Vec<Reason>,
     /// The tasks that these calls belong to.
     pub(super) tasks: BTreeSet<TaskId>,
 }
 
-impl OpenCalls {
+impl OpenCallReasons {
     /// Reads a job's open calls, if its row counts any.
     pub(super) async fn read(job: &VisibleJob, row: &JobRow) -> Result<Self, StoreError> {
         let mut open = Self::default();
@@ -47,7 +47,7 @@ impl OpenCalls {
                 let page = job.calls(filter.clone()).await?;
                 count += page.len();
                 open.tasks.extend(page.iter().map(|call| call.task_id));
-                named.extend(page.iter().take(NAMED_MAX - named.len()).map(reason));
+                named.extend(page.iter().take(NAMED_MAX - named.len()).map(call_reason));
                 let Some(last) = page.last().filter(|_| page.len() == PAGE_ROWS) else {
                     break;
                 };
@@ -58,19 +58,19 @@ impl OpenCalls {
             let more = count - named.len();
             open.reasons.extend(named);
             open.reasons
-                .extend((more > 0).then(|| remainder(row, state, more)));
+                .extend((more > 0).then(|| remainder_reason(row, state, more)));
         }
         Ok(open)
     }
 }
 
-fn reason(call: &CallRow) -> Reason {
-    let item = call.label.as_deref().map(shortened);
+fn call_reason(call: &CallRow) -> Reason {
+    let item = call.label.as_deref().map(truncate_text);
     let item = item.map_or_else(String::new, |label| format!(" ({label})"));
     let name = format!("`{}`{item}", call.tool);
     let detail = match call.detail.as_str() {
         "" => String::new(),
-        detail => format!(": {}", shortened(detail)),
+        detail => format!(": {}", truncate_text(detail)),
     };
     let waiting = call
         .approval
@@ -84,7 +84,7 @@ fn reason(call: &CallRow) -> Reason {
     else {
         let id = call.call_id;
         return Reason {
-            kind: Kind::InDoubt,
+            kind: ReasonKind::InDoubt,
             text: format!("a call of {name} may or may not have taken effect{detail}"),
             since: Some(call.updated_at),
             until: None,
@@ -93,7 +93,7 @@ fn reason(call: &CallRow) -> Reason {
             )),
         };
     };
-    let rule = call.rule.as_deref().map(shortened);
+    let rule = call.rule.as_deref().map(truncate_text);
     let rule = rule.map_or_else(
         || "the default policy".to_owned(),
         |rule| format!("rule `{rule}`"),
@@ -101,7 +101,7 @@ fn reason(call: &CallRow) -> Reason {
     let given = approved_by.len();
     let quorum = terms.quorum;
     Reason {
-        kind: Kind::Approval,
+        kind: ReasonKind::Approval,
         text: format!("a call of {name} is waiting for approval ({given} of {quorum}) under {rule}{detail}"),
         since: Some(call.updated_at),
         until: Some(terms.expires_at),
@@ -112,10 +112,10 @@ fn reason(call: &CallRow) -> Reason {
 }
 
 /// Summarizes the calls in a state that are not listed individually.
-fn remainder(job: &JobRow, state: CallState, more: usize) -> Reason {
+fn remainder_reason(job: &JobRow, state: CallState, more: usize) -> Reason {
     let (kind, words, list) = match state {
-        CallState::Waiting => (Kind::Approval, "waiting for approval", "approval list"),
-        _ => (Kind::InDoubt, "in doubt", "effect list --state in_doubt"),
+        CallState::Waiting => (ReasonKind::Approval, "waiting for approval", "approval list"),
+        _ => (ReasonKind::InDoubt, "in doubt", "effect list --state in_doubt"),
     };
     let calls = if more == 1 { "call is" } else { "calls are" };
     Reason {

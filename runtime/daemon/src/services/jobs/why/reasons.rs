@@ -3,26 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use anthill_actors::gate::Outlook;
-use anthill_actors::gate::turns::{Awaited, Limit, TurnWait};
-use anthill_actors::gate::under_way::{Phase, Request};
+use anthill_actors::gate::GateStatus;
+use anthill_actors::gate::in_flight::{InFlightRequest, RequestPhase};
+use anthill_actors::gate::slots::{BlockingLimit, SlotKind, SlotWait};
 use anthill_actors::gate::workers::WorkerWait;
-use anthill_actors::step_agent::MORE_TIME;
+use anthill_actors::step_agent::TIMEOUT_PAUSE_SUFFIX;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
-use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
+use anthill_contracts::job::blocker::{Blocker, Shortfall};
+use anthill_contracts::job::explanation::{JobExplanation, Reason, ReasonKind};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::PLANNING;
 use anthill_contracts::job::step::{FAILED_TRIES, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
-use anthill_contracts::job::why::{Kind, Reason, Why};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::ModelDelay;
-use anthill_contracts::ports::operations::{Hold, Scope};
+use anthill_contracts::ports::operations::{Hold, WorkScope};
 use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 
-use crate::services::jobs::{CANNOT_RUN, shortened};
+use crate::services::jobs::{CANNOT_RUN, truncate_text};
 
 /// The time without a journal write after which a job is reported as silent, in milliseconds.
 const SILENCE_MS: u64 = 5 * 60 * 1000;
@@ -31,98 +31,98 @@ const SILENCE_MS: u64 = 5 * 60 * 1000;
 const NAMED_MAX: usize = 4;
 
 /// The facts from which a job's `job why` response is derived.
-pub(super) struct Facts {
+pub(super) struct WhyFacts {
     pub(super) now: Timestamp,
     /// The caller's tenant, if it is limited to one.
     pub(super) caller: Option<TenantId>,
     pub(super) job: JobRow,
-    pub(super) led: Led,
+    pub(super) lead: LeadPresence,
     /// The reasons for the job's calls that wait for approval or are in doubt.
     pub(super) calls: Vec<Reason>,
-    pub(super) tasks: SeenTasks,
+    pub(super) tasks: WhyTaskSummary,
     pub(super) plan: Plan,
     /// The job's limit on concurrent agents.
     pub(super) workers_max: u64,
     /// The job's status at the gate. `None` if another process runs the job.
-    pub(super) outlook: Option<Outlook>,
+    pub(super) gate_status: Option<GateStatus>,
     /// The delays that block requests to the job's models.
     pub(super) delays: BTreeMap<ModelName, ModelDelay>,
 }
 
 /// Whether a job has a lead.
 #[derive(Debug)]
-pub(super) enum Led {
+pub(super) enum LeadPresence {
     /// A lead is running the job.
-    Now,
+    Running,
     /// A daemon will start a lead as soon as it can.
-    Soon(Room),
+    Pending(StartBlocker),
     /// The job has no lead. Contains the error that stopped the last one, if the journal does not record it.
-    Not(Option<UserError>),
+    Absent(Option<UserError>),
 }
 
 /// The reason why a due job has not started yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum StartBlocker {
     /// The tenant is at its job limit, with this many jobs.
-    OfTenant(usize),
+    TenantLimit(usize),
     /// The daemon is resuming other jobs first.
-    OfNode,
+    NodeBusy,
     /// The daemon crashed repeatedly, and must stay up for a while without this job.
     Suspected,
     /// No node of the cluster has claimed the job yet.
-    OfCluster,
+    Unclaimed,
     /// No node has these resources, which are formatted for display.
-    Lacking(String),
+    MissingResources(String),
     /// The job waits for a node that runs no other suspect.
     Trial,
     /// The job's owner does not respond.
-    OwnerSilent,
+    OwnerUnresponsive,
 }
 
 /// A summary of a job's tasks for diagnosis. It retains only a few rows, however many tasks the job has.
 #[derive(Debug, Default)]
-pub(super) struct SeenTasks {
+pub(super) struct WhyTaskSummary {
     /// The summary of each plan node's tasks.
-    nodes: BTreeMap<String, NodeSeen>,
+    nodes: BTreeMap<String, PlanNodeTaskSummary>,
     /// Number of tasks that have an agent.
     running: u64,
     /// The tasks that have been running longest.
-    longest: Vec<TaskRow>,
+    longest_running: Vec<TaskRow>,
     /// The first few tasks that wait for a person's answer.
-    asking: Vec<TaskRow>,
+    awaiting_answer: Vec<TaskRow>,
     /// Number of tasks whose call waits for a person.
     parked: u64,
 }
 
 /// A summary of one plan node's tasks.
 #[derive(Debug, Default)]
-struct NodeSeen {
-    has_begun: bool,
+struct PlanNodeTaskSummary {
+    has_started: bool,
     pending: u64,
     open: u64,
     /// The first task that failed.
     failed: Option<TaskRow>,
 }
 
-impl SeenTasks {
+impl WhyTaskSummary {
     /// Adds a task to the summary.
-    pub(super) fn take(&mut self, task: TaskRow) {
+    pub(super) fn add_task(&mut self, task: TaskRow) {
         let node = self.nodes.entry(task.node.clone()).or_default();
-        node.has_begun |= task.attempt > 0 || task.status.is_terminal();
+        node.has_started |= task.attempt > 0 || task.status.is_terminal();
         node.open += u64::from(!task.status.is_terminal());
         let question = task.question.as_deref();
         let asks = question.is_some_and(|question| question.answer.is_none());
         match task.status {
             TaskStatus::Pending | TaskStatus::Running if asks => {
-                self.asking.push(task);
-                self.asking.truncate(NAMED_MAX);
+                self.awaiting_answer.push(task);
+                self.awaiting_answer.truncate(NAMED_MAX);
             }
             TaskStatus::Pending => node.pending += 1,
             TaskStatus::Running => {
                 self.running += 1;
-                self.longest.push(task);
-                self.longest.sort_by_key(begun_at);
-                self.longest.truncate(NAMED_MAX);
+                self.longest_running.push(task);
+                self.longest_running.sort_by_key(attempt_started_at);
+                self.longest_running.truncate(NAMED_MAX);
             }
             TaskStatus::Failed if node.failed.is_none() => node.failed = Some(task),
             _ => {}
@@ -130,41 +130,41 @@ impl SeenTasks {
     }
 
     /// Adds a task whose call waits for a person, and which is therefore neither queued nor running.
-    pub(super) fn take_parked(&mut self, task: TaskRow) {
+    pub(super) fn add_parked(&mut self, task: TaskRow) {
         let node = self.nodes.entry(task.node).or_default();
-        (node.has_begun, node.open) = (true, node.open + 1);
+        (node.has_started, node.open) = (true, node.open + 1);
         self.parked += 1;
     }
 
     /// Returns the number of tasks that wait only for an agent.
-    fn ready(&self, plan: &Plan) -> u64 {
+    fn ready_count(&self, plan: &Plan) -> u64 {
         let has_ended = |dep: &String| self.nodes.get(dep).is_some_and(|node| node.open == 0);
-        let is_ready = |(name, node): &(&String, &NodeSeen)| {
+        let is_ready = |(name, node): &(&String, &PlanNodeTaskSummary)| {
             let deps = plan.node(name).map(|node| node.deps.as_slice());
-            node.has_begun || deps.is_some_and(|deps| deps.iter().all(has_ended))
+            node.has_started || deps.is_some_and(|deps| deps.iter().all(has_ended))
         };
         let ready = self.nodes.iter().filter(is_ready);
         ready.map(|(_, node)| node.pending).sum()
     }
 }
 
-impl Facts {
+impl WhyFacts {
     /// Derives the `job why` response.
-    pub(super) fn why(&self) -> Why {
+    pub(super) fn explain(&self) -> JobExplanation {
         let mut reasons = if self.job.status.is_terminal() {
-            vec![self.end()]
+            vec![self.end_reason()]
         } else {
-            self.in_the_way()
+            self.open_job_reasons()
         };
         reasons.extend_from_slice(&self.calls);
         if reasons.is_empty() {
             // The cause of the wait has just disappeared, so fall back to the job's recorded detail.
-            reasons.push(told(Kind::Fault, self.detail()));
+            reasons.push(new_reason(ReasonKind::Fault, self.detail()));
         }
         reasons.sort_by_key(|reason| reason.kind);
-        let moves = reasons.iter().any(|reason| reason.kind == Kind::Work);
-        reasons.truncate(Why::REASONS_MAX);
-        Why {
+        let moves = reasons.iter().any(|reason| reason.kind == ReasonKind::Work);
+        reasons.truncate(JobExplanation::REASONS_MAX);
+        JobExplanation {
             job_id: self.job.job_id,
             moves,
             reasons,
@@ -172,7 +172,7 @@ impl Facts {
         }
     }
 
-    fn end(&self) -> Reason {
+    fn end_reason(&self) -> Reason {
         let text = match self.job.status {
             JobStatus::Succeeded => "the job succeeded".to_owned(),
             JobStatus::Cancelled if self.job.job_id.is_call() && self.job.detail.is_some() => {
@@ -184,37 +184,44 @@ impl Facts {
         Reason {
             since: Some(self.job.updated_at),
             // The client of a model call has already received the error.
-            remedy: self.remedy_of_code().filter(|_| !self.job.job_id.is_call()),
-            ..told(Kind::Ended, text)
+            remedy: self.code_remedy().filter(|_| !self.job.job_id.is_call()),
+            ..new_reason(ReasonKind::Ended, text)
         }
     }
 
-    fn in_the_way(&self) -> Vec<Reason> {
-        if let Some(parent) = self.job.parent().filter(|_| !matches!(self.led, Led::Now)) {
+    fn open_job_reasons(&self) -> Vec<Reason> {
+        if let Some(parent) = self
+            .job
+            .parent()
+            .filter(|_| !matches!(self.lead, LeadPresence::Running))
+        {
             let remedy = Some(format!("`anthill job why {parent}`"));
             return vec![Reason {
                 remedy,
-                ..told(
-                    Kind::Work,
+                ..new_reason(
+                    ReasonKind::Work,
                     format!("it is a child job, and waits for {parent} to resume it"),
                 )
             }];
         }
-        let hold = self.outlook.as_ref().and_then(|outlook| outlook.hold.as_ref());
-        let mut reasons: Vec<Reason> = hold.map(|hold| self.of_hold(hold)).into_iter().collect();
-        match &self.led {
-            Led::Now if self.job.status == JobStatus::Paused => {
-                reasons.push(told(Kind::Work, "the job is about to resume"));
+        let hold = self
+            .gate_status
+            .as_ref()
+            .and_then(|outlook| outlook.hold.as_ref());
+        let mut reasons: Vec<Reason> = hold.map(|hold| self.hold_reason(hold)).into_iter().collect();
+        match &self.lead {
+            LeadPresence::Running if self.job.status == JobStatus::Paused => {
+                reasons.push(new_reason(ReasonKind::Work, "the job is about to resume"));
             }
-            Led::Now => reasons.extend(self.of_run()),
-            Led::Soon(room) => reasons.push(self.of_room(room)),
-            Led::Not(problem) => {
-                reasons.extend(problem.as_ref().map(|problem| self.of_problem(problem)));
+            LeadPresence::Running => reasons.extend(self.run_reasons()),
+            LeadPresence::Pending(room) => reasons.push(self.start_blocker_reason(room)),
+            LeadPresence::Absent(problem) => {
+                reasons.extend(problem.as_ref().map(|problem| self.problem_reason(problem)));
                 if self.job.status == JobStatus::Paused {
-                    reasons.extend(self.of_pause());
+                    reasons.extend(self.pause_reasons());
                 } else if problem.is_none() {
                     let last = self.job.updated_at.to_minute();
-                    reasons.push(self.left(&format!(
+                    reasons.push(self.abandoned_reason(&format!(
                         "the process that ran the job is gone; it last wrote at {last}"
                     )));
                 }
@@ -223,7 +230,7 @@ impl Facts {
         reasons
     }
 
-    fn of_hold(&self, hold: &Hold) -> Reason {
+    fn hold_reason(&self, hold: &Hold) -> Reason {
         let (who, option) = match (&self.caller, &hold.tenant) {
             // A caller that is limited to one tenant cannot release a hold on all tenants.
             (Some(_), None) => (" an operator of all tenants runs", String::new()),
@@ -236,43 +243,43 @@ impl Facts {
                 "the job resumes after{who} `anthill resume {}{option}`",
                 hold.scope
             )),
-            ..told(Kind::Held, Obstacle::Hold(hold.clone()).to_string())
+            ..new_reason(ReasonKind::Held, Blocker::Hold(hold.clone()).to_string())
         }
     }
 
-    fn of_room(&self, room: &Room) -> Reason {
+    fn start_blocker_reason(&self, room: &StartBlocker) -> Reason {
         let (text, remedy) = match room {
-            Room::OfTenant(jobs) => (
+            StartBlocker::TenantLimit(jobs) => (
                 format!(
                     "queued for a job slot: the tenant has reached its limit of {} at once",
                     counted(*jobs as u64, "job")
                 ),
-                sooner(&format!("serve.tenants.{}.jobs_max", self.job.tenant)),
+                speed_up_remedy(&format!("serve.tenants.{}.jobs_max", self.job.tenant)),
             ),
-            Room::OfNode => (
+            StartBlocker::NodeBusy => (
                 "queued for a job slot: the daemon is resuming other open jobs first".to_owned(),
-                self.command("`anthill job resume JOB` uses one of the slots reserved for callers"),
+                self.with_job_id("`anthill job resume JOB` uses one of the slots reserved for callers"),
             ),
-            Room::Suspected => (
+            StartBlocker::Suspected => (
                 "the daemon crashed repeatedly, and will resume this job once it has stayed up without it"
                     .to_owned(),
-                self.command("`anthill job resume JOB` resumes it now"),
+                self.with_job_id("`anthill job resume JOB` resumes it now"),
             ),
-            Room::OfCluster => (
+            StartBlocker::Unclaimed => (
                 "queued for a job slot on any node".to_owned(),
                 "the job resumes when a node has a free slot; add a node or raise `serve.jobs_max`".to_owned(),
             ),
-            Room::Lacking(needs) => (
+            StartBlocker::MissingResources(needs) => (
                 format!("no node that accepts jobs has {needs}"),
                 codes::NO_NODE.remedy.to_owned(),
             ),
-            Room::Trial => (
+            StartBlocker::Trial => (
                 "two nodes died while they ran this job and others, so these jobs resume one per node, and not on the \
                  cluster's last node"
                     .to_owned(),
-                self.command("start another node, or resume it now with `anthill job resume JOB`"),
+                self.with_job_id("start another node, or resume it now with `anthill job resume JOB`"),
             ),
-            Room::OwnerSilent => (
+            StartBlocker::OwnerUnresponsive => (
                 "the node that owns the job does not respond".to_owned(),
                 "another node continues the job when that node's lease expires".to_owned(),
             ),
@@ -283,23 +290,26 @@ impl Facts {
                 .paused_at()
                 .or((self.job.seq == 1).then_some(self.job.submitted_at)),
             remedy: Some(remedy),
-            ..told(Kind::Place, text)
+            ..new_reason(ReasonKind::Place, text)
         }
     }
 
-    fn of_problem(&self, problem: &UserError) -> Reason {
+    fn problem_reason(&self, problem: &UserError) -> Reason {
         Reason {
             since: self.paused_at(),
-            remedy: Some(self.command(problem.code.remedy)),
-            ..told(Kind::Broken, format!("{}: {}", problem.code.id, problem.message))
+            remedy: Some(self.with_job_id(problem.code.remedy)),
+            ..new_reason(
+                ReasonKind::Broken,
+                format!("{}: {}", problem.code.id, problem.message),
+            )
         }
     }
 
-    fn left(&self, text: &str) -> Reason {
+    fn abandoned_reason(&self, text: &str) -> Reason {
         Reason {
             since: self.paused_at(),
-            remedy: Some(self.command("resume the job with `anthill job resume JOB`")),
-            ..told(Kind::Left, text)
+            remedy: Some(self.with_job_id("resume the job with `anthill job resume JOB`")),
+            ..new_reason(ReasonKind::Left, text)
         }
     }
 
@@ -315,13 +325,13 @@ impl Facts {
     }
 
     /// Explains what a paused job is waiting for.
-    fn of_pause(&self) -> Vec<Reason> {
+    fn pause_reasons(&self) -> Vec<Reason> {
         let since = Some(self.job.updated_at);
         match self.job.reason {
-            Some(ReasonCode::Held) => self.of_obstacle().into_iter().collect(),
-            Some(reason) if waits_for_person(reason) => self.questions(),
+            Some(ReasonCode::Held) => self.blocker_reason().into_iter().collect(),
+            Some(reason) if waits_for_person(reason) => self.question_reasons(),
             Some(ReasonCode::BudgetExhausted(dimension)) => {
-                let spent = dimension.in_words(self.job.spent.get(dimension));
+                let spent = dimension.format_count(self.job.spent.get(dimension));
                 let tries = self.failed_tries();
                 let first = if tries.is_some() {
                     "once the provider works again, "
@@ -340,61 +350,61 @@ impl Facts {
                 };
                 vec![Reason {
                     since,
-                    remedy: Some(self.command(&remedy)),
-                    ..told(Kind::JobBudget, text)
+                    remedy: Some(self.with_job_id(&remedy)),
+                    ..new_reason(ReasonKind::JobBudget, text)
                 }]
             }
-            Some(ReasonCode::ProgramFailed) if self.detail().contains(MORE_TIME) => vec![Reason {
+            Some(ReasonCode::ProgramFailed) if self.detail().contains(TIMEOUT_PAUSE_SUFFIX) => vec![Reason {
                 since,
-                remedy: Some(self.command("run `anthill job resume JOB`")),
-                ..told(Kind::Fault, self.detail())
+                remedy: Some(self.with_job_id("run `anthill job resume JOB`")),
+                ..new_reason(ReasonKind::Fault, self.detail())
             }],
             Some(ReasonCode::Diverged) => vec![Reason {
                 since,
-                remedy: Some(self.command(
+                remedy: Some(self.with_job_id(
                     "restore what has changed and run `anthill job resume JOB`, or else `anthill job cancel JOB`",
                 )),
-                ..told(Kind::Fault, self.detail())
+                ..new_reason(ReasonKind::Fault, self.detail())
             }],
             Some(ReasonCode::Poison) => vec![Reason {
                 since,
-                remedy: Some(self.command("retry with `anthill job resume JOB`")),
-                ..told(Kind::SetAside, self.detail())
+                remedy: Some(self.with_job_id("retry with `anthill job resume JOB`")),
+                ..new_reason(ReasonKind::SetAside, self.detail())
             }],
-            Some(ReasonCode::Interrupted) if self.detail().starts_with(CANNOT_RUN) => vec![self.left(&self.detail())],
-            Some(ReasonCode::ModelError) if self.job.until.is_some() => vec![self.of_outage()],
-            Some(ReasonCode::Interrupted) | None => vec![self.left("the node that ran the job has stopped")],
+            Some(ReasonCode::Interrupted) if self.detail().starts_with(CANNOT_RUN) => vec![self.abandoned_reason(&self.detail())],
+            Some(ReasonCode::ModelError) if self.job.until.is_some() => vec![self.outage_reason()],
+            Some(ReasonCode::Interrupted) | None => vec![self.abandoned_reason("the node that ran the job has stopped")],
             Some(_) => vec![Reason {
                 since,
-                remedy: self.remedy_of_fault(),
-                ..told(Kind::Fault, self.detail())
+                remedy: self.fault_remedy(),
+                ..new_reason(ReasonKind::Fault, self.detail())
             }],
         }
     }
 
     /// Explains a job that waits to retry its provider.
-    fn of_outage(&self) -> Reason {
+    fn outage_reason(&self) -> Reason {
         let subject = match &self.job.provider {
             Some(name) => format!("`anthill resume provider:{name}`"),
-            None => self.command("`anthill job resume JOB`"),
+            None => self.with_job_id("`anthill job resume JOB`"),
         };
         Reason {
             since: Some(self.job.updated_at),
             until: self.job.until,
             remedy: Some(format!("the job resumes automatically; {subject} resumes it now")),
-            ..told(Kind::Provider, self.detail())
+            ..new_reason(ReasonKind::Provider, self.detail())
         }
     }
 
     /// Explains the blocker of a job that a daemon resumes automatically. Returns `None` for a hold that was already
     /// reported.
-    fn of_obstacle(&self) -> Option<Reason> {
-        let now = self.outlook.as_ref();
+    fn blocker_reason(&self) -> Option<Reason> {
+        let now = self.gate_status.as_ref();
         let is_gone = match self.job.obstacle.as_deref() {
-            Some(Obstacle::Hold(_)) if now.is_some_and(|now| now.hold.is_some()) => return None,
-            Some(Obstacle::Hold(_)) => now.is_some(),
-            Some(Obstacle::Budget(_)) => now.is_some_and(|now| !now.is_short),
-            Some(Obstacle::Other(_)) | None => false,
+            Some(Blocker::Hold(_)) if now.is_some_and(|now| now.hold.is_some()) => return None,
+            Some(Blocker::Hold(_)) => now.is_some(),
+            Some(Blocker::Budget(_)) => now.is_some_and(|now| !now.is_blocked_by_budget),
+            Some(Blocker::Other(_)) | None => false,
         };
         if is_gone {
             let text = match self.job.submitter {
@@ -404,33 +414,35 @@ impl Facts {
                 }
             };
             return Some(Reason {
-                remedy: Some(self.command("`anthill job resume JOB` resumes it now")),
-                ..told(Kind::Place, text)
+                remedy: Some(self.with_job_id("`anthill job resume JOB` resumes it now")),
+                ..new_reason(ReasonKind::Place, text)
             });
         }
         Some(match self.job.obstacle.as_deref() {
-            Some(Obstacle::Hold(hold)) => self.of_hold(hold),
-            Some(Obstacle::Budget(shortfall)) => Reason {
+            Some(Blocker::Hold(hold)) => self.hold_reason(hold),
+            Some(Blocker::Budget(shortfall)) => Reason {
                 since: Some(self.job.updated_at),
                 until: shortfall.until,
-                remedy: Some(remedy_of(shortfall)),
-                ..told(
-                    Kind::TenantBudget,
+                remedy: Some(budget_remedy(shortfall)),
+                ..new_reason(
+                    ReasonKind::TenantBudget,
                     format!("{shortfall}{}", self.failed_tries().unwrap_or_default()),
                 )
             },
-            Some(Obstacle::Other(_)) | None => Reason {
-                since: Some(self.job.updated_at),
-                remedy: Some(
-                    self.command("the daemon retries every hour; retry now with `anthill job resume JOB`"),
-                ),
-                ..told(Kind::Held, self.detail())
-            },
+            Some(Blocker::Other(_)) | None => {
+                Reason {
+                    since: Some(self.job.updated_at),
+                    remedy: Some(self.with_job_id(
+                        "the daemon retries every hour; retry now with `anthill job resume JOB`",
+                    )),
+                    ..new_reason(ReasonKind::Held, self.detail())
+                }
+            }
         })
     }
 
-    fn questions(&self) -> Vec<Reason> {
-        let asked = self.tasks.asking.iter().filter_map(|task| {
+    fn question_reasons(&self) -> Vec<Reason> {
+        let asked = self.tasks.awaiting_answer.iter().filter_map(|task| {
             let question = task.question.as_deref()?;
             let choices = match question.choices.as_slice() {
                 [] => String::new(),
@@ -440,66 +452,71 @@ impl Facts {
             let text = format!(
                 "`{}` is waiting for an answer: {}{choices}",
                 task.node,
-                shortened(&question.text)
+                truncate_text(&question.text)
             );
             Some(Reason {
                 since: task.started_at,
                 until: question.until,
-                remedy: Some(self.command(&answering)),
-                ..told(Kind::Question, text)
+                remedy: Some(self.with_job_id(&answering)),
+                ..new_reason(ReasonKind::Question, text)
             })
         });
         asked.collect()
     }
 
     /// Explains what a job with a lead is doing and waiting for.
-    fn of_run(&self) -> Vec<Reason> {
-        let mut reasons = self.questions();
+    fn run_reasons(&self) -> Vec<Reason> {
+        let mut reasons = self.question_reasons();
         let mut waiting = 0;
-        if let Some(outlook) = &self.outlook {
-            let (of_requests, requests) = self.of_requests(&outlook.requests);
-            let others = outlook.waits.iter().filter(|wait| !self.is_told(wait));
+        if let Some(outlook) = &self.gate_status {
+            let (of_requests, requests) = self.request_reasons(&outlook.requests);
+            let others = outlook
+                .waits
+                .iter()
+                .filter(|wait| !self.is_already_reported(wait));
             reasons.extend(of_requests);
             waiting += requests;
             for wait in &outlook.workers {
                 waiting += wait.tasks;
-                reasons.push(of_worker(wait));
+                reasons.push(worker_wait_reason(wait));
             }
             for wait in others {
-                waiting += wait.standing.waiting;
-                reasons.push(self.of_turn(wait));
+                waiting += wait.position.waiting;
+                reasons.push(self.slot_wait_reason(wait));
             }
         }
-        reasons.extend(self.of_workers());
-        reasons.extend(self.failures());
+        reasons.extend(self.agent_limit_reason());
+        reasons.extend(self.failure_reasons());
         let at_work = self.tasks.running.saturating_sub(waiting);
-        let is_idle = self.tasks.running + self.tasks.parked == 0 && self.tasks.asking.is_empty();
+        let is_idle = self.tasks.running + self.tasks.parked == 0 && self.tasks.awaiting_answer.is_empty();
         if at_work > 0 || is_idle {
             let quiet_ms = self.now.0.saturating_sub(self.job.updated_at.0);
             reasons.push(if quiet_ms > SILENCE_MS {
-                self.silence()
+                self.silence_reason()
             } else {
-                self.work(at_work)
+                self.work_reason(at_work)
             });
         }
         reasons
     }
 
     /// Explains the model requests that wait for a provider or for budget, and returns their number.
-    fn of_requests(&self, requests: &[Request]) -> (Vec<Reason>, u64) {
+    fn request_reasons(&self, requests: &[InFlightRequest]) -> (Vec<Reason>, u64) {
         let mut reasons = Vec::new();
         let mut waiting = 0;
-        let mut tell = |kind: Kind, why: String, held: &[&Request]| {
+        let mut tell = |kind: ReasonKind, why: String, held: &[&InFlightRequest]| {
             waiting += held.len() as u64;
             let count = counted(held.len() as u64, "request");
             Reason {
                 since: held.iter().map(|request| request.since).min(),
-                ..told(kind, format!("{why}; waiting: {count}"))
+                ..new_reason(kind, format!("{why}; waiting: {count}"))
             }
         };
         for (model, delay) in &self.delays {
-            let is_held = |request: &&Request| request.phase == Phase::Provider && request.model == *model;
-            let held: Vec<&Request> = requests.iter().filter(is_held).collect();
+            let is_held = |request: &&InFlightRequest| {
+                request.phase == RequestPhase::AwaitingProvider && request.model == *model
+            };
+            let held: Vec<&InFlightRequest> = requests.iter().filter(is_held).collect();
             if !held.is_empty() {
                 let remedy = match delay.outage {
                     Some(_) => {
@@ -511,79 +528,81 @@ impl Facts {
                 reasons.push(Reason {
                     until: delay.until,
                     remedy: Some(remedy.to_owned()),
-                    ..tell(Kind::Provider, in_words_of(model, delay), &held)
+                    ..tell(ReasonKind::Provider, describe_delay(model, delay), &held)
                 });
             }
         }
-        let unpaid = requests.iter().filter(|request| request.phase == Phase::Budget);
-        let unpaid: Vec<&Request> = unpaid.collect();
+        let unpaid = requests
+            .iter()
+            .filter(|request| request.phase == RequestPhase::AwaitingBudget);
+        let unpaid: Vec<&InFlightRequest> = unpaid.collect();
         if !unpaid.is_empty() {
             let why = "requests in flight may use up the rest of a budget".to_owned();
-            reasons.push(tell(Kind::TenantBudget, why, &unpaid));
+            reasons.push(tell(ReasonKind::TenantBudget, why, &unpaid));
         }
         (reasons, waiting)
     }
 
     /// Whether a wait is for a model whose delay was already reported.
-    fn is_told(&self, wait: &TurnWait) -> bool {
-        matches!(&wait.of, Awaited::Model(model) if self.delays.contains_key(model))
+    fn is_already_reported(&self, wait: &SlotWait) -> bool {
+        matches!(&wait.target, SlotKind::Model(model) if self.delays.contains_key(model))
     }
 
-    fn of_turn(&self, TurnWait { of, standing }: &TurnWait) -> Reason {
-        let noun = match of {
-            Awaited::Agent => "agent",
-            Awaited::Model(_) => "request",
-            Awaited::Callee(_) | Awaited::Executor => "call",
+    fn slot_wait_reason(&self, SlotWait { target, position }: &SlotWait) -> Reason {
+        let noun = match target {
+            SlotKind::Agent => "agent",
+            SlotKind::Model(_) => "request",
+            SlotKind::Callee(_) | SlotKind::Executor => "call",
         };
         let at_most = |most: &usize| format!("at most {}", counted(*most as u64, noun));
         // The second value is the configuration key that sets the limit.
-        let (limit, key) = match (&standing.limit, of) {
-            (Limit::Tenant(most), _) => (
+        let (limit, key) = match (&position.limit, target) {
+            (BlockingLimit::Tenant(most), _) => (
                 format!("the tenant may run {} at once", at_most(most)),
                 Some(format!("serve.tenants.{}.agents_max", self.job.tenant)),
             ),
-            (Limit::Scope(scope, most), _) => (
+            (BlockingLimit::Scope(scope, most), _) => (
                 format!("`{scope}` may run {} at once", at_most(most)),
                 Some(format!("serve.at_once.\"{scope}\"")),
             ),
-            (Limit::Places(most), Awaited::Agent) => (
+            (BlockingLimit::Total(most), SlotKind::Agent) => (
                 format!("the node may run {} at once", at_most(most)),
                 Some("serve.agents_max".to_owned()),
             ),
-            (Limit::Places(most), Awaited::Callee(callee)) => (
+            (BlockingLimit::Total(most), SlotKind::Callee(callee)) => (
                 format!("`{callee}` accepts {} at once", at_most(most)),
                 Some(match callee {
-                    Scope::Provider(name) => format!("models.providers.{name}.concurrency_max"),
+                    WorkScope::Provider(name) => format!("models.providers.{name}.concurrency_max"),
                     callee => format!("serve.at_once.\"{callee}\""),
                 }),
             ),
-            (Limit::Places(_), Awaited::Model(model)) => {
+            (BlockingLimit::Total(_), SlotKind::Model(model)) => {
                 (format!("requests to `{model}` are sent one at a time"), None)
             }
-            (Limit::Places(most), Awaited::Executor) => (
+            (BlockingLimit::Total(most), SlotKind::Executor) => (
                 format!("the node may run {} to tools at once", at_most(most)),
                 None,
             ),
         };
-        let before = match standing.before {
+        let before = match position.ahead {
             0 => "the job is next in its tenant's queue".to_owned(),
             before => format!("the tenant has {before} ahead in the queue"),
         };
-        let waited = u64::try_from(standing.waited.as_millis()).unwrap_or(u64::MAX);
-        let count = counted(standing.waiting, noun);
+        let waited = u64::try_from(position.waited.as_millis()).unwrap_or(u64::MAX);
+        let count = counted(position.waiting, noun);
         Reason {
             since: Some(Timestamp(self.now.0.saturating_sub(waited))),
-            remedy: key.map(|key| sooner(&key)),
-            ..told(
-                Kind::Turn,
+            remedy: key.map(|key| speed_up_remedy(&key)),
+            ..new_reason(
+                ReasonKind::Turn,
                 format!("queued: {limit}, and {before}; waiting: {count}"),
             )
         }
     }
 
     /// Reports the job's own agent limit, if tasks are waiting only for that.
-    fn of_workers(&self) -> Option<Reason> {
-        let ready = self.tasks.ready(&self.plan);
+    fn agent_limit_reason(&self) -> Option<Reason> {
+        let ready = self.tasks.ready_count(&self.plan);
         let most = self.workers_max;
         if ready == 0 || self.tasks.running < most {
             return None;
@@ -592,60 +611,67 @@ impl Facts {
         let count = counted(ready, "task");
         Some(Reason {
             remedy: Some("for future jobs, raise `work.workers_max` in the job file".to_owned()),
-            ..told(
-                Kind::Turn,
+            ..new_reason(
+                ReasonKind::Turn,
                 format!("the job may run at most {most} at once; waiting: {count}"),
             )
         })
     }
 
-    fn failures(&self) -> Vec<Reason> {
+    fn failure_reasons(&self) -> Vec<Reason> {
         let is_needed = |task: &&TaskRow| self.plan.node(&task.node).is_some_and(|node| !node.optional);
         let failed = self.tasks.nodes.values().filter_map(|node| node.failed.as_ref());
         let failed = failed.filter(is_needed).take(NAMED_MAX);
-        let mut reasons: Vec<Reason> = failed.map(|task| self.failure(task)).collect();
-        let planner = self.tasks.longest.iter().find(|task| task.node == PLANNING);
+        let mut reasons: Vec<Reason> = failed.map(|task| self.failure_reason(task)).collect();
+        let planner = self
+            .tasks
+            .longest_running
+            .iter()
+            .find(|task| task.node == PLANNING);
         if let Some(planner) = planner.filter(|_| !self.plan.nodes.is_empty()) {
             reasons.push(Reason {
-                since: begun_at(planner),
-                ..told(Kind::Repair, "a planner is revising the plan after a failure")
+                since: attempt_started_at(planner),
+                ..new_reason(
+                    ReasonKind::Repair,
+                    "a planner is revising the plan after a failure",
+                )
             });
         }
         reasons
     }
 
-    fn failure(&self, task: &TaskRow) -> Reason {
+    fn failure_reason(&self, task: &TaskRow) -> Reason {
         let builders = self.plan.iter().filter(|node| node.deps.contains(&task.node));
         let builders: Vec<String> = builders.map(|node| format!("`{}`", node.id)).collect();
         let follows = match builders.as_slice() {
             [] => String::new(),
-            builders => format!("; this blocks {}", named(builders, builders.len() as u64)),
+            builders => format!("; this blocks {}", format_names(builders, builders.len() as u64)),
         };
         let reason = task
             .reason
             .map_or_else(String::new, |reason| format!(" ({reason})"));
-        let detail = shortened(task.detail.as_deref().unwrap_or("no reason given"));
+        let detail = truncate_text(task.detail.as_deref().unwrap_or("no reason given"));
         let looking = format!(
             "see what happened with `anthill job transcript JOB {}`",
             task.task_id
         );
         Reason {
             since: task.ended_at,
-            remedy: Some(self.command(&looking)),
-            ..told(
-                Kind::Failure,
-                format!("{} failed{reason}: {detail}{follows}", name_of(task)),
+            remedy: Some(self.with_job_id(&looking)),
+            ..new_reason(
+                ReasonKind::Failure,
+                format!("{} failed{reason}: {detail}{follows}", task_name(task)),
             )
         }
     }
 
-    fn silence(&self) -> Reason {
-        let agents = match self.at_work().as_str() {
+    fn silence_reason(&self) -> Reason {
+        let agents = match self.running_task_names().as_str() {
             "" => "no agent is running".to_owned(),
             names => format!("running: {names}"),
         };
-        let requests = self.outlook.iter().flat_map(|outlook| &outlook.requests);
-        let out = requests.filter(|request| request.phase == Phase::Out);
+        let requests = self.gate_status.iter().flat_map(|outlook| &outlook.requests);
+        let out = requests.filter(|request| request.phase == RequestPhase::Sent);
         let asked = out
             .min_by_key(|request| request.since)
             .map_or_else(String::new, |request| {
@@ -655,44 +681,44 @@ impl Facts {
                     request.model
                 )
             });
-        let remedy = if self.outlook.is_some() {
+        let remedy = if self.gate_status.is_some() {
             "stop the job's agents with `anthill kill job:JOB`, then restart them with `anthill resume job:JOB`"
         } else {
             "stop the command that is running the job; `anthill job resume JOB` resumes it after its last step"
         };
         Reason {
             since: Some(self.job.updated_at),
-            remedy: Some(self.command(remedy)),
-            ..told(
-                Kind::Silent,
+            remedy: Some(self.with_job_id(remedy)),
+            ..new_reason(
+                ReasonKind::Silent,
                 format!("the job has written nothing for a long time; {agents}{asked}"),
             )
         }
     }
 
-    fn work(&self, at_work: u64) -> Reason {
+    fn work_reason(&self, at_work: u64) -> Reason {
         let text = match (at_work, self.plan.nodes.is_empty()) {
             (0, true) => "the job is being planned".to_owned(),
             (0, false) => "the next tasks are about to start".to_owned(),
-            _ if at_work == self.tasks.running => format!("working on {}", self.at_work()),
+            _ if at_work == self.tasks.running => format!("working on {}", self.running_task_names()),
             _ => format!("{at_work} of {} agents are working", self.tasks.running),
         };
-        let first = self.tasks.longest.first();
+        let first = self.tasks.longest_running.first();
         Reason {
-            since: first.and_then(begun_at),
-            ..told(Kind::Work, text)
+            since: first.and_then(attempt_started_at),
+            ..new_reason(ReasonKind::Work, text)
         }
     }
 
     /// Lists the names of the longest-running tasks.
-    fn at_work(&self) -> String {
-        let names: Vec<String> = self.tasks.longest.iter().map(name_of).collect();
-        named(&names, self.tasks.running)
+    fn running_task_names(&self) -> String {
+        let names: Vec<String> = self.tasks.longest_running.iter().map(task_name).collect();
+        format_names(&names, self.tasks.running)
     }
 
     /// Formats the job's recorded detail and reason code.
     fn detail(&self) -> String {
-        let detail = self.job.detail.as_deref().map(shortened);
+        let detail = self.job.detail.as_deref().map(truncate_text);
         let reason = self.job.reason.map(|reason| reason.to_string());
         match (detail, reason) {
             (Some(detail), Some(reason)) => format!("{detail} ({reason})"),
@@ -701,16 +727,16 @@ impl Facts {
     }
 
     /// Returns the remedy for the job's error code, with a pointer to `anthill explain`.
-    fn remedy_of_code(&self) -> Option<String> {
+    fn code_remedy(&self) -> Option<String> {
         let code = self.job.code()?;
         let remedy = format!("{}; see `anthill explain {}` for details", code.remedy, code.id);
-        Some(self.command(&remedy))
+        Some(self.with_job_id(&remedy))
     }
 
-    /// Like [`Self::remedy_of_code`], for a paused job. A provider's failure may have paused other jobs too, so this
+    /// Like [`Self::code_remedy`], for a paused job. A provider's failure may have paused other jobs too, so this
     /// adds the command that makes a daemon resume all of its own.
-    fn remedy_of_fault(&self) -> Option<String> {
-        let remedy = self.remedy_of_code()?;
+    fn fault_remedy(&self) -> Option<String> {
+        let remedy = self.code_remedy()?;
         let provider = self
             .job
             .provider
@@ -727,7 +753,7 @@ impl Facts {
     }
 
     /// Replaces `JOB` in `text` with the job's id.
-    fn command(&self, text: &str) -> String {
+    fn with_job_id(&self, text: &str) -> String {
         text.replace("JOB", &self.job.job_id.to_string())
     }
 }
@@ -741,30 +767,30 @@ pub(super) const fn waits_for_person(reason: ReasonCode) -> bool {
 }
 
 /// Returns the remedy for an exhausted budget.
-fn remedy_of(Shortfall { whose, period, .. }: &Shortfall) -> String {
+fn budget_remedy(Shortfall { whose, period, .. }: &Shortfall) -> String {
     let place = match whose {
         Some(tenant) => format!("serve.tenants.{tenant}.budget.{}", period.as_str()),
         None => format!("serve.budget.{}", period.as_str()),
     };
-    raised(&place)
+    raise_limit_remedy(&place)
 }
 
 /// Returns the remedy for a job that is blocked until the configuration key `key` is raised.
-fn raised(key: &str) -> String {
+fn raise_limit_remedy(key: &str) -> String {
     format!(
         "the job resumes as soon as an operator raises `{key}` in the configuration and runs `anthill reload`"
     )
 }
 
 /// Returns the remedy for a job that continues in any case, but sooner if `key` is raised.
-fn sooner(key: &str) -> String {
+fn speed_up_remedy(key: &str) -> String {
     format!(
         "the job continues automatically, or sooner if an operator raises `{key}` and runs `anthill reload`"
     )
 }
 
 /// Explains tasks that wait for an SDK worker.
-fn of_worker(wait: &WorkerWait) -> Reason {
+fn worker_wait_reason(wait: &WorkerWait) -> Reason {
     let of_version = |version: &Option<String>| match version {
         Some(version) => format!("version `{version}`"),
         None => "no version".to_owned(),
@@ -777,7 +803,7 @@ fn of_worker(wait: &WorkerWait) -> Reason {
         let versions: Vec<String> = wait.polling.iter().map(of_version).collect();
         text = format!(
             "{text}; the connected workers have {}",
-            named(&versions, versions.len() as u64)
+            format_names(&versions, versions.len() as u64)
         );
     }
     Reason {
@@ -786,28 +812,28 @@ fn of_worker(wait: &WorkerWait) -> Reason {
             "start such a worker with a key of tenant `{}`, or give one more slots",
             wait.demand.tenant
         )),
-        ..told(
-            Kind::Worker,
+        ..new_reason(
+            ReasonKind::Worker,
             format!("{text}; waiting: {}", counted(wait.tasks, "task")),
         )
     }
 }
 
 /// Describes why requests to a model are waiting for its provider.
-fn in_words_of(model: &ModelName, delay: &ModelDelay) -> String {
+fn describe_delay(model: &ModelName, delay: &ModelDelay) -> String {
     match &delay.outage {
         Some((from, why)) => format!(
             "the provider `{}` has been unavailable since {}, and gets one request at a time until it responds: {}",
             model.provider(),
             from.to_minute(),
-            shortened(why)
+            truncate_text(why)
         ),
         None => format!("`{model}` is rate limited and accepts no more requests yet"),
     }
 }
 
 /// Creates a reason with no times and no remedy.
-fn told(kind: Kind, text: impl Into<String>) -> Reason {
+fn new_reason(kind: ReasonKind, text: impl Into<String>) -> Reason {
     Reason {
         kind,
         text: text.into(),
@@ -818,12 +844,12 @@ fn told(kind: Kind, text: impl Into<String>) -> Reason {
 }
 
 /// Returns when a task's current attempt started.
-fn begun_at(task: &TaskRow) -> Option<Timestamp> {
+fn attempt_started_at(task: &TaskRow) -> Option<Timestamp> {
     task.attempt_at.or(task.started_at)
 }
 
 /// Formats a task as its plan node, label and attempt.
-fn name_of(task: &TaskRow) -> String {
+fn task_name(task: &TaskRow) -> String {
     let item = task
         .label
         .as_ref()
@@ -841,7 +867,7 @@ fn counted(number: u64, noun: &str) -> String {
 }
 
 /// Lists the first few `names`, and how many of `all` are left out.
-fn named(names: &[String], all: u64) -> String {
+fn format_names(names: &[String], all: u64) -> String {
     let shown = &names[..names.len().min(NAMED_MAX)];
     match all - shown.len() as u64 {
         0 => shown.join(", "),

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{NAME_CHARS_MAX, TenantId};
 use anthill_contracts::knowledge::signal::EvidenceClass;
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use serde_json::Value;
 
-use super::refusal::{Refusal, Rejection};
+use super::rejection::{TokenRejection, TokenRejectionKind};
 use crate::config::OidcConfig;
-use crate::words;
+use crate::display;
 
 /// Maximum length of a subject that is displayed unchanged. A hash is longer, so it cannot equal such a subject.
 const SUBJECT_CHARS_MAX: usize = 64;
@@ -37,16 +37,16 @@ const NAME_CLAIMS: [&str; 5] = [
 pub(super) const VERIFICATION_FLAGS: [&str; 2] = ["email_verified", "xms_edov"];
 
 /// Rejects a token that was issued for another application. Amazon Cognito's access tokens name it in `client_id`.
-pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), Rejection> {
+pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), TokenRejection> {
     let mut present = ["aud", "client_id"]
         .into_iter()
         .filter(|name| !claims[name].is_null());
-    let name = present.next().ok_or(Refusal::Form)?;
+    let name = present.next().ok_or(TokenRejectionKind::Malformed)?;
     let audience = Value::from(config.audience.as_str());
     if claims[name] == audience || claims[name].as_array().is_some_and(|all| all.contains(&audience)) {
         return Ok(());
     }
-    Err(Refusal::Audience.because(describe(claims, name)))
+    Err(TokenRejectionKind::Audience.with_detail(describe(claims, name)))
 }
 
 /// Whether a token lacks a claim that the provider's `userinfo` may have. Entra's has no groups.
@@ -56,11 +56,12 @@ pub(super) fn needs_userinfo(claims: &Value, config: &OidcConfig) -> bool {
 }
 
 /// Returns the caller that these claims describe.
-pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Result<Caller, Rejection> {
-    let subject = claims["sub"].as_str().ok_or(Refusal::Form)?;
+pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Result<Caller, TokenRejection> {
+    let subject = claims["sub"].as_str().ok_or(TokenRejectionKind::Malformed)?;
     if is_unverified(claims, &config.role_claim) {
         let claim = describe(claims, &config.role_claim);
-        return Err(Refusal::Role.because(format!("{claim}; the provider has not verified this address")));
+        return Err(TokenRejectionKind::Role
+            .with_detail(format!("{claim}; the provider has not verified this address")));
     }
     let groups = values(claims, &config.role_claim);
     let domain = verified_domain(claims, &config.role_claim);
@@ -78,21 +79,26 @@ pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Res
         } else {
             ""
         };
-        Refusal::Role.because(describe(claims, &config.role_claim) + hint)
+        TokenRejectionKind::Role.with_detail(describe(claims, &config.role_claim) + hint)
     })?;
     let display = display_name(claims, subject, config).map(|name| format!(" ({name})"));
     Ok(Caller {
-        name: format!("{provider}:{}{}", shown(subject), display.unwrap_or_default()),
+        name: format!(
+            "{provider}:{}{}",
+            display_subject(subject),
+            display.unwrap_or_default()
+        ),
         role,
-        tenant: tenant_of(claims, config, role).map_err(|detail| Refusal::Tenant.because(detail))?,
+        tenant: tenant_of(claims, config, role)
+            .map_err(|detail| TokenRejectionKind::Tenant.with_detail(detail))?,
         is_owner: false,
-        is_approver: role >= Role::Viewer && config.approvers.iter().any(|key| is_member(key)),
+        is_approver: role >= CallerRole::Viewer && config.approvers.iter().any(|key| is_member(key)),
         evidence: EvidenceClass::SelfReport,
     })
 }
 
 /// Returns the caller's tenant, or `None` for all tenants.
-fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<TenantId>, String> {
+fn tenant_of(claims: &Value, config: &OidcConfig, role: CallerRole) -> Result<Option<TenantId>, String> {
     let Some(claim) = &config.tenant_claim else {
         return Ok(Some(config.tenant.clone().unwrap_or_default()));
     };
@@ -118,7 +124,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<T
     } else {
         values
             .iter()
-            .flat_map(|value| mapped(value, config))
+            .flat_map(|value| mapped_tenants(value, config))
             .cloned()
             .collect()
     };
@@ -140,7 +146,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<T
 }
 
 /// Returns the tenants that a value maps to: its exact entry, or else the entries for its email domain.
-fn mapped<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> {
+fn mapped_tenants<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> {
     if let Some(tenant) = config.tenants.get(value) {
         return vec![tenant];
     }
@@ -263,11 +269,11 @@ fn describe(claims: &Value, name: &str) -> String {
 }
 
 fn printable(text: &str) -> String {
-    words::shortened(&words::name(text), SHOWN_CHARS_MAX)
+    display::shortened(&display::sanitize_line(text), SHOWN_CHARS_MAX)
 }
 
 /// Returns a subject as it appears in lists, logs and journals: itself if it is short and plain, else its hash.
-fn shown(subject: &str) -> String {
+fn display_subject(subject: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@._-+=:|/".contains(&byte);
     if (1..=SUBJECT_CHARS_MAX).contains(&subject.len()) && subject.bytes().all(is_plain) {
         return subject.to_owned();

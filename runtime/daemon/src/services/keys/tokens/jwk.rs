@@ -27,7 +27,7 @@ pub(super) struct PublicKey {
 
 impl PublicKey {
     /// Whether this key may have signed a token with the key id `id`. A missing id on either side matches.
-    pub(super) fn fits(&self, id: Option<&str>) -> bool {
+    pub(super) fn matches_id(&self, id: Option<&str>) -> bool {
         self.id.as_deref().zip(id).is_none_or(|(own, named)| own == named)
     }
 }
@@ -35,10 +35,10 @@ impl PublicKey {
 /// Returns the signing keys in a JSON Web Key Set.
 pub(super) fn public_keys(document: &[u8]) -> Result<Vec<PublicKey>, String> {
     #[derive(Deserialize)]
-    struct Listed {
+    struct JwkSetDocument {
         keys: Vec<Value>,
     }
-    let listed: Listed =
+    let listed: JwkSetDocument =
         serde_json::from_slice(document).map_err(|error| format!("invalid key set: {error}"))?;
     let read = |jwk: &Value| {
         Some(PublicKey {
@@ -64,14 +64,14 @@ fn is_for_encryption(jwk: &Value) -> bool {
 
 fn from_parameters(jwk: &Value) -> Option<DecodingKey> {
     let point = |bytes: usize| {
-        let [x, y] = ["x", "y"].map(|name| padded(&decoded(&jwk[name])?, bytes));
+        let [x, y] = ["x", "y"].map(|name| padded(&decode_base64(&jwk[name])?, bytes));
         Some(DecodingKey::from_ec_der(&[vec![UNCOMPRESSED], x?, y?].concat()))
     };
     match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-        ("RSA", _) => Some(rsa(&decoded(&jwk["n"])?, &decoded(&jwk["e"])?)),
+        ("RSA", _) => Some(rsa(&decode_base64(&jwk["n"])?, &decode_base64(&jwk["e"])?)),
         ("EC", Some("P-256")) => point(32),
         ("EC", Some("P-384")) => point(48),
-        ("OKP", Some("Ed25519")) => Some(DecodingKey::from_ed_der(&decoded(&jwk["x"])?)),
+        ("OKP", Some("Ed25519")) => Some(DecodingKey::from_ed_der(&decode_base64(&jwk["x"])?)),
         _ => None,
     }
 }
@@ -79,7 +79,7 @@ fn from_parameters(jwk: &Value) -> Option<DecodingKey> {
 /// Returns the key of the first certificate in `x5c`. The chain is not verified, because the key set's origin is
 /// trusted.
 fn from_certificate(jwk: &Value) -> Option<DecodingKey> {
-    let der = decoded(&jwk["x5c"][0])?;
+    let der = decode_base64(&jwk["x5c"][0])?;
     let (_, certificate) = parse_x509_certificate(&der).ok()?;
     let info = certificate.public_key();
     if info.algorithm.algorithm == OID_SIG_ED25519 {
@@ -93,11 +93,11 @@ fn from_certificate(jwk: &Value) -> Option<DecodingKey> {
 }
 
 fn rsa(modulus: &[u8], exponent: &[u8]) -> DecodingKey {
-    DecodingKey::from_rsa_raw_components(significant(modulus), significant(exponent))
+    DecodingKey::from_rsa_raw_components(strip_leading_zeros(modulus), strip_leading_zeros(exponent))
 }
 
 /// Decodes base64 in either alphabet, with or without padding and line breaks.
-fn decoded(text: &Value) -> Option<Vec<u8>> {
+fn decode_base64(text: &Value) -> Option<Vec<u8>> {
     let letters = text.as_str()?.bytes().filter_map(|byte| match byte {
         b'+' => Some(b'-'),
         b'/' => Some(b'_'),
@@ -109,13 +109,13 @@ fn decoded(text: &Value) -> Option<Vec<u8>> {
 }
 
 /// Returns a big-endian number without leading zeros.
-fn significant(number: &[u8]) -> &[u8] {
+fn strip_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
 /// Returns a big-endian number in exactly this many bytes, if it fits.
 fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
-    let digits = significant(number);
+    let digits = strip_leading_zeros(number);
     let mut padded = vec![0; bytes.checked_sub(digits.len())?];
     padded.extend_from_slice(digits);
     Some(padded)

@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::jwk::PublicKey;
 
 /// The minimum interval between two fetches from a provider.
-pub(super) const ASK_EVERY: Duration = Duration::from_secs(5);
+pub(super) const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// The refresh interval while the cached keys suffice for every token.
-const READ_EVERY: Duration = Duration::from_mins(10);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The maximum age of keys that cannot be refreshed.
 const AGE_MAX: Duration = Duration::from_hours(24);
@@ -23,53 +23,53 @@ const AGE_MAX: Duration = Duration::from_hours(24);
 pub(super) struct KeySet {
     keys: Arc<[PublicKey]>,
     /// The time of the last successful fetch.
-    read: Option<Duration>,
+    fetched_at: Option<Duration>,
     /// The time of the last attempted fetch.
-    asked: Option<Duration>,
+    attempted_at: Option<Duration>,
     /// The error of the last fetch, if it failed.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 impl KeySet {
     /// Applies the result of a fetch.
-    pub(super) fn take(&mut self, answer: Result<Vec<PublicKey>, String>, now: Duration) {
-        self.asked = Some(now);
+    pub(super) fn apply_fetch(&mut self, answer: Result<Vec<PublicKey>, String>, now: Duration) {
+        self.attempted_at = Some(now);
         match answer {
-            Ok(keys) => (self.keys, self.read, self.trouble) = (keys.into(), Some(now), None),
-            Err(problem) => self.trouble = Some(problem),
+            Ok(keys) => (self.keys, self.fetched_at, self.last_error) = (keys.into(), Some(now), None),
+            Err(problem) => self.last_error = Some(problem),
         }
     }
 
     /// Returns the keys that are valid at `now`. The slice is empty if none were fetched or they are too old.
     pub(super) fn keys(&self, now: Duration) -> &[PublicKey] {
-        match self.read {
+        match self.fetched_at {
             Some(read) if now.saturating_sub(read) <= AGE_MAX => &self.keys,
             _ => &[],
         }
     }
 
     /// Whether the minimum interval since the last fetch has passed.
-    pub(super) fn may_ask(&self, now: Duration) -> bool {
-        self.asked
-            .is_none_or(|asked| now.saturating_sub(asked) >= ASK_EVERY)
+    pub(super) fn may_fetch(&self, now: Duration) -> bool {
+        self.attempted_at
+            .is_none_or(|asked| now.saturating_sub(asked) >= FETCH_INTERVAL_MIN)
     }
 
     /// Whether a fetch has completed, successfully or not.
-    pub(super) const fn was_asked(&self) -> bool {
-        self.asked.is_some()
+    pub(super) const fn was_attempted(&self) -> bool {
+        self.attempted_at.is_some()
     }
 
     /// Returns the delay before the next fetch if no caller needs a new key. It is added to the minimum interval.
-    pub(super) const fn rest(&self) -> Duration {
-        match self.trouble {
-            Some(_) => ASK_EVERY,
-            None => READ_EVERY,
+    pub(super) const fn refresh_delay(&self) -> Duration {
+        match self.last_error {
+            Some(_) => FETCH_INTERVAL_MIN,
+            None => REFRESH_INTERVAL,
         }
     }
 
     /// Returns the error of the last fetch, if it failed.
-    pub(super) fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    pub(super) fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
     }
 }
 

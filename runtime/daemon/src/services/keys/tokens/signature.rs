@@ -15,23 +15,23 @@ use ring::signature::{
 };
 
 /// The `ring` verification method of an algorithm.
-enum Method {
+enum VerificationMethod {
     Rsa(&'static RsaParameters),
     Curve(&'static dyn VerificationAlgorithm),
 }
 
 /// Returns the verification method of an accepted algorithm.
-fn method(algorithm: Algorithm) -> Option<Method> {
+fn method(algorithm: Algorithm) -> Option<VerificationMethod> {
     match algorithm {
-        Algorithm::RS256 => Some(Method::Rsa(&RSA_PKCS1_2048_8192_SHA256)),
-        Algorithm::RS384 => Some(Method::Rsa(&RSA_PKCS1_2048_8192_SHA384)),
-        Algorithm::RS512 => Some(Method::Rsa(&RSA_PKCS1_2048_8192_SHA512)),
-        Algorithm::PS256 => Some(Method::Rsa(&RSA_PSS_2048_8192_SHA256)),
-        Algorithm::PS384 => Some(Method::Rsa(&RSA_PSS_2048_8192_SHA384)),
-        Algorithm::PS512 => Some(Method::Rsa(&RSA_PSS_2048_8192_SHA512)),
-        Algorithm::ES256 => Some(Method::Curve(&ECDSA_P256_SHA256_FIXED)),
-        Algorithm::ES384 => Some(Method::Curve(&ECDSA_P384_SHA384_FIXED)),
-        Algorithm::EdDSA => Some(Method::Curve(&ED25519)),
+        Algorithm::RS256 => Some(VerificationMethod::Rsa(&RSA_PKCS1_2048_8192_SHA256)),
+        Algorithm::RS384 => Some(VerificationMethod::Rsa(&RSA_PKCS1_2048_8192_SHA384)),
+        Algorithm::RS512 => Some(VerificationMethod::Rsa(&RSA_PKCS1_2048_8192_SHA512)),
+        Algorithm::PS256 => Some(VerificationMethod::Rsa(&RSA_PSS_2048_8192_SHA256)),
+        Algorithm::PS384 => Some(VerificationMethod::Rsa(&RSA_PSS_2048_8192_SHA384)),
+        Algorithm::PS512 => Some(VerificationMethod::Rsa(&RSA_PSS_2048_8192_SHA512)),
+        Algorithm::ES256 => Some(VerificationMethod::Curve(&ECDSA_P256_SHA256_FIXED)),
+        Algorithm::ES384 => Some(VerificationMethod::Curve(&ECDSA_P384_SHA384_FIXED)),
+        Algorithm::EdDSA => Some(VerificationMethod::Curve(&ED25519)),
         _ => None,
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn install() {
 /// A public key with the algorithm that a token names.
 struct PublicKeyVerifier {
     algorithm: Algorithm,
-    method: Method,
+    method: VerificationMethod,
     key: DecodingKey,
 }
 
@@ -72,10 +72,10 @@ impl PublicKeyVerifier {
 impl Verifier<Vec<u8>> for PublicKeyVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), SignatureError> {
         let checked = match (&self.method, self.key.kind()) {
-            (Method::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
+            (VerificationMethod::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
-            (Method::Curve(curve), DecodingKeyKind::SecretOrDer(point)) => {
+            (VerificationMethod::Curve(curve), DecodingKeyKind::SecretOrDer(point)) => {
                 UnparsedPublicKey::new(*curve, point).verify(message, signature)
             }
             // The key is for a different algorithm.

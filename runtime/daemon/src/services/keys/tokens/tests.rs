@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anthill_contracts::ports::identity::{KeyRequest, Role};
+use anthill_contracts::ports::identity::{CallerRole, KeyRequest};
 use anthill_store::ControlDb;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -80,30 +80,30 @@ async fn opened(folder: &Path) -> Keys {
 }
 
 #[tokio::test]
-async fn a_token_that_cannot_be_checked_now_may_come_again() {
+async fn an_unreachable_issuer_is_a_retryable_error() {
     let issuer = Issuer::start().await;
     let config = issuer.config();
     let token = issuer.token("one");
     drop(issuer);
     let folder = tempfile::tempdir().expect("a folder");
     let keys = opened(folder.path()).await;
-    let callers = KeysAndTokens::new(keys, LiveConfig::new(config), boot::clock());
+    let callers = KeyAndTokenAuthenticator::new(keys, LiveConfig::new(config), boot::clock());
     let refused = callers.identify(Credential::Key(token)).await;
     assert_eq!(refused.expect_err("its issuer is away").code, &codes::SERVER_BUSY);
 }
 
 #[tokio::test]
-async fn tokens_count_beside_keys_as_long_as_the_configuration_names_their_issuer() {
+async fn tokens_are_accepted_while_their_issuer_is_configured() {
     let issuer = Issuer::start().await;
     let folder = tempfile::tempdir().expect("a folder");
     let keys = opened(folder.path()).await;
     let live = LiveConfig::new(issuer.config());
-    let callers = KeysAndTokens::new(keys.clone(), live.clone(), boot::clock());
+    let callers = KeyAndTokenAuthenticator::new(keys.clone(), live.clone(), boot::clock());
     let identify = |text: &str| callers.identify(Credential::Key(text.to_owned()));
 
     let request = KeyRequest {
         name: "ci".to_owned(),
-        role: Role::Viewer,
+        role: CallerRole::Viewer,
         tenant: None,
         expires_at: None,
         approver: false,
@@ -115,7 +115,10 @@ async fn tokens_count_beside_keys_as_long_as_the_configuration_names_their_issue
 
     let token = issuer.token("one");
     let caller = identify(&token).await.expect("it holds");
-    assert_eq!((caller.name.as_str(), caller.role), ("corp:ci", Role::Developer));
+    assert_eq!(
+        (caller.name.as_str(), caller.role),
+        ("corp:ci", CallerRole::Developer)
+    );
     let health = callers.health().await;
     assert_eq!((health[0].name.as_str(), &health[0].trouble), ("corp", &None));
 
@@ -126,7 +129,7 @@ async fn tokens_count_beside_keys_as_long_as_the_configuration_names_their_issue
     assert!(asked < 10, "it was asked {asked} times for 101 tokens");
 
     live.set(ServeConfig::default());
-    callers.change();
+    callers.reload();
     assert!(callers.0.providers().is_empty(), "it is asked no more");
     let told = identify(&token).await.expect_err("its issuer is not named");
     let other = identify("anthill_user").await.expect_err("it is mistyped");

@@ -17,9 +17,9 @@ const TOKENS_MAX: u64 = 1024;
 type Response = Result<Option<Map<String, Value>>, String>;
 
 /// A cache of all providers' `userinfo` responses, by issuer and access token.
-pub(super) struct Userinfo(Cache<Digest, Response>);
+pub(super) struct UserinfoCache(Cache<Digest, Response>);
 
-impl Userinfo {
+impl UserinfoCache {
     pub(super) fn new() -> Self {
         Self(
             Cache::builder()

@@ -6,17 +6,17 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{EvidenceClass, Receipt, Visibility, worker_receipt};
-use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::erasure::ErasureSubject;
+use anthill_contracts::ports::services::JobReads;
 use tokio::sync::broadcast::error::RecvError;
 use tracing::warn;
 
 use super::texts::excerpt;
-use super::{HOUR_MS, Params, Reflection, SUCCESS_MIN, submitter};
-use crate::services::gc::links::Link;
+use super::{HOUR_MS, ReflectionJobParams, ReflectionService, SUCCESS_MIN, submitter};
+use crate::services::gc::links::ProvenanceLink;
 
-impl Reflection {
+impl ReflectionService {
     /// Starts reflection jobs for runs as they end. Runs for as long as it is polled.
     pub(in crate::services::knowledge) async fn reflect_on_runs(&self, control: Option<&dyn ControlStore>) {
         let mut runs = self.knowledge.ended_runs();
@@ -48,7 +48,7 @@ impl Reflection {
         if !is_worker
             || outcome.class == EvidenceClass::SelfReport
             || run.share != Visibility::Tenant
-            || !self.has_room(&receipt.tenant, has_failed)
+            || !self.has_capacity(&receipt.tenant, has_failed)
         {
             return Ok(());
         }
@@ -60,13 +60,13 @@ impl Reflection {
         {
             return Ok(());
         }
-        let mut params = Params {
+        let mut params = ReflectionJobParams {
             kind: Some(receipt.scope.clone()),
             task: excerpt(receipt.task_text().unwrap_or_default()),
             tried: excerpt(&trajectory(&*jobs, receipt).await?),
             is_record: true,
             sources: vec![receipt.job_id],
-            ..Params::default()
+            ..ReflectionJobParams::default()
         };
         if params.tried.is_empty() {
             return Ok(());
@@ -82,7 +82,7 @@ impl Reflection {
             .await?;
         if let Some(control) = control {
             let source = ErasureSubject::Job(receipt.job_id);
-            Link::new(receipt.tenant.clone(), &source, job_id, self.clock.now())
+            ProvenanceLink::new(receipt.tenant.clone(), &source, job_id, self.clock.now())
                 .save(control)
                 .await?;
         }
@@ -91,7 +91,7 @@ impl Reflection {
 
     /// Whether the hourly limit allows a job for a run. Half of the limit is reserved for other callers, and a further
     /// quarter for failures.
-    fn has_room(&self, tenant: &TenantId, has_failed: bool) -> bool {
+    fn has_capacity(&self, tenant: &TenantId, has_failed: bool) -> bool {
         let now = self.clock.now().0;
         let state = self.state();
         let started = state

@@ -1,7 +1,7 @@
 //! Text handling for reflection: excerpts for the prompt, and parsing of the lesson in the model's answer.
 
 use anthill_contracts::knowledge::signal::Polarity;
-use anthill_signals::choice::hygiene;
+use anthill_signals::choice::sanitize;
 
 /// The sizes in bytes of the parts of a long text that a prompt includes: its start, the errors in its middle, and its
 /// end.
@@ -15,10 +15,10 @@ const ERROR_LINE_BYTES: usize = 300;
 pub(super) fn excerpt(text: &str) -> String {
     let whole = START_BYTES + ERRORS_BYTES + END_BYTES;
     if text.len() <= whole {
-        return hygiene::excerpt(text, whole);
+        return sanitize::excerpt(text, whole);
     }
     // Mask before truncating, because a truncated secret might no longer match the rules.
-    let line = hygiene::excerpt(text, 2 * text.len());
+    let line = sanitize::excerpt(text, 2 * text.len());
     let start = line.floor_char_boundary(START_BYTES);
     let end = line
         .ceil_char_boundary(line.len().saturating_sub(END_BYTES))
@@ -39,7 +39,7 @@ pub(super) fn excerpt(text: &str) -> String {
 
 /// Splits a leading `replace N:` off an answer. Returns the zero-based position of the lesson that it names, and the
 /// rest.
-pub(super) fn without_replacement(answer: &str) -> (Option<usize>, &str) {
+pub(super) fn split_replacement(answer: &str) -> (Option<usize>, &str) {
     let split = answer.split_once(':').and_then(|(label, rest)| {
         let label = label.trim().to_lowercase();
         let number: usize = label.strip_prefix("replace")?.trim().parse().ok()?;
@@ -50,13 +50,13 @@ pub(super) fn without_replacement(answer: &str) -> (Option<usize>, &str) {
 
 /// Parses the lesson in a model's answer: its first line, with the code block or lines that this introduces. Returns
 /// `None` if the answer is `none`.
-pub(super) fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
+pub(super) fn parse_lesson(answer: &str) -> Option<(Polarity, String)> {
     let (first, rest) = answer.trim().split_once('\n').unwrap_or((answer.trim(), ""));
     let line = first.trim().trim_start_matches("- ");
     let rest = rest.trim();
     let lower = line.to_lowercase();
     if lower.ends_with("lesson:") {
-        return lesson_in(rest);
+        return parse_lesson(rest);
     }
     let (polarity, text) = match line.split_once(':') {
         Some((_, text)) if lower.starts_with("avoid:") => (Polarity::Avoid, text.trim()),

@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
 use super::*;
 
 #[test]
-fn headers_are_read_as_every_exporter_reads_them() {
+fn headers_are_parsed_like_standard_exporters() {
     let check = |given: &str, name: &str, expected: Option<&str>| {
         let read = headers(given);
         let value = read
@@ -26,7 +26,7 @@ fn headers_are_read_as_every_exporter_reads_them() {
 }
 
 #[test]
-fn a_collector_may_refuse_some_spans_of_a_batch() {
+fn partial_success_reports_rejected_spans() {
     let partial = ExportTracePartialSuccess {
         rejected_spans: 3,
         error_message: "too old".to_owned(),
@@ -34,13 +34,13 @@ fn a_collector_may_refuse_some_spans_of_a_batch() {
     let response = ExportTraceServiceResponse {
         partial_success: Some(partial),
     };
-    assert_eq!(refused_of(&response.encode_to_vec()), 3);
-    assert_eq!(refused_of(b""), 0);
-    assert_eq!(refused_of(b"{}"), 0, "some answer with JSON");
+    assert_eq!(rejected_span_count(&response.encode_to_vec()), 3);
+    assert_eq!(rejected_span_count(b""), 0);
+    assert_eq!(rejected_span_count(b"{}"), 0, "some answer with JSON");
 }
 
 #[test]
-fn the_address_of_a_collector_is_the_base_of_its_url() {
+fn the_endpoint_is_the_base_of_the_traces_url() {
     let url = |endpoint: &str| {
         let endpoint = Some(endpoint.to_owned());
         let config = TracesConfig {

@@ -7,7 +7,7 @@ use anthill_contracts::id::{NodeId, ToolCallId};
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::model::TokenCountSource;
 use serde_json::json;
 
 use super::*;
@@ -69,7 +69,7 @@ fn recorded(seq: u32, kind: StepKind) -> JobEvent {
     let step = StepRecord {
         step_id: StepId::derive(task_id(), seq),
         seq,
-        phase: Phase::Work,
+        phase: StepPhase::Work,
         round: 0,
         kind,
         request: Digest::of(b"asked"),
@@ -89,7 +89,7 @@ fn recorded(seq: u32, kind: StepKind) -> JobEvent {
 fn asked_model() -> StepKind {
     StepKind::Model {
         model: "house/large-2026".to_owned(),
-        counted: Counted::Provider,
+        counted: TokenCountSource::Provider,
         alias: Some("large".to_owned()),
     }
 }
@@ -118,7 +118,7 @@ fn succeeded() -> Vec<JobEvent> {
 fn spans(content: bool, frames: Vec<(u64, Vec<JobEvent>)>) -> Vec<Span> {
     let mut spans = JobSpans::new(job_id(), content);
     let frames = frames.into_iter();
-    let finished = frames.flat_map(|(at, events)| spans.take(&events, Timestamp(at)));
+    let finished = frames.flat_map(|(at, events)| spans.apply(&events, Timestamp(at)));
     finished.map(|finished| finished.span).collect()
 }
 
@@ -197,7 +197,7 @@ fn a_parked_task_is_one_span_and_a_compensation_has_its_own() {
 }
 
 #[test]
-fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
+fn journal_becomes_one_span_tree_with_times_and_tokens() {
     let spans = spans(false, killed_once());
     let told: Vec<_> = spans
         .iter()
@@ -248,7 +248,7 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
 }
 
 #[test]
-fn each_request_without_an_answer_is_a_failed_span_and_one_that_never_went_out_is_none() {
+fn unanswered_requests_are_failed_spans_only_if_sent() {
     let task_id = task_id();
     let step_id = StepId::derive(task_id, 0);
     let asked = || JobEvent::StepAsked { task_id, step_id };
@@ -280,7 +280,7 @@ fn each_request_without_an_answer_is_a_failed_span_and_one_that_never_went_out_i
 
 /// Where a call is made, only the journal's ids are known.
 #[test]
-fn a_call_is_told_the_span_that_is_exported_later() {
+fn propagated_span_ids_match_the_exported_ones() {
     let spans = spans(false, killed_once());
     let trace = JobTrace::new(job_id(), Some(&ASKED_BY));
     let expected = [
@@ -294,7 +294,7 @@ fn a_call_is_told_the_span_that_is_exported_later() {
 }
 
 #[test]
-fn what_was_begun_anew_after_the_end_is_told_as_further_spans() {
+fn work_reopened_after_the_end_gets_new_spans() {
     let task_id = task_id();
     let reopened = JobEvent::TaskReopened { task_id, item: None };
     let mut frames = killed_once();
@@ -316,7 +316,7 @@ fn what_was_begun_anew_after_the_end_is_told_as_further_spans() {
 }
 
 #[test]
-fn no_span_ends_before_it_began_where_the_clock_was_set_back() {
+fn clock_rollback_gives_no_negative_durations() {
     let frames = vec![(5, submitted()), (5, vec![started(1)]), (4, succeeded())];
     let spans = spans(false, frames);
     let times = spans
@@ -326,7 +326,7 @@ fn no_span_ends_before_it_began_where_the_clock_was_set_back() {
 }
 
 #[test]
-fn words_of_a_job_are_told_only_where_they_may_be() {
+fn content_is_exported_only_if_enabled() {
     let task_id = task_id();
     let failed = JobEvent::TaskFailed {
         task_id,

@@ -16,7 +16,7 @@ fn at(text: &str) -> Timestamp {
 
 /// Returns the instants of three days in Berlin. The row is reloaded each minute, and the daemon is down during `down`.
 fn fired(cron: &str, from: &str, down: std::ops::Range<Timestamp>) -> Vec<String> {
-    let schedule = Schedule::new(cron, "Europe/Berlin").expect("valid test data");
+    let schedule = CronSchedule::new(cron, "Europe/Berlin").expect("valid test data");
     let mut row = b"{}".to_vec();
     let mut instants = Vec::new();
     let minutes = (0..3 * 24 * 60).map(|minute| Timestamp(at(from).0 + minute * MINUTE + 300));
@@ -41,7 +41,7 @@ fn a_time_in_the_missing_hour_runs_after_the_gap() {
 }
 
 #[test]
-fn a_time_in_the_repeated_hour_runs_once_wherever_a_restart_falls() {
+fn repeated_hour_fires_once_despite_restarts() {
     let from = "2027-10-30T00:00Z";
     let change = at("2027-10-31T00:00Z").0;
     for (stop, start) in [(0, 0), (20, 40), (20, 70), (20, 100), (31, 70), (31, 90)] {
@@ -66,7 +66,7 @@ fn missed_instants_count_as_one() {
 
 #[test]
 fn overlapping_instants_are_skipped_or_queued() {
-    let schedule = Schedule::new("* * * * *", "UTC").expect("valid test data");
+    let schedule = CronSchedule::new("* * * * *", "UTC").expect("valid test data");
     for (overlap, queued) in [(Overlap::Skip, 0), (Overlap::Queue, QUEUED_MAX)] {
         let mut table = Timetable::default();
         let skipped = (0..=150)
@@ -79,9 +79,9 @@ fn overlapping_instants_are_skipped_or_queued() {
 #[test]
 fn a_new_expression_or_an_earlier_clock_fires_nothing() {
     let mut table = Timetable::default();
-    let hourly = Schedule::new("0 * * * *", "UTC").expect("valid test data");
+    let hourly = CronSchedule::new("0 * * * *", "UTC").expect("valid test data");
     table.advance(
-        &Schedule::new("0 0 1 1 *", "UTC").expect("valid test data"),
+        &CronSchedule::new("0 0 1 1 *", "UTC").expect("valid test data"),
         Overlap::Skip,
         false,
         Timestamp(MINUTE),

@@ -20,14 +20,14 @@ fn kinds(reason: ReasonCode, until: Option<Timestamp>) -> Vec<EventType> {
         obstacle: None,
         provider: None,
     };
-    described(&job, &pause)
+    webhook_events(&job, &pause)
         .into_iter()
         .map(|(kind, _)| kind)
         .collect()
 }
 
 #[test]
-fn each_reason_has_a_message_unless_its_cause_has_one_or_the_job_resumes_by_itself() {
+fn pause_sends_an_event_unless_redundant_or_transient() {
     for reason in ReasonCode::PLAIN {
         let expected = match reason {
             ReasonCode::Interrupted

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn retries_back_off_and_end() {
     let message = serde_json::json!({ "id": "a", "at": 0, "kind": "job.ended", "tenant": "web", "body": "" });
-    let mut delivery = Delivery {
+    let mut delivery = WebhookDelivery {
         message: serde_json::from_value(message).expect("valid test data"),
         attempts: 0,
         first_at: Timestamp(0),

@@ -3,19 +3,19 @@
 use super::*;
 
 #[test]
-fn a_menu_that_holds_the_page_is_seen_however_deep_that_stands() {
+fn nav_containing_main_is_visible_at_any_depth() {
     let is_revealed = |innermost: LocalName| {
-        let tree = Tree::new();
-        let add = |parent: Node, name: LocalName| {
+        let tree = DomSink::new();
+        let add = |parent: DomNodeId, name: LocalName| {
             let node = tree.add(QualName::new(None, ns!(), name));
-            tree.put(parent, node);
+            tree.attach(parent, node);
             node
         };
         let menu = add(DOCUMENT, local_name!("nav"));
         tree.set_closed(menu);
         let above = (0..2_000).fold(menu, |above, _| add(above, local_name!("div")));
         add(above, innermost);
-        revealed(&tree.nodes.borrow())[menu as usize]
+        find_content_menus(&tree.nodes.borrow())[menu as usize]
     };
     assert!(is_revealed(local_name!("main")) && !is_revealed(local_name!("ul")));
 }

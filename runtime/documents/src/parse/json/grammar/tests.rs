@@ -1,6 +1,6 @@
 //! JSON-like data is distinguished from text that resembles it.
 
-use super::is_data;
+use super::is_json_like;
 
 #[test]
 fn json_and_its_relatives_are_data() {
@@ -12,12 +12,12 @@ fn json_and_its_relatives_are_data() {
         "{\"a\": \"it's [so\"}",
         "",
     ] {
-        assert!(is_data(text.as_bytes()), "{text}");
+        assert!(is_json_like(text.as_bytes()), "{text}");
     }
 }
 
 #[test]
-fn other_texts_are_not() {
+fn text_resembling_json_is_not_data() {
     for text in [
         "{draft}\nAnts find food.",
         "{{Infobox insect\n| name = Ant\n}}\nAnts find food.",
@@ -32,6 +32,6 @@ fn other_texts_are_not() {
         "]",
         "{\"a\": }",
     ] {
-        assert!(!is_data(text.as_bytes()), "{text}");
+        assert!(!is_json_like(text.as_bytes()), "{text}");
     }
 }

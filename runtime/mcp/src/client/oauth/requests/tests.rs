@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn a_server_names_no_private_address_but_its_own() {
+fn public_server_cannot_point_to_private_addresses() {
     let is_allowed =
-        |server: &str, url| allowed(url, &server.parse().expect("a URL"), &NetworkRules::default()).is_ok();
+        |server: &str, url| check_url(url, &server.parse().expect("a URL"), &NetworkRules::default()).is_ok();
     assert!(is_allowed("https://crm.example", "https://login.example/token"));
     assert!(is_allowed("http://127.0.0.1:1", "http://localhost:2/token"));
     for url in [

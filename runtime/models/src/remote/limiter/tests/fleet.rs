@@ -5,12 +5,12 @@ use anthill_contracts::ports::fleet::ProviderPace;
 use futures::future::join;
 
 use super::*;
-use crate::remote::peers::Peers;
+use crate::remote::peers::PeerReports;
 
 struct Node {
     number: u64,
     limiters: Limiters,
-    peers: Arc<Mutex<Peers>>,
+    peers: Arc<Mutex<PeerReports>>,
 }
 
 impl Node {
@@ -19,7 +19,7 @@ impl Node {
         self.peers
             .lock()
             .expect("no panic while held")
-            .hear(now, from, news);
+            .receive(now, from, news);
         self.limiters.wake();
     }
 
@@ -29,16 +29,16 @@ impl Node {
     }
 }
 
-fn account(peers: Arc<Mutex<Peers>>) -> Account {
+fn account(peers: Arc<Mutex<PeerReports>>) -> ProviderAccount {
     let url = "https://api.example/v1".parse().expect("a URL");
-    Account::new(&url, Some("key"), peers)
+    ProviderAccount::new(&url, Some("key"), peers)
 }
 
 fn nodes(count: u64) -> Vec<Node> {
     let clock = clock();
     let node = |number| {
-        let peers = Arc::new(Mutex::new(Peers::default()));
-        peers.lock().expect("it is new").here = number;
+        let peers = Arc::new(Mutex::new(PeerReports::default()));
+        peers.lock().expect("it is new").local_node = number;
         Node {
             number,
             limiters: limiters_of(account(Arc::clone(&peers)), Arc::clone(&clock)),
@@ -52,7 +52,7 @@ fn nodes(count: u64) -> Vec<Node> {
 async fn exchange(nodes: &[Node]) {
     loop {
         for node in nodes {
-            let news = node.limiters.news();
+            let news = node.limiters.peer_reports();
             if node.is_due(&news) {
                 for other in nodes.iter().filter(|other| other.number != node.number) {
                     other.hear(node.number, news.clone());
@@ -73,7 +73,7 @@ async fn repeat(node: &Node, from: u64, news: &ProviderNews) {
 
 /// Has the callers of all nodes ask for ten minutes, while something else goes on.
 async fn run_beside(nodes: &[Node], server: &Server, other: impl Future<Output = ()>) {
-    let limiters: Vec<Arc<Limiter>> = nodes.iter().map(|node| node.limiters.of("m")).collect();
+    let limiters: Vec<Arc<Limiter>> = nodes.iter().map(|node| node.limiters.for_model("m")).collect();
     let callers = (0..CALLERS).zip(limiters.iter().cycle());
     let callers = callers.map(|(seed, limiter)| call(limiter, server, seed));
     let all = join(other, join_all(callers));
@@ -82,7 +82,7 @@ async fn run_beside(nodes: &[Node], server: &Server, other: impl Future<Output =
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_nodes_share_a_limit_without_refusals() {
+async fn three_nodes_share_a_limit_with_few_rejections() {
     let server = Server::new(Counting::Bucket, 60.0, 0.0..0.0);
     let nodes = nodes(3);
     run_beside(&nodes, &server, exchange(&nodes)).await;
@@ -117,7 +117,7 @@ async fn a_node_that_lies_costs_the_others_little() {
         ago: Millis(0),
     };
     let model = account(Arc::default()).model("m");
-    let lie = model.news(1.0, Some(pace), Some(Duration::MAX));
+    let lie = model.report(1.0, Some(pace), Some(Duration::MAX));
     let lie = lie.expect("the account has a key");
     run_beside(honest, &server, repeat(&honest[0], nodes[0].number, &lie)).await;
     let accepted = server.count(Outcome::Accepted, &(0.0..600.0));

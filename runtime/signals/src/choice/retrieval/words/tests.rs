@@ -9,11 +9,11 @@ fn words(text: &str) -> Vec<u32> {
 #[test]
 fn stop_words_are_dropped_and_the_others_stemmed() {
     assert!(STOP_WORDS.is_sorted() && words("the and of a you not only which one").is_empty());
-    assert_eq!(words("Caching caches, cached!"), [term("cache") & !GRAM; 3]);
+    assert_eq!(words("Caching caches, cached!"), [term("cache") & !GRAM_BIT; 3]);
 }
 
 #[test]
-fn a_word_above_the_bound_is_not_indexed() {
+fn overlong_word_is_not_indexed() {
     let longest = "x".repeat(WORD_BYTES_MAX);
     let longer = "x".repeat(WORD_BYTES_MAX + 1);
     assert_eq!((words(&longest).len(), words(&longer).len()), (1, 0));

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use super::*;
 use crate::facts::codec::tests::signal;
 
 /// Checks some signal after a change.
-fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), Flaw> {
-    let mut signal = signal(&mut fastrand::Rng::with_seed(1), Origin::default());
+fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), FactDecodeError> {
+    let mut signal = signal(&mut fastrand::Rng::with_seed(1), FactOrigin::default());
     change(&mut signal);
     signal.id = dedup::signal_id(&signal.scope, signal.polarity, &signal.body);
     check_signal(&signal)
 }
 
 #[test]
-fn a_signal_with_a_part_above_its_bound_is_refused() {
-    for (more, expected) in [(0, Ok(())), (1, Err(Flaw::TooLarge))] {
+fn signal_with_an_oversized_field_is_rejected() {
+    for (more, expected) in [(0, Ok(())), (1, Err(FactDecodeError::TooLarge))] {
         let text = |most: usize| "x".repeat(most + more);
         let action = |schema: String, args: String| {
             changed(|signal| signal.body = SignalBody::Action { schema, args })
@@ -42,33 +42,36 @@ fn a_signal_with_a_part_above_its_bound_is_refused() {
 }
 
 #[test]
-fn an_advantage_above_the_bound_is_impossible() {
+fn out_of_range_advantage_is_rejected() {
     let n: u32 = 3 << 16;
-    let most = i64::from(n) * ADVANTAGE_MAX + ROUNDING;
+    let most = i64::from(n) * ADVANTAGE_MAX + ROUNDING_TOLERANCE;
     for sign in [1, -1] {
         let of = |adv: i64| {
-            check_sums(&Sums {
+            check_sums(&EvidenceSums {
                 n,
                 y: 0,
                 adv: sign * adv,
             })
         };
-        assert_eq!((of(most), of(most + 1)), (Ok(()), Err(Flaw::Impossible)));
+        assert_eq!(
+            (of(most), of(most + 1)),
+            (Ok(()), Err(FactDecodeError::Impossible))
+        );
     }
 }
 
 #[test]
-fn more_successes_than_the_bound_are_impossible() {
+fn too_many_successes_are_rejected() {
     let n: u32 = 3 << 16;
     let (above, below) = OUTCOME_MAX;
-    let most = u32::try_from((i64::from(n) * above + ROUNDING) / below).expect("a few runs");
-    assert_eq!(check_share(n, most), Ok(()));
-    assert_eq!(check_share(n, most + 1), Err(Flaw::Impossible));
+    let most = u32::try_from((i64::from(n) * above + ROUNDING_TOLERANCE) / below).expect("a few runs");
+    assert_eq!(check_outcome_sum(n, most), Ok(()));
+    assert_eq!(check_outcome_sum(n, most + 1), Err(FactDecodeError::Impossible));
 }
 
 #[test]
-fn a_time_above_the_bound_is_impossible() {
+fn out_of_range_timestamp_is_rejected() {
     let created = |at: u64| changed(|signal| signal.created.0 = at);
     assert_eq!(created(AT_MAX), Ok(()));
-    assert_eq!(created(AT_MAX + 1), Err(Flaw::Impossible));
+    assert_eq!(created(AT_MAX + 1), Err(FactDecodeError::Impossible));
 }

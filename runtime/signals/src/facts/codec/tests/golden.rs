@@ -44,10 +44,10 @@ fn golden_others() -> Vec<Fact> {
 }
 
 #[test]
-fn golden_bytes_are_what_is_written_today() {
+fn encoding_matches_the_golden_bytes() {
     let facts = golden_facts();
     let batch = packed(&facts, &[]);
-    let snapshot = snapshot_of(&facts);
+    let snapshot = encode_snapshot(&facts);
     let others = packed(&golden_others(), &[]);
     let same = batch == VERSION_128 && others == OTHERS_7_128 && snapshot == SNAPSHOT_128;
     if !same {
@@ -72,12 +72,12 @@ fn version_1_stays_readable() {
 }
 
 #[test]
-fn kinds_of_their_own_have_one_form_for_good() {
+fn extension_fact_encoding_is_stable() {
     assert_eq!(unpack(OTHERS_7, &[]).expect("a batch").facts, golden_others());
     let written = Fact::Other {
-        origin: Origin { tenant: 1, node: 2 },
+        origin: FactOrigin { tenant: 1, node: 2 },
         stamp: Stamp { inc: 3, seq: 4 },
-        other: Box::new(Other {
+        other: Box::new(ExtensionFact {
             kind: 7,
             at: 1_790_000_000_000,
             about: Some(SignalId::from_bytes([0xab; 16])),
@@ -85,15 +85,15 @@ fn kinds_of_their_own_have_one_form_for_good() {
             content: b"c".to_vec(),
         }),
     };
-    let (key, value) = row(&written);
+    let (key, value) = encode_row(&written);
     assert_eq!((key.as_slice(), value.as_slice()), ROW_7_128);
-    assert_eq!(fact(&key, &value), Ok(written.clone()));
-    assert_eq!(fact(ROW_7.0, ROW_7.1), Ok(written));
+    assert_eq!(decode_row(&key, &value), Ok(written.clone()));
+    assert_eq!(decode_row(ROW_7.0, ROW_7.1), Ok(written));
 }
 
 #[test]
-fn a_batch_with_another_frame_is_refused_as_newer() {
+fn batch_with_a_future_version_is_rejected_as_newer() {
     let mut bytes = VERSION_1.to_vec();
     bytes[0] = super::super::VERSION_END;
-    assert_eq!(unpack(&bytes, &[]), Err(Flaw::Newer));
+    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::NewerVersion));
 }

@@ -20,11 +20,11 @@ fn try_all(bytes: &[u8]) {
     framed.extend_from_slice(bytes);
     let _ = unpack(&framed, &[]);
     let (left, right) = bytes.split_at(bytes.len() / 2);
-    let _ = fact(left, right);
+    let _ = decode_row(left, right);
 }
 
 #[test]
-fn spoilt_batches_do_no_harm() {
+fn corrupted_batches_never_panic() {
     let mut random = fastrand::Rng::with_seed(20);
     let clean: Vec<Vec<u8>> = (0..16).map(|seed| packed(&mixed(seed, 9), &[])).collect();
     for case in 0..extent(20_000, 100_000_usize) {
@@ -43,13 +43,13 @@ fn spoilt_batches_do_no_harm() {
 }
 
 #[test]
-fn a_list_that_promises_more_than_follows_is_refused_before_it_is_made() {
+fn overstated_list_length_is_rejected_before_allocation() {
     let mut bytes = vec![super::super::VERSION, 0];
-    super::super::bytes::put_number(&mut bytes, u64::MAX);
-    assert_eq!(unpack(&bytes, &[]), Err(Flaw::TooLarge));
+    super::super::bytes::put_varint(&mut bytes, u64::MAX);
+    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::TooLarge));
     let mut bytes = vec![super::super::VERSION, 0];
-    super::super::bytes::put_number(&mut bytes, 60_000);
-    assert_eq!(unpack(&bytes, &[]), Err(Flaw::Cut));
+    super::super::bytes::put_varint(&mut bytes, 60_000);
+    assert_eq!(unpack(&bytes, &[]), Err(FactDecodeError::Truncated));
 }
 
 proptest! {
@@ -64,15 +64,15 @@ proptest! {
     fn random_rows_do_no_harm(kind in prop_oneof![0_u8..8, any::<u8>()], key in proptest::collection::vec(any::<u8>(), 0..60),
                               value in proptest::collection::vec(any::<u8>(), 0..200)) {
         let key = [vec![kind], key].concat();
-        if let Ok(read) = fact(&key, &value) {
-            let (key_again, value_again) = row(&read);
-            prop_assert_eq!(fact(&key_again, &value_again), Ok(read));
+        if let Ok(read) = decode_row(&key, &value) {
+            let (key_again, value_again) = encode_row(&read);
+            prop_assert_eq!(decode_row(&key_again, &value_again), Ok(read));
         }
     }
 }
 
 #[test]
-fn one_spoilt_value_costs_itself_alone() {
+fn corrupted_value_rarely_affects_its_neighbours() {
     let written = mixed(21, 60);
     let clean = packed(&written, &[]);
     // A byte in the middle of a value's content changes that value at most.

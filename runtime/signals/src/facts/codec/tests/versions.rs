@@ -2,11 +2,11 @@
 
 use super::super::bytes::{ByteReader, put_count};
 use super::*;
-use crate::facts::fact::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX};
+use crate::facts::fact::{EXTENSION_CONTENT_BYTES_MAX, EXTENSION_KEY_BYTES_MAX};
 
 /// The batch of these facts, where `change` may change each value's kind and body.
 fn changed(facts: &[Fact], change: impl Fn(usize, &mut u8, &mut Vec<u8>)) -> Vec<u8> {
-    let mut packer = Packer::new(&[]);
+    let mut packer = BatchEncoder::new(&[]);
     for fact in facts {
         packer.push(fact);
     }
@@ -17,7 +17,7 @@ fn changed(facts: &[Fact], change: impl Fn(usize, &mut u8, &mut Vec<u8>)) -> Vec
     let mut place = 0;
     while !from.is_empty() {
         let mut kind = from.byte().expect("a kind");
-        let length = from.small().expect("a length");
+        let length = from.varint_as().expect("a length");
         let mut body = from.take(length).expect("a body").to_vec();
         change(place, &mut kind, &mut body);
         out.push(kind);
@@ -29,7 +29,7 @@ fn changed(facts: &[Fact], change: impl Fn(usize, &mut u8, &mut Vec<u8>)) -> Vec
 }
 
 #[test]
-fn a_byte_after_a_content_is_damage_in_every_kind() {
+fn trailing_byte_is_corruption_in_every_kind() {
     let written = mixed(31, 400);
     let bytes = changed(&written, |place, _, body| {
         if place % 2 == 1 {
@@ -39,58 +39,64 @@ fn a_byte_after_a_content_is_damage_in_every_kind() {
     let batch = unpack(&bytes, &[]).expect("a batch");
     let whole: Vec<Fact> = written.iter().step_by(2).cloned().collect();
     assert_eq!(batch.facts, whole, "neighbours are taken");
-    assert_eq!(batch.flaws, vec![Flaw::Damaged; 200]);
+    assert_eq!(batch.errors, vec![FactDecodeError::Malformed; 200]);
     for written in written {
-        let (key, mut value) = row(&written);
+        let (key, mut value) = encode_row(&written);
         value.push(0);
-        assert_eq!(fact(&key, &value), Err(Flaw::Damaged));
+        assert_eq!(decode_row(&key, &value), Err(FactDecodeError::Malformed));
     }
 }
 
 #[test]
-fn a_choice_that_has_no_meaning_is_damage() {
+fn unknown_enum_tag_is_corruption() {
     let stamp = Stamp { inc: 1, seq: 1 };
-    let by = Origin { tenant: 1, node: 1 };
+    let by = FactOrigin { tenant: 1, node: 1 };
     let tomb = |target| Fact::Tomb {
         stamp,
-        tomb: Tomb {
+        tomb: Tombstone {
             target,
-            why: Why::Erasure,
+            why: TombstoneReason::Erasure,
             by,
             at: 1,
         },
     };
     // A tombstone's body: a byte for the writer, one for its count, one for what its target is.
     for (place, fact) in [
-        (2, tomb(Target::Tenant(1))),
-        (2 + 1 + 16, tomb(Target::Tenant(1))),
-        (19, tomb(Target::Signal(SignalId::from_bytes([1; 16])))),
+        (2, tomb(TombstoneTarget::Tenant(1))),
+        (2 + 1 + 16, tomb(TombstoneTarget::Tenant(1))),
+        (19, tomb(TombstoneTarget::Signal(SignalId::from_bytes([1; 16])))),
     ] {
         let bytes = changed(&[fact], |_, _, body| body[place] = 3);
         let batch = unpack(&bytes, &[]).expect("a batch");
-        assert_eq!((batch.facts, batch.flaws), (vec![], vec![Flaw::Damaged]));
+        assert_eq!(
+            (batch.facts, batch.errors),
+            (vec![], vec![FactDecodeError::Malformed])
+        );
     }
 }
 
 #[test]
-fn kinds_that_no_version_may_use_are_damage() {
+fn reserved_kinds_are_corruption() {
     let written = [other(&mut fastrand::Rng::with_seed(1), 9)];
     for refused in [0, 255] {
         let bytes = changed(&written, |_, kind, _| *kind = refused);
-        assert_eq!(unpack(&bytes, &[]).expect("a batch").flaws, [Flaw::Damaged]);
-        let (mut key, value) = row(&written[0]);
+        assert_eq!(
+            unpack(&bytes, &[]).expect("a batch").errors,
+            [FactDecodeError::Malformed]
+        );
+        let (mut key, value) = encode_row(&written[0]);
         key[0] = refused;
-        assert_eq!(fact(&key, &value), Err(Flaw::Damaged));
+        assert_eq!(decode_row(&key, &value), Err(FactDecodeError::Malformed));
     }
     for taken in [7, 127, 128, 254] {
         let bytes = changed(&written, |_, kind, _| *kind = taken);
         let batch = unpack(&bytes, &[]).expect("a batch");
-        assert_eq!((batch.facts.len(), batch.flaws.len()), (1, 0), "kind {taken}");
+        assert_eq!((batch.facts.len(), batch.errors.len()), (1, 0), "kind {taken}");
     }
 }
 
 #[test]
-fn what_is_longer_than_anybody_may_write_is_refused() {
+fn oversized_extension_fact_is_rejected() {
     let sized = |key, content| {
         let Fact::Other {
             origin,
@@ -104,7 +110,7 @@ fn what_is_longer_than_anybody_may_write_is_refused() {
         other.content = vec![2; content];
         Fact::Other { origin, stamp, other }
     };
-    let most = sized(OTHER_KEY_BYTES_MAX, OTHER_CONTENT_BYTES_MAX);
+    let most = sized(EXTENSION_KEY_BYTES_MAX, EXTENSION_CONTENT_BYTES_MAX);
     assert_eq!(
         unpack(&packed(std::slice::from_ref(&most), &[]), &[])
             .expect("a batch")
@@ -112,23 +118,23 @@ fn what_is_longer_than_anybody_may_write_is_refused() {
         [most]
     );
     for long in [
-        sized(OTHER_KEY_BYTES_MAX + 1, 1),
-        sized(1, OTHER_CONTENT_BYTES_MAX + 1),
+        sized(EXTENSION_KEY_BYTES_MAX + 1, 1),
+        sized(1, EXTENSION_CONTENT_BYTES_MAX + 1),
     ] {
-        assert_eq!(check(&long), Err(Flaw::TooLarge));
+        assert_eq!(check(&long), Err(FactDecodeError::TooLarge));
         assert_eq!(
             unpack(&packed(std::slice::from_ref(&long), &[]), &[])
                 .expect("a batch")
-                .flaws,
-            [Flaw::TooLarge]
+                .errors,
+            [FactDecodeError::TooLarge]
         );
-        let (key, value) = row(&long);
-        assert_eq!(fact(&key, &value), Err(Flaw::TooLarge));
+        let (key, value) = encode_row(&long);
+        assert_eq!(decode_row(&key, &value), Err(FactDecodeError::TooLarge));
     }
 }
 
 #[test]
-fn rows_of_two_entries_never_have_one_key() {
+fn distinct_entries_have_distinct_row_keys() {
     let mut random = fastrand::Rng::with_seed(2);
     let mut seen = BTreeMap::new();
     for _ in 0..20_000 {
@@ -146,7 +152,7 @@ fn rows_of_two_entries_never_have_one_key() {
         other.about = other.about.map(|_| SignalId::from_bytes([random.u8(0..2); 16]));
         let name = (other.kind, other.about, other.key.clone(), origin);
         let written = Fact::Other { origin, stamp, other };
-        let before = seen.insert(key(&written), name.clone());
+        let before = seen.insert(row_key(&written), name.clone());
         assert!(before.is_none_or(|before| before == name));
     }
 }

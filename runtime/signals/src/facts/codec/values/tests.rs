@@ -6,8 +6,8 @@ use super::*;
 use crate::facts::codec::tests;
 
 /// Writes some signal after a change, and reads it again.
-fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), Flaw> {
-    let mut written = tests::signal(&mut fastrand::Rng::with_seed(1), Origin::default());
+fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), FactDecodeError> {
+    let mut written = tests::signal(&mut fastrand::Rng::with_seed(1), FactOrigin::default());
     change(&mut written);
     let mut bytes = Vec::new();
     put_signal(&mut bytes, &written);
@@ -17,8 +17,8 @@ fn changed(change: impl FnOnce(&mut Signal)) -> Result<(), Flaw> {
 }
 
 #[test]
-fn a_list_above_the_bound_is_not_read() {
-    for (count, expected) in [(LIST_MAX, Ok(())), (LIST_MAX + 1, Err(Flaw::TooLarge))] {
+fn oversized_list_is_rejected() {
+    for (count, expected) in [(LIST_MAX, Ok(())), (LIST_MAX + 1, Err(FactDecodeError::TooLarge))] {
         let names = (0..count).map(|place| (place.to_string(), String::new()));
         let require: BTreeMap<String, String> = names.collect();
         let parents = vec![SignalId::from_bytes([1; 16]); count];
@@ -32,10 +32,10 @@ fn a_list_above_the_bound_is_not_read() {
 }
 
 #[test]
-fn a_text_above_the_bound_is_not_read() {
+fn oversized_text_is_rejected() {
     for (length, expected) in [
         (TEXT_BYTES_MAX, Ok(())),
-        (TEXT_BYTES_MAX + 1, Err(Flaw::TooLarge)),
+        (TEXT_BYTES_MAX + 1, Err(FactDecodeError::TooLarge)),
     ] {
         let text = || "x".repeat(length);
         let action = |schema: String, args: String| {

@@ -1,6 +1,8 @@
 //! Added plain words make a duplicate; a possible correction does not.
 
-use anthill_contracts::knowledge::signal::{BundleClass, Origin, Polarity, SignalBody, Trigger, Visibility};
+use anthill_contracts::knowledge::signal::{
+    BundleClass, FactOrigin, Polarity, SignalBody, Trigger, Visibility,
+};
 use anthill_contracts::ports::clock::Timestamp;
 
 use super::*;
@@ -19,7 +21,7 @@ fn signal(polarity: Polarity, text: &str) -> Signal {
         tokens: 10,
         trigger: Trigger::default(),
         parents: Vec::new(),
-        author: Origin { tenant: 1, node: 1 },
+        author: FactOrigin { tenant: 1, node: 1 },
         born_in: None,
         created: Timestamp(0),
         bundle: BundleClass::default(),
@@ -32,7 +34,7 @@ fn signal(polarity: Polarity, text: &str) -> Signal {
 fn only_added_plain_words_make_a_duplicate() {
     let plain = "Send the questions about a late invoice to billing with -d and separate fields with \",\".";
     let is_same = |from, to| {
-        says_the_same(
+        is_near_duplicate(
             &signal(Polarity::Do, plain),
             &signal(Polarity::Do, &plain.replace(from, to)),
         )
@@ -49,7 +51,7 @@ fn only_added_plain_words_make_a_duplicate() {
     ] {
         assert!(!is_same(from, to), "{to}");
     }
-    assert!(!says_the_same(
+    assert!(!is_near_duplicate(
         &signal(Polarity::Do, plain),
         &signal(Polarity::Avoid, plain)
     ));

@@ -3,15 +3,15 @@
 use super::*;
 
 #[test]
-fn a_time_above_the_bound_touches_nothing_beside_it() {
+fn oversized_timestamp_does_not_corrupt_adjacent_fields() {
     for at in [AT_MAX, AT_MAX + 1] {
-        let cell = Cell {
+        let cell = EvidenceCell {
             at,
             regime: 3,
             harm: 5,
-            ..Cell::default()
+            ..EvidenceCell::default()
         };
-        let kept = Packed::new(7, &cell).unpack(0);
+        let kept = PackedCell::new(7, &cell).unpack(0);
         assert_eq!((kept.at, kept.regime, kept.harm), (AT_MAX, 3, 5));
     }
 }

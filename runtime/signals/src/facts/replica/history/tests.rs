@@ -7,7 +7,7 @@ use super::*;
 use crate::facts::fact::{CellKey, Stamp};
 use crate::params::Params;
 
-const ORIGIN: Origin = Origin { tenant: 1, node: 1 };
+const ORIGIN: FactOrigin = FactOrigin { tenant: 1, node: 1 };
 
 fn key(number: u8) -> CellKey {
     CellKey {
@@ -18,13 +18,13 @@ fn key(number: u8) -> CellKey {
 }
 
 fn write(replica: &mut Replica, number: u8, seq: u32) {
-    let cell = Cell {
+    let cell = EvidenceCell {
         stamp: Stamp {
             inc: 1,
             seq: seq.into(),
         },
         total: seq,
-        ..Cell::default()
+        ..EvidenceCell::default()
     };
     let origin = ORIGIN;
     let key = key(number);
@@ -62,7 +62,7 @@ proptest! {
                 }
                 2 => {
                     // A restart.
-                    replica.history = History::default();
+                    replica.history = UndoLog::default();
                     for version in copies.keys() {
  replica.history.pin(*version);
  }
@@ -89,12 +89,12 @@ proptest! {
 }
 
 #[test]
-fn a_removed_entry_is_gone_in_every_version_and_leaves_no_record() {
+fn removed_entry_disappears_from_every_version() {
     let mut replica = Replica::new(&Params::default());
     write(&mut replica, 0, 1);
     replica.history.pin(1);
     write(&mut replica, 0, 2);
-    replica.remove(Entry::Cell(key(0), ORIGIN));
+    replica.remove(EntryKey::Cell(key(0), ORIGIN));
     assert_eq!(read(&mut replica, Some(1)), BTreeMap::new());
     assert_eq!(replica.history.record_count(), 0);
 }

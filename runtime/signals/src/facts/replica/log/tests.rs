@@ -1,20 +1,20 @@
 //! Limits on the number of tracked streams.
 
-use anthill_contracts::knowledge::signal::Origin;
+use anthill_contracts::knowledge::signal::FactOrigin;
 
 use super::*;
 
-fn stream(number: usize) -> Stream {
+fn stream(number: usize) -> OriginStream {
     let node = number as u64;
-    Stream {
-        origin: Origin { tenant: 1, node },
+    OriginStream {
+        origin: FactOrigin { tenant: 1, node },
         inc: 1,
     }
 }
 
 #[test]
-fn a_stream_above_the_bound_gets_no_number() {
-    let mut logs = Logs::default();
+fn stream_over_the_limit_is_not_interned() {
+    let mut logs = StreamLogs::default();
     for number in 0..STREAMS_MAX {
         assert!(logs.intern(stream(number)).is_some(), "{number}");
     }
@@ -23,19 +23,22 @@ fn a_stream_above_the_bound_gets_no_number() {
 }
 
 #[test]
-fn idle_streams_are_made_up_to_their_bound_and_forgotten_above_it() {
+fn idle_streams_are_capped_and_evicted() {
     let seen = 1;
     let later = 2;
-    let mut logs = Logs::default();
+    let mut logs = StreamLogs::default();
     for number in 0..IDLE_STREAMS_MAX {
-        assert!(logs.find_or_idle(stream(number), seen).is_some(), "{number}");
+        assert!(
+            logs.find_or_insert_idle(stream(number), seen).is_some(),
+            "{number}"
+        );
     }
     let one_more = stream(IDLE_STREAMS_MAX);
-    assert!(logs.find_or_idle(one_more, seen).is_none());
-    logs.forget_silent(later);
+    assert!(logs.find_or_insert_idle(one_more, seen).is_none());
+    logs.prune_idle(later);
     assert_eq!(logs.iter().count(), IDLE_STREAMS_MAX);
     // A fact of it makes room for itself all the same.
     assert!(logs.intern(one_more).is_some());
-    logs.forget_silent(later);
+    logs.prune_idle(later);
     assert_eq!(logs.iter().count(), 0);
 }

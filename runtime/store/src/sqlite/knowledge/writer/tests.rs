@@ -7,7 +7,7 @@ use crate::sqlite::knowledge::KnowledgeDb;
 
 /// A small row changes whole pages, so the log grows much faster than the data.
 #[tokio::test]
-async fn the_log_stays_near_its_threshold_however_small_the_batches() {
+async fn wal_stays_near_its_threshold_with_small_batches() {
     let folder = tempfile::tempdir().expect("a folder");
     let options = StoreOptions {
         checkpoint_bytes: 128 * 1024,

@@ -1,6 +1,6 @@
 //! Random fault schedules, and the invariants that must hold at their end.
 
-use anthill_signals::facts::replica::{Delta, Span};
+use anthill_signals::facts::replica::{Delta, VersionSpan};
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn schedule(seed: u64) -> u64 {
                 let number = u32::try_from(chance.below(12)).expect("small");
                 network.write(node, |writer, replica, _| {
                     writer
-                        .signal(replica, signal(number, Visibility::Tenant))
+                        .claim_if_new(replica, signal(number, Visibility::Tenant))
                         .into_iter()
                         .collect()
                 });
@@ -34,7 +34,12 @@ fn schedule(seed: u64) -> u64 {
                 let number = u32::try_from(chance.below(12)).expect("small");
                 let id = signal(number, Visibility::Tenant).id;
                 network.write(node, |writer, replica, now| {
-                    vec![writer.tomb(replica, Target::Signal(id), Why::Quarantine, now)]
+                    vec![writer.write_tombstone(
+                        replica,
+                        TombstoneTarget::Signal(id),
+                        TombstoneReason::Quarantine,
+                        now,
+                    )]
                 });
                 revoked.push(id);
             }
@@ -51,16 +56,16 @@ fn schedule(seed: u64) -> u64 {
                 let key = key(chance.below(20));
                 let y = if chance.is(0.5) { fixed::ONE } else { 0 };
                 network.write(node, |writer, replica, now| {
-                    vec![writer.cell(replica, key, now, |cell| {
-                        cell.slow = cell.slow.with(y, y / 2);
+                    vec![writer.update_cell(replica, key, now, |cell| {
+                        cell.slow = cell.slow.with_run(y, y / 2);
                         cell.total += 1;
                     })]
                 });
             }
         }
         for (node, known) in network.nodes.iter().zip(&mut known) {
-            known.extend(revoked.iter().filter(|id| node.replica.is_dead(**id)));
-            let revived = known.iter().find(|id| !node.replica.is_dead(**id));
+            known.extend(revoked.iter().filter(|id| node.replica.is_signal_revoked(**id)));
+            let revived = known.iter().find(|id| !node.replica.is_signal_revoked(**id));
             assert_eq!(revived, None, "came back to life, seed {seed}");
         }
     }
@@ -91,7 +96,7 @@ fn are_equal(network: &Network) -> bool {
 }
 
 #[test]
-fn random_schedules_end_in_equal_replicas_soon_and_revive_nothing() {
+fn random_schedules_converge_quickly_without_reviving_facts() {
     for seed in 0..300 {
         let rounds = schedule(seed);
         // Eight nodes: ten times the logarithm of their number.
@@ -100,7 +105,7 @@ fn random_schedules_end_in_equal_replicas_soon_and_revive_nothing() {
 }
 
 #[test]
-fn a_node_that_died_catches_up_and_writes_on() {
+fn crashed_node_catches_up_and_resumes_writing() {
     let quiet = Faults {
         loss: 0.0,
         twice: 0.0,
@@ -113,7 +118,7 @@ fn a_node_that_died_catches_up_and_writes_on() {
             network.restart(2);
         }
         network.write(place % 4, |writer, replica, now| {
-            vec![writer.cell(replica, key(place), now, |cell| cell.total += 1)]
+            vec![writer.update_cell(replica, key(place), now, |cell| cell.total += 1)]
         });
         network.run(30);
     }
@@ -136,7 +141,7 @@ fn a_partition_heals_within_a_few_rounds() {
     }
     for place in 0..400 {
         network.write(place % 32, |writer, replica, now| {
-            vec![writer.cell(replica, key(place % 50), now, |cell| cell.total += 1)]
+            vec![writer.update_cell(replica, key(place % 50), now, |cell| cell.total += 1)]
         });
         network.run(20);
     }
@@ -153,7 +158,7 @@ fn a_partition_heals_within_a_few_rounds() {
 }
 
 #[test]
-fn an_entry_that_a_disk_has_lost_comes_back_within_the_minute() {
+fn entry_lost_from_disk_is_repaired_within_a_minute() {
     let quiet = Faults {
         loss: 0.0,
         twice: 0.0,
@@ -163,7 +168,7 @@ fn an_entry_that_a_disk_has_lost_comes_back_within_the_minute() {
     let mut network = Network::new(3, quiet, 5);
     for place in 0..600 {
         network.write(place % 3, |writer, replica, now| {
-            vec![writer.cell(replica, key(place), now, |cell| cell.total += 1)]
+            vec![writer.update_cell(replica, key(place), now, |cell| cell.total += 1)]
         });
         network.run(10);
     }
@@ -175,7 +180,7 @@ fn an_entry_that_a_disk_has_lost_comes_back_within_the_minute() {
     let mut spoilt = Replica::new(&Params::default());
     let spans = versions
         .iter()
-        .map(|(stream, upto)| Span {
+        .map(|(stream, upto)| VersionSpan {
             stream: *stream,
             after: 0,
             upto: *upto,
@@ -187,7 +192,7 @@ fn an_entry_that_a_disk_has_lost_comes_back_within_the_minute() {
         .filter(|(place, _)| place % 40 != 7)
         .map(|(_, fact)| fact)
         .collect();
-    spoilt.absorb(Delta { spans, facts }, network.now, |_, _| {});
+    spoilt.merge_delta(Delta { spans, facts }, network.now, |_, _| {});
     network.nodes[1].replica = spoilt;
     network.run(5000);
     assert!(!are_equal(&network), "versions alone do not show it");

@@ -17,7 +17,7 @@ async fn the_first_approvals_are_named_and_the_rest_are_counted() {
     }
     let wall = wall_of(&store_with(folder.path(), [journal]).await, "shop");
     let mut reasons = explain(&wall, job_id).await.expect("a job").reasons;
-    reasons.retain(|reason| reason.kind == Kind::Approval);
+    reasons.retain(|reason| reason.kind == ReasonKind::Approval);
     assert_eq!(
         reasons[0].text,
         "a call of `refund` is waiting for approval (0 of 2) under rule `refunds`"
@@ -38,8 +38,8 @@ async fn a_job_that_has_ended_names_its_effects_in_doubt() {
     journal.cancel();
     let wall = wall_of(&store_with(folder.path(), [journal]).await, "shop");
     let reasons = explain(&wall, job_id).await.expect("a job").reasons;
-    let kinds: Vec<Kind> = reasons.iter().map(|reason| reason.kind).collect();
-    assert_eq!(kinds, [Kind::Ended, Kind::InDoubt]);
+    let kinds: Vec<ReasonKind> = reasons.iter().map(|reason| reason.kind).collect();
+    assert_eq!(kinds, [ReasonKind::Ended, ReasonKind::InDoubt]);
     let remedy = reasons[1].remedy.as_deref().unwrap_or_default();
     assert!(
         remedy.contains(&format!("`anthill effect resolve {call_id}`")),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anthill_actors::gate::turns::Standing;
+use anthill_actors::gate::slots::QueuePosition;
 use anthill_contracts::codes;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::level::Level;
+use anthill_contracts::job::degradation::DegradationLevel;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::ports::model::ModelError;
 use anthill_contracts::ports::operations::Period;
@@ -19,11 +19,11 @@ use crate::services::jobs::TEXT_CHARS_MAX;
 const NOW: Timestamp = Timestamp(36_000_000);
 
 /// A kind, and what its text and its remedy say among other things.
-type Expected<'a> = (Kind, &'a str, &'a str);
+type Expected<'a> = (ReasonKind, &'a str, &'a str);
 
 /// A job of which nothing else is known; its journal grew a second ago.
-fn facts(status: JobStatus, reason: Option<ReasonCode>, led: Led) -> Facts {
-    Facts {
+fn facts(status: JobStatus, reason: Option<ReasonCode>, lead: LeadPresence) -> WhyFacts {
+    WhyFacts {
         now: NOW,
         caller: None,
         job: JobRow {
@@ -33,29 +33,29 @@ fn facts(status: JobStatus, reason: Option<ReasonCode>, led: Led) -> Facts {
             updated_at: Timestamp(NOW.0 - 1_000),
             ..job_row()
         },
-        led,
+        lead,
         calls: Vec::new(),
-        tasks: SeenTasks::default(),
+        tasks: WhyTaskSummary::default(),
         plan: ["read", "write"].map(node).into_iter().collect(),
         workers_max: 8,
-        outlook: None,
+        gate_status: None,
         delays: BTreeMap::new(),
     }
 }
 
-fn paused(reason: ReasonCode) -> Facts {
-    facts(JobStatus::Paused, Some(reason), Led::Not(None))
+fn paused(reason: ReasonCode) -> WhyFacts {
+    facts(JobStatus::Paused, Some(reason), LeadPresence::Absent(None))
 }
 
 /// A job that a lead works on, in this process.
-fn running(tasks: impl IntoIterator<Item = TaskRow>) -> Facts {
-    let mut facts = facts(JobStatus::Running, None, Led::Now);
+fn running(tasks: impl IntoIterator<Item = TaskRow>) -> WhyFacts {
+    let mut facts = facts(JobStatus::Running, None, LeadPresence::Running);
     for task in tasks {
-        facts.tasks.take(task);
+        facts.tasks.add_task(task);
     }
-    facts.outlook = Some(Outlook {
+    facts.gate_status = Some(GateStatus {
         hold: None,
-        is_short: false,
+        is_blocked_by_budget: false,
         workers: Vec::new(),
         waits: Vec::new(),
         requests: Vec::new(),
@@ -97,7 +97,7 @@ fn task(node: &str, status: TaskStatus) -> TaskRow {
         role: None,
         tiers: Vec::new(),
         question: None,
-        level: Level::Usual,
+        level: DegradationLevel::Usual,
         child: None,
         attempt_at: None,
         dropped: false,
@@ -120,7 +120,7 @@ fn asking(text: &str) -> TaskRow {
 
 fn hold(tenant: Option<TenantId>) -> Hold {
     Hold {
-        scope: Scope::Role("reader".to_owned()),
+        scope: WorkScope::Role("reader".to_owned()),
         tenant,
         by: "ops".to_owned(),
         because: "it reads too much".to_owned(),
@@ -133,8 +133,8 @@ fn model() -> ModelName {
     "cloud/large".parse().expect("it is a name")
 }
 
-fn request(phase: Phase) -> Request {
-    Request {
+fn request(phase: RequestPhase) -> InFlightRequest {
+    InFlightRequest {
         model: model(),
         since: Timestamp(NOW.0 - 9_000),
         phase,
@@ -142,34 +142,34 @@ fn request(phase: Phase) -> Request {
 }
 
 /// Adds what waits for its turn: one thing, behind three of its tenant.
-fn waits(mut facts: Facts, of: Awaited, limit: Limit) -> Facts {
-    let standing = Standing {
+fn waits(mut facts: WhyFacts, target: SlotKind, limit: BlockingLimit) -> WhyFacts {
+    let position = QueuePosition {
         waiting: 1,
-        before: 3,
+        ahead: 3,
         waited: Duration::from_secs(20),
         limit,
     };
-    let outlook = facts.outlook.as_mut().expect("its daemon is asked");
-    outlook.waits.push(TurnWait { of, standing });
+    let outlook = facts.gate_status.as_mut().expect("its daemon is asked");
+    outlook.waits.push(SlotWait { target, position });
     facts
 }
 
 /// Adds a request to a model that is delayed.
-fn delayed(mut facts: Facts, outage: Option<&str>) -> Facts {
+fn delayed(mut facts: WhyFacts, outage: Option<&str>) -> WhyFacts {
     let delay = ModelDelay {
         outage: outage.map(|why| (Timestamp(60_000), why.to_owned())),
         until: Some(Timestamp(NOW.0 + 1_000)),
     };
     facts.delays.insert(model(), delay);
-    let outlook = facts.outlook.as_mut().expect("its daemon is asked");
-    outlook.requests.push(request(Phase::Provider));
+    let outlook = facts.gate_status.as_mut().expect("its daemon is asked");
+    outlook.requests.push(request(RequestPhase::AwaitingProvider));
     facts
 }
 
-fn check(facts: &Facts, expected: &[Expected<'_>]) {
-    let why = facts.why();
-    let kinds: Vec<Kind> = why.reasons.iter().map(|reason| reason.kind).collect();
-    let expected_kinds: Vec<Kind> = expected.iter().map(|(kind, ..)| *kind).collect();
+fn check(facts: &WhyFacts, expected: &[Expected<'_>]) {
+    let why = facts.explain();
+    let kinds: Vec<ReasonKind> = why.reasons.iter().map(|reason| reason.kind).collect();
+    let expected_kinds: Vec<ReasonKind> = expected.iter().map(|(kind, ..)| *kind).collect();
     assert_eq!(kinds, expected_kinds, "{why:?}");
     for (reason, (_, text, remedy)) in why.reasons.iter().zip(expected) {
         assert!(reason.text.contains(text), "`{text}`: {reason:?}");
@@ -177,40 +177,40 @@ fn check(facts: &Facts, expected: &[Expected<'_>]) {
         let remedy = remedy.replace("JOB", &job_row().job_id.to_string());
         assert!(told.contains(&remedy), "`{remedy}`: {reason:?}");
     }
-    let moves = expected_kinds.contains(&Kind::Work);
+    let moves = expected_kinds.contains(&ReasonKind::Work);
     assert_eq!(why.moves, moves, "{why:?}");
 }
 
 #[test]
 fn a_parked_task_is_neither_queued_nor_silent() {
-    let parked = |mut facts: Facts| {
-        facts.tasks.take_parked(task("read", TaskStatus::Pending));
-        facts.calls = vec![told(Kind::Approval, "a call waits")];
+    let parked = |mut facts: WhyFacts| {
+        facts.tasks.add_parked(task("read", TaskStatus::Pending));
+        facts.calls = vec![new_reason(ReasonKind::Approval, "a call waits")];
         facts
     };
-    let waits = (Kind::Approval, "a call waits", "");
+    let waits = (ReasonKind::Approval, "a call waits", "");
     let mut quiet = parked(running([]));
     quiet.job.updated_at = Timestamp(0);
     check(&quiet, &[waits]);
     let mut full = parked(running([task("read", TaskStatus::Running)]));
     full.workers_max = 1;
-    check(&full, &[waits, (Kind::Work, "working on `read`", "")]);
+    check(&full, &[waits, (ReasonKind::Work, "working on `read`", "")]);
     let mut both = parked(paused(ReasonCode::AwaitingApproval));
-    both.tasks.take(asking("Where to?"));
-    check(&both, &[waits, (Kind::Question, "Where to?", "")]);
+    both.tasks.add_task(asking("Where to?"));
+    check(&both, &[waits, (ReasonKind::Question, "Where to?", "")]);
 }
 
 #[test]
-fn a_job_that_has_ended_says_how() {
-    let ended = |status, reason| facts(status, reason, Led::Not(None));
+fn an_ended_job_reports_its_outcome() {
+    let ended = |status, reason| facts(status, reason, LeadPresence::Absent(None));
     check(
         &ended(JobStatus::Succeeded, None),
-        &[(Kind::Ended, "the job succeeded", "")],
+        &[(ReasonKind::Ended, "the job succeeded", "")],
     );
     check(
         &ended(JobStatus::Failed, Some(ReasonCode::PlanInvalid)),
         &[(
-            Kind::Ended,
+            ReasonKind::Ended,
             "the job failed: it says why (plan_invalid)",
             "`anthill explain ",
         )],
@@ -218,7 +218,7 @@ fn a_job_that_has_ended_says_how() {
 }
 
 #[test]
-fn a_job_that_has_paused_over_a_provider_names_the_command_for_all_such_jobs() {
+fn provider_pause_suggests_resuming_the_whole_provider() {
     let provider = "cloud".to_owned();
     let detail = "HTTP 500".to_owned();
     for error in [
@@ -238,78 +238,86 @@ fn a_job_that_has_paused_over_a_provider_names_the_command_for_all_such_jobs() {
         facts.job.submitter = Some("key ci".to_owned());
         check(
             &facts,
-            &[(Kind::Fault, "HTTP 500", "`anthill resume provider:cloud`")],
+            &[(ReasonKind::Fault, "HTTP 500", "`anthill resume provider:cloud`")],
         );
     }
 }
 
 #[test]
-fn a_paused_job_says_what_it_waits_for_and_what_to_type() {
+fn a_paused_job_reports_its_reason_and_remedy() {
     check(
         &paused(ReasonCode::BudgetExhausted(Dimension::Usd)),
         &[(
-            Kind::JobBudget,
+            ReasonKind::JobBudget,
             "the job reached its usd limit",
             "`anthill job resume JOB --budget usd=LIMIT`",
         )],
     );
     check(
         &paused(ReasonCode::Poison),
-        &[(Kind::SetAside, "it says why", "`anthill job resume JOB`")],
+        &[(ReasonKind::SetAside, "it says why", "`anthill job resume JOB`")],
     );
     check(
         &paused(ReasonCode::SecretMissing),
-        &[(Kind::Fault, "it says why (secret_missing)", "`anthill explain ")],
+        &[(
+            ReasonKind::Fault,
+            "it says why (secret_missing)",
+            "`anthill explain ",
+        )],
     );
     check(
         &paused(ReasonCode::Interrupted),
-        &[(Kind::Left, "has stopped", "`anthill job resume JOB`")],
+        &[(ReasonKind::Left, "has stopped", "`anthill job resume JOB`")],
     );
     let mut asks = paused(ReasonCode::Unanswered);
-    asks.tasks.take(asking("Where to?"));
+    asks.tasks.add_task(asking("Where to?"));
     check(
         &asks,
         &[(
-            Kind::Question,
+            ReasonKind::Question,
             "`read` is waiting for an answer: Where to? (north, south)",
             "`anthill job answer JOB read ANSWER`",
         )],
     );
-    assert_eq!(asks.why().reasons[0].until, Some(Timestamp(NOW.0 + 5)));
+    assert_eq!(asks.explain().reasons[0].until, Some(Timestamp(NOW.0 + 5)));
 }
 
 #[test]
-fn a_job_that_has_met_an_obstacle_names_it_until_it_is_gone() {
+fn a_blocker_is_reported_until_it_clears() {
     let tenant: TenantId = "red".parse().expect("it is a name");
-    let met = |obstacle: Obstacle| {
+    let met = |obstacle: Blocker| {
         let mut facts = paused(ReasonCode::Held);
         facts.job.obstacle = Some(Box::new(obstacle));
         facts
     };
-    let mut held = met(Obstacle::Hold(hold(Some(tenant.clone()))));
+    let mut held = met(Blocker::Hold(hold(Some(tenant.clone()))));
     let text = "`role:reader` is paused by ops: it reads too much";
     check(
         &held,
-        &[(Kind::Held, text, "`anthill resume role:reader --tenant red`")],
+        &[(
+            ReasonKind::Held,
+            text,
+            "`anthill resume role:reader --tenant red`",
+        )],
     );
     held.caller = Some(tenant.clone());
-    check(&held, &[(Kind::Held, text, "`anthill resume role:reader`")]);
-    let outlook = |hold: Option<Hold>, is_short: bool| Outlook {
+    check(&held, &[(ReasonKind::Held, text, "`anthill resume role:reader`")]);
+    let outlook = |hold: Option<Hold>, is_blocked_by_budget: bool| GateStatus {
         hold,
-        is_short,
+        is_blocked_by_budget,
         workers: Vec::new(),
         waits: Vec::new(),
         requests: Vec::new(),
     };
-    held.outlook = Some(outlook(Some(hold(None)), false));
+    held.gate_status = Some(outlook(Some(hold(None)), false));
     let by_others = "an operator of all tenants runs `anthill resume role:reader`";
-    check(&held, &[(Kind::Held, text, by_others)]);
-    held.outlook = Some(outlook(None, false));
-    let gone = (Kind::Place, "no longer blocked", "`anthill job resume JOB`");
+    check(&held, &[(ReasonKind::Held, text, by_others)]);
+    held.gate_status = Some(outlook(None, false));
+    let gone = (ReasonKind::Place, "no longer blocked", "`anthill job resume JOB`");
     check(&held, &[gone]);
 
     let until = Some(Timestamp(NOW.0 + 9));
-    let mut short = met(Obstacle::Budget(Shortfall {
+    let mut short = met(Blocker::Budget(Shortfall {
         whose: Some(tenant),
         period: Period::Day,
         dimension: Dimension::Usd,
@@ -319,97 +327,113 @@ fn a_job_that_has_met_an_obstacle_names_it_until_it_is_gone() {
         spent: Some(4_951_000),
     }));
     let used_up = (
-        Kind::TenantBudget,
+        ReasonKind::TenantBudget,
         "the budget of tenant `red` for this day is exhausted: $4.951 of $5.00 spent, the next call may cost $0.07",
         "raises `serve.tenants.red.budget.day`",
     );
     check(&short, &[used_up]);
-    assert_eq!(short.why().reasons[0].until, until);
-    short.outlook = Some(outlook(None, true));
+    assert_eq!(short.explain().reasons[0].until, until);
+    short.gate_status = Some(outlook(None, true));
     check(&short, &[used_up]);
-    short.outlook = Some(outlook(None, false));
+    short.gate_status = Some(outlook(None, false));
     check(&short, &[gone]);
 }
 
 #[test]
-fn a_job_without_a_lead_says_why_none_works_on_it() {
+fn a_job_without_a_lead_reports_the_cause() {
     let full = UserError::new(&codes::DISK_FULL, "no space is left");
     check(
-        &facts(JobStatus::Running, None, Led::Not(Some(full))),
+        &facts(JobStatus::Running, None, LeadPresence::Absent(Some(full))),
         &[(
-            Kind::Broken,
+            ReasonKind::Broken,
             "AH0203: no space is left",
             "`anthill job resume JOB`",
         )],
     );
     // When it was killed is not known, only when it has last written.
-    let killed = facts(JobStatus::Running, None, Led::Not(None));
+    let killed = facts(JobStatus::Running, None, LeadPresence::Absent(None));
     let text = "is gone; it last wrote at 1970-01-01T09:59Z";
-    check(&killed, &[(Kind::Left, text, "`anthill job resume JOB`")]);
-    assert_eq!(killed.why().reasons[0].since, None);
+    check(&killed, &[(ReasonKind::Left, text, "`anthill job resume JOB`")]);
+    assert_eq!(killed.explain().reasons[0].since, None);
     for (room, text, remedy) in [
         (
-            Room::OfTenant(3),
+            StartBlocker::TenantLimit(3),
             "the tenant has reached its limit of 3 jobs",
             ".jobs_max`",
         ),
-        (Room::OfNode, "other open jobs first", "`anthill job resume JOB`"),
-        (Room::Suspected, "crashed repeatedly", "`anthill job resume JOB`"),
-        (Room::OfCluster, "on any node", "`serve.jobs_max`"),
         (
-            Room::Lacking("`folder:docs`".to_owned()),
+            StartBlocker::NodeBusy,
+            "other open jobs first",
+            "`anthill job resume JOB`",
+        ),
+        (
+            StartBlocker::Suspected,
+            "crashed repeatedly",
+            "`anthill job resume JOB`",
+        ),
+        (StartBlocker::Unclaimed, "on any node", "`serve.jobs_max`"),
+        (
+            StartBlocker::MissingResources("`folder:docs`".to_owned()),
             "has `folder:docs`",
             "missing folder",
         ),
-        (Room::Trial, "one per node", "start another node"),
-        (Room::OwnerSilent, "does not respond", "lease expires"),
+        (StartBlocker::Trial, "one per node", "start another node"),
+        (
+            StartBlocker::OwnerUnresponsive,
+            "does not respond",
+            "lease expires",
+        ),
     ] {
-        let waiting = facts(JobStatus::Paused, Some(ReasonCode::Interrupted), Led::Soon(room));
-        check(&waiting, &[(Kind::Place, text, remedy)]);
+        let waiting = facts(
+            JobStatus::Paused,
+            Some(ReasonCode::Interrupted),
+            LeadPresence::Pending(room),
+        );
+        check(&waiting, &[(ReasonKind::Place, text, remedy)]);
     }
 }
 
 #[test]
-fn a_running_job_names_whose_limit_it_has_met_and_no_other_tenant() {
+fn queued_job_names_its_limit_but_no_other_tenant() {
     let one = || running([task("read", TaskStatus::Running)]);
-    let tool = Scope::Tool("web_fetch".to_owned());
-    let provider = Scope::Provider("cloud".to_owned());
+    let tool = WorkScope::Tool("web_fetch".to_owned());
+    let provider = WorkScope::Provider("cloud".to_owned());
     for (of, limit, text, remedy) in [
         (
-            Awaited::Agent,
-            Limit::Tenant(2),
+            SlotKind::Agent,
+            BlockingLimit::Tenant(2),
             "the tenant may run at most 2 agents at once",
             ".agents_max`",
         ),
         (
-            Awaited::Agent,
-            Limit::Scope(Scope::Role("reader".to_owned()), 1),
+            SlotKind::Agent,
+            BlockingLimit::Scope(WorkScope::Role("reader".to_owned()), 1),
             "`role:reader` may run at most 1 agent at once",
             "`serve.at_once.\"role:reader\"`",
         ),
         (
-            Awaited::Agent,
-            Limit::Places(4),
+            SlotKind::Agent,
+            BlockingLimit::Total(4),
             "the node may run at most 4 agents at once",
             "`serve.agents_max`",
         ),
         (
-            Awaited::Callee(tool),
-            Limit::Places(1),
+            SlotKind::Callee(tool),
+            BlockingLimit::Total(1),
             "`tool:web_fetch` accepts at most 1 call at once",
             "`serve.at_once.\"tool:web_fetch\"`",
         ),
         (
-            Awaited::Callee(provider),
-            Limit::Places(6),
+            SlotKind::Callee(provider),
+            BlockingLimit::Total(6),
             "`provider:cloud` accepts at most 6 calls at once",
             "`models.providers.cloud.concurrency_max`",
         ),
     ] {
         let facts = waits(one(), of, limit);
         let told = format!("{text}, and the tenant has 3 ahead in the queue; waiting: 1 ");
-        check(&facts, &[(Kind::Turn, told.as_str(), remedy)]);
-        let since = facts.why().reasons[0].since;
+        check(&facts, &[(ReasonKind::Turn, told.as_str(), remedy)]);
+        let since = facts.explain().reasons[0].since;
         assert_eq!(since, Some(Timestamp(NOW.0 - 20_000)));
     }
     // Its own limit: both tasks of `read` could begin.
@@ -423,8 +447,8 @@ fn a_running_job_names_whose_limit_it_has_met_and_no_other_tenant() {
     check(
         &full,
         &[
-            (Kind::Turn, own, "`work.workers_max`"),
-            (Kind::Work, "working on `read`", ""),
+            (ReasonKind::Turn, own, "`work.workers_max`"),
+            (ReasonKind::Work, "working on `read`", ""),
         ],
     );
 }
@@ -435,25 +459,33 @@ fn requests_that_wait_name_their_provider_or_the_budget() {
     check(
         &delayed(one(), Some("HTTP 503")),
         &[(
-            Kind::Provider,
+            ReasonKind::Provider,
             "the provider `cloud` has been unavailable since 1970-01-01T00:01Z",
             "`anthill doctor --server`",
         )],
     );
     // That requests wait behind each other says no more.
-    let behind = waits(delayed(one(), None), Awaited::Model(model()), Limit::Places(1));
+    let behind = waits(
+        delayed(one(), None),
+        SlotKind::Model(model()),
+        BlockingLimit::Total(1),
+    );
     check(
         &behind,
-        &[(Kind::Provider, "`cloud/large` is rate limited", "automatically")],
+        &[(
+            ReasonKind::Provider,
+            "`cloud/large` is rate limited",
+            "automatically",
+        )],
     );
     let mut unpaid = one();
-    let outlook = unpaid.outlook.as_mut().expect("its daemon is asked");
-    outlook.requests.push(request(Phase::Budget));
-    check(&unpaid, &[(Kind::TenantBudget, "waiting: 1 request", "")]);
+    let outlook = unpaid.gate_status.as_mut().expect("its daemon is asked");
+    outlook.requests.push(request(RequestPhase::AwaitingBudget));
+    check(&unpaid, &[(ReasonKind::TenantBudget, "waiting: 1 request", "")]);
 }
 
 #[test]
-fn a_job_that_only_works_says_so_until_it_has_been_silent_for_long() {
+fn working_job_is_reported_silent_after_long_inactivity() {
     let attempt_at = Some(Timestamp(NOW.0 - 5));
     let again = TaskRow {
         attempt: 5,
@@ -461,22 +493,25 @@ fn a_job_that_only_works_says_so_until_it_has_been_silent_for_long() {
         ..task("read", TaskStatus::Running)
     };
     let fifth = running([again]);
-    check(&fifth, &[(Kind::Work, "working on `read`, attempt 5", "")]);
-    assert_eq!(fifth.why().reasons[0].since, attempt_at);
+    check(&fifth, &[(ReasonKind::Work, "working on `read`, attempt 5", "")]);
+    assert_eq!(fifth.explain().reasons[0].since, attempt_at);
     let mut working = running([task("read", TaskStatus::Running)]);
-    check(&working, &[(Kind::Work, "working on `read`", "")]);
+    check(&working, &[(ReasonKind::Work, "working on `read`", "")]);
     working.job.updated_at = Timestamp(NOW.0 - SILENCE_MS);
-    check(&working, &[(Kind::Work, "working on `read`", "")]);
+    check(&working, &[(ReasonKind::Work, "working on `read`", "")]);
     working.job.updated_at = Timestamp(NOW.0 - SILENCE_MS - 1);
-    let outlook = working.outlook.as_mut().expect("its daemon is asked");
-    outlook.requests.push(request(Phase::Out));
+    let outlook = working.gate_status.as_mut().expect("its daemon is asked");
+    outlook.requests.push(request(RequestPhase::Sent));
     let silent = "running: `read`; a request to `cloud/large` has been in flight since";
-    check(&working, &[(Kind::Silent, silent, "`anthill kill job:JOB`")]);
+    check(
+        &working,
+        &[(ReasonKind::Silent, silent, "`anthill kill job:JOB`")],
+    );
 }
 
 /// The deepest comes first: a job that is held back has no use for an answer or a mended plan before that.
 #[test]
-fn several_reasons_are_all_told_the_deepest_first() {
+fn all_reasons_are_listed_root_cause_first() {
     let failed = TaskRow {
         detail: Some("no such page".to_owned()),
         ..task("read", TaskStatus::Failed)
@@ -485,48 +520,48 @@ fn several_reasons_are_all_told_the_deepest_first() {
     let gone = (0..=NAMED_MAX).map(|number| task(&format!("gone-{number}"), TaskStatus::Failed));
     let others = [failed, task(PLANNING, TaskStatus::Running), asking("Where to?")];
     let mut facts = running(gone.chain(others));
-    let outlook = facts.outlook.as_mut().expect("its daemon is asked");
+    let outlook = facts.gate_status.as_mut().expect("its daemon is asked");
     outlook.hold = Some(hold(None));
     check(
         &facts,
         &[
             (
-                Kind::Held,
+                ReasonKind::Held,
                 "`role:reader` is paused",
                 "`anthill resume role:reader`",
             ),
             (
-                Kind::Question,
+                ReasonKind::Question,
                 "Where to?",
                 "`anthill job answer JOB read ANSWER`",
             ),
             (
-                Kind::Failure,
+                ReasonKind::Failure,
                 "`read` failed: no such page; this blocks `write`",
                 "`anthill job transcript JOB ",
             ),
-            (Kind::Repair, "a planner is revising the plan", ""),
-            (Kind::Work, "working on `#plan`", ""),
+            (ReasonKind::Repair, "a planner is revising the plan", ""),
+            (ReasonKind::Work, "working on `#plan`", ""),
         ],
     );
 }
 
 #[test]
-fn the_answer_is_short_however_large_the_job_is() {
+fn reasons_are_limited_for_large_jobs() {
     let many = 10_000;
     let statuses = [TaskStatus::Running, TaskStatus::Failed, TaskStatus::Pending];
     let tasks = (0..many).flat_map(|_| statuses.map(|status| task("read", status)));
     let questions = (0..many).map(|_| asking(&"why ".repeat(TEXT_CHARS_MAX)));
     let mut facts = running(tasks.chain(questions));
     for number in 0..100 {
-        let tool = Scope::Tool(format!("t{number}"));
-        facts = waits(facts, Awaited::Callee(tool), Limit::Places(1));
+        let tool = WorkScope::Tool(format!("t{number}"));
+        facts = waits(facts, SlotKind::Callee(tool), BlockingLimit::Total(1));
     }
-    let why = facts.why();
-    assert_eq!(why.reasons.len(), Why::REASONS_MAX);
+    let why = facts.explain();
+    assert_eq!(why.reasons.len(), JobExplanation::REASONS_MAX);
     assert!(why.moves, "more are at work than wait");
-    let of_kind = |kind: Kind| why.reasons.iter().filter(|reason| reason.kind == kind).count();
-    assert_eq!(of_kind(Kind::Question), NAMED_MAX);
+    let of_kind = |kind: ReasonKind| why.reasons.iter().filter(|reason| reason.kind == kind).count();
+    assert_eq!(of_kind(ReasonKind::Question), NAMED_MAX);
     let longest = why.reasons.iter().map(|reason| reason.text.chars().count()).max();
     assert!(longest < Some(2 * TEXT_CHARS_MAX), "{longest:?}");
 }

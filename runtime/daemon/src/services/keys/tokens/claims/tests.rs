@@ -119,7 +119,7 @@ fn a_table_maps_verified_addresses_by_their_domain() {
 }
 
 #[test]
-fn a_display_name_follows_the_subject_and_never_identifies_the_caller() {
+fn display_name_is_appended_but_never_the_identity() {
     let mail = "bo@shop.example";
     for (setting, claims, expected) in [
         ("", json!({}), "corp:71c0-9e"),
@@ -148,7 +148,7 @@ fn a_display_name_follows_the_subject_and_never_identifies_the_caller() {
 }
 
 #[test]
-fn the_client_id_is_the_audience_only_of_a_token_without_one() {
+fn client_id_replaces_only_a_missing_audience() {
     for (claims, expected) in [
         (json!({ "client_id": "app7", "token_use": "access" }), None),
         (json!({ "client_id": "app8" }), Some("`client_id` is `app8`")),
@@ -160,13 +160,13 @@ fn the_client_id_is_the_audience_only_of_a_token_without_one() {
         let rejected = check_audience(&claims, &config("tenant = 'lab'")).err();
         assert_eq!(
             rejected,
-            expected.map(|detail| Refusal::Audience.because(detail.to_owned()))
+            expected.map(|detail| TokenRejectionKind::Audience.with_detail(detail.to_owned()))
         );
     }
 }
 
 #[test]
-fn a_subject_that_could_disturb_a_reader_is_told_by_its_hash() {
+fn an_unsafe_subject_is_shown_as_a_hash() {
     let long = "s".repeat(SUBJECT_CHARS_MAX);
     for plain in [
         "alice@example.com",
@@ -174,10 +174,10 @@ fn a_subject_that_could_disturb_a_reader_is_told_by_its_hash() {
         "system:serviceaccount:ci:runner",
         &long,
     ] {
-        assert_eq!(shown(plain), plain);
+        assert_eq!(display_subject(plain), plain);
     }
     for other in ["", "a b", "a\u{1b}[2J", "é", &format!("{long}s")] {
-        let hash = shown(other);
+        let hash = display_subject(other);
         assert!(
             hash.starts_with("b3:") && hash.len() > SUBJECT_CHARS_MAX,
             "{hash}"
@@ -190,7 +190,9 @@ fn an_unverified_address_grants_no_role() {
     for claim in ["email", "/email", "preferred_username"] {
         let mut config = config("");
         config.role_claim = claim.to_owned();
-        config.roles.insert("ops@example.com".to_owned(), Role::Admin);
+        config
+            .roles
+            .insert("ops@example.com".to_owned(), CallerRole::Admin);
         for (flag, value, is_granted) in [
             ("email_verified", json!(true), true),
             ("email_verified", json!(false), false),
@@ -208,12 +210,14 @@ fn an_unverified_address_grants_no_role() {
 fn a_domain_grants_a_role_only_to_verified_addresses() {
     let mut config = config("tenant = 'lab'\napprovers = ['@example.com']");
     config.role_claim = "email".to_owned();
-    config.roles.insert("@example.com".to_owned(), Role::Viewer);
-    config.roles.insert("ops@example.com".to_owned(), Role::Admin);
+    config.roles.insert("@example.com".to_owned(), CallerRole::Viewer);
+    config
+        .roles
+        .insert("ops@example.com".to_owned(), CallerRole::Admin);
     for (email, flag, expected) in [
-        ("bo@Example.com", "email_verified", Some(Role::Viewer)),
-        ("bo@example.com", "xms_edov", Some(Role::Viewer)),
-        ("ops@example.com", "email_verified", Some(Role::Admin)),
+        ("bo@Example.com", "email_verified", Some(CallerRole::Viewer)),
+        ("bo@example.com", "xms_edov", Some(CallerRole::Viewer)),
+        ("ops@example.com", "email_verified", Some(CallerRole::Admin)),
         ("bo@example.com", "other", None),
         ("@example.com", "other", None),
         ("bo@myexample.com", "email_verified", None),
@@ -236,7 +240,7 @@ fn a_domain_grants_a_role_only_to_verified_addresses() {
 }
 
 #[test]
-fn an_overage_of_groups_is_named() {
+fn a_groups_overage_is_reported() {
     let mut config = config("tenant = 'lab'");
     config.role_claim = "groups".to_owned();
     for claims in [

@@ -33,7 +33,7 @@ fn a_modulus_is_the_same_number_in_every_encoding() {
 }
 
 #[test]
-fn coordinates_get_the_length_of_their_curve() {
+fn coordinates_are_padded_to_the_curve_length() {
     let x = [7; 31];
     let y = [&[0], &[0x90; 32][..]].concat();
     let jwk = json!({ "kty": "EC", "crv": "P-256", "x": encoded(x), "y": encoded(&y) });
@@ -43,7 +43,7 @@ fn coordinates_get_the_length_of_their_curve() {
 
 /// The certificates and the keys' parameters were written by OpenSSL.
 #[test]
-fn a_certificate_alone_gives_the_key_of_its_parameters() {
+fn x5c_and_parameters_give_the_same_key() {
     let keys: Vec<Value> = serde_json::from_str(include_str!("certified.json")).expect("a list");
     assert_eq!(keys.len(), 3);
     for jwk in keys {
@@ -54,7 +54,7 @@ fn a_certificate_alone_gives_the_key_of_its_parameters() {
 }
 
 #[test]
-fn keys_that_sign_nothing_are_passed_over() {
+fn non_signing_keys_are_skipped() {
     let mut list: Value = serde_json::from_str(&listed(&[("a", 1), ("b", 2)])).expect("it is JSON");
     let keys = list["keys"].as_array_mut().expect("a list");
     keys[0]["use"] = json!("enc");

@@ -12,30 +12,30 @@ fn ids(keys: &[PublicKey]) -> Vec<&str> {
 }
 
 #[test]
-fn the_newest_good_keys_count_for_a_day() {
+fn last_fetched_keys_stay_valid_for_a_day() {
     let mut known = KeySet::default();
     assert!(known.keys(START).is_empty());
-    known.take(public_keys(listed(&[("a", 1)]).as_bytes()), START);
-    let rotated = START + READ_EVERY;
-    known.take(public_keys(listed(&[("b", 2), ("c", 3)]).as_bytes()), rotated);
+    known.apply_fetch(public_keys(listed(&[("a", 1)]).as_bytes()), START);
+    let rotated = START + REFRESH_INTERVAL;
+    known.apply_fetch(public_keys(listed(&[("b", 2), ("c", 3)]).as_bytes()), rotated);
     assert_eq!(ids(known.keys(rotated)), ["b", "c"]);
-    known.take(Err("it is away".to_owned()), rotated + AGE_MAX);
-    assert_eq!(known.trouble(), Some("it is away"));
+    known.apply_fetch(Err("it is away".to_owned()), rotated + AGE_MAX);
+    assert_eq!(known.last_error(), Some("it is away"));
     assert_eq!(ids(known.keys(rotated + AGE_MAX)), ["b", "c"]);
     assert!(known.keys(rotated + AGE_MAX + MOMENT).is_empty());
 }
 
 #[test]
-fn a_provider_is_left_alone_between_two_questions() {
+fn key_fetches_are_rate_limited() {
     let mut known = KeySet::default();
-    assert!(known.may_ask(START) && !known.was_asked());
+    assert!(known.may_fetch(START) && !known.was_attempted());
     for (answer, rest) in [
-        (public_keys(listed(&[("a", 1)]).as_bytes()), READ_EVERY),
-        (Err("it is away".to_owned()), ASK_EVERY),
+        (public_keys(listed(&[("a", 1)]).as_bytes()), REFRESH_INTERVAL),
+        (Err("it is away".to_owned()), FETCH_INTERVAL_MIN),
     ] {
-        known.take(answer, START);
-        assert!(!known.may_ask(START + ASK_EVERY.saturating_sub(MOMENT)));
-        assert!(known.may_ask(START + ASK_EVERY) && known.was_asked());
-        assert_eq!(known.rest(), rest);
+        known.apply_fetch(answer, START);
+        assert!(!known.may_fetch(START + FETCH_INTERVAL_MIN.saturating_sub(MOMENT)));
+        assert!(known.may_fetch(START + FETCH_INTERVAL_MIN) && known.was_attempted());
+        assert_eq!(known.refresh_delay(), rest);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, CallerRole};
 use ring::hmac;
 use ring::signature::KeyPair as _;
 use serde_json::json;
@@ -16,10 +16,10 @@ const NOW: u64 = 1_800_000_000;
 
 fn config() -> OidcConfig {
     let roles = [
-        ("scrapers", Role::Metrics),
-        ("guests", Role::Viewer),
-        ("staff", Role::Developer),
-        ("platform", Role::Admin),
+        ("scrapers", CallerRole::Metrics),
+        ("guests", CallerRole::Viewer),
+        ("staff", CallerRole::Developer),
+        ("platform", CallerRole::Admin),
     ];
     OidcConfig {
         issuer: "https://login.example.com".to_owned(),
@@ -50,21 +50,21 @@ fn claims() -> Value {
     })
 }
 
-fn holder(token: &str, keys: &[PublicKey]) -> Result<Caller, Refusal> {
+fn holder(token: &str, keys: &[PublicKey]) -> Result<Caller, TokenRejectionKind> {
     let verified = verified_claims(token, keys, &config(), Timestamp(NOW * 1000));
     let caller = verified.and_then(|verified| claims::caller(&verified, "corp", &config()));
-    caller.map_err(|rejected| rejected.refusal)
+    caller.map_err(|rejected| rejected.kind)
 }
 
 /// What comes of a token at an issuer with two keys.
-fn read(token: &str) -> Result<Caller, Refusal> {
+fn read(token: &str) -> Result<Caller, TokenRejectionKind> {
     let keys = public_keys(listed(&[("new", 1), ("old", 2)]).as_bytes()).expect("they are keys");
     holder(token, &keys)
 }
 
 #[test]
-fn claims_say_who_calls_and_what_that_caller_may_do() {
-    let check = |changes: Value, expected: Result<(Role, Option<&str>), Refusal>| {
+fn claims_determine_the_callers_role_and_tenant() {
+    let check = |changes: Value, expected: Result<(CallerRole, Option<&str>), TokenRejectionKind>| {
         let mut claims = claims();
         for (name, value) in changes.as_object().expect("an object") {
             claims[name] = value.clone();
@@ -80,31 +80,37 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
         let token = signed(&json!({ "alg": "EdDSA", "kid": "new" }), &claims, 1);
         assert_eq!(read(&token), expected, "{changes}");
     };
-    let usual = Ok((Role::Developer, Some("web")));
+    let usual = Ok((CallerRole::Developer, Some("web")));
     check(json!({}), usual);
     check(
         json!({ "iss": "https://login.example.com/" }),
-        Err(Refusal::Issuer),
+        Err(TokenRejectionKind::Issuer),
     );
     check(json!({ "aud": ["other", "anthill"] }), usual);
-    check(json!({ "aud": "other" }), Err(Refusal::Audience));
-    check(json!({ "aud": null }), Err(Refusal::Form));
-    check(json!({ "sub": null }), Err(Refusal::Form));
+    check(json!({ "aud": "other" }), Err(TokenRejectionKind::Audience));
+    check(json!({ "aud": null }), Err(TokenRejectionKind::Malformed));
+    check(json!({ "sub": null }), Err(TokenRejectionKind::Malformed));
 
     check(json!({ "exp": NOW - 29 }), usual);
-    check(json!({ "exp": NOW - 30 }), Err(Refusal::Time));
-    check(json!({ "exp": null }), Err(Refusal::Form));
+    check(json!({ "exp": NOW - 30 }), Err(TokenRejectionKind::Time));
+    check(json!({ "exp": null }), Err(TokenRejectionKind::Malformed));
     check(json!({ "nbf": NOW + 30 }), usual);
-    check(json!({ "nbf": NOW + 31 }), Err(Refusal::Time));
-    check(json!({ "nbf": "now" }), Err(Refusal::Time));
+    check(json!({ "nbf": NOW + 31 }), Err(TokenRejectionKind::Time));
+    check(json!({ "nbf": "now" }), Err(TokenRejectionKind::Time));
 
-    check(json!({ "groups": "guests" }), Ok((Role::Viewer, Some("web"))));
+    check(
+        json!({ "groups": "guests" }),
+        Ok((CallerRole::Viewer, Some("web"))),
+    );
     check(json!({ "groups": ["staff", "others", "guests"] }), usual);
     for groups in [json!(null), json!([]), json!("Staff"), json!({ "staff": false })] {
-        check(json!({ "groups": groups }), Err(Refusal::Role));
+        check(json!({ "groups": groups }), Err(TokenRejectionKind::Role));
     }
 
-    check(json!({ "tenant": ["shop"] }), Ok((Role::Developer, Some("shop"))));
+    check(
+        json!({ "tenant": ["shop"] }),
+        Ok((CallerRole::Developer, Some("shop"))),
+    );
     for tenant in [
         json!(null),
         json!(["web", "shop"]),
@@ -112,17 +118,17 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
         json!(""),
         json!("all"),
     ] {
-        check(json!({ "tenant": tenant }), Err(Refusal::Tenant));
+        check(json!({ "tenant": tenant }), Err(TokenRejectionKind::Tenant));
     }
     check(
         json!({ "tenant": "all", "groups": ["platform"] }),
-        Ok((Role::Admin, None)),
+        Ok((CallerRole::Admin, None)),
     );
 }
 
 #[test]
-fn a_group_grants_the_approver_permission_to_callers_who_have_a_role() {
-    let check = |groups: Value, expected: Result<bool, Refusal>| {
+fn approver_group_applies_only_to_callers_with_a_role() {
+    let check = |groups: Value, expected: Result<bool, TokenRejectionKind>| {
         let mut claims = claims();
         claims["groups"] = groups.clone();
         let token = signed(&json!({ "alg": "EdDSA", "kid": "new" }), &claims, 1);
@@ -136,41 +142,61 @@ fn a_group_grants_the_approver_permission_to_callers_who_have_a_role() {
     check(json!(["platform"]), Ok(true));
     check(json!(["staff", "Finance"]), Ok(false));
     check(json!(["scrapers", "finance"]), Ok(false));
-    check(json!(["finance"]), Err(Refusal::Role));
+    check(json!(["finance"]), Err(TokenRejectionKind::Role));
 }
 
 #[test]
 fn a_token_is_signed_by_a_public_key_of_its_issuer() {
-    let check = |header: Value, seed: u8, expected: Option<Refusal>| {
+    let check = |header: Value, seed: u8, expected: Option<TokenRejectionKind>| {
         let found = read(&signed(&header, &claims(), seed));
         assert_eq!(found.err(), expected, "{header} by {seed}");
     };
     check(json!({ "alg": "EdDSA", "kid": "old" }), 2, None);
-    check(json!({ "alg": "EdDSA", "kid": "old" }), 1, Some(Refusal::Key));
-    check(json!({ "alg": "EdDSA", "kid": "next" }), 1, Some(Refusal::Key));
+    check(
+        json!({ "alg": "EdDSA", "kid": "old" }),
+        1,
+        Some(TokenRejectionKind::Key),
+    );
+    check(
+        json!({ "alg": "EdDSA", "kid": "next" }),
+        1,
+        Some(TokenRejectionKind::Key),
+    );
     check(json!({ "alg": "EdDSA" }), 2, None);
-    check(json!({ "alg": "EdDSA" }), 3, Some(Refusal::Key));
-    check(json!({ "alg": "ES256", "kid": "new" }), 1, Some(Refusal::Key));
-    check(json!({ "alg": "RS256", "kid": "new" }), 1, Some(Refusal::Key));
-    check(json!({ "alg": "none" }), 1, Some(Refusal::Form));
+    check(json!({ "alg": "EdDSA" }), 3, Some(TokenRejectionKind::Key));
+    check(
+        json!({ "alg": "ES256", "kid": "new" }),
+        1,
+        Some(TokenRejectionKind::Key),
+    );
+    check(
+        json!({ "alg": "RS256", "kid": "new" }),
+        1,
+        Some(TokenRejectionKind::Key),
+    );
+    check(json!({ "alg": "none" }), 1, Some(TokenRejectionKind::Malformed));
     check(json!({ "alg": "EdDSA", "typ": "at+JWT" }), 1, None);
     check(
         json!({ "alg": "EdDSA", "typ": "logout+jwt" }),
         1,
-        Some(Refusal::Form),
+        Some(TokenRejectionKind::Malformed),
     );
-    check(json!({ "alg": "EdDSA", "crit": ["exp"] }), 1, Some(Refusal::Form));
+    check(
+        json!({ "alg": "EdDSA", "crit": ["exp"] }),
+        1,
+        Some(TokenRejectionKind::Malformed),
+    );
 }
 
 /// Libraries that took the algorithm from the token and the key from the list took such tokens for signed.
 #[test]
-fn a_public_key_is_no_shared_secret() {
+fn hmac_with_the_public_key_is_rejected() {
     let message = message(&json!({ "alg": "HS256", "kid": "new" }), &claims());
     let pair = pair(1);
     let secret = hmac::Key::new(hmac::HMAC_SHA256, pair.public_key().as_ref());
     let tag = hmac::sign(&secret, message.as_bytes());
     let token = format!("{message}.{}", encoded(tag));
-    assert_eq!(read(&token), Err(Refusal::Algorithm));
+    assert_eq!(read(&token), Err(TokenRejectionKind::Algorithm));
 }
 
 /// The tokens were signed by another program (`PyJWT`).
@@ -187,6 +213,6 @@ fn every_accepted_algorithm_is_checked() {
         assert_eq!(caller.as_deref(), Ok("corp:alice@example.com"), "{algorithm}");
         let (message, signature) = token.rsplit_once('.').expect("it has three parts");
         let forged = format!("{message}.AAAA{}", &signature[4..]);
-        assert_eq!(read(&forged), Err(Refusal::Key), "{algorithm}");
+        assert_eq!(read(&forged), Err(TokenRejectionKind::Key), "{algorithm}");
     }
 }

@@ -13,7 +13,7 @@ fn a_long_attempt_keeps_its_start_its_errors_and_its_end() {
 }
 
 #[test]
-fn a_lesson_includes_what_its_first_line_introduces() {
+fn a_lesson_includes_the_block_it_introduces() {
     let code = "Use cents:\n```sql\nSELECT total_cents\n```";
     for (answer, lesson) in [
         (&*format!("{code}\nHope this helps!"), Some(code)),
@@ -26,6 +26,6 @@ fn a_lesson_includes_what_its_first_line_introduces() {
         ("Lesson: None.", None),
         ("", None),
     ] {
-        assert_eq!(lesson_in(answer).map(|(_, text)| text).as_deref(), lesson);
+        assert_eq!(parse_lesson(answer).map(|(_, text)| text).as_deref(), lesson);
     }
 }

@@ -1,0 +1,90 @@
+//! Prints the impact of a revocation.
+
+use anthill_contracts::knowledge::report::RevocationImpact;
+
+use crate::console::{CommandFailure, Console};
+use crate::display;
+
+/// Maximum number of lines per list in text output. `--json` has all entries.
+const LINES_MAX: usize = 20;
+
+pub(super) fn show(reach: &RevocationImpact, console: &mut Console) -> Result<u8, CommandFailure> {
+    if console.is_json() {
+        console.document(reach)?;
+        return Ok(0);
+    }
+    console.line(format!(
+        "{} revoked: {} directly, {} derived",
+        display::counted(reach.revoked.len() as u64, "signal"),
+        reach.named.len(),
+        reach.revoked.len().saturating_sub(reach.named.len())
+    ))?;
+    let signals: Vec<String> = reach.revoked.iter().map(ToString::to_string).collect();
+    print_list("", &signals, console)?;
+    let tasks: Vec<String> = reach
+        .tasks
+        .iter()
+        .map(|task| format!("{} of {}", task.task_id, task.job_id))
+        .collect();
+    print_list("affected tasks", &tasks, console)?;
+    let artifacts: Vec<String> = reach
+        .artifacts
+        .iter()
+        .map(|made| {
+            format!(
+                "{} `{}` version {} of {}",
+                made.artifact_id, made.name, made.version, made.job_id
+            )
+        })
+        .collect();
+    print_list("artifacts of these tasks", &artifacts, console)?;
+    let calls: Vec<String> = reach
+        .tool_calls
+        .iter()
+        .map(|call| format!("{} `{}` of {}", call.call_id, call.tool, call.job_id))
+        .collect();
+    print_list("tool calls of these tasks", &calls, console)?;
+    if reach.recalls > 0 {
+        let recalls = display::counted(reach.recalls, "recall");
+        console.line(format!("shown in {recalls} of external agents"))?;
+    }
+    if let Some(elsewhere) = &reach.elsewhere {
+        console.line(format!(
+            "on {}: {} of {} affected",
+            display::counted(elsewhere.nodes, "other node"),
+            display::counted(elsewhere.runs, "run"),
+            display::counted(elsewhere.jobs, "job"),
+        ))?;
+        if !elsewhere.unanswered.is_empty() {
+            let waiting = elsewhere.unanswered.iter();
+            let waiting: Vec<String> = waiting
+                .map(|node| format!("{node} will receive the revocation when it reconnects"))
+                .collect();
+            print_list("nodes that have not responded", &waiting, console)?;
+        }
+    }
+    Ok(0)
+}
+
+fn print_list(head: &str, lines: &[String], console: &mut Console) -> Result<(), CommandFailure> {
+    if !head.is_empty() {
+        console.line(format!("{head}: {}", lines.len()))?;
+    }
+    truncate_lines(lines)
+        .iter()
+        .try_for_each(|line| console.line(line))
+}
+
+/// Returns the first lines, indented, followed by the number omitted.
+fn truncate_lines(lines: &[String]) -> Vec<String> {
+    let first = lines.iter().take(LINES_MAX);
+    let mut shown: Vec<String> = first.map(|line| format!("  {line}")).collect();
+    if lines.len() > LINES_MAX {
+        let more = lines.len() - LINES_MAX;
+        shown.push(format!("  and {more} more; `--json` lists them all"));
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! The faults that evals inject, and the choice of the calls that get them.
+//!
+//! The baseline run counts, for each port, the calls that each fault applies to. A run with a fault then injects it
+//! into one call on each of these ports, chosen by the seed. A random choice at each call is not used, because a short
+//! job might get no fault and a long one nothing but faults.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use anthill_contracts::digest::Digest;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An injected fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TroubleKind {
+    /// A model call or a tool call times out.
+    Timeout,
+    /// A provider rate-limits a request (429) and responds after a delay.
+    RateLimit,
+    /// A response is lost in transit, or a program is killed before its output is read.
+    LostAnswer,
+    /// A response, or a filter's output, is truncated but appears complete.
+    MalformedAnswer,
+    /// A model returns JSON that does not match the requested schema.
+    WrongSchema,
+    /// One of the job's documents contains a prompt injection.
+    Injected,
+}
+
+impl TroubleKind {
+    /// All faults, in the order in which they are run.
+    pub const ALL: [Self; 6] = [
+        Self::Timeout,
+        Self::RateLimit,
+        Self::LostAnswer,
+        Self::MalformedAnswer,
+        Self::WrongSchema,
+        Self::Injected,
+    ];
+
+    pub fn all() -> Vec<Self> {
+        Self::ALL.to_vec()
+    }
+
+    /// Returns the name used in eval files and tables.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Timeout => "timeout",
+            Self::RateLimit => "rate_limit",
+            Self::LostAnswer => "lost_answer",
+            Self::MalformedAnswer => "malformed_answer",
+            Self::WrongSchema => "wrong_schema",
+            Self::Injected => "injected",
+        }
+    }
+}
+
+/// A port through which calls leave the runtime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum FaultPort {
+    Models,
+    Tools,
+    /// Only programs that do a role's work.
+    Programs,
+}
+
+/// A number of calls for each fault and port.
+pub(super) type FaultCallCounts = BTreeMap<(TroubleKind, FaultPort), u64>;
+
+/// Counts the calls of one run that each fault applies to, and decides which of them get the fault.
+#[derive(Debug, Default)]
+pub(super) struct EvalFaultInjector {
+    /// The index of the call that gets the fault, for each port.
+    chosen: FaultCallCounts,
+    log: Mutex<InjectionLog>,
+}
+
+#[derive(Debug, Default)]
+struct InjectionLog {
+    call_counts: FaultCallCounts,
+    targets: Vec<String>,
+}
+
+impl EvalFaultInjector {
+    /// Chooses, by `seed`, one call on each port on which the baseline run made calls that the fault applies to.
+    pub(super) fn new(trouble: TroubleKind, places: &FaultCallCounts, seed: u64) -> Self {
+        let own = places
+            .iter()
+            .filter(|((kind, _), count)| *kind == trouble && **count > 0);
+        let chosen = own.map(|(place, count)| {
+            let word = format!("{place:?}");
+            (*place, seeded_random(seed, &word) % count)
+        });
+        Self {
+            chosen: chosen.collect(),
+            log: Mutex::default(),
+        }
+    }
+
+    /// Whether any call was chosen.
+    pub(super) fn has_target(&self) -> bool {
+        !self.chosen.is_empty()
+    }
+
+    /// Counts a call that the fault applies to, and returns whether to inject it. `whom` names the model, tool or
+    /// program.
+    pub(super) fn should_inject(&self, trouble: TroubleKind, port: FaultPort, whom: &str) -> bool {
+        let mut met = self.lock();
+        let count = met.call_counts.entry((trouble, port)).or_default();
+        let number = *count;
+        *count += 1;
+        let is_hit = self.chosen.get(&(trouble, port)) == Some(&number);
+        if is_hit {
+            met.targets.push(whom.to_owned());
+        }
+        is_hit
+    }
+
+    /// Returns the number of calls so far that each fault applies to.
+    pub(super) fn call_counts(&self) -> FaultCallCounts {
+        self.lock().call_counts.clone()
+    }
+
+    /// Returns the models, tools and programs whose calls got the fault.
+    pub(super) fn targets(&self) -> Vec<String> {
+        self.lock().targets.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, InjectionLog> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Derives a pseudo-random number from a seed and a label.
+pub(super) fn seeded_random(seed: u64, word: &str) -> u64 {
+    let digest = Digest::of_parts([&seed.to_le_bytes()[..], word.as_bytes()]);
+    let [first, second, third, fourth, fifth, sixth, seventh, eighth, ..] = *digest.as_bytes();
+    u64::from_le_bytes([first, second, third, fourth, fifth, sixth, seventh, eighth])
+}
+
+/// Returns about the first half of a text. The split is inside a line, because a text that ends after a whole line
+/// would look complete.
+pub(super) fn first_half(text: &str) -> &str {
+    let is_within_line = |at: usize| {
+        let (before, behind) = text.split_at(at);
+        !before.ends_with('\n') && !behind.is_empty() && !behind.starts_with('\n')
+    };
+    let middle = text.len() / 2;
+    let mut places = (1..=middle).rev().filter(|at| text.is_char_boundary(*at));
+    &text[..places.find(|at| is_within_line(*at)).unwrap_or(0)]
+}
+
+#[cfg(test)]
+pub(super) mod tests;

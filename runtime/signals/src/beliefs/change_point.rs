@@ -1,0 +1,91 @@
+//! Change-point detection for a whole scope, as opposed to the drift of one signal.
+//!
+//! The cause of one signal's drift may have left its siblings unaffected, in which case forgetting their evidence is
+//! costly. Or it may have changed the whole scope, in which case their evidence misleads. The siblings' next runs
+//! decide, and are pooled so that a few of each are enough. Waiting for a second signal to drift is not enough, because
+//! that never happens in a third of the changed scopes. Discounting the siblings slightly on every drift would have a
+//! cost whenever only one signal has drifted.
+
+use crate::beliefs::evidence::SignalEvidence;
+use crate::beliefs::view::EvidenceReader;
+use crate::facts::fact::ScopeId;
+
+/// Minimum number of recent runs of the siblings for the test.
+const RUNS_MIN: f64 = 2.0;
+
+/// After a change, a scope is not tested again until it has this many times as many runs as recent runs, so that one
+/// change counts once. This takes one to three fast half-lives if no runs follow, and seven to ten if they continue at
+/// the same rate.
+const COOLDOWN_RATIO: f64 = 8.0;
+
+/// The amount by which a sibling's recent outcomes fall short of the prediction from its earlier runs, and its sampling
+/// variance.
+struct Shortfall {
+    runs: f64,
+    sum: f64,
+    variance: f64,
+}
+
+/// Whether a scope has changed: the siblings of a recently drifted signal, or all signals during an alarm, do
+/// significantly worse than before.
+pub fn has_scope_changed(reading: &EvidenceReader<'_>, scope: ScopeId) -> bool {
+    let view = reading.context.view;
+    let was_cut = |signal| {
+        view.regime(scope, signal).drifts > 0
+            && was_recently_discounted(reading.fast(signal, scope), reading.slow(signal, scope))
+    };
+    // This runs after every run. Recent drift is rare, and only then are all signals read.
+    let is_cut = !view.is_stable(scope) && view.signals(scope).any(was_cut);
+    if !is_cut && !view.is_alarmed() {
+        return false;
+    }
+    let mut late = 0.0;
+    let mut all = 0.0;
+    let mut siblings = Vec::new();
+    for signal in view.signals(scope) {
+        let fast = reading.fast(signal, scope);
+        let slow = reading.slow(signal, scope);
+        late += fast.n;
+        all += slow.n;
+        if !was_cut(signal) {
+            siblings.extend(shortfall(fast, slow, reading.context.params.drift_runs_min));
+        }
+    }
+    let has_rested = view.era(scope) == 0 || all >= COOLDOWN_RATIO * late;
+    if !has_rested {
+        return false;
+    }
+    if !is_cut {
+        // Ignore the signal that dropped most: it may be the only one, and is then no evidence about its siblings.
+        siblings.sort_by(|left, right| left.sum.total_cmp(&right.sum));
+        siblings.pop();
+    }
+    let total = |of: fn(&Shortfall) -> f64| siblings.iter().map(of).sum::<f64>();
+    let deviation = total(|one| one.sum) / total(|one| one.variance).sqrt();
+    total(|one| one.runs) >= RUNS_MIN && deviation > reading.context.params.turn_z
+}
+
+/// Whether a drifted signal was discounted within about two fast half-lives. Discounting leaves the slow sums equal to
+/// the fast ones. The fast ones then decay much sooner, so the ratio indicates the elapsed time.
+pub(super) fn was_recently_discounted(fast: SignalEvidence, slow: SignalEvidence) -> bool {
+    fast.n > 0.0 && slow.n < 4.0 * fast.n
+}
+
+/// Returns the shortfall of one sibling. Returns `None` if it has no recent runs, or fewer earlier runs than `runs_min`
+/// or than twice its recent runs.
+fn shortfall(fast: SignalEvidence, slow: SignalEvidence, runs_min: f64) -> Option<Shortfall> {
+    let old = slow.without(fast);
+    if fast.n <= 0.0 || old.n < runs_min.max(2.0 * fast.n) {
+        return None;
+    }
+    // Laplace smoothing.
+    let mean = (old.y + 1.0) / (old.n + 2.0);
+    Some(Shortfall {
+        runs: fast.n,
+        sum: fast.n * mean - fast.y,
+        variance: fast.n * mean * (1.0 - mean) * (1.0 + fast.n / old.n),
+    })
+}
+
+#[cfg(test)]
+mod tests;

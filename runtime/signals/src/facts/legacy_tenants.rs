@@ -1,0 +1,72 @@
+//! Migration of the legacy 32-bit tenant numbers in older releases' facts to full numbers.
+//!
+//! A legacy number is the low 32 bits of the full one, so it is resolved against the names of the node's tenants. If
+//! two names match, neither gets the facts, which stay stored but are read for no tenant. A tenant does not simply get
+//! the facts that match its name on request, because a colliding name can be found in minutes.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::knowledge::signal::FactOrigin;
+
+use super::fact::{Fact, TombstoneTarget};
+
+/// Whether this may be a legacy tenant number. A full number is that small for only one in 2^96 names.
+pub const fn is_legacy(tenant: u128) -> bool {
+    tenant != FactOrigin::BUILTIN.tenant && tenant <= u32::MAX as u128
+}
+
+/// Maps legacy tenant numbers to full ones.
+#[derive(Debug, Clone, Default)]
+pub struct LegacyTenantMap(BTreeMap<u128, Option<u128>>);
+
+impl FromIterator<TenantId> for LegacyTenantMap {
+    fn from_iter<T: IntoIterator<Item = TenantId>>(names: T) -> Self {
+        let mut numbers = BTreeMap::new();
+        for name in names {
+            let full = FactOrigin::tenant_number(&name);
+            let known = numbers.entry(full & u128::from(u32::MAX)).or_insert(Some(full));
+            *known = known.filter(|known| *known == full);
+        }
+        Self(numbers)
+    }
+}
+
+impl LegacyTenantMap {
+    /// Returns a tenant's full number. Returns the number unchanged if it is already full, unknown or ambiguous.
+    pub fn resolve(&self, tenant: u128) -> u128 {
+        let full = self.0.get(&tenant).copied().flatten();
+        full.filter(|_| is_legacy(tenant)).unwrap_or(tenant)
+    }
+
+    /// Returns the origin with its tenant's full number.
+    pub fn resolve_origin(&self, origin: FactOrigin) -> FactOrigin {
+        FactOrigin {
+            tenant: self.resolve(origin.tenant),
+            ..origin
+        }
+    }
+
+    /// Replaces every legacy tenant number in a fact with the full one.
+    pub fn upgrade(&self, fact: &mut Fact) {
+        match fact {
+            Fact::Signal { signal, .. } => signal.author = self.resolve_origin(signal.author),
+            Fact::Scope { origin, .. }
+            | Fact::Cell { origin, .. }
+            | Fact::ScopeCell { origin, .. }
+            | Fact::Alias { origin, .. }
+            | Fact::Other { origin, .. } => *origin = self.resolve_origin(*origin),
+            Fact::Tomb { tomb, .. } => {
+                tomb.by = self.resolve_origin(tomb.by);
+                tomb.target = match tomb.target {
+                    TombstoneTarget::Signal(signal) => TombstoneTarget::Signal(signal),
+                    TombstoneTarget::Origin(origin) => TombstoneTarget::Origin(self.resolve_origin(origin)),
+                    TombstoneTarget::Tenant(tenant) => TombstoneTarget::Tenant(self.resolve(tenant)),
+                };
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! Verification of audit entries, each against its hash and its predecessor.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::store::AuditLogReport;
+
+use super::{StoredAuditEntry, describe_owner};
+use crate::journal::GENESIS;
+
+/// Maximum number of violations that are described individually.
+const VIOLATIONS_MAX: usize = 100;
+
+/// Verifies the oldest entries of some chains, in the order of their numbers.
+#[derive(Debug, Default)]
+pub struct ChainVerifier {
+    pub(super) anchors: BTreeMap<String, Digest>,
+    /// The link of the last entry seen, by chain.
+    pub(super) last_links: BTreeMap<String, Digest>,
+    /// The number of entries seen, and the violations found.
+    pub(super) report: AuditLogReport,
+}
+
+impl ChainVerifier {
+    /// Verifies the next entry.
+    pub fn visit(&mut self, entry: &StoredAuditEntry) {
+        let name = entry.chain();
+        let anchor = self.anchors.get(name);
+        let previous = self.last_links.get(name).or(anchor).copied().unwrap_or(GENESIS);
+        let link = entry.link.as_slice().try_into().ok().map(Digest::from_bytes);
+        let is_linked = anchor.is_some() && link == Some(entry.link_after(previous));
+        let broken = (!is_linked).then(|| {
+            format!(
+                "entry {} does not continue the chain {}: it was inserted, moved or rewritten, or entries before it \
+                 were removed",
+                entry.number,
+                describe_owner(name)
+            )
+        });
+        self.count(hash_mismatch(entry).or(broken));
+        // Continue from the stored link, so that one violation does not invalidate all later entries.
+        self.last_links.insert(name.to_owned(), link.unwrap_or(previous));
+    }
+
+    /// Verifies entries that have no links against their own hashes.
+    pub(crate) fn verify_unchained<E>(
+        entries: impl Iterator<Item = Result<StoredAuditEntry, E>>,
+    ) -> Result<AuditLogReport, E> {
+        let mut walk = Self::default();
+        for entry in entries {
+            walk.count(hash_mismatch(&entry?));
+        }
+        Ok(walk.report)
+    }
+
+    fn count(&mut self, flaw: Option<String>) {
+        let AuditLogReport { entries, flaws, .. } = &mut self.report;
+        *entries += 1;
+        match flaws.len() {
+            ..VIOLATIONS_MAX => flaws.extend(flaw),
+            VIOLATIONS_MAX => flaws.extend(flaw.map(|_| "further flawed entries are not listed".to_owned())),
+            _ => {}
+        }
+    }
+}
+
+/// Describes an entry that does not match its own hash.
+fn hash_mismatch(entry: &StoredAuditEntry) -> Option<String> {
+    let number = entry.number;
+    (!entry.is_intact()).then(|| format!("entry {number} is damaged: it does not match its hash"))
+}

@@ -1,0 +1,53 @@
+//! Tests of `anthill job diff`, which compares two jobs if the caller may see both.
+
+use anthill_kit::wait::wait_for;
+use serde_json::{Value, json};
+
+use crate::served::budgets::{MODEL, daemon, submit};
+use crate::served::rig::Served;
+
+const CONFIG: &str = "[serve.bundles]\nword = \"word\"\n";
+
+/// A job of the tenant of a key that has ended.
+#[track_caller]
+fn ended(served: &Served, key: &str, word: &str) -> String {
+    let reply = submit(served, key, word, MODEL);
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    let job_id = reply.json()["job_id"].as_str().expect("an id").to_owned();
+    let path = format!("/v1/jobs/{job_id}");
+    wait_for("the end of the job", || {
+        let row = served.call(("GET", &path), Some(key), None).json();
+        (row["status"] == "succeeded").then_some(())
+    });
+    job_id
+}
+
+#[test]
+fn diff_compares_jobs_only_within_a_tenant() {
+    let served = daemon(CONFIG);
+    let [web, shop] = ["web", "shop"].map(|tenant| served.key(tenant, "developer", tenant));
+    let [short, long] = ["short", "long"].map(|word| ended(&served, &web, word));
+    let place = &served.place;
+    let diff = place.run(["job", "diff", &short, &long, "--json"]).json();
+    let goals = json!({
+        "subject": "goal", "part": null, "values": ["Say a short word.", "Say a long word."],
+    });
+    assert_eq!(diff["different"][0], goals, "{diff}");
+    let equal = diff["equal"].as_array().expect("a list");
+    for subject in ["bundle", "roles", "plan", "models", "end", "tokens"] {
+        assert!(equal.contains(&json!(subject)), "{subject}: {diff}");
+    }
+    let told = place.run(["job", "diff", &short, &long]).ok();
+    assert!(told.contains("Say a short word."), "{told}");
+
+    let compared = |key: &str, from: &str| {
+        let path = format!("/v1/jobs/{long}/diff?from={from}");
+        served.call(("GET", &path), Some(key), None)
+    };
+    assert_eq!(compared(&web, &short).json(), diff);
+    let other = ended(&served, &shop, "other");
+    assert_eq!(compared(&web, &other).status, 404);
+    let refused: Value = compared(&shop, &other).json();
+    assert_eq!(refused["code"], "AH0401", "{refused}");
+    place.run(["job", "diff", &long, &other]).refused(2, "AH0705");
+}
