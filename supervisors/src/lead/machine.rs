@@ -16,13 +16,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use agentless::AgentlessNodes;
 use anthill_actors::agent::{AgentFailure, AgentKey, Reservation};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TaskId};
+use plan::agentless::AgentlessNodes;
 
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
@@ -30,108 +30,58 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{NoRules, Rules};
 use anthill_contracts::ports::tool::ToolSpec;
-use changes::ArtifactOwners;
-use children::ChildLinks;
-use escalation::ModelEscalation;
-use invalidation::Invalidator;
-use journal_buffer::JournalBuffer;
+use effects::EffectState;
+use inputs::InputState;
+use journal::buffer::JournalBuffer;
+use learning::LearningState;
 use lifecycle::{LeadState, StopMode};
-use phases::TaskPhases;
-use plan_progress::{NodePhase, PlanProgress};
-use rounds::SubplanRounds;
-use subplan_budgets::SubplanBudgets;
-use substates::{EffectState, InputState, LearningState, PlanningState, WorkspaceProgress};
-use task_context::TaskContext;
+use plan::PlanningState;
+use plan::invalidation::Invalidator;
+use plan::plan_progress::{NodePhase, PlanProgress};
+use plan::rounds::SubplanRounds;
+use tasks::escalation::ModelEscalation;
+use tasks::phases::TaskPhases;
+use tasks::questions;
+use tasks::subplan_budgets::SubplanBudgets;
+use tasks::task_context::TaskContext;
+use teams::changes::ArtifactOwners;
+use teams::children::ChildLinks;
+use workspace::WorkspaceProgress;
 
 use super::budgeted_job::BudgetedJob;
 
-mod agent_rows;
-mod agentless;
-mod agents;
-mod approvals;
-mod artifacts;
-mod assignment;
-mod batches;
-mod budgeting;
-mod call_answer;
-mod cancellation;
-mod changes;
-mod child_protocol;
-mod children;
-mod choices;
 mod closing;
-mod compensation;
-mod coordination;
-mod crashes;
-mod delegation;
-mod dispatch;
-mod ensembles;
-mod escalation;
-mod frames;
-mod history;
-mod inheritance;
-mod interrupts;
-mod invalidation;
-mod journal_buffer;
-mod lead_calls;
+mod effects;
+mod inputs;
+mod journal;
 mod learning;
-mod lessons;
 mod lifecycle;
-mod listed_text;
-mod listing;
-mod lookup;
 mod messages;
 mod mutants;
-mod node_inputs;
-mod nodes;
-mod objections;
-mod parts;
-mod phases;
-mod plan_progress;
-mod planning;
-mod plans;
-mod questions;
-mod recall_request;
-mod recalls;
-mod relays;
-mod reports;
-mod restart_group;
-mod rework;
-mod rounds;
-mod row_history;
-mod rows;
-mod stalls;
-mod subplan_budgets;
-mod substates;
-mod supervision;
-mod task_context;
+mod plan;
 mod tasks;
-mod texts;
-mod tree_history;
-mod turn_history;
+mod teams;
 mod workspace;
-mod write_dedup;
-mod write_delivery;
 
-pub use assignment::{AgentAssignment, AgentTask};
-pub use call_answer::{CallAnswer, CallAnswerKind};
-pub use child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
-pub use escalation::tier_outcome;
-pub use inheritance::Inheritance;
-pub use learning::unacknowledged_reports;
-pub(super) use learning::work_cost;
-pub use listed_text::{ListedText, LoadedText};
-pub use listing::InputListing;
-pub use lookup::{MemoLookup, PartialResult};
-pub use messages::{Invalidation, JobRequest, LeadAction, LeadContext, LeadInput, RunStart};
-pub use mutants::{LeadMutants, MutantConfig, NoMutants};
-pub use node_inputs::{
+pub use effects::call_answer::{CallAnswer, CallAnswerKind};
+pub use effects::inheritance::Inheritance;
+pub use effects::turn_history::TurnWrites;
+pub use inputs::listed_text::{ListedText, LoadedText};
+pub use inputs::listing::InputListing;
+pub use inputs::node_inputs::{
     AnswerComparison, EnsembleAnswers, NodeInputQuery, NodeInputs, QuestionDraft, QuestionSubject,
 };
-pub use planning::{PlanProposal, PlanRequest};
-pub use questions::PersonAnswer;
-pub use task_context::Prices;
-pub use turn_history::TurnWrites;
+pub use learning::outcomes::unacknowledged_reports;
+pub(super) use learning::outcomes::work_cost;
+pub use messages::{Invalidation, JobRequest, LeadAction, LeadContext, LeadInput, RunStart};
+pub use mutants::{LeadMutants, MutantConfig, NoMutants};
+pub use plan::lookup::{MemoLookup, PartialResult};
+pub use plan::planning::{PlanProposal, PlanRequest};
+pub use tasks::assignment::{AgentAssignment, AgentTask};
+pub use tasks::escalation::tier_outcome;
+pub use tasks::questions::PersonAnswer;
+pub use tasks::task_context::Prices;
+pub use teams::child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 
 /// Maximum number of appends in flight: one being synced, and one queued so that the store can start on it immediately.
 pub const FRAMES_AHEAD_MAX: usize = 2;
@@ -165,7 +115,7 @@ pub struct Lead<B = NoMutants> {
     workspace: WorkspaceProgress,
     learning: LearningState,
     children: ChildLinks,
-    supervisors: supervision::SupervisionState,
+    supervisors: teams::supervision::SupervisionState,
     /// In a child job, the time since which all agents have been waiting for the parent.
     idle_since: Option<Timestamp>,
     /// The phase of each active task.
@@ -224,7 +174,7 @@ impl<B: MutantConfig> Lead<B> {
             specs_by_model: BTreeMap::new(),
             last_edited_output: None,
             children: ChildLinks::default(),
-            supervisors: supervision::SupervisionState::default(),
+            supervisors: teams::supervision::SupervisionState::default(),
             idle_since: None,
             phases: TaskPhases::default(),
             budget_waiters: VecDeque::new(),
@@ -485,7 +435,9 @@ impl<B: MutantConfig> Lead<B> {
         match (request, ended) {
             // Apply the answer before the work that the question is about is reopened. An answer that an earlier lead
             // already applied changes nothing.
-            (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.journal, answer)),
+            (Some(JobRequest::Answer(answer)), _) => {
+                drop(questions::on_answer(&mut self.journal, answer));
+            }
             (Some(JobRequest::RetryRows { model, retries }), _)
                 if retries == self.journal.job.rows.retries =>
             {
@@ -524,9 +476,9 @@ impl<B: MutantConfig> Lead<B> {
                 Ok(false)
             }
             JobRequest::PauseWithParent => {
-                self.close(StopMode::Blocked(
-                    Box::new(child_protocol::parent_pause_blocker()),
-                ));
+                self.close(StopMode::Blocked(Box::new(
+                    teams::child_protocol::parent_pause_blocker(),
+                )));
                 Ok(false)
             }
             JobRequest::TopUp(limits) => {

@@ -9,35 +9,31 @@ use std::sync::Weak;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anthill_actors::agent::{AgentKey, AgentReport};
+use anthill_actors::agent::AgentReport;
 use anthill_actors::blackboard::BlackboardHandle;
 use anthill_actors::gate::{CallOrigin, Gate};
 use anthill_actors::review::CriticBehavior;
 use anthill_actors::step_agent::{AgentArguments, AgentHandle, AgentPorts, Behavior};
+use anthill_actors::worker::WorkerBehavior;
 use anthill_actors::worker::relay::RelayBehavior;
-use anthill_actors::worker::{TaskInputs, WorkerBehavior, load_task_view};
 use anthill_actors::workspace::JobWorkspace;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
-use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::fault::{AgentFailure, UserError};
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId, StepId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::BudgetLimits;
-use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
+use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::conversation::{REMEMBER, REMIND, SEND_MESSAGE};
-use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::prompts::PromptVersion;
-use anthill_contracts::job::provenance::ForkPoint;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::workspace::TOOLS;
-use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::conversations::TurnHost;
-use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
+use anthill_contracts::ports::knowledge::Knowledge;
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Policy;
@@ -50,7 +46,7 @@ use anthill_contracts::ports::workspace::WorkspaceCommandConfig;
 use anthill_otp::mailbox::{Envelope, Mailbox, MailboxBounds};
 use appender::Appender;
 use branches::Branches;
-use futures::future::BoxFuture;
+use forks::{fork_point, load_inheritance};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use registry::AgentRegistry;
 use tokio::sync::watch;
@@ -59,7 +55,6 @@ use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
 use super::budgeted_job::BudgetedJob;
 use super::child_link::ChildHost;
-use super::fork::ForkParent;
 use super::journal::fold;
 use super::machine::Inheritance;
 use super::machine::{
@@ -67,22 +62,25 @@ use super::machine::{
     LeadInput, Prices, RunStart,
 };
 use super::turns;
-use crate::lead::machine::{MemoLookup, NodeInputQuery, PartialResult, PlanProposal, PlanRequest};
 use crate::metrics;
 use crate::node::bundles::BundleCache;
 use crate::outages::Outages;
 use crate::watch::{JobEnd, JobProgress};
 
 pub(crate) use inspection::LeadView;
+pub(crate) use knowledge::report_outcome;
 pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
 mod branches;
 mod children;
 mod corrections;
+mod forks;
 pub(crate) mod frame_metrics;
 mod inputs;
 mod inspection;
+mod knowledge;
+mod queries;
 mod registry;
 mod rows;
 mod slot;
@@ -784,76 +782,6 @@ impl LeadShell {
     }
 }
 
-/// Returns the job's fork point, if it is a fork.
-fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
-    job.fork().or_else(|| {
-        opening.iter().find_map(|event| match event {
-            JobEvent::ProvenanceRecorded { provenance } => provenance.fork,
-            _ => None,
-        })
-    })
-}
-
-/// Loads a job's inheritance: from its parent if it is a fork, from the live forks of that parent or of the job itself,
-/// and from other conversation turns.
-async fn load_inheritance(
-    point: Option<ForkPoint>,
-    job: &JobState,
-    spec: Option<&JobSpec>,
-    ports: &mut AgentPorts,
-    services: &mut LeadServices,
-) -> Result<Inheritance, ActorProcessingErr> {
-    let mut inheritance = match point {
-        Some(point) => set_up_fork(point, job, spec, ports, services).await?,
-        None => Inheritance::default(),
-    };
-    let may_have_forks = job.has_ended || job.status.is_terminal();
-    let parent = point
-        .map(|point| point.parent)
-        .or(may_have_forks.then_some(job.job_id));
-    if let Some((parent, tenant)) = parent.zip(
-        spec.filter(|spec| !spec.draft && !job.job_id.is_child())
-            .map(|spec| &spec.tenant),
-    ) {
-        ForkParent::add_live_forks(&*services.store, parent, tenant, job.job_id, &mut inheritance).await?;
-    }
-    ForkParent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
-    if let Some(spec) = spec.filter(|_| !job.job_id.is_child()) {
-        let source = services.turn_writes.borrow().clone();
-        turns::inherit_writes(&*services.store, source, job, spec, &mut inheritance).await?;
-    }
-    Ok(inheritance)
-}
-
-/// Sets up a fork's agents and recalls to be served from its parent's record, and returns the lead's inheritance.
-async fn set_up_fork(
-    point: ForkPoint,
-    job: &JobState,
-    spec: Option<&JobSpec>,
-    ports: &mut AgentPorts,
-    services: &mut LeadServices,
-) -> Result<Inheritance, ActorProcessingErr> {
-    let parent = ForkParent::read(&*services.store, point.parent, job.job_id, point.at).await?;
-    let is_draft = spec.is_some_and(|spec| spec.draft);
-    if parent.job.spec.is_none() && !is_draft && !job.job_id.is_child() {
-        // Without the parent's journal, the fork could repeat its writes.
-        return Err(StoreError::NoJob { job_id: point.parent }.into());
-    }
-    let theirs = services
-        .ports
-        .bundles
-        .load_roles(parent.job.spec.as_deref(), &*services.store)
-        .await?;
-    ports.recording = Some(Arc::new(parent.recording(
-        Arc::clone(&services.store),
-        job,
-        [&theirs, &ports.roles],
-    )));
-    let inheritance = parent.inheritance(is_draft);
-    services.ports.knowledge = Arc::new(parent.knowledge(Arc::clone(&services.ports.knowledge)));
-    Ok(inheritance)
-}
-
 /// Builds the dependencies of a job's agents.
 fn agent_ports(
     arguments: &LeadArguments,
@@ -956,250 +884,6 @@ fn input_message(input: LeadInput) -> LeadMessage {
     LeadMessage::Input {
         input: Box::new(input),
     }
-}
-
-/// The timeout for a recall. It is long, because load on the host must not change a job's result.
-const RECALL_DEADLINE: Duration = Duration::from_secs(20);
-
-/// Maximum number of retries while the knowledge actor is unavailable.
-const UNAVAILABLE_RETRIES_MAX: u32 = 20;
-
-/// The timeout for the knowledge actor's acknowledgement of a run report.
-const REPORT_DEADLINE: Duration = Duration::from_secs(5);
-
-/// The delay before a retry while the knowledge actor is busy or unavailable.
-const KNOWLEDGE_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Returns `false` if the report
-/// was not accepted before the deadline, in which case it is dropped for now.
-pub(crate) async fn report_outcome(knowledge: &dyn Knowledge, conclusion: RunReport) -> bool {
-    let receipt_id = conclusion.receipt.receipt_id;
-    let telling = async {
-        loop {
-            match knowledge.conclude(conclusion.clone()).await {
-                Ok(()) => break Ok(()),
-                Err(KnowledgeError::Busy | KnowledgeError::Away) => {
-                    tokio::time::sleep(KNOWLEDGE_RETRY_DELAY).await;
-                }
-                Err(error) => break Err(error),
-            }
-        }
-    };
-    match tokio::time::timeout(REPORT_DEADLINE, telling).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => {
-            warn!(%receipt_id, %error, "failed to record an outcome");
-            false
-        }
-        Err(_) => {
-            warn!(%receipt_id, "timed out waiting for an outcome to be acknowledged");
-            false
-        }
-    }
-}
-
-/// Retries a request while the knowledge actor is busy, and a limited number of times while it is unavailable. Returns
-/// `None` on timeout. Database outages do not count toward the timeout.
-async fn retry_while_unavailable<'a, T>(
-    outages: &Outages,
-    ask: impl Fn() -> BoxFuture<'a, Result<T, KnowledgeError>>,
-) -> Option<Result<T, KnowledgeError>> {
-    let asking = async {
-        let mut away = 0;
-        loop {
-            match ask().await {
-                Err(KnowledgeError::Busy) => {}
-                Err(KnowledgeError::Away) if away < UNAVAILABLE_RETRIES_MAX => away += 1,
-                answer => break answer,
-            }
-            tokio::time::sleep(KNOWLEDGE_RETRY_DELAY).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        answer = asking => Some(answer),
-        () = outages.sleep(RECALL_DEADLINE) => None,
-    }
-}
-
-impl LeadShell {
-    /// Asks the knowledge actor to pin a snapshot for the job.
-    pub(super) fn pin_snapshot(&mut self, known: Option<SnapshotRef>) {
-        let job_id = self.arguments.job_id;
-        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
-        let outages = self.arguments.services.outages.clone();
-        self.spawn(async move {
-            let cut = match retry_while_unavailable(&outages, || knowledge.cut(job_id)).await {
-                Some(Ok(cut)) => {
-                    if known.is_some_and(|known| known != cut) {
-                        warn!(%job_id, "the knowledge snapshot from the start of the job is gone; continuing with current knowledge");
-                    }
-                    Some(cut)
-                }
-                Some(Err(error)) => {
-                    warn!(%job_id, %error, "agents run without learned knowledge");
-                    None
-                }
-                None => {
-                    warn!(%job_id, "the knowledge service timed out; agents run without knowledge");
-                    None
-                }
-            };
-            input_message(LeadInput::SnapshotPinned { cut })
-        });
-    }
-
-    /// Recalls the signals to show to an agent.
-    pub(super) fn recall(
-        &mut self,
-        key: AgentKey,
-        mut request: RecallRequest,
-        document: Option<DocumentSlice>,
-    ) {
-        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
-        let outages = self.arguments.services.outages.clone();
-        let sources = Arc::clone(&self.arguments.sources);
-        self.spawn(async move {
-            if let Some(document) = document {
-                request.text.insert_str(0, &inputs::document_text(sources, document).await);
-            }
-            let receipt = match retry_while_unavailable(&outages, || knowledge.recall(request.clone())).await {
-                Some(Ok(receipt)) => Some(Box::new(receipt)),
-                Some(Err(KnowledgeError::CutGone)) => return input_message(LeadInput::SnapshotLost { key }),
-                Some(Err(error)) => {
-                    debug!(task_id = %key.task_id, %error, "agent runs without knowledge");
-                    None
-                }
-                None => {
-                    metrics::recall_timed_out(key.kind.as_str());
-                    warn!(task_id = %key.task_id, agent = key.kind.as_str(), "the knowledge service timed out");
-                    None
-                }
-            };
-            input_message(LeadInput::Recalled { key, receipt })
-        });
-    }
-
-    /// Reports a run's outcome to the knowledge actor.
-    pub(super) fn report_run(&mut self, report: RunReport) {
-        let receipt_id = report.receipt.receipt_id;
-        let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
-        let cost = super::machine::work_cost(self.machine.job(), &report);
-        self.spawn(async move {
-            if let Some(cost) = cost {
-                knowledge.count_cost(&report.receipt, cost);
-            }
-            let is_acknowledged = report_outcome(&*knowledge, report).await;
-            if !is_acknowledged {
-                metrics::report_dropped("run");
-            }
-            input_message(LeadInput::RunReported {
-                receipt_id,
-                is_acknowledged,
-            })
-        });
-    }
-}
-
-impl LeadShell {
-    pub(super) fn query_inputs(&mut self, reading: NodeInputQuery) {
-        let store = Arc::clone(&self.ports.store);
-        self.spawn(async move {
-            let mut bodies = BTreeMap::new();
-            let mut failure = None;
-            for digest in reading.digests() {
-                match store.blob(digest).await {
-                    Ok(body) => drop(bodies.insert(digest, body)),
-                    Err(error) => failure = Some(AgentFailure::defect(error.to_string())),
-                }
-            }
-            let found = failure.map_or_else(|| Ok(reading.evaluate(&bodies)), Err);
-            let reading = Box::new(reading);
-            input_message(LeadInput::InputsQueried { reading, found })
-        });
-    }
-
-    pub(super) fn make_plan(&mut self, request: PlanRequest) {
-        self.spawn(async move { input_message(request.evaluate()) });
-    }
-
-    pub(super) fn validate_plan(&mut self, proposal: PlanProposal) {
-        self.spawn(async move { input_message(proposal.validate()) });
-    }
-
-    pub(super) fn look_up_memo(&mut self, lookup: MemoLookup) {
-        let ports = self.ports.clone();
-        let job_id = self.arguments.job_id;
-        let task_id = lookup.task_id;
-        let shares_work = self.machine.shares_work(lookup.task_id);
-        let corrections = self.corrections.clone();
-        self.spawn(async move {
-            let key = memo_key_of(&lookup, &ports).await.filter(|_| shares_work);
-            let memo = match key {
-                None => None,
-                Some(key) => {
-                    let found = ports.store.memo(job_id, lookup.spec.tenant.clone(), key).await;
-                    // If the lookup fails, the work is redone, which costs money but is harmless.
-                    found
-                        .inspect_err(|error| warn!(%task_id, %error, "memo lookup failed"))
-                        .unwrap_or_default()
-                }
-            };
-            let memo = match memo {
-                Some(memo)
-                    if ports
-                        .knowledge
-                        .is_rejected(&lookup.spec.tenant, memo.task_id)
-                        .await =>
-                {
-                    corrections.prepare(&ports, &lookup, &memo).await;
-                    None
-                }
-                memo => memo,
-            };
-            input_message(LeadInput::MemoLookedUp { task_id, key, memo })
-        });
-    }
-
-    pub(super) fn compose(&mut self, partial: PartialResult) {
-        let ports = self.ports.clone();
-        self.spawn(async move {
-            let body = compose_partial_result(&partial, &ports).await;
-            input_message(LeadInput::PartialReady { body })
-        });
-    }
-}
-
-async fn memo_key_of(lookup: &MemoLookup, ports: &AgentPorts) -> Option<Digest> {
-    if lookup.item.is_some() || lookup.spec.inputs.is_empty() {
-        return lookup.key(&ports.roles, &ports.natives, &Coverage::default());
-    }
-    let coverage = lookup.covered.load(ports).await.ok()?;
-    lookup.key(&ports.roles, &ports.natives, &coverage)
-}
-
-/// Returns the finished result if there is one, or else a partial result built by the composer of the result node's
-/// role.
-async fn compose_partial_result(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
-    if let Some(finished) = partial.finished {
-        return ports.store.blob(finished).await.ok();
-    }
-    let role = ports.roles.get(partial.node.role.as_ref()?)?;
-    let composer = ports.natives.composer_named(role.spec.compose.as_ref()?)?;
-    let ground = TaskInputs {
-        item: None,
-        inputs: &partial.inputs,
-        coverage: &partial.covered,
-        target: None,
-    };
-    let task = load_task_view(ports, &partial.spec, &partial.node, &RoleInput::Outputs, ground)
-        .await
-        .ok()?;
-    let composer = Arc::clone(composer);
-    let sources = Arc::clone(&ports.sources);
-    let composing = tokio::task::spawn_blocking(move || composer.partial(&task, &*sources));
-    let body = composing.await.ok()?.ok()??;
-    Some(Blob::new(body))
 }
 
 #[cfg(test)]

@@ -11,12 +11,14 @@ use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::JobStatus;
 
+use super::effects::approvals;
+use super::inputs::node_inputs::InputQueryState;
 use super::lifecycle::{LeadState, PauseReason, StopMode};
 use super::messages::{LeadAction, LeadContext};
-use super::node_inputs::InputQueryState;
-use super::phases::TaskPhase;
-use super::plans::PlanRepair;
-use super::{Lead, MutantConfig, approvals, questions};
+use super::plan::plans::PlanRepair;
+use super::tasks::phases::TaskPhase;
+use super::tasks::questions;
+use super::{Lead, MutantConfig};
 
 impl<B: MutantConfig> Lead<B> {
     /// Whether this agent is the sole writer of a conversation turn's reply.

@@ -27,7 +27,7 @@ pub(super) enum LeadState {
 
 /// The way in which a job stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum StopMode {
+pub(crate) enum StopMode {
     /// Pause, with any finished work as a partial result.
     Pause {
         reason: ReasonCode,

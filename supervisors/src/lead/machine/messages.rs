@@ -22,15 +22,15 @@ use anthill_contracts::ports::store::Memo;
 use anthill_contracts::fault::UserError;
 use serde::{Deserialize, Serialize};
 
-use super::assignment::AgentAssignment;
-use super::call_answer::CallAnswer;
-use super::child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
-use super::listed_text::{ListedText, LoadedText};
-use super::listing::InputListing;
-use super::lookup::{MemoLookup, PartialResult};
-use super::node_inputs::{NodeInputQuery, NodeInputs};
-use super::planning::{PlanProposal, PlanRequest};
-use super::questions::PersonAnswer;
+use super::effects::call_answer::CallAnswer;
+use super::inputs::listed_text::{ListedText, LoadedText};
+use super::inputs::listing::InputListing;
+use super::inputs::node_inputs::{NodeInputQuery, NodeInputs};
+use super::plan::lookup::{MemoLookup, PartialResult};
+use super::plan::planning::{PlanProposal, PlanRequest};
+use super::tasks::assignment::AgentAssignment;
+use super::tasks::questions::PersonAnswer;
+use super::teams::child_protocol::{ChildOrder, ChildReport, RelayedAnswer};
 
 /// The values that the shell supplies with each input.
 #[derive(Debug, Clone, Copy, Default)]

@@ -4,6 +4,7 @@
 //! lead accepts that result only if no other merge came first, and records it in the frame that ends the task.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, MergedCopy};
@@ -19,8 +20,19 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, INTERIM_PATCH, PATCH};
 
 use super::messages::{LeadAction, LeadContext};
-use super::phases::TaskPhase;
+use super::tasks::phases::TaskPhase;
 use super::{Lead, MutantConfig};
+
+/// The progress of merging tasks' changes into the job's workspace.
+#[derive(Debug, Clone, Default)]
+pub(super) struct WorkspaceProgress {
+    /// The changes that belong to the review being handled.
+    pub(super) changes_to_merge: Option<Blob>,
+    pub(super) is_patch_requested: bool,
+    pub(super) interim_patch: InterimPatch,
+    /// The tasks whose copy of the workspace a subtask has changed since their agent opened it.
+    pub(super) stale_copies: BTreeSet<TaskId>,
+}
 
 /// Whether the interim patch for a pause has been requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

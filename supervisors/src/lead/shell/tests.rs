@@ -3,8 +3,10 @@
 use std::cell::Cell;
 
 use anthill_contracts::codes;
+use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::MailboxError;
 
+use super::knowledge::{UNAVAILABLE_RETRIES_MAX, retry_while_unavailable};
 use super::*;
 use crate::lead::machine::JobRequest;
 

@@ -7,8 +7,8 @@ use anthill_contracts::knowledge::signal::worker_receipt;
 use anthill_contracts::ports::store::TierOutcome;
 
 use super::*;
-use crate::lead::machine::escalation::{ModelEscalation, STEPS_FOR_NEXT_MODEL};
-use crate::lead::machine::journal_buffer::JournalBuffer;
+use crate::lead::machine::journal::buffer::JournalBuffer;
+use crate::lead::machine::tasks::escalation::{ModelEscalation, STEPS_FOR_NEXT_MODEL};
 
 /// The models of the job's list, small to large.
 const MODELS: [&str; 3] = ["a/small", "a/medium", "a/large"];

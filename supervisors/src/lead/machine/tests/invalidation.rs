@@ -4,7 +4,7 @@ use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::{JobId, StepId, TaskId};
 
 use super::*;
-use crate::lead::machine::rework::REWORKS_MAX;
+use crate::lead::machine::plan::rework::REWORKS_MAX;
 
 fn reader(index: u32) -> TaskId {
     TaskId::derive(JobId::new(1, 1), "read", Some(index))

@@ -4,7 +4,7 @@ use anthill_contracts::knowledge::recall::SnapshotRef;
 
 use super::world::cut;
 use super::*;
-use crate::lead::machine::learning::SNAPSHOT_LOSSES_MAX;
+use crate::lead::machine::learning::outcomes::SNAPSHOT_LOSSES_MAX;
 
 /// The cuts that the journal names.
 fn cuts(world: &World) -> Vec<SnapshotRef> {

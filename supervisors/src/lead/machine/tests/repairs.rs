@@ -7,7 +7,7 @@ use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::ports::store::JobStatus;
 
 use super::*;
-use crate::lead::machine::plans::PATCHES_MAX;
+use crate::lead::machine::plan::plans::PATCHES_MAX;
 use crate::lead::machine::{AgentTask, Invalidation};
 
 /// A lead of a job whose plan a model writes, with the journal so far and the steps that no shell has performed.

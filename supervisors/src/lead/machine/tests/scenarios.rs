@@ -11,7 +11,7 @@ use anthill_contracts::ports::model::TokenCountSource;
 use anthill_contracts::ports::store::JobStatus;
 
 use super::*;
-use crate::lead::machine::phases::TaskPhase;
+use crate::lead::machine::tasks::phases::TaskPhase;
 
 /// A lead whose journal is always durable, with everything that it ever said.
 struct Told {

@@ -7,7 +7,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::operations::{Hold, WorkScope};
 
 use super::*;
-use crate::lead::machine::journal_buffer::DeferredAction;
+use crate::lead::machine::journal::buffer::DeferredAction;
 
 fn version(owner: TaskId, body: &Blob) -> ArtifactVersion {
     ArtifactVersion {

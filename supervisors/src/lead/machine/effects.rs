@@ -1,0 +1,33 @@
+//! Tool calls and writes: policy decisions, approvals, delivery, deduplication and compensation.
+
+use std::collections::BTreeMap;
+
+use anthill_actors::agent::AgentKey;
+use anthill_contracts::id::{TaskId, ToolCallId};
+
+use self::dispatch::AfterStop;
+use self::write_delivery::WriteDelivery;
+
+pub(super) mod approvals;
+pub(super) mod call_answer;
+pub(super) mod compensation;
+pub(super) mod dispatch;
+pub(super) mod history;
+pub(super) mod inheritance;
+pub(super) mod interrupts;
+pub(super) mod row_history;
+pub(super) mod tree_history;
+pub(super) mod turn_history;
+pub(super) mod write_dedup;
+pub(super) mod write_delivery;
+
+/// The progress of the job's writes. The effect ledger itself is in the journal.
+#[derive(Debug, Clone, Default)]
+pub(super) struct EffectState {
+    /// The current write of each task that has one.
+    pub(super) deliveries: BTreeMap<TaskId, WriteDelivery>,
+    /// The follow-up for each agent that was ordered to stop, unless its task is simply parked.
+    pub(super) after_stops: BTreeMap<AgentKey, AfterStop>,
+    /// The current compensation task, and the write that it undoes.
+    pub(super) undoing: Option<(TaskId, ToolCallId)>,
+}

@@ -1,0 +1,4 @@
+//! The write path to the journal: buffering events, and appending them as frames.
+
+pub(super) mod buffer;
+pub(super) mod frames;

@@ -1,0 +1,559 @@
+//! A job's use of the knowledge actor: recalling signals for its agents, and reporting their outcomes.
+//!
+//! Signals are recalled for an agent once, before its first step. The receipt is journaled and reused by every later
+//! attempt and round, so a resumed task sends the same prompts. Agents do not recall for themselves, because what they
+//! saw would then be in no journal. Once the work has been judged, its outcome is reported until the knowledge actor
+//! acknowledges it or the shell gives up. Reports are idempotent, so the next lead reports any journaled receipt that
+//! has no acknowledgement.
+//!
+//! Before the first recall, the knowledge actor pins a snapshot, which is journaled. Every lead of the job requests the
+//! pin once, because an earlier lead may have died in between. An existing pin is returned as it is, and a new snapshot
+//! is journaled only if the old one is gone. All random choices derive from the snapshot and the task's content, never
+//! from the job's ID, its time, or the order in which tasks end.
+//!
+//! Outcomes are scored as follows:
+//!
+//! - An accepted first version gets the critic's score.
+//! - Work that the critic rejected gets 0, even if a revision passed. So does work that never met its contract, whether
+//!   its task fails or escalates, and the work of a stalled model whose task escalates.
+//! - Work that nothing measured is self-reported as good, which changes no weights. A subplan's `until` is not a
+//!   measurement, because it tests an agent's output, which may be an honest verdict on another agent's work.
+//! - An exhausted budget, a crash, a provider failure or a cancellation is no evidence about the work, and yields no
+//!   outcome. Neither does degraded work, which another model or a longer prompt might have done better.
+
+use anthill_actors::agent::AgentKind;
+use anthill_bundle::roles::Roles;
+use anthill_contracts::id::{ReceiptId, TaskId};
+use anthill_contracts::job::artifact::Review;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{NodeKind, PlanCondition, PlanNode};
+use anthill_contracts::job::state::{JobState, ReceiptState, TaskState};
+use anthill_contracts::job::step::{StepKind, StepPhase, StepRecord};
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::knowledge::recall::{RunReport, RunTokenUsage, SnapshotRef};
+use anthill_contracts::knowledge::signal::{
+    EvidenceClass, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, ScoredOutcome, TOOL_SOURCE,
+    worker_receipt,
+};
+use anthill_contracts::knowledge::usage::WorkCost;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::JobStatus;
+
+use super::choices;
+use super::lessons::lesson;
+use crate::lead::budgeted_job::BudgetedJob;
+use crate::lead::machine::inputs::node_inputs::UNMET_PREFIX;
+use crate::lead::machine::journal::buffer::{JournalBuffer, ReceiptPhase};
+use crate::lead::machine::plan::plan_progress::PlanProgress;
+use crate::lead::machine::plan::rounds::{is_repeated, is_within, reflections};
+use crate::lead::machine::tasks::assignment::worker_receipt_id;
+use crate::lead::machine::{Lead, LeadAction, LeadState, MutantConfig, StopMode};
+
+/// The maximum score.
+const SCORE_FULL: u16 = 1000;
+
+/// Maximum number of times that a lead replaces a lost snapshot with the current knowledge.
+pub(crate) const SNAPSHOT_LOSSES_MAX: u32 = 3;
+
+/// The state of a lead's request to pin the job's knowledge snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum SnapshotPinState {
+    #[default]
+    NotRequested,
+    Requested,
+    Pinned(SnapshotRef),
+}
+
+/// Returns the unacknowledged run reports of a job that has ended, as its own lead would have sent them.
+pub fn unacknowledged_reports(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
+    let mut lead = Lead::new(job, 0, Roles::none());
+    lead.journal.now = ended_at;
+    lead.state = match lead.journal.job.status {
+        JobStatus::Cancelled => LeadState::Closing(StopMode::Cancel),
+        _ => LeadState::Working,
+    };
+    if lead.journal.job.plan.is_none() && lead.journal.job.status == JobStatus::Failed {
+        lead.planning.failure = Some(lead.journal.job.detail.clone());
+    }
+    lead.propagate_failures();
+    let of_plan = score_of_plan(&lead);
+    let open = lead
+        .journal
+        .job
+        .receipts
+        .iter()
+        .filter(|(_, state)| !state.credited);
+    open.filter_map(|(receipt_id, state)| {
+        let outcomes = lead.journal.outcomes_at_end(*receipt_id, state.task_id, of_plan);
+        Some(
+            lead.journal
+                .build_run_report(*state.receipt.clone()?, state, outcomes),
+        )
+    })
+    .collect()
+}
+
+impl JournalBuffer {
+    /// Reports a task's outcome to the knowledge actor, once that outcome is durable.
+    pub(crate) fn report_task(&mut self, task_id: TaskId) {
+        if self.open_receipt(task_id).is_none() || self.awaits_round(task_id) {
+            return;
+        }
+        let outcomes = self
+            .job
+            .tasks
+            .get(&task_id)
+            .map_or_else(Vec::new, |task| self.outcomes_of_work(task_id, task));
+        self.report_run(worker_receipt_id(&self.job, task_id), outcomes);
+    }
+
+    /// Reports the unreported outcomes of the models that a task has escalated from.
+    pub(crate) fn report_rejected_tiers(&mut self, task_id: TaskId) {
+        let tiers = self.job.tasks.get(&task_id);
+        for tier in 0..tiers.map_or(0, |task| task.refused_tiers.len()) {
+            let receipt_id = worker_receipt(task_id, tier);
+            if !self.receipt_phases.contains_key(&receipt_id) {
+                let outcomes = self.outcomes_at_end(receipt_id, task_id, None);
+                self.report_run(receipt_id, outcomes);
+            }
+        }
+    }
+
+    /// Reports the outcome of each of these tasks that has ended and is not reported yet.
+    pub(crate) fn report_tasks(&mut self, tasks: Vec<TaskId>) {
+        for task_id in tasks {
+            let receipt_id = worker_receipt_id(&self.job, task_id);
+            let task = self.job.tasks.get(&task_id);
+            let has_ended = task.is_some_and(|task| task.status.is_terminal());
+            if has_ended && !self.receipt_phases.contains_key(&receipt_id) {
+                self.report_task(task_id);
+            }
+        }
+    }
+
+    /// Resends the reports for which an earlier lead received no acknowledgement.
+    pub(crate) fn resend_reports(&mut self) {
+        let tasks = self.job.tasks.iter();
+        let handed_on = tasks.filter(|(_, task)| !task.refused_tiers.is_empty());
+        let handed_on: Vec<TaskId> = handed_on.map(|(task_id, _)| *task_id).collect();
+        for task_id in handed_on {
+            self.report_rejected_tiers(task_id);
+        }
+        let ended: Vec<TaskId> = self
+            .job
+            .receipts
+            .values()
+            .filter(|state| !state.credited)
+            .map(|state| state.task_id)
+            .filter(|task_id| {
+                let task = self.job.tasks.get(task_id);
+                task.is_some_and(|task| task.status.is_terminal())
+            })
+            .collect();
+        for task_id in ended {
+            self.report_task(task_id);
+        }
+    }
+
+    /// If `task_id` is a repeated subplan's own task, reports the outcomes of the tasks that were waiting for that
+    /// subplan to end.
+    pub(crate) fn report_subplan_tasks(&mut self, task_id: TaskId) {
+        let own = self.job.node_of(task_id).filter(|(_, node)| is_repeated(node));
+        if let Some((plan, (_, subplan))) = self.job.plan.as_ref().zip(own) {
+            let nodes = plan.nodes.iter().zip(&self.job.nodes);
+            let within = nodes.filter(|(node, _)| is_within(plan, node, &subplan.id));
+            let tasks = within.flat_map(|(_, state)| &state.tasks).copied().collect();
+            self.report_tasks(tasks);
+        }
+    }
+
+    pub(crate) fn report_run(&mut self, receipt_id: ReceiptId, outcomes: Vec<ScoredOutcome>) {
+        let Some(state) = self.job.receipts.get(&receipt_id) else {
+            return;
+        };
+        let task_id = state.task_id;
+        let Some(receipt) = state.receipt.clone().filter(|_| !state.credited) else {
+            return;
+        };
+        let report = self.build_run_report(*receipt, state, outcomes);
+        let surest = report.outcomes.iter().min_by_key(|outcome| outcome.class);
+        let surest = surest.cloned();
+        self.receipt_phases
+            .insert(receipt_id, ReceiptPhase::Reported(task_id, surest));
+        self.defer(LeadAction::ReportRun(Box::new(report)));
+    }
+
+    pub(crate) fn on_run_reported(&mut self, receipt_id: ReceiptId, kept: bool) {
+        let Some(ReceiptPhase::Reported(task_id, outcome)) = self.receipt_phases.get_mut(&receipt_id) else {
+            return;
+        };
+        let task_id = *task_id;
+        let outcome = outcome.take();
+        self.receipt_phases.insert(receipt_id, ReceiptPhase::Done);
+        if kept {
+            self.emit(JobEvent::SignalCredited {
+                task_id,
+                receipt_id,
+                outcome,
+            });
+        }
+    }
+
+    /// Whether any run report is still waiting for its acknowledgement.
+    pub(crate) fn is_reporting(&self) -> bool {
+        let mut phases = self.receipt_phases.values();
+        phases.any(|phase| matches!(phase, ReceiptPhase::Reported(..)))
+    }
+
+    fn build_run_report(
+        &self,
+        receipt: Receipt,
+        state: &ReceiptState,
+        outcomes: Vec<ScoredOutcome>,
+    ) -> RunReport {
+        let spec = self.job.spec.as_ref();
+        // A fork repeats runs that were already counted.
+        let is_telling = !self.was_impaired(state.task_id) && self.job.fork().is_none();
+        RunReport {
+            outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
+            proposals: self.lessons_of(receipt.receipt_id, state),
+            share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
+            at: self.now,
+            spent: self.tokens_of_run(receipt.receipt_id, state.task_id),
+            refused: self.was_rejected(receipt.receipt_id, state.task_id),
+            receipt,
+            version: self
+                .job
+                .provenance
+                .as_ref()
+                .and_then(|provenance| provenance.teaches_as),
+        }
+    }
+
+    /// Whether checks rejected a worker's final version.
+    fn was_rejected(&self, receipt_id: ReceiptId, task_id: TaskId) -> bool {
+        let Some(task) = self.job.tasks.get(&task_id) else {
+            return false;
+        };
+        let has_failed = || {
+            task.status == TaskStatus::Failed
+                && task.reason.is_some_and(ReasonCode::judges_work)
+                && task.unreviewed().is_none()
+        };
+        task.is_refused(task_id, receipt_id) || (receipt_id == task.worker_receipt(task_id) && has_failed())
+    }
+
+    /// Returns the tokens spent by a receipt's run: its agent's recorded steps across all attempts. A planner is
+    /// attributed the whole job's steps, because the plan's shape determines them. The result depends only on the
+    /// journal, so every lead computes the same one.
+    fn tokens_of_run(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<RunTokenUsage> {
+        let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
+        if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+            return Some(choices::tokens_spent(&self.job, choice));
+        }
+        if is(AgentKind::Planner) {
+            let steps = self.job.tasks.values().flat_map(|task| &task.steps);
+            return Some(sum_tokens(steps));
+        }
+        let task = self.job.tasks.get(&task_id)?;
+        let (phase, steps) = if is(AgentKind::Critic) {
+            (StepPhase::Review, &*task.steps)
+        } else {
+            let tier = task.refused_tier(task_id, receipt_id);
+            let tier = tier.unwrap_or(task.refused_tiers.len());
+            (StepPhase::Work, task.steps_of_tier(tier))
+        };
+        Some(sum_tokens(steps.iter().filter(|step| step.phase == phase)))
+    }
+
+    /// Returns the lessons that a run proposes. Work that was not judged proposes none.
+    fn lessons_of(&self, receipt_id: ReceiptId, state: &ReceiptState) -> Vec<Proposal> {
+        let task = self.job.tasks.get(&state.task_id);
+        let is_judged = task.is_some_and(|task| match task.status {
+            _ if task.is_refused(state.task_id, receipt_id) => true,
+            TaskStatus::Succeeded => true,
+            TaskStatus::Failed => task.reason.is_some_and(ReasonCode::judges_work),
+            _ => false,
+        });
+        if !is_judged {
+            return Vec::new();
+        }
+        let own = state.proposals.iter().cloned();
+        if self.job.spec.as_ref().is_some_and(|spec| spec.is_personal()) {
+            return own.filter(|lesson| lesson.source == TOOL_SOURCE).collect();
+        }
+        let is_worker = receipt_id == worker_receipt_id(&self.job, state.task_id);
+        let met = is_worker
+            .then(|| self.condition_met_by_round(state.task_id))
+            .flatten();
+        let of_round = met.map(|until| {
+            let text =
+                format!("Earlier work of this kind was redone until {until}. Check this before you answer.");
+            lesson(Polarity::Avoid, text, "")
+        });
+        of_round
+            .into_iter()
+            .chain(own)
+            .take(PROPOSALS_PER_RUN_MAX)
+            .collect()
+    }
+
+    /// Returns the receipt of a task's worker, if its outcome has not been acknowledged yet.
+    pub(crate) fn open_receipt(&self, task_id: TaskId) -> Option<&Receipt> {
+        if self.job.receipts.is_empty() {
+            return None;
+        }
+        let state = self.job.receipts.get(&worker_receipt_id(&self.job, task_id))?;
+        state.receipt.as_deref().filter(|_| !state.credited)
+    }
+
+    pub(crate) fn outcome(
+        &self,
+        receipt_id: ReceiptId,
+        score_milli: u16,
+        class: EvidenceClass,
+    ) -> ScoredOutcome {
+        ScoredOutcome {
+            receipt_id,
+            score_milli: score_milli.min(SCORE_FULL),
+            class,
+            harm: false,
+            at: self.now,
+        }
+    }
+
+    fn outcomes_of_work(&self, task_id: TaskId, task: &TaskState) -> Vec<ScoredOutcome> {
+        let receipt_id = task.worker_receipt(task_id);
+        let Some(spec) = self.job.spec.as_ref() else {
+            return Vec::new();
+        };
+        let class = spec.evidence_class(task.path());
+        let last = task.reviews.last();
+        match (task.status, task.reason, last) {
+            (TaskStatus::Succeeded, _, review) if review.is_none_or(Review::accepted) => {
+                let score = review.and_then(score);
+                let score = score.map(|score| self.outcome(receipt_id, score, class));
+                let mut outcomes: Vec<ScoredOutcome> = score.into_iter().collect();
+                if review.is_some() && spec.review.opinion {
+                    outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::Judge));
+                }
+                if outcomes.is_empty() {
+                    // Unmeasured work is self-reported: by submitting it, the agent claims that it is good.
+                    outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
+                }
+                // For a routed model, revisions are accounted for by their cost instead.
+                if task.model.is_none() && was_revised(task) {
+                    outcomes = as_first_attempt(outcomes);
+                }
+                outcomes
+            }
+            // No check found a problem, and only a reviewer's opinion rejected the work.
+            (TaskStatus::Failed, Some(ReasonCode::CriticRejected), Some(review))
+                if is_only_opinion(review) =>
+            {
+                vec![self.outcome(receipt_id, 0, EvidenceClass::Judge)]
+            }
+            // The version exists, but no critic produced a valid verdict. That is the critic's failure.
+            (TaskStatus::Failed, Some(ReasonCode::ContractViolation), _) if task.unreviewed().is_some() => {
+                Vec::new()
+            }
+            (TaskStatus::Failed, Some(reason), _) if reason.judges_work() => {
+                vec![self.outcome(receipt_id, 0, class)]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the outcome of a tier whose work was rejected before the task escalated.
+    fn outcome_of_rejected_tier(
+        &self,
+        task_id: TaskId,
+        task: &TaskState,
+        tier: usize,
+    ) -> Option<ScoredOutcome> {
+        let class = match task.refused_tiers.get(tier)?.escalation.reason {
+            ReasonCode::OpinionRejected => EvidenceClass::Judge,
+            _ => self.job.spec.as_ref()?.evidence_class(task.path()),
+        };
+        Some(self.outcome(worker_receipt(task_id, tier), 0, class))
+    }
+
+    pub(crate) fn outcomes_at_end(
+        &self,
+        receipt_id: ReceiptId,
+        task_id: TaskId,
+        of_plan: Option<u16>,
+    ) -> Vec<ScoredOutcome> {
+        let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
+        let task = self.job.tasks.get(&task_id);
+        if let Some((task, tier)) =
+            task.and_then(|task| Some((task, task.refused_tier(task_id, receipt_id)?)))
+        {
+            return self
+                .outcome_of_rejected_tier(task_id, task, tier)
+                .into_iter()
+                .collect();
+        }
+        let score = if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+            choices::score(&self.job, choice)
+        } else if is(AgentKind::Planner) {
+            of_plan
+        } else if is(AgentKind::Critic) {
+            task.and_then(|task| self.score_of_critic(task_id, task))
+        } else {
+            return task.map_or_else(Vec::new, |task| self.outcomes_of_work(task_id, task));
+        };
+        score
+            .map(|score| self.outcome(receipt_id, score, EvidenceClass::Verifier))
+            .into_iter()
+            .collect()
+    }
+
+    /// Returns 0 if a critic is known to have been wrong: a later `check` node rejected what it accepted, or it gave no
+    /// verdict that met its contract. Otherwise its accuracy is unknown.
+    fn score_of_critic(&self, task_id: TaskId, task: &TaskState) -> Option<u16> {
+        let gave_none = task.reason == Some(ReasonCode::ContractViolation) && task.unreviewed().is_some();
+        let (_, node) = self.job.node_of(task_id)?;
+        let nodes = self.job.plan.as_ref()?.nodes.iter().zip(&self.job.nodes);
+        let mut checks =
+            nodes.filter(|(check, _)| check.kind == NodeKind::Check && check.deps.contains(&node.id));
+        let contradicted = checks.any(|(_, state)| {
+            let mut tasks = state.tasks.iter().filter_map(|id| self.job.tasks.get(id));
+            tasks.any(|task| task.reason == Some(ReasonCode::CriticRejected))
+        });
+        (gave_none || (contradicted && task.status == TaskStatus::Succeeded)).then_some(0)
+    }
+
+    /// Returns the subplan that a task is redoing because the previous result did not meet its `until`, with that
+    /// condition. Returns `None` for the task of a dropped node.
+    fn redone_subplan(&self, task_id: TaskId) -> Option<(usize, &PlanCondition)> {
+        let (plan, (index, node)) = self.job.plan.as_ref().zip(self.job.node_of(task_id))?;
+        if node.within.is_none() || self.job.nodes[index].is_dropped() {
+            return None;
+        }
+        let is_mended = |subplan: &&PlanNode| {
+            let mut reasons = reflections(node, &subplan.id);
+            reasons.any(|reason| reason.starts_with(UNMET_PREFIX))
+        };
+        let subplan = plan.subplans_around(node).find(is_mended)?;
+        Some((self.job.node_index(&subplan.id)?, subplan.until.as_ref()?))
+    }
+
+    /// Whether a task's report must wait for the result of its subplan's round, because it includes the lesson from
+    /// that round.
+    fn awaits_round(&self, task_id: TaskId) -> bool {
+        let mended = self.redone_subplan(task_id);
+        mended.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
+    }
+
+    /// Returns the `until` condition that a subplan met after this task redid its work.
+    fn condition_met_by_round(&self, task_id: TaskId) -> Option<&PlanCondition> {
+        let (subplan, until) = self.redone_subplan(task_id)?;
+        let state = &self.job.nodes[subplan];
+        (state.is_complete() && state.succeeded > 0).then_some(until)
+    }
+}
+
+/// Returns the cost of the worker that a report is about, if a check judged its work.
+pub(in crate::lead) fn work_cost(job: &JobState, report: &RunReport) -> Option<WorkCost> {
+    let Receipt {
+        task_id, receipt_id, ..
+    } = report.receipt;
+    let task = job.tasks.get(&task_id)?;
+    let refused_tier = task.refused_tier(task_id, receipt_id);
+    let is_last = receipt_id == task.worker_receipt(task_id);
+    let is_checked = report
+        .outcomes
+        .iter()
+        .any(|outcome| outcome.class != EvidenceClass::SelfReport);
+    let tier = refused_tier
+        .or(is_last.then_some(task.refused_tiers.len()))
+        .filter(|_| is_checked)?;
+    let steps = task.steps_of_tier(tier).iter();
+    let calls =
+        steps.filter(|step| step.phase == StepPhase::Work && matches!(step.kind, StepKind::Model { .. }));
+    let spent = report.spent?;
+    let is_accepted = refused_tier.is_none() && task.status == TaskStatus::Succeeded;
+    Some(WorkCost::of_task(
+        is_accepted,
+        calls.count() as u64,
+        spent.tokens_in.saturating_add(spent.tokens_out),
+    ))
+}
+
+fn sum_tokens<'a>(steps: impl Iterator<Item = &'a StepRecord>) -> RunTokenUsage {
+    steps.fold(RunTokenUsage::default(), |sum, step| RunTokenUsage {
+        tokens_in: sum.tokens_in.saturating_add(step.cost.tokens_in),
+        tokens_out: sum.tokens_out.saturating_add(step.cost.tokens_out),
+    })
+}
+
+fn was_revised(task: &TaskState) -> bool {
+    let mut violations = task.rejected().flat_map(|review| &review.violations);
+    violations.any(|violation| violation.reason.judges_work())
+}
+
+/// Scores revised work as its rejected first version. The final score is retained as a self-report, which changes no
+/// weights but lets the agent propose lessons.
+fn as_first_attempt(mut outcomes: Vec<ScoredOutcome>) -> Vec<ScoredOutcome> {
+    let measured = outcomes
+        .first()
+        .filter(|outcome| outcome.class != EvidenceClass::SelfReport);
+    if let Some(last) = measured.cloned() {
+        for outcome in &mut outcomes {
+            outcome.score_milli = 0;
+        }
+        outcomes.push(ScoredOutcome {
+            class: EvidenceClass::SelfReport,
+            ..last
+        });
+    }
+    outcomes
+}
+
+fn score(review: &Review) -> Option<u16> {
+    let score_milli = review.score_milli?;
+    Some(u16::try_from(score_milli).unwrap_or(SCORE_FULL))
+}
+
+/// Returns the plan's score, if it can be determined yet.
+pub(crate) fn score_of_plan<B: MutantConfig>(lead: &Lead<B>) -> Option<u16> {
+    match &lead.planning.failure {
+        Some(_) => score_of_planning(&lead.journal.job),
+        None if lead.state != LeadState::Working && !lead.progress().is_complete() => None,
+        None => score_of_result(lead.progress()),
+    }
+}
+
+/// Returns the score of failed planning: 0 if the proposals were rejected, and otherwise `None`.
+fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
+    let planning = job.tasks.get(&TaskId::planning(job.job_id));
+    // A planning task that was cancelled with its job has no verdict of its own.
+    let planning = planning.filter(|task| task.status != TaskStatus::Cancelled);
+    let reason = planning.and_then(|task| task.reason);
+    let refused = reason.map_or(!job.refused.is_empty(), ReasonCode::judges_work);
+    refused.then_some(0)
+}
+
+/// Returns the score of a plan that ran: the final review's score of its result, or 0 if its work was rejected.
+fn score_of_result(standing: PlanProgress<'_>) -> Option<u16> {
+    if let Some(index) = standing.first_unsuccessful_node() {
+        let cause = standing.cause_of(index);
+        return standing.first_failure(cause).0.judges_work().then_some(0);
+    }
+    let job = standing.job;
+    let tasks = &job.nodes.get(standing.last_node()?)?.tasks;
+    let mut reviews = tasks
+        .iter()
+        .filter_map(|task_id| job.tasks.get(task_id)?.reviews.last());
+    reviews.next().and_then(score)
+}
+
+/// Whether all of a review's violations come from a reviewer's opinion rather than a check.
+pub(crate) fn is_only_opinion(review: &Review) -> bool {
+    let by_opinion = |reason| reason == ReasonCode::OpinionRejected;
+    review
+        .violations
+        .iter()
+        .all(|violation| by_opinion(violation.reason))
+}
