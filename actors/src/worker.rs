@@ -253,9 +253,8 @@ impl Behavior for WorkerBehavior {
                 return Err(missing_target(&role));
             }
             if let Some(workspace) = &ports.workspace {
-                let _ = self
-                    .workspace
-                    .set(workspace.open(&self.task.workspace_copy).await?);
+                let copy = workspace.open(&self.task.workspace_copy).await?;
+                let _ = self.workspace.set(copy);
             }
             let view = self.load_view(ports, &role).await?;
             let target = view.target.clone();

@@ -102,6 +102,11 @@ fn invalid_local_tool_prevents_the_run() {
     for (from, to, part) in [
         ("# anthill: effect = \"read\"", "", "does not declare its effect"),
         ("\"read\"", "\"raed\"", "stock.py:1: "),
+        (
+            "\"read\"",
+            "'irreversible'\n# anthill: undo = { tool = 'absent' }",
+            "stock.py:2: ",
+        ),
         ("def stock", "def other", "has no function `stock`"),
         ("part: str", "part: Part", "`Part` of `part`"),
     ] {

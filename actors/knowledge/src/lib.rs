@@ -329,9 +329,7 @@ impl KnowledgeState {
         metrics::record_damaged_rows(damaged);
         base.take_removed();
         let entries = base.replica().entries().into_iter();
-        let loaded = entries
-            .filter(|entry| entry.origin() != FactOrigin::BUILTIN)
-            .count();
+        let loaded = entries.filter(|row| row.origin() != FactOrigin::BUILTIN).count();
         if has_old_format || has_old_keys || loaded != keys.len() {
             for fact in base.facts() {
                 keys.remove(&codec::row_key(&fact));

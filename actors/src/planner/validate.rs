@@ -126,42 +126,7 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
     let is_graph = check.violations.is_empty();
     // These checks follow deps to find the producer behind a `check` node, which would not terminate in a cycle.
     if !check.report_cycle() {
-        check.each_node(
-            "remove the keys that its kind does not support",
-            PlanValidator::check_kind,
-        );
-        check.each_node(
-            "set `items`, or set `over` to a node that produces a list",
-            PlanValidator::check_list,
-        );
-        check.each_node(
-            "compare one value produced by a node in its deps",
-            PlanValidator::check_condition,
-        );
-        check.each_node(
-            "set `tool`, and pass its required arguments in `given` or `take`",
-            PlanValidator::check_tool,
-        );
-        check.each_node(
-            "set a comparison in `until`, and a number of rounds",
-            PlanValidator::check_subplan,
-        );
-        check.each_node(
-            "put the question in `instructions` and the allowed answers in `choices`",
-            |check, node| {
-                for flaw in questions::violations(node) {
-                    check.report(format!("{} {flaw}", quoted(&node.id)));
-                }
-            },
-        );
-        check.each_node("", |check, node| check.check_shape(node, spec));
-        check.each_node(
-            "shorten or remove `instructions`",
-            PlanValidator::check_instructions,
-        );
-        check.each_node("choose limits within those of the job", |check, node| {
-            check.check_budget(node, spec);
-        });
+        check.check_each_node(spec);
         if is_graph {
             // With invalid names or deps, these checks would only report follow-up errors.
             check.each_node(
@@ -204,6 +169,46 @@ impl<'a> PlanValidator<'a> {
         let usual = std::mem::replace(&mut self.current.1, remedy);
         self.report(message);
         self.current.1 = usual;
+    }
+
+    /// Runs the checks that concern a single node.
+    fn check_each_node(&mut self, spec: &JobSpec) {
+        self.each_node(
+            "remove the keys that its kind does not support",
+            PlanValidator::check_kind,
+        );
+        self.each_node(
+            "set `items`, or set `over` to a node that produces a list",
+            PlanValidator::check_list,
+        );
+        self.each_node(
+            "compare one value produced by a node in its deps",
+            PlanValidator::check_condition,
+        );
+        self.each_node(
+            "set `tool`, and pass its required arguments in `given` or `take`",
+            PlanValidator::check_tool,
+        );
+        self.each_node(
+            "set a comparison in `until`, and a number of rounds",
+            PlanValidator::check_subplan,
+        );
+        self.each_node(
+            "put the question in `instructions` and the allowed answers in `choices`",
+            |check, node| {
+                for flaw in questions::violations(node) {
+                    check.report(format!("{} {flaw}", quoted(&node.id)));
+                }
+            },
+        );
+        self.each_node("", |check, node| check.check_shape(node, spec));
+        self.each_node(
+            "shorten or remove `instructions`",
+            PlanValidator::check_instructions,
+        );
+        self.each_node("choose limits within those of the job", |check, node| {
+            check.check_budget(node, spec);
+        });
     }
 
     fn each_node(&mut self, remedy: &'static str, look: impl Fn(&mut Self, &'a PlanNode)) {

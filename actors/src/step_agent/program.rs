@@ -385,12 +385,8 @@ impl AgentState {
                 // A program or SDK worker may skip a write that it finds already done, and the lead checks that none
                 // remains unsent. A Rust agent must repeat its calls.
                 let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
-                if let Some(tool) = running
-                    .machine
-                    .skipped_write()
-                    .filter(|_| is_local)
-                    .map(str::to_owned)
-                {
+                let skipped = running.machine.skipped_write().filter(|_| is_local);
+                if let Some(tool) = skipped.map(str::to_owned) {
                     return self.report_divergence(&tool, "it finished without it");
                 }
                 self.validate_work(value);

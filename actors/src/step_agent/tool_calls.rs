@@ -79,10 +79,8 @@ impl AgentState {
             let craft = Arc::clone(&self.arguments.behavior);
             let answer = AgentAnswer::from_tool_call(step_id, &call);
             self.spawn(span, async move {
-                tool_ended(
-                    step_id,
-                    transcript::validate_answer(&*craft, &ports, &answer).await,
-                )
+                let output = transcript::validate_answer(&*craft, &ports, &answer).await;
+                tool_ended(step_id, output)
             });
             return Ok(());
         }
@@ -118,12 +116,7 @@ impl AgentState {
             self.spawn(span, reading);
             return Ok(());
         }
-        let following = match &self.stage {
-            AgentStage::Model(machine) if is_for_lead && call.tool == DELEGATE => {
-                machine.upcoming_calls(DELEGATE)
-            }
-            _ => Vec::new(),
-        };
+        let following = self.following_delegations(is_for_lead && call.tool == DELEGATE);
         let intent = Arc::new(CallIntent {
             call_id,
             call,
@@ -136,6 +129,14 @@ impl AgentState {
         });
         self.follow_lead(span, caller, intent);
         Ok(())
+    }
+
+    /// Returns the delegations that follow in the same model response, if the current call is one too.
+    fn following_delegations(&self, is_delegation: bool) -> Vec<(ToolCallId, ToolCall)> {
+        match &self.stage {
+            AgentStage::Model(machine) if is_delegation => machine.upcoming_calls(DELEGATE),
+            _ => Vec::new(),
+        }
     }
 
     fn follow_lead(&mut self, span: Span, caller: ToolCallRunner, mut intent: Arc<CallIntent>) {

@@ -1,7 +1,7 @@
 //! Durable agents in a Rust program.
 //!
 //! ```
-//! use anthill::{Context, Runtime, Tool, Verdict};
+//! use anthill::{ApprovalVerdict, Context, Runtime, Tool};
 //!
 //! #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 //! struct Refund {
@@ -22,7 +22,7 @@
 //!         .await?;
 //!     let job = runtime.submit("clerk", 1002).await?;
 //!     while let Some(call) = job.next_approval().await? {
-//!         job.decide(&call, Verdict::Approve, "on-call").await?;
+//!         job.decide(&call, ApprovalVerdict::Approve, "on-call").await?;
 //!     }
 //!     assert_eq!(job.output::<String>().await?, "refunded order 1002");
 //!     Ok(runtime.shutdown().await?)
@@ -35,28 +35,40 @@
 //! The modules of this crate are the `anthill` command, which [`run`] starts. It may depend on every other crate, and is the only one that
 //! knows the terminal and the exit codes.
 
+#[doc(hidden)]
 pub mod bench;
 mod blocking;
 mod call_answer;
+#[doc(hidden)]
 pub mod commands;
 mod connect;
+#[doc(hidden)]
 pub mod console;
 mod context;
 mod edit;
 mod embedded;
+#[doc(hidden)]
 pub mod evals;
+#[doc(hidden)]
 pub mod export;
+#[doc(hidden)]
 pub mod invocation;
+#[doc(hidden)]
 pub mod job_file;
 mod job_policy;
 mod ledger;
 mod logging;
+#[doc(hidden)]
 pub mod offline;
+#[doc(hidden)]
 pub mod outputs;
+#[doc(hidden)]
 pub mod session;
 mod tables;
 mod unloaded_config;
+#[doc(hidden)]
 pub mod view;
+#[doc(hidden)]
 pub mod write_file;
 
 pub use anthill_contracts as contracts;
@@ -65,9 +77,11 @@ pub use anthill_contracts::job::call::ApprovalVerdict;
 pub use anthill_contracts::job::protocol::{AskRequest, StepEffect};
 pub use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
 pub use anthill_contracts::ports::services::Submission;
+pub use anthill_daemon::config;
 pub use anthill_daemon::library::{Agent, Builder, Context, Error, Job, NoEffect, Result, Runtime, Tool};
+#[doc(hidden)]
 pub use anthill_daemon::{
-    boot, bundles, config, display, document, generated_files, learning, metrics, open_files, telemetry,
+    boot, bundles, display, document, generated_files, learning, metrics, open_files, telemetry,
 };
 use anthill_daemon::{builder, local_node, notices, os_signals, read_file, reload, results, services};
 

@@ -69,10 +69,28 @@ impl LogFilterHandle {
     }
 }
 
+/// Extends a log filter that names a crate by its released name to the crate that now holds the code.
+fn with_current_crate_names(filter: &str) -> String {
+    const RENAMED: [(&str, &str); 4] = [
+        ("anthill_cluster", "anthill_fleet"),
+        ("anthill_policy", "anthill_scheduling"),
+        ("anthill_tools::inputs", "anthill_documents"),
+        ("anthill_tools", "anthill_documents"),
+    ];
+    let renamed = RENAMED
+        .iter()
+        .fold(filter.to_owned(), |filter, (old, new)| filter.replace(old, new));
+    if renamed == filter {
+        renamed
+    } else {
+        format!("{filter},{renamed}")
+    }
+}
+
 /// Returns the configured log filter, or else the default `usual`.
 pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, UserError> {
     let log = config.log.as_deref().unwrap_or(usual);
-    let filter = EnvFilter::try_new(log).map_err(|error| {
+    let filter = EnvFilter::try_new(with_current_crate_names(log)).map_err(|error| {
         let message = format!("invalid log filter `{log}`: {error}");
         UserError::new(&codes::SPEC_VALUE, message)
     })?;

@@ -414,9 +414,8 @@ impl LeadShell {
         shell.send_start(lease.epoch, terminal)?;
         // Attach only now, so that all requests are queued after the start message.
         if let Some(request) = shell.arguments.slot.attach(shell.reports.clone()) {
-            shell
-                .myself
-                .send_message(Envelope::internal(input_message(request.into_input())))?;
+            let message = Envelope::internal(input_message(request.into_input()));
+            shell.myself.send_message(message)?;
         }
         Ok(shell)
     }

@@ -96,29 +96,7 @@ pub(super) fn perform(
             let figures = run_bench(bench::gossip(&dir, *nodes as usize, *n as usize))?;
             print_results(&figures, console)
         }
-        BenchCommand::Idle {
-            agents,
-            here: true,
-            dir,
-        } => {
-            let agents = agents
-                .first()
-                .map_or(DEFAULT_IDLE_AGENTS[0], |count| *count as usize);
-            console.line(run_bench(bench::parked(&dir_or_current(dir.as_deref()), agents))?)?;
-            Ok(0)
-        }
-        BenchCommand::Idle { agents, dir, .. } => {
-            let counts: Vec<usize> = match agents.as_slice() {
-                [] => DEFAULT_IDLE_AGENTS.to_vec(),
-                given => given.iter().map(|count| *count as usize).collect(),
-            };
-            let figures = run_bench(bench::idle(
-                &current_executable()?,
-                &dir_or_current(dir.as_deref()),
-                &counts,
-            ))?;
-            print_results(&figures, console)
-        }
+        BenchCommand::Idle { agents, here, dir } => idle(agents, *here, dir.as_deref(), console),
     }
 }
 
@@ -190,6 +168,23 @@ fn bench_options([n, repetitions, parallel]: [u32; 3], dir: Option<&Path>) -> Be
 
 fn dir_or_current(dir: Option<&Path>) -> PathBuf {
     dir.unwrap_or(Path::new(".")).to_owned()
+}
+
+/// Measures parked agents: in this process if `here` is set, and otherwise in one child process for each count.
+fn idle(agents: &[u32], here: bool, dir: Option<&Path>, console: &mut Console) -> Result<u8, CommandFailure> {
+    let counts: Vec<usize> = match agents {
+        [] => DEFAULT_IDLE_AGENTS.to_vec(),
+        given => given.iter().map(|count| *count as usize).collect(),
+    };
+    let dir = dir_or_current(dir);
+    if here {
+        console.line(run_bench(bench::parked(&dir, counts[0]))?)?;
+        return Ok(0);
+    }
+    print_results(
+        &run_bench(bench::idle(&current_executable()?, &dir, &counts))?,
+        console,
+    )
 }
 
 /// Prints the results as JSON, or as a table of names and values.

@@ -39,6 +39,7 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), CommandFailure
 
 /// Formats a note as a line.
 pub(super) fn line(note: &ProgressNote) -> String {
+    let short = |text: &str| display::shortened(text, DETAIL_CHARS_MAX);
     match note {
         ProgressNote::Submitted(Title { job_id, name, model }) if model.is_empty() => {
             format!("{job_id} `{name}` started")
@@ -86,17 +87,13 @@ pub(super) fn line(note: &ProgressNote) -> String {
                 None => "restarting",
                 Some(_) => "stalled, restarting",
             };
-            format!(
-                "{task}: {what} ({})",
-                display::shortened(detail, DETAIL_CHARS_MAX)
-            )
+            format!("{task}: {what} ({})", short(detail))
         }
         ProgressNote::Asked {
             task,
             question,
             about,
         } => {
-            let short = |text: &str| display::shortened(text, DETAIL_CHARS_MAX);
             let about = about
                 .iter()
                 .map(|(node, output)| format!("; {node}: {}", short(output)));
@@ -105,10 +102,7 @@ pub(super) fn line(note: &ProgressNote) -> String {
         }
         ProgressNote::Answered { task, answer, by } => {
             let by = by.as_deref().unwrap_or("the plan's default, after the timeout");
-            format!(
-                "{task}: answered: {} (by {by})",
-                display::shortened(answer, DETAIL_CHARS_MAX)
-            )
+            format!("{task}: answered: {} (by {by})", short(answer))
         }
         ProgressNote::Call { task, text, .. } => format!("{task}: {text}"),
         ProgressNote::Compensating => "undoing the job's writes, the latest first".to_owned(),

@@ -296,9 +296,8 @@ impl Incarnation {
         collector.apply_missed_erasures().await?;
         ground.keys.follow(cluster);
         let hashes = ground.reloader.follow(cluster);
-        ground
-            .private_paths
-            .follow(cluster, Arc::clone(&ground.control) as _);
+        let control = Arc::clone(&ground.control);
+        ground.private_paths.follow(cluster, control);
         // A change that was confirmed before its subscriber was registered must still apply to the first job.
         let fleet = build_fleet_service(ground, config, local_node, cluster);
         cluster.apply_changes().await?;
@@ -347,10 +346,8 @@ impl Incarnation {
                 settings::watch(cluster, hashes)
             });
         }
-        let services = services
-            .start()
-            .await
-            .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        let started = services.start().await;
+        let services = started.map_err(|error| UserError::new(&codes::DEFECT, error))?;
         Ok(Self {
             cluster: cluster.clone(),
             patient: None,

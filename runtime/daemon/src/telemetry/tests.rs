@@ -174,3 +174,21 @@ fn page_for_many_tenants_is_small_and_fast() {
     assert!(bytes > 500 * 1024, "void: {bytes} bytes");
     check_speed("rendering the page", took, Duration::from_millis(100));
 }
+
+#[test]
+fn log_filters_accept_released_crate_names() {
+    let config = TelemetryConfig::default();
+    let filter = filter_of(
+        &config,
+        "warn,anthill_cluster::links=debug,anthill_policy=trace,anthill_tools=info",
+    );
+    let filter = filter.expect("it is valid").to_string();
+    for directive in [
+        "anthill_fleet::links=debug",
+        "anthill_scheduling=trace",
+        "anthill_documents=info",
+        "anthill_tools=info",
+    ] {
+        assert!(filter.contains(directive), "{filter}");
+    }
+}

@@ -265,13 +265,11 @@ impl SignalChooser<'_> {
                 is_row: is_row(ask),
             };
             selector.select(&matches, ask.receipt_id.is_external());
-            choice
-                .selected
-                .extend(choice.lessons.iter().map(|lesson| lesson.index));
+            let lessons = choice.lessons.iter().map(|lesson| lesson.index);
+            choice.selected.extend(lessons);
         }
-        choice
-            .selected
-            .splice(0..0, std::mem::take(&mut choice.strategies));
+        let strategies = std::mem::take(&mut choice.strategies);
+        choice.selected.splice(0..0, strategies);
         if choice.arm == Arm::Control {
             for place in std::mem::take(&mut choice.selected) {
                 choice.considered[place].verdict = SelectionDecision::Control;

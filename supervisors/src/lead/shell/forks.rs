@@ -7,7 +7,6 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::provenance::ForkPoint;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
-use anthill_contracts::ports::sources::InputSources;
 use anthill_contracts::ports::store::StoreError;
 use ractor::ActorProcessingErr;
 

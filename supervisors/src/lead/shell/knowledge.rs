@@ -8,7 +8,6 @@ use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport, SnapshotRef};
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
 use futures::future::BoxFuture;
-use ractor::Actor;
 use tracing::{debug, warn};
 
 use super::{LeadShell, input_message, inputs};

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_actors::step_agent::{AgentPorts, Behavior};
+use anthill_actors::step_agent::AgentPorts;
 use anthill_actors::worker::{TaskInputs, load_task_view};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::bundle::RoleInput;
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::ports::knowledge::Knowledge;
-use ractor::Actor;
 use tracing::warn;
 
 use super::{LeadShell, input_message};

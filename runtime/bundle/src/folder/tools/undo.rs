@@ -31,7 +31,7 @@ impl BundleReader<'_> {
     pub(super) fn resolve_undo(&mut self, name: &str, line: usize, file: UndoFile) {
         let tools = &self.parsed.bundle.tools;
         // Errors in either tool's file are already reported.
-        let is_broken = !tools.contains_key(&file.tool) && self.files.contains_key(&path_of(&file.tool));
+        let is_broken = !tools.contains_key(&file.tool) && self.path_of(&file.tool).is_some();
         let Some(tool) = tools.get(name).filter(|_| !is_broken) else {
             return;
         };
@@ -44,15 +44,17 @@ impl BundleReader<'_> {
                 self.parsed.bundle.tools.insert(name.to_owned(), Arc::new(tool));
             }
             Err((message, remedy)) => {
-                self.file = path_of(name);
+                self.file = self.path_of(name).unwrap_or_default();
                 self.error(line, message, remedy);
             }
         }
     }
-}
 
-fn path_of(tool: &str) -> String {
-    format!("{TOOLS}/{tool}.toml")
+    /// Returns the file that defines a tool.
+    fn path_of(&self, tool: &str) -> Option<String> {
+        let paths = ["toml", "py"].map(|ending| format!("{TOOLS}/{tool}.{ending}"));
+        paths.into_iter().find(|path| self.files.contains_key(path))
+    }
 }
 
 fn resolve(tools: &BTreeMap<String, Arc<BundleTool>>, name: &str, file: UndoFile) -> Result<Undo, UndoError> {

@@ -93,16 +93,10 @@ impl ConversationService {
                         detail: "the sender's API key was revoked".to_owned(),
                     };
                 } else if matches!(event, ConversationEvent::Started { .. }) {
-                    let user = log
-                        .state
-                        .settings
-                        .as_ref()
-                        .and_then(|settings| settings.user.as_deref());
-                    attachment = Attachment::Notes(
-                        UserNotes::for_conversation(address, user)
-                            .read(&*self.logs.control)
-                            .await?,
-                    );
+                    let settings = log.state.settings.as_ref();
+                    let user = settings.and_then(|settings| settings.user.as_deref());
+                    let notes = UserNotes::for_conversation(address, user);
+                    attachment = Attachment::Notes(notes.read(&*self.logs.control).await?);
                 }
                 log.append(event, attachment).await?;
                 continue;

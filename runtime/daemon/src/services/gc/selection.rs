@@ -199,12 +199,8 @@ impl Collector {
         shown_to.extend(calls);
         shown_to.retain(|job_id| all.get(job_id).is_some_and(|job| job.is_visible));
         if request.with_shown {
-            chosen.extend(shown_to.iter().map(|job_id| {
-                all[job_id]
-                    .origin
-                    .filter(|_| job_id.is_child())
-                    .unwrap_or(*job_id)
-            }));
+            let parent = |job_id: &JobId| all[job_id].origin.filter(|_| job_id.is_child());
+            chosen.extend(shown_to.iter().map(|job_id| parent(job_id).unwrap_or(*job_id)));
             chosen.extend(linked_jobs(&chosen, &links, &all));
         }
         for (job_id, _) in all
@@ -222,12 +218,8 @@ impl Collector {
             .collect();
         let mut uploads = self.exclusive_uploads(&jobs, &all).await?;
         uploads.extend(named_upload(&tenant, subject));
-        let is_erased = |job_id: &JobId| {
-            lesson_sources
-                .jobs
-                .as_ref()
-                .is_none_or(|jobs| jobs.contains(job_id))
-        };
+        let source_jobs = lesson_sources.jobs.as_ref();
+        let is_erased = |job_id: &JobId| source_jobs.is_none_or(|jobs| jobs.contains(job_id));
         let receipts = recalls.extract_if(.., is_erased).count();
         warnings.extend(
             self.unlinked_table_warnings(&tenant, subject, &jobs, &all)

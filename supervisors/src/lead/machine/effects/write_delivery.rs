@@ -315,17 +315,12 @@ impl<B: MutantConfig> Lead<B> {
             }
             (_, WriteOutcome::Later { detail, wait }) => {
                 let goes_on = sending.postpone(cx, wait, tool.map(|tool| &**tool));
-                if is_ambiguous {
-                    (
-                        retry_or_end(goes_on, CallState::Prepared, CallState::InDoubt),
-                        detail,
-                    )
+                let state = if is_ambiguous {
+                    retry_or_end(goes_on, CallState::Prepared, CallState::InDoubt)
                 } else {
-                    (
-                        retry_or_end(goes_on, CallState::Allowed, CallState::Failed),
-                        detail,
-                    )
-                }
+                    retry_or_end(goes_on, CallState::Allowed, CallState::Failed)
+                };
+                (state, detail)
             }
             (
                 step,
